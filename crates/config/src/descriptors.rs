@@ -63,8 +63,9 @@ pub fn clients_possible(config: &Config) -> Result<(usize, usize), String> {
 
 fn share_of(limit: usize, config: &Config, peers: usize) -> Result<Shares, String> {
     // The maximum size of the log: between two flushes it grows by half of log_bytes_max.
-    let segments =
-        (dstore_node::RETAINED_FLUSHES_MAX * config.node.log_bytes_max / 2).div_ceil(config.node.log_segment_bytes) + 4;
+    let segments = (dstore_node::LOG_RETENTION_FLUSHES_MAX * config.node.log_bytes_max / 2)
+        .div_ceil(config.node.log_segment_bytes)
+        + 4;
     share(limit, config.node.clients_max, segments + peers, config.node.memory_bytes_max)
 }
 

@@ -67,7 +67,7 @@ pub struct RangeCache {
     starts: Vec<Bytes>,
     /// The ranges that were added, resized or removed since the last `take_changed_ranges`.
     changed: Vec<RangeId>,
-    /// The ranges that were removed or replaced since the last `take_successors`, each with its first key.
+    /// The ranges that were removed or replaced since the last `take_range_successors`, each with its first key.
     absorbed: Vec<(RangeId, Bytes)>,
     pub(crate) indexes: IndexCache,
 }
@@ -125,7 +125,7 @@ impl RangeCache {
     }
 
     /// Maps each range that was removed since the last call to the range that now owns its first key.
-    pub(crate) fn take_successors(&mut self) -> BTreeMap<RangeId, RangeId> {
+    pub(crate) fn take_range_successors(&mut self) -> BTreeMap<RangeId, RangeId> {
         let absorbed = std::mem::take(&mut self.absorbed).into_iter();
         absorbed
             .map(|(range, start)| (range, self.target_range_for_key(&start)))
@@ -199,8 +199,8 @@ impl RangeCache {
 
     /// Finds the range that holds all cached key spans of a search index, and returns its position in `owners`. Returns `None` if no single
     /// range holds them all, or if that range has no known leader.
-    pub(crate) fn position_for_search_index(&self, name: &[u8]) -> Option<usize> {
-        let spans = self.indexes.spans(name)?.spans();
+    pub(crate) fn range_position_for_index(&self, name: &[u8]) -> Option<usize> {
+        let spans = self.indexes.key_spans_of_index(name)?.spans();
         let at = self.position_for_key(spans.iter().map(|span| &span.start).min()?);
         let has_all = self.starts.get(at + 1).is_none_or(|next| spans.iter().all(|span| span.end <= *next));
         (has_all && self.leader(self.owners[at]).is_some()).then_some(at)
@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn the_successor_of_a_merged_range_is_the_latest_owner_of_its_first_key() {
         let mut cache = learned(&[(1, "", "m", 4), (4, "m", "z", 4), (1, "", "z", 5), (6, "k", "z", 6)]);
-        assert_eq!(cache.take_successors(), [(RangeId(4), RangeId(6))].into());
+        assert_eq!(cache.take_range_successors(), [(RangeId(4), RangeId(6))].into());
     }
 
     #[test]

@@ -197,7 +197,7 @@ pub(crate) struct FeedRead {
 impl Evaluation {
     /// Sets two flags for all participants: whether the client waits until the commit is applied, and whether a blocked
     /// client was served.
-    pub(crate) fn set_participant_flags(&mut self, is_awaited: bool, has_woken: bool) {
+    pub(crate) fn set_await_and_wakeup_flags(&mut self, is_awaited: bool, has_woken: bool) {
         for (_, part) in self.parts.values_mut() {
             part.is_awaited |= is_awaited;
             part.has_woken |= has_woken;

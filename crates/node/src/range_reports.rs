@@ -42,7 +42,7 @@ impl ReportedRange {
 
     /// Whether a replica of the range has yet to apply the reported entry.
     pub(crate) fn is_ahead_of(&self, replica: &Range<impl Engine>) -> bool {
-        let applied = replica.applied().position;
+        let applied = replica.applied_state().position;
         EntryId::new(applied.term, applied.index) < self.entry()
     }
 

@@ -56,7 +56,7 @@ pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> 
     let has_lease = replica.lease_expiry().is_some_and(|until| now < until);
     (has_lease
         && (range == metadata.id()
-            || (replica.is_acl_current_in(metadata) && metadata_replicas::is_latest(now, ranges))))
+            || (replica.has_no_newer_acl_than(metadata) && metadata_replicas::is_latest(now, ranges))))
     .then(|| metadata.cluster_settings().user_changes)
 }
 

@@ -117,6 +117,6 @@ pub fn is_blocking_move(command: &Command) -> bool {
 }
 
 /// The destination key of a BLMOVE or BRPOPLPUSH.
-pub fn move_destination_key(batch: &Batch) -> Option<KeyBuf> {
+pub fn blocking_move_destination(batch: &Batch) -> Option<KeyBuf> {
     batch.commands().find(|command| is_blocking_move(command))?.data_keys().last()
 }

@@ -43,7 +43,7 @@ impl SplitTracker {
         span: Range<Bytes>,
         data: Box<dyn Reader + Send + Sync>,
     ) -> (SplitTracker, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
-        let (wanted, count) = KeyStats::span_count_job(data, span.clone());
+        let (wanted, count) = KeyStats::count_keys_in_span_job(data, span.clone());
         let (counting, tally, changed) = (Some(token), KeyStats::default(), BTreeSet::new());
         (SplitTracker { range, span, counting, _wanted: wanted, tally, changed }, count)
     }

@@ -46,7 +46,7 @@ pub struct Job<T> {
 
 impl<T: 'static> Job<T> {
     /// Creates a job in the default scheduling class, which is for tasks that clients may be waiting for.
-    pub fn for_clients(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
+    pub fn for_client_requests(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
         Job { purpose: JobPurpose::Clients, work: Box::new(work) }
     }
 
@@ -172,7 +172,7 @@ impl RangeJob {
         token: Token,
         work: impl FnOnce() -> Result<JobOutput, NodeError> + Send + 'static,
     ) -> RangeJob {
-        Job::for_clients(move || FinishedJob { range, token, result: work() })
+        Job::for_client_requests(move || FinishedJob { range, token, result: work() })
     }
 
     /// Reads log entries for Raft.

@@ -56,13 +56,14 @@ mod tally;
 
 pub use error::{NodeError, TransferLeaderError};
 pub use eval::ownership::{stored_descriptor, stored_span};
-pub use executor::lease_reader::{LeaseReader, is_simple_read};
+pub use executor::lease_reader::{LeaseReader, is_lease_readable};
 pub use executor::preload::warm_cpu_caches;
 pub use format::entry::{Entry, EntryError};
 pub use format::feeds::{LocalFeeds, prefix_overlaps_span, prefix_span};
 pub use format::level::{
-    AUTO_UPGRADE_LEVEL_MAX, BACKUP_RECORDS, FORWARDED_REQUESTS, JSON_AND_SEARCH, LEVEL_MAX, ORDERED_PUBSUB, PLACEMENT,
-    QUOTAS, RANGE_FAULT_ISOLATION, REDIS_8, REPLICATED_METRICS, decode_level, encode_level,
+    AUTO_UPGRADE_LEVEL_MAX, BACKUP_RECORDS_LEVEL, FORWARDED_REQUESTS_LEVEL, JSON_AND_SEARCH_LEVEL, LEVEL_MAX,
+    ORDERED_PUBSUB_LEVEL, QUOTAS_LEVEL, RANGE_FAULT_ISOLATION_LEVEL, REDIS_8_LEVEL, REPLICA_PLACEMENT_LEVEL,
+    REPLICATED_METRICS_LEVEL, decode_level, level_write_op,
 };
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{
@@ -92,9 +93,9 @@ pub use replica::commits::UncommittedCounts;
 pub use replica::contact::LeaderContact;
 pub use replica::leases::Leases;
 pub use replica::log::{check_no_log_gap, to_raft_entry_id, to_storage_position};
-pub use replica::retention::RETAINED_FLUSHES_MAX;
+pub use replica::retention::LOG_RETENTION_FLUSHES_MAX;
 pub use replica::start::RangeOpenArgs;
-pub use replica::tombstone::{Tombstone, departed_at};
+pub use replica::tombstone::{Tombstone, read_moved_away_entry};
 pub use replica::validator::TIMESTAMP_MAX;
 pub use scratch::{BlockAddress, MemoryScratch, ScratchBlocks, ScratchFile, ScratchStorage};
 pub use shares::{EvictionAllowance, divide_eviction_bytes};

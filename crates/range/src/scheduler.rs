@@ -57,19 +57,19 @@ impl Task {
 
     /// The client connection under which the range stores these commands' results, so that a retry does not run them again. `None` if the
     /// commands cannot be resent by another route, so that no results need to be stored.
-    pub(crate) fn dedup_origin(&self) -> Option<Origin> {
+    pub(crate) fn connection_to_deduplicate(&self) -> Option<Origin> {
         self.request.is_remembered.then_some(self.request.origin)
     }
 
     /// Whether the batch's client is connected to this node.
-    pub(crate) fn is_local(&self) -> bool {
+    pub(crate) fn is_from_local_client(&self) -> bool {
         matches!(self.request.reply_to, ReplyTo::Session(_))
     }
 
     /// Whether these commands may block on disk reads when they run. They may only after several attempts to load their data in the
     /// background.
     pub(crate) fn io_mode(&self) -> IoMode {
-        IoMode::after_prefetches(self.prefetches)
+        IoMode::for_prefetch_count(self.prefetches)
     }
 }
 
@@ -168,7 +168,7 @@ impl Scheduler {
     /// Looks at the oldest batch of client commands that is waiting because of `reason`, and removes and returns it if `is_due` returns
     /// true.
     #[inline]
-    pub(crate) fn pop_if(
+    pub(crate) fn pop_oldest_parked_if(
         &mut self,
         reason: WaitReason,
         is_due: impl FnOnce(&ParkedTask) -> bool,
@@ -269,7 +269,7 @@ impl Scheduler {
 
     /// Sends messages to their subscribers.
     #[inline]
-    pub(crate) fn publish(&mut self, messages: Vec<Outgoing>) {
+    pub(crate) fn publish_to_subscribers(&mut self, messages: Vec<Outgoing>) {
         messages.into_iter().for_each(|message| self.notify_gateway(Told::Message(Box::new(message))));
     }
 
@@ -280,7 +280,7 @@ impl Scheduler {
         if !events.is_empty() {
             let mut messages: Vec<Outgoing> = events.into_iter().map(Outgoing::from).collect();
             task.request.sign(at, &mut messages);
-            self.publish(messages);
+            self.publish_to_subscribers(messages);
         }
     }
 
@@ -359,7 +359,7 @@ mod tests {
         let token = park(&mut scheduler, 1, WaitReason::Lock, ResumeAction::Write(None));
         park(&mut scheduler, 2, WaitReason::Lock, ResumeAction::Write(None));
         assert_eq!(scheduler.parked_by_connection(origin(1)), [(WaitReason::Lock, token)]);
-        assert_eq!(scheduler.pop_if(WaitReason::Lock, |_| true).unwrap().task.origin(), origin(1));
+        assert_eq!(scheduler.pop_oldest_parked_if(WaitReason::Lock, |_| true).unwrap().task.origin(), origin(1));
         assert_eq!(scheduler.parked_by_connection(origin(1)), []);
     }
 }

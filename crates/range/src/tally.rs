@@ -59,7 +59,7 @@ pub(crate) struct KeyStats([DatabaseKeyStats; DATABASES as usize]);
 impl KeyStats {
     /// Returns a handle, and a job that counts the keys and bytes within `span` in the engine snapshot `data`. Dropping the handle cancels
     /// the job.
-    pub(crate) fn span_count_job(
+    pub(crate) fn count_keys_in_span_job(
         data: Box<dyn Reader + Send + Sync>,
         span: Range<Bytes>,
     ) -> (Arc<()>, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {

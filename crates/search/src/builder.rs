@@ -11,7 +11,7 @@ use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Algorithm, Field, FieldKind, FieldMask};
 use crate::segment::format::{
     self, FIELD_PRESENT_MARKER, KEYS_TABLE, NORMS_TABLE, Norms, PostingPayload, SortValue, Term, TermKind,
-    WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table, value_table,
+    WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, value_table_number,
 };
 use crate::segment::postings::PostingBlock;
 use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
@@ -20,7 +20,7 @@ use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
 /// load it and match it directly.
 pub const INDEXED_BYTES_PER_DOCUMENT_MAX: usize = 2 << 20;
 /// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_PER_DOCUMENT_MAX`, besides its length.
-const VALUE_OVERHEAD_BYTES: usize = 16;
+const INDEXED_VALUE_OVERHEAD_BYTES: usize = 16;
 /// The maximum length of a text that a segment stores for sorting: first for an ordinary field, then for a SORTABLE field. SORTBY reads
 /// longer texts from the documents themselves.
 const SORT_VALUE_BYTES_MAX: [usize; 2] = [64, 512];
@@ -53,7 +53,7 @@ impl<'a> SegmentBuilder<'a> {
     ///
     /// If the budget runs out.
     pub fn new(index: &'a IndexDefinition, file: u64, budget: &'a dyn Budget) -> Result<SegmentBuilder<'a>, Error> {
-        let tables = sort_table(index.schema.fields.len());
+        let tables = sort_table_number(index.schema.fields.len());
         Ok(SegmentBuilder {
             index,
             budget,
@@ -87,7 +87,7 @@ impl<'a> SegmentBuilder<'a> {
     /// # Errors
     ///
     /// If the document exceeds [`INDEXED_BYTES_PER_DOCUMENT_MAX`], or the budget runs out. The caller must then call
-    /// [`SegmentBuilder::add_oversized`] for its key.
+    /// [`SegmentBuilder::add_oversized_document`] for its key.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = ScopedBudget::new(self.budget);
         match FieldValues::extract_within_limits(self.index, document, &scope)? {
@@ -112,7 +112,7 @@ impl<'a> SegmentBuilder<'a> {
 
     /// Adds a row without postings for a document that was too large to read or index. Searches load such a document
     /// and match it directly.
-    pub fn add_oversized(&mut self, key: &[u8]) {
+    pub fn add_oversized_document(&mut self, key: &[u8]) {
         self.other_postings.truncate(self.other_postings.partition_point(|(_, row)| *row < self.rows));
         self.row_values.iter_mut().for_each(Vec::clear);
         self.add_marker_term(TermKind::Excluded, 0);
@@ -127,7 +127,7 @@ impl<'a> SegmentBuilder<'a> {
     fn end_row(&mut self, key: &[u8]) {
         self.writer.push_column_value(KEYS_TABLE, key);
         for group in &mut self.groups {
-            group.push(self.rows, &self.row_values[value_table(group.ivf_field.field)]);
+            group.push(self.rows, &self.row_values[value_table_number(group.ivf_field.field)]);
         }
         for (table, string) in self.row_values.iter_mut().enumerate().skip(NORMS_TABLE) {
             self.writer.push_column_value(table, string);
@@ -137,12 +137,12 @@ impl<'a> SegmentBuilder<'a> {
     }
 
     fn index_document(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<(), Error> {
-        if is_oversized(self.index, field_values) {
+        if is_too_large_to_index(self.index, field_values) {
             return refuse("The document is too large for a segment");
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
             self.store_sort_value(at, field, document)?;
-            self.index_values(at, field, field_values)?;
+            self.index_field_values(at, field, field_values)?;
         }
         self.terms.clear_postings();
         let length = self.analyzer.analyze_text_fields(field_values, &mut self.terms)?;
@@ -156,8 +156,9 @@ impl<'a> SegmentBuilder<'a> {
             PostingPayload::encode(posting.frequency, posting.fields, &posting.positions, &mut payload);
             self.words[term].push(self.rows, &payload);
         }
-        self.row_values[NORMS_TABLE]
-            .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: field_values.score }.encode());
+        self.row_values[NORMS_TABLE].extend(
+            Norms { length, frequency_max: self.terms.highest_term_frequency(), score: field_values.score }.encode(),
+        );
         self.length += u64::from(length);
         Ok(())
     }
@@ -170,12 +171,12 @@ impl<'a> SegmentBuilder<'a> {
             }
             loaded => loaded.as_ref().map_or(SortValue::Missing, OwnedSortValue::as_sort_value),
         };
-        value.encode(&mut self.row_values[sort_table(at)]);
+        value.encode(&mut self.row_values[sort_table_number(at)]);
         Ok(())
     }
 
-    fn index_values(&mut self, at: usize, field: &Field, field_values: &FieldValues<'_>) -> Result<(), Error> {
-        let items = &mut self.row_values[value_table(at)];
+    fn index_field_values(&mut self, at: usize, field: &Field, field_values: &FieldValues<'_>) -> Result<(), Error> {
+        let items = &mut self.row_values[value_table_number(at)];
         items.extend((!field_values.is_missing(at)).then_some(FIELD_PRESENT_MARKER));
         for item in field_values.values(at) {
             match (item, &field.kind) {
@@ -236,7 +237,7 @@ pub fn ivf_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
 }
 
 /// Whether a document's indexed fields exceed [`INDEXED_BYTES_PER_DOCUMENT_MAX`].
-pub(crate) fn is_oversized(index: &IndexDefinition, field_values: &FieldValues<'_>) -> bool {
+pub(crate) fn is_too_large_to_index(index: &IndexDefinition, field_values: &FieldValues<'_>) -> bool {
     indexed_bytes(index, field_values) > INDEXED_BYTES_PER_DOCUMENT_MAX
 }
 
@@ -248,11 +249,11 @@ fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usi
 fn indexed_value_bytes(field: &Field, item: &FieldValue<'_>) -> usize {
     match (item, &field.kind) {
         (FieldValue::Text(text), FieldKind::Tag(tag)) if text.len() <= INDEXED_BYTES_PER_DOCUMENT_MAX => {
-            VALUE_OVERHEAD_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count()))
+            INDEXED_VALUE_OVERHEAD_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count()))
                 + text.len()
         }
-        (FieldValue::Text(text), _) => VALUE_OVERHEAD_BYTES + text.len(),
-        (_, FieldKind::Vector(options)) => VALUE_OVERHEAD_BYTES + options.dimensions,
-        _ => VALUE_OVERHEAD_BYTES,
+        (FieldValue::Text(text), _) => INDEXED_VALUE_OVERHEAD_BYTES + text.len(),
+        (_, FieldKind::Vector(options)) => INDEXED_VALUE_OVERHEAD_BYTES + options.dimensions,
+        _ => INDEXED_VALUE_OVERHEAD_BYTES,
     }
 }

@@ -56,7 +56,9 @@ mod tokenizer;
 pub use budget::Budget;
 pub use builder::{INDEXED_BYTES_PER_DOCUMENT_MAX, SegmentBuilder, ivf_fields};
 pub use collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
-pub use commands::aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
+pub use commands::aggregate::{
+    AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPBY_CLAUSES_MAX, aggregate, cursor_options,
+};
 pub use commands::explain::{explain, explain_cli};
 pub use commands::hybrid::{hybrid, hybrid_cursor_options};
 pub use commands::info::{info, tag_values};
@@ -76,6 +78,6 @@ pub use index::field_values::{FIELD_VALUES_BYTES_MAX, fields_for_indexing};
 pub use index::{DEFINITION_BYTES_MAX, IndexDefinition};
 pub use memory::MemoryDocuments;
 pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
-pub use rdb::{check_savable, commands_from_ft_info, commands_from_rdb, save_dictionaries, save_indexes};
+pub use rdb::{check_rdb_can_store_index, commands_from_ft_info, commands_from_rdb, save_dictionaries, save_indexes};
 pub use schema::{DIMENSIONS_MAX, DocumentType, FIELDS_MAX, TEXT_FIELDS_MAX};
 pub use segment::{FileMeta, IvfField, Page, PageSource, Segment, SegmentCache, SegmentMerger, StoredSegment};

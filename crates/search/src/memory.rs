@@ -52,7 +52,11 @@ impl MemoryDocuments {
     /// Returns a copy of this collection with one more index segment. `takes` selects, by key, which of the unindexed documents go into
     /// that segment. The caller must not change those documents afterwards, or use the copy with another index.
     #[must_use]
-    pub fn with_segment(&self, index: &IndexDefinition, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
+    pub fn clone_with_new_segment(
+        &self,
+        index: &IndexDefinition,
+        mut takes: impl FnMut(&[u8]) -> bool,
+    ) -> MemoryDocuments {
         let (documents, mut result) =
             (self.index_view(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
         let built = SegmentBuilder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {

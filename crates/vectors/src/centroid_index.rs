@@ -11,16 +11,16 @@ use fearless_simd::{Level, dispatch, f32x16};
 use crate::cluster::build_cluster;
 use crate::codes::{Code, code_bytes};
 use crate::kernels::prefetch;
-use crate::list::{BLOCK_ENTRIES, ListWriter, add_distance_bias, block_bytes};
+use crate::list::{ListWriter, VECTORS_PER_BLOCK, add_distance_bias, block_bytes};
 use crate::metric::Metric;
-use crate::scan::{IvfScan, ListId, PREFETCH_BLOCKS, radius_penalty};
+use crate::scan::{IvfScan, ListId, PREFETCH_DISTANCE_BLOCKS, wide_cluster_penalty};
 
 /// A vector search picks its next IVF list from at least this many unread candidates. The number grows by one for every three lists that
 /// the search has read.
-const LOOKAHEAD_CENTROIDS_MIN: usize = 32;
+const UNREAD_LISTS_QUEUED_MIN: usize = 32;
 /// The coarse quantizer hands a vector search about this many more centroids at a time, or a quarter of the number handed over so far if
 /// that is larger.
-const BATCH_CENTROIDS_MIN: usize = 80;
+const CENTROIDS_PER_QUEUE_REFILL_MIN: usize = 80;
 
 /// Builds an index that quickly finds the centroids near a query, using 1 bit per element. `centroids` holds the 8-bit quantized centroids,
 /// concatenated.
@@ -30,7 +30,12 @@ pub fn build_centroid_index(centroids: &[u8], dimensions: usize, metric: Metric)
     let (mut writer, mut list) = (ListWriter::new(&all.centroid, metric), Vec::new());
     for (number, centroid) in (0..).zip(centroids) {
         writer.push(number, centroid, &mut list);
-        add_distance_bias(&mut list, dimensions, number as usize, radius_penalty(Code::new(centroid), metric) as f32);
+        add_distance_bias(
+            &mut list,
+            dimensions,
+            number as usize,
+            wide_cluster_penalty(Code::new(centroid), metric) as f32,
+        );
     }
     [all.centroid, list].concat()
 }
@@ -57,7 +62,7 @@ pub struct CoarseQuantizer<'a> {
 /// `ranks` first.
 #[derive(Debug)]
 struct CentroidBlockEstimates {
-    ranks: [f32; BLOCK_ENTRIES],
+    ranks: [f32; VECTORS_PER_BLOCK],
     first: ListId,
     /// A bit is set for each of the 16 centroids that the `IvfScan` has not received yet.
     waiting: u64,
@@ -70,33 +75,33 @@ impl<'a> CoarseQuantizer<'a> {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
         let (mean, list) = centroid_index.split_at_checked(code_bytes(dimensions)).unwrap_or_default();
         let blocks = list.chunks_exact(block_bytes(dimensions));
-        let count = (centroids.len() / code_bytes(dimensions)).min(blocks.len() * BLOCK_ENTRIES);
-        let mut ahead = blocks.clone().skip(PREFETCH_BLOCKS);
+        let count = (centroids.len() / code_bytes(dimensions)).min(blocks.len() * VECTORS_PER_BLOCK);
+        let mut ahead = blocks.clone().skip(PREFETCH_DISTANCE_BLOCKS);
         self.blocks.reserve(blocks.len());
         dispatch!(Level::new(), simd => {
-            let distance = scan.distance_and_rank(simd, Code::new(mean)).0;
-            for (first, block) in (0..count).step_by(BLOCK_ENTRIES).zip(blocks) {
+            let distance = scan.centroid_distance_and_priority(simd, Code::new(mean)).0;
+            for (first, block) in (0..count).step_by(VECTORS_PER_BLOCK).zip(blocks) {
                 prefetch(simd, ahead.next().unwrap_or_default());
                 let ranks = (scan.tables.estimate_block_distances(simd, block).offsets + distance).to_array();
-                let waiting = (1 << BLOCK_ENTRIES.min(count - first)) - 1;
+                let waiting = (1 << VECTORS_PER_BLOCK.min(count - first)) - 1;
                 self.sample.push(ranks[0]);
                 self.blocks.push(CentroidBlockEstimates { ranks, first: ListId { source, number: first as u32 }, waiting });
             }
         });
         self.sources.push(centroids);
         self.waiting += count;
-        scan.add_to_list_count(count);
+        scan.add_to_total_ivf_lists(count);
     }
 
     /// Returns the next IVF list that `scan` should read, or `None` once the search is finished. First supplies `scan` with more centroids
     /// if it has too few to choose from.
     pub fn next_list(&mut self, scan: &mut IvfScan) -> Option<ListId> {
         while self.waiting > 0
-            && self.given < self.used + LOOKAHEAD_CENTROIDS_MIN + self.used / 3
+            && self.given < self.used + UNREAD_LISTS_QUEUED_MIN + self.used / 3
             && !scan.can_stop_early()
         {
-            let threshold = self.next_batch_rank_threshold();
-            let batch = dispatch!(Level::new(), simd => self.take_centroids_below(simd, threshold, code_bytes(scan.dimensions())));
+            let threshold = self.take_next_distance_cutoff();
+            let batch = dispatch!(Level::new(), simd => self.take_centroids_within_distance(simd, threshold, code_bytes(scan.dimensions())));
             scan.rank_and_enqueue_centroids(&batch);
             self.waiting -= batch.len();
             self.given += batch.len();
@@ -105,8 +110,8 @@ impl<'a> CoarseQuantizer<'a> {
         scan.next_list()
     }
 
-    fn next_batch_rank_threshold(&mut self) -> f32 {
-        let passed = BATCH_CENTROIDS_MIN.max(self.given / 4) / BLOCK_ENTRIES;
+    fn take_next_distance_cutoff(&mut self) -> f32 {
+        let passed = CENTROIDS_PER_QUEUE_REFILL_MIN.max(self.given / 4) / VECTORS_PER_BLOCK;
         let Some(left) = self.sample.len().checked_sub(passed) else { return f32::INFINITY };
         let threshold = *self.sample.select_nth_unstable_by(left, |a, b| b.total_cmp(a)).1;
         self.sample.truncate(left);
@@ -116,8 +121,13 @@ impl<'a> CoarseQuantizer<'a> {
     /// Takes the centroids that have not been passed to the scan yet and whose estimated distance is at most `threshold`. `bytes` is the
     /// size of one quantized centroid.
     #[inline(always)]
-    fn take_centroids_below<S: Simd>(&mut self, simd: S, threshold: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
-        let mut batch = Vec::with_capacity(2 * BATCH_CENTROIDS_MIN);
+    fn take_centroids_within_distance<S: Simd>(
+        &mut self,
+        simd: S,
+        threshold: f32,
+        bytes: usize,
+    ) -> Vec<(ListId, &'a [u8])> {
+        let mut batch = Vec::with_capacity(2 * CENTROIDS_PER_QUEUE_REFILL_MIN);
         for CentroidBlockEstimates { ranks, first, waiting } in &mut self.blocks {
             let mut taken = *waiting & !f32x16::load_array_ref(simd, ranks).simd_gt(threshold).to_bitmask();
             *waiting ^= taken;

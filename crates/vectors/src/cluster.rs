@@ -10,19 +10,19 @@ use crate::codes::{Code, WideCode};
 use crate::metric::Metric;
 
 /// The maximum number of subclusters into which hierarchical k-means splits one cluster.
-const CLUSTERS_PER_SPLIT_MAX: usize = 24;
+const KMEANS_BRANCHING_FACTOR_MAX: usize = 24;
 /// The number of k-means iterations used to split one cluster. They run on a sample of `TRAINING_CODES_PER_CENTROID` vectors per centroid.
 const TRAINING_ROUNDS: usize = 4;
 const TRAINING_CODES_PER_CENTROID: usize = 32;
 /// The maximum depth of recursive k-means splitting. Vectors that still share an oversized cluster at this depth are nearly identical, so
 /// the cluster is simply cut into equal parts.
-const SPLIT_DEPTH_MAX: usize = 6;
+const KMEANS_RECURSION_DEPTH_MAX: usize = 6;
 /// The number of rounds in which vectors are reassigned between clusters. In each round, a vector may move to one of the
-/// `REASSIGNMENT_NEIGHBOURS` clusters nearest to its current cluster.
+/// `NEARBY_CLUSTERS_MAX` clusters nearest to its current cluster.
 const REASSIGNMENT_ROUNDS: usize = 4;
-const REASSIGNMENT_NEIGHBOURS: usize = 48;
+const NEARBY_CLUSTERS_MAX: usize = 48;
 /// Squared distances that differ by less than this fraction of the squared norm count as equal: the difference is rounding noise.
-const TIE_TOLERANCE: f64 = 1e-6;
+const DISTANCE_TIE_TOLERANCE: f64 = 1e-6;
 
 /// A k-means cluster: its centroid and its members.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub struct Cluster {
 /// The running time has a term quadratic in the number of clusters, which should stay within a few thousand.
 pub fn cluster_codes(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
     let mut clusters = Vec::new();
-    split_recursively(codes, Vec::from_iter(0..codes.len() as u32), size.max(1), 0, &mut clusters);
+    split_cluster_recursively(codes, Vec::from_iter(0..codes.len() as u32), size.max(1), 0, &mut clusters);
     for _ in 0..REASSIGNMENT_ROUNDS {
         clusters = reassign_to_neighbours(codes, &clusters);
     }
@@ -61,7 +61,7 @@ fn nearest_centroid_simd<S: Simd>(simd: S, scratch: &mut WideCode, code: &[u8], 
         let distance = scratch.squared_distance(simd, centroid);
         if distance < threshold {
             best = at;
-            threshold = distance - TIE_TOLERANCE * scratch.norm * scratch.norm;
+            threshold = distance - DISTANCE_TIE_TOLERANCE * scratch.norm * scratch.norm;
         }
     }
     best
@@ -106,13 +106,14 @@ fn stratified_sample(members: &[u32], count: usize) -> Vec<u32> {
     }))
 }
 
-fn split_recursively(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usize, out: &mut Vec<Cluster>) {
+fn split_cluster_recursively(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usize, out: &mut Vec<Cluster>) {
     let parts = ((members.len() + size / 2) / size).max(1);
-    if parts == 1 || depth == SPLIT_DEPTH_MAX {
+    if parts == 1 || depth == KMEANS_RECURSION_DEPTH_MAX {
         let runs = members.chunks(members.len().div_ceil(parts).max(1));
         return out.extend(runs.filter_map(|run| build_cluster(codes, run.to_vec())));
     }
-    let branches = if parts <= CLUSTERS_PER_SPLIT_MAX { parts } else { parts.isqrt().min(CLUSTERS_PER_SPLIT_MAX) };
+    let branches =
+        if parts <= KMEANS_BRANCHING_FACTOR_MAX { parts } else { parts.isqrt().min(KMEANS_BRANCHING_FACTOR_MAX) };
     let training = stratified_sample(&members, TRAINING_CODES_PER_CENTROID * branches);
     let mut clusters = Vec::from_iter(
         stratified_sample(&training, branches).into_iter().filter_map(|seed| build_cluster(codes, vec![seed])),
@@ -124,7 +125,7 @@ fn split_recursively(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usi
             .collect();
     }
     for part in assign_to_centroids(codes, &members, clusters.iter()) {
-        split_recursively(codes, part, size, depth + 1, out);
+        split_cluster_recursively(codes, part, size, depth + 1, out);
     }
 }
 
@@ -137,9 +138,9 @@ fn reassign_to_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster>
             // Sort this cluster first, so that a vector stays in it on a tie. A non-negative float's bits sort in numeric order.
             (if at == own { 0 } else { distance.abs().to_bits() + 1 }, at)
         }));
-        if around.len() > REASSIGNMENT_NEIGHBOURS {
-            around.select_nth_unstable(REASSIGNMENT_NEIGHBOURS);
-            around.truncate(REASSIGNMENT_NEIGHBOURS);
+        if around.len() > NEARBY_CLUSTERS_MAX {
+            around.select_nth_unstable(NEARBY_CLUSTERS_MAX);
+            around.truncate(NEARBY_CLUSTERS_MAX);
         }
         around.sort_unstable();
         let moved = assign_to_centroids(codes, &cluster.members, around.iter().map(|&(_, at)| &clusters[at]));

@@ -97,11 +97,11 @@ pub(crate) struct WideCode {
 impl WideCode {
     /// Quantizes a vector so that the element with the largest magnitude becomes `±steps_max`.
     pub(crate) fn quantize(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
-        dispatch!(Level::new(), _simd => WideCode::quantize_inner(numbers, metric, steps_max))
+        dispatch!(Level::new(), _simd => WideCode::quantize_vectorized(numbers, metric, steps_max))
     }
 
     #[inline(always)]
-    fn quantize_inner(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
+    fn quantize_vectorized(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
         let (norm, mut elements) =
             (deterministic_zip_sum(numbers, numbers, |a, b| a * b).sqrt(), vec![0; numbers.len()]);
         if !QUANTIZABLE_NORM_RANGE.contains(&norm) {

@@ -133,8 +133,8 @@ pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8;
             both += values.bitcast::<u16x32<S>>();
             odd += values.bitcast::<u16x32<S>>() >> 8;
         }
-        let odd = add_quarters(odd);
-        let (first, second) = (add_quarters(both) - (odd << 8)).interleave(odd);
+        let odd = fold_32_lanes_into_8(odd);
+        let (first, second) = (fold_32_lanes_into_8(both) - (odd << 8)).interleave(odd);
         let (first, second) = first.combine(second).widen();
         sums += first.combine(second);
     }
@@ -142,7 +142,7 @@ pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8;
 }
 
 #[inline(always)]
-fn add_quarters<S: Simd>(lanes: u16x32<S>) -> u16x8<S> {
+fn fold_32_lanes_into_8<S: Simd>(lanes: u16x32<S>) -> u16x8<S> {
     let (low, high) = lanes.split();
     let (low, high) = (low + high).split();
     low + high

@@ -52,7 +52,7 @@ mod top_k;
 pub use centroid_index::{CoarseQuantizer, build_centroid_index};
 pub use cluster::{Cluster, cluster_codes, nearest_centroid};
 pub use codes::{DistanceBounds, DistanceEstimator, code_bytes, decode, encode, quantization_error};
-pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
+pub use list::{ListWriter, VECTORS_PER_BLOCK, block_bytes, remove_from_list, vector_ids_in_list};
 pub use metric::Metric;
 pub use refinement::refinement_bytes;
 pub use scan::{Candidate, IvfScan, ListId, SearchGoal};

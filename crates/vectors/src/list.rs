@@ -26,8 +26,8 @@ use crate::metric::Metric;
 use crate::refinement::Refinement;
 
 /// The number of vectors in one block of an IVF list. SIMD scans them together.
-pub const BLOCK_ENTRIES: usize = 16;
-const HEADER_COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
+pub const VECTORS_PER_BLOCK: usize = 16;
+const HEADER_COLUMN_BYTES: usize = 4 * VECTORS_PER_BLOCK;
 const BLOCK_HEADER_BYTES: usize = 3 * HEADER_COLUMN_BYTES;
 const UNUSED_SLOT_MARKER: [u8; 4] = [u8::MAX; 4];
 /// The error variance of a 1-bit distance estimate, `1 - 2/π`, when the query has length 1 and the entry's scale coefficient (`factor`) is
@@ -36,7 +36,7 @@ const ONE_BIT_ERROR_VARIANCE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 
 /// The size in bytes of one block of an IVF list.
 pub const fn block_bytes(dimensions: usize) -> usize {
-    BLOCK_HEADER_BYTES + dimensions.next_multiple_of(DIMENSION_ALIGNMENT) / 8 * BLOCK_ENTRIES
+    BLOCK_HEADER_BYTES + dimensions.next_multiple_of(DIMENSION_ALIGNMENT) / 8 * VECTORS_PER_BLOCK
 }
 
 /// The id of an entry; `None` if its slot is unused.
@@ -46,31 +46,32 @@ pub(crate) fn id_at(block: &[u8], entry: usize) -> Option<u32> {
 }
 
 /// The ids of all vectors in an encoded IVF list.
-pub fn list_ids(list: &[u8], dimensions: usize) -> impl Iterator<Item = u32> {
-    list.chunks_exact(block_bytes(dimensions)).flat_map(|block| (0..BLOCK_ENTRIES).filter_map(|at| id_at(block, at)))
+pub fn vector_ids_in_list(list: &[u8], dimensions: usize) -> impl Iterator<Item = u32> {
+    list.chunks_exact(block_bytes(dimensions))
+        .flat_map(|block| (0..VECTORS_PER_BLOCK).filter_map(|at| id_at(block, at)))
 }
 
 /// Removes the first entry with this id, and moves the last entry into its slot. Returns false if the id is not in the list.
 pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool {
-    let Some(place) = list_ids(list, dimensions).position(|other| other == id) else { return false };
-    let (bytes, last) = (block_bytes(dimensions), list_ids(list, dimensions).count() - 1);
+    let Some(place) = vector_ids_in_list(list, dimensions).position(|other| other == id) else { return false };
+    let (bytes, last) = (block_bytes(dimensions), vector_ids_in_list(list, dimensions).count() - 1);
     let bytes_of = |entry: usize| {
-        let (start, at) = (entry / BLOCK_ENTRIES * bytes, entry % BLOCK_ENTRIES);
+        let (start, at) = (entry / VECTORS_PER_BLOCK * bytes, entry % VECTORS_PER_BLOCK);
         let head = (4 * at..BLOCK_HEADER_BYTES).step_by(HEADER_COLUMN_BYTES).flat_map(|first| first..first + 4);
-        head.chain((BLOCK_HEADER_BYTES + at..bytes).step_by(BLOCK_ENTRIES)).map(move |byte| start + byte)
+        head.chain((BLOCK_HEADER_BYTES + at..bytes).step_by(VECTORS_PER_BLOCK)).map(move |byte| start + byte)
     };
     for (to, from) in bytes_of(place).zip(bytes_of(last)) {
         list[to] = list[from];
         list[from] = u8::MAX;
     }
-    list.truncate(last.div_ceil(BLOCK_ENTRIES) * bytes);
+    list.truncate(last.div_ceil(VECTORS_PER_BLOCK) * bytes);
     true
 }
 
 /// Raises every distance estimate for an IVF list entry by `amount`, by adding it to the estimate's stored constant term (`base`).
 pub(crate) fn add_distance_bias(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
-    let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + HEADER_COLUMN_BYTES..];
-    let base = &mut bases.as_chunks_mut().0[entry % BLOCK_ENTRIES];
+    let bases = &mut list[entry / VECTORS_PER_BLOCK * block_bytes(dimensions) + HEADER_COLUMN_BYTES..];
+    let base = &mut bases.as_chunks_mut().0[entry % VECTORS_PER_BLOCK];
     *base = (f32::from_le_bytes(*base) + amount).to_le_bytes();
 }
 
@@ -102,7 +103,7 @@ impl ListWriter {
     pub fn push(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>) {
         let bytes = block_bytes(self.rotated_centroid.len());
         let last = list.rchunks_exact(bytes).next();
-        let free = last.and_then(|block| (0..BLOCK_ENTRIES).find(|&entry| id_at(block, entry).is_none()));
+        let free = last.and_then(|block| (0..VECTORS_PER_BLOCK).find(|&entry| id_at(block, entry).is_none()));
         if free.is_none() {
             list.resize(list.len() + bytes, u8::MAX);
         }
@@ -111,7 +112,7 @@ impl ListWriter {
     }
 
     /// Appends a vector's 1-bit entry to `list`, and a second quantization bit per element to `refinements`.
-    pub fn push_with_refinement(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
+    pub fn push_with_two_bit_code(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
         let ListWriter { metric, rotated_centroid, residual, scratch, .. } = self;
         dispatch!(Level::new(), simd => Refinement::encode_residual(simd, (residual, rotated_centroid), *metric, scratch, refinements));
@@ -123,7 +124,7 @@ impl ListWriter {
         residual.clone_from(negated_centroid);
         code.add_scaled_to(residual, 1.0);
         apply_random_rotation(simd, residual, scratch);
-        let [base, factor] = metric.distance_coefficients(
+        let [base, factor] = metric.distance_estimate_coefficients(
             deterministic_zip_sum(residual, residual, |a, b| a * b),
             deterministic_zip_sum(residual, residual, |a, _| a.abs()),
             deterministic_zip_sum(residual, rotated_centroid, |a, b| if a > 0.0 { b } else { -b }),
@@ -132,10 +133,10 @@ impl ListWriter {
         for (column, word) in head.chunks_mut(HEADER_COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
             column.as_chunks_mut().0[entry] = word.to_le_bytes();
         }
-        for (numbers, rows) in residual.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * BLOCK_ENTRIES)) {
+        for (numbers, rows) in residual.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * VECTORS_PER_BLOCK)) {
             let signs = f32x16::load_array_ref(simd, numbers).simd_gt(0.0).to_bitmask();
             rows[entry] = signs as u8;
-            rows[BLOCK_ENTRIES + entry] = (signs >> 8) as u8;
+            rows[VECTORS_PER_BLOCK + entry] = (signs >> 8) as u8;
         }
     }
 }
@@ -214,7 +215,7 @@ impl LookupTables {
         }
         let second = (sum as f32 - self.zero_point_sum()) * self.step;
         (
-            refinement.distance_offset(product, second),
+            refinement.distance_relative_to_centroid(product, second),
             refinement.distance_std_dev(squares, self.quantization_variance()),
         )
     }

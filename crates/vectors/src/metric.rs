@@ -28,7 +28,12 @@ impl Metric {
     /// of the residual, which is the vector minus its centroid. `with_residual` and `with_centroid` are the quantized residual's dot
     /// products with the exact residual and with the centroid.
     #[inline(always)]
-    pub(crate) fn distance_coefficients(self, squares: f32, with_residual: f32, with_centroid: f32) -> [f32; 2] {
+    pub(crate) fn distance_estimate_coefficients(
+        self,
+        squares: f32,
+        with_residual: f32,
+        with_centroid: f32,
+    ) -> [f32; 2] {
         let factor = squares / with_residual.max(f32::MIN_POSITIVE);
         // Including `with_centroid` makes the estimate's error scale with the query's distance from the centroid, not with the query's
         // norm.

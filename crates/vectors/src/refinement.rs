@@ -57,7 +57,7 @@ impl Refinement<'_> {
             (signs + are_above.select(one, -one) * SECOND_BIT_WEIGHT).store_slice(rounded);
             out.extend((are_above.to_bitmask() as u16).to_le_bytes());
         }
-        let head = metric.distance_coefficients(
+        let head = metric.distance_estimate_coefficients(
             squares,
             deterministic_zip_sum(rounded, residual, |a, b| a * b),
             deterministic_zip_sum(rounded, centroid, |a, b| a * b),
@@ -75,11 +75,11 @@ impl Refinement<'_> {
 
     /// Estimates how much farther the query is from this vector than from its centroid. Each element is quantized to two bits, read as ±1:
     /// `first` is the query's dot product with all first bits, and `second` with all second bits.
-    pub(crate) fn distance_offset(&self, first: f32, second: f32) -> f32 {
+    pub(crate) fn distance_relative_to_centroid(&self, first: f32, second: f32) -> f32 {
         self.base - self.factor * (first + SECOND_BIT_WEIGHT * second)
     }
 
-    /// Returns the standard deviation of the estimate from `distance_offset`. `squares` is the query's squared distance from the centroid
+    /// Returns the standard deviation of the estimate from `distance_relative_to_centroid`. `squares` is the query's squared distance from the centroid
     /// or, for the inner product metric, the query's squared norm. `rounding` is the variance that the quantized lookup tables add to a dot
     /// product.
     pub(crate) fn distance_std_dev(&self, squares: f32, rounding: f32) -> f32 {
@@ -115,7 +115,7 @@ mod tests {
             crate::cluster_codes(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centroid;
         let (mut writer, mut list, mut refinements) = (ListWriter::new(&centroid, metric), Vec::new(), Vec::new());
         for (id, code) in (0..).zip(&codes) {
-            writer.push_with_refinement(id, code, &mut list, &mut refinements);
+            writer.push_with_two_bit_code(id, code, &mut list, &mut refinements);
         }
         [centroid, list, refinements]
     }
@@ -130,7 +130,7 @@ mod tests {
                 let mut scan = IvfScan::new(&query, metric, SearchGoal::Nearest { count: VECTORS as usize, effort: 4 });
                 scan.add_centroids(0, &centroid);
                 scan.next_list();
-                scan.read_list(&list, &mut |_| true);
+                scan.scan_ivf_list(&list, &mut |_| true);
                 scan
             });
             let gap = |Candidate { id, low, .. }| {

@@ -13,22 +13,22 @@ use fearless_simd::{Level, dispatch};
 
 use crate::codes::{Code, DistanceEstimator, code_bytes};
 use crate::kernels::prefetch;
-use crate::list::{BLOCK_ENTRIES, BlockEstimates, LookupTables, block_bytes, id_at};
+use crate::list::{BlockEstimates, LookupTables, VECTORS_PER_BLOCK, block_bytes, id_at};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
 use crate::top_k::{SortableF32, TopK};
 
 /// A scan tracks at least this many nearest entries, even if the query asks for fewer. Early stopping watches that set for improvements,
 /// and a smaller set would change too rarely.
-const TOP_K_MIN: usize = 10;
+const TRACKED_NEIGHBOURS_MIN: usize = 10;
 /// Keeps a search of a small index from stopping too early. A search stops early only after reading at least `effort * sqrt(lists)` blocks
 /// without finding a nearer vector, where `lists` is the number of IVF lists but no less than this value.
-const EARLY_STOP_LIST_COUNT_MIN: usize = 64;
+const EARLY_STOP_ASSUMED_LISTS_MIN: usize = 64;
 /// The longer a vector search kept finding nearer vectors, the longer it continues before giving up. Each block read before the last such
 /// find adds this value times `sqrt(effort)` further blocks.
 const EARLY_STOP_PATIENCE_GROWTH: f32 = 0.15;
 /// To estimate what fraction of vectors pass the query's filter, a search tests one vector per this many blocks.
-const FILTER_SAMPLE_INTERVAL_BLOCKS: usize = 4;
+const BLOCKS_PER_SELECTIVITY_SAMPLE: usize = 4;
 /// Lists are probed in order of centroid distance plus this fraction of the cluster's squared radius, since a wide
 /// cluster's members are farther away than its centroid. The value was tuned on text and image embeddings.
 const CLUSTER_RADIUS_PENALTY: f64 = 0.35;
@@ -40,8 +40,8 @@ const KNN_EFFORT_PER_RANGE_EPSILON: f64 = 3000.0;
 const SEARCH_EFFORT_MAX: f32 = 1e9;
 /// How many blocks ahead a search prefetches, since a large index does not fit in the CPU cache. The next constant does the same for
 /// centroids.
-pub(crate) const PREFETCH_BLOCKS: usize = 3;
-const PREFETCH_CENTROIDS: usize = 6;
+pub(crate) const PREFETCH_DISTANCE_BLOCKS: usize = 3;
+const PREFETCH_DISTANCE_CENTROIDS: usize = 6;
 
 /// The kind of search: k nearest neighbours, or all vectors within a radius.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +106,7 @@ struct Centroid {
 /// Returns the amount that a search adds to a centroid's distance so that it probes wide clusters later. The amount does not depend on the
 /// query.
 #[inline(always)]
-pub(crate) fn radius_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
+pub(crate) fn wide_cluster_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
     let spread = CLUSTER_RADIUS_PENALTY * centroid.error * centroid.error;
     match metric {
         Metric::L2 => spread,
@@ -137,7 +137,7 @@ struct EarlyStopping {
 impl EarlyStopping {
     fn should_stop(&self) -> bool {
         let stalled = (self.blocks - self.last_improved_at) as f32;
-        let least = self.effort * (self.lists.max(EARLY_STOP_LIST_COUNT_MIN) as f32).sqrt();
+        let least = self.effort * (self.lists.max(EARLY_STOP_ASSUMED_LISTS_MIN) as f32).sqrt();
         // With a selective filter, the matches may all be in unread lists. So the second condition delays stopping if few vectors have
         // passed the filter.
         stalled >= least + EARLY_STOP_PATIENCE_GROWTH * self.effort.sqrt() * self.last_improved_at as f32
@@ -193,7 +193,7 @@ impl IvfScan {
             stopping: EarlyStopping { effort, ..EarlyStopping::default() },
             deviations: confidence_margin_std_devs(effort),
             radius,
-            best: TopK::new(count.max(TOP_K_MIN)),
+            best: TopK::new(count.max(TRACKED_NEIGHBOURS_MIN)),
             count,
             near: Vec::new(),
         }
@@ -221,7 +221,7 @@ impl IvfScan {
     /// search.
     pub fn add_centroids(&mut self, source: u32, centroids: &[u8]) {
         let codes = centroids.chunks_exact(code_bytes(self.dimensions()));
-        self.add_to_list_count(codes.len());
+        self.add_to_total_ivf_lists(codes.len());
         self.rank_and_enqueue_centroids(&Vec::from_iter((0..).map(|number| ListId { source, number }).zip(codes)));
     }
 
@@ -229,16 +229,16 @@ impl IvfScan {
         self.estimator.query.elements.len()
     }
 
-    pub(crate) fn add_to_list_count(&mut self, count: usize) {
+    pub(crate) fn add_to_total_ivf_lists(&mut self, count: usize) {
         self.stopping.lists += count;
     }
 
     pub(crate) fn rank_and_enqueue_centroids(&mut self, centroids: &[(ListId, &[u8])]) {
         let mut added = Vec::with_capacity(centroids.len());
         dispatch!(Level::new(), simd => for (at, &(list, code)) in centroids.iter().enumerate() {
-            prefetch(simd, centroids.get(at + PREFETCH_CENTROIDS).map_or(&[], |later| later.1));
+            prefetch(simd, centroids.get(at + PREFETCH_DISTANCE_CENTROIDS).map_or(&[], |later| later.1));
             let code = Code::new(code);
-            let (distance, rank) = self.distance_and_rank(simd, code);
+            let (distance, rank) = self.centroid_distance_and_priority(simd, code);
             added.push(Reverse(SortableF32::from_f32(rank).pack_with_index(self.centroids.len())));
             self.centroids.push(Centroid { list, distance, step: code.step as f32, error: code.error as f32 });
         });
@@ -248,9 +248,9 @@ impl IvfScan {
     /// Returns the query's distance to a centroid, and that distance adjusted for the cluster's radius. The search reads IVF lists in order
     /// of the adjusted distance.
     #[inline(always)]
-    pub(crate) fn distance_and_rank<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
+    pub(crate) fn centroid_distance_and_priority<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
         let DistanceEstimator { metric, query, .. } = &self.estimator;
-        let spread = radius_penalty(centroid, *metric);
+        let spread = wide_cluster_penalty(centroid, *metric);
         let (distance, penalty) = match metric {
             Metric::L2 => (query.squared_distance(simd, centroid), spread),
             Metric::Cosine => (query.squared_distance(simd, centroid) / 2.0, spread),
@@ -267,7 +267,7 @@ impl IvfScan {
         (self.radius.is_some() || self.best.is_full()) && self.stopping.should_stop()
     }
 
-    /// The next IVF list to pass to [`IvfScan::read_list`]. `None` if the scan stops early, or has read all lists.
+    /// The next IVF list to pass to [`IvfScan::scan_ivf_list`]. `None` if the scan stops early, or has read all lists.
     pub fn next_list(&mut self) -> Option<ListId> {
         if self.can_stop_early() {
             return None;
@@ -284,30 +284,36 @@ impl IvfScan {
 
     /// Scans all or part of the IVF list that [`IvfScan::next_list`] returned. The scan calls the id filter `admits` for each entry within
     /// the pruning threshold. It also calls `admits` for one entry in 64, to estimate the filter's selectivity.
-    pub fn read_list(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
+    pub fn scan_ivf_list(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         self.read_and_prefetch(list, &[], admits);
     }
 
     /// Scans the entries of `list` with the id filter `admits`, and prefetches the start of `following`, the list expected next.
     pub fn read_and_prefetch(&mut self, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        dispatch!(Level::new(), simd => self.read_blocks(simd, list, following, admits));
+        dispatch!(Level::new(), simd => self.scan_list_blocks(simd, list, following, admits));
     }
 
     #[inline(always)]
-    fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
+    fn scan_list_blocks<S: Simd>(
+        &mut self,
+        simd: S,
+        list: &[u8],
+        following: &[u8],
+        admits: &mut dyn FnMut(u32) -> bool,
+    ) {
         let centroid @ Centroid { list: ListId { source, .. }, distance, .. } = self.centroids[self.current as usize];
         let (squares, rounding) = self.distance_error_terms(centroid);
         let deviation = self.tables.estimate_error_std_dev(squares);
         let bytes = block_bytes(self.dimensions());
         for (at, block) in list.chunks_exact(bytes).enumerate() {
-            let ahead = (at + PREFETCH_BLOCKS) * bytes;
+            let ahead = (at + PREFETCH_DISTANCE_BLOCKS) * bytes;
             let later = if ahead < list.len() { list.get(ahead..) } else { following.get(ahead - list.len()..) };
             prefetch(simd, later.and_then(|later| later.get(..bytes)).unwrap_or_default());
             self.stopping.blocks += 1;
-            if self.stopping.blocks.is_multiple_of(FILTER_SAMPLE_INTERVAL_BLOCKS)
+            if self.stopping.blocks.is_multiple_of(BLOCKS_PER_SELECTIVITY_SAMPLE)
                 && id_at(block, 0).is_some_and(&mut *admits)
             {
-                self.stopping.admitted_blocks += FILTER_SAMPLE_INTERVAL_BLOCKS;
+                self.stopping.admitted_blocks += BLOCKS_PER_SELECTIVITY_SAMPLE;
             }
             let BlockEstimates { offsets, factors, products } = self.tables.estimate_block_distances(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
@@ -318,7 +324,8 @@ impl IvfScan {
                 let entry = near.trailing_zeros() as usize;
                 near &= near - 1;
                 if let Some(id) = id_at(block, entry).filter(|&id| admits(id)) {
-                    let (candidate, place) = (Candidate { source, id, low: lows[entry] }, at * BLOCK_ENTRIES + entry);
+                    let (candidate, place) =
+                        (Candidate { source, id, low: lows[entry] }, at * VECTORS_PER_BLOCK + entry);
                     self.near.push(RefinableCandidate {
                         candidate,
                         centroid: self.current,

@@ -622,7 +622,7 @@ impl Machine {
     /// The entry as of which it has dropped its replica of a range, if it has the tombstone of that.
     pub fn dropped_at(&self, range: RangeId) -> Option<LogIndex> {
         let tombstone = self.record(&local::retired_key(range))?;
-        Some(dstore_node::Tombstone::decode(&tombstone).departed_at()?.index)
+        Some(dstore_node::Tombstone::decode(&tombstone).moved_away_at_entry()?.index)
     }
 
     /// Has its node write what the engine lacks, since an idle node keeps that in memory.

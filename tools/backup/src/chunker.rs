@@ -15,7 +15,7 @@ use siphasher::sip::SipHasher13;
 use crate::chunk::ChunkId;
 use crate::error::StoreError;
 use crate::files::lock;
-use crate::manifest::encode_first_key;
+use crate::manifest::encode_chunk_first_key;
 use crate::store::Store;
 
 /// The target average size of a backup chunk. Larger chunks would rarely stay unchanged between backups under scattered writes, and smaller
@@ -98,7 +98,7 @@ impl Stage for Chunker {
         self.add_record_to_progress(key, value);
         let before = self.records.len();
         if before == 0 {
-            lock(&self.progress).starts.push(encode_first_key(key));
+            lock(&self.progress).starts.push(encode_chunk_first_key(key));
         }
         Records::push(&mut self.records, key, value);
         if self.records.len() >= CHUNK_BYTES_MAX || is_chunk_boundary(key, self.records.len() - before) {

@@ -10,16 +10,16 @@ const WINDOW_LOG_MAX: u32 = 23;
 pub(crate) const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
 /// The maximum size of a stored file. It leaves room for `DECOMPRESSED_BYTES_MAX` of incompressible data, plus a few MiB of earlier log
 /// entries in the same file.
-pub(crate) const FILE_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX + (16 << 20);
+pub(crate) const COMPRESSED_FILE_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX + (16 << 20);
 
 /// Compresses bytes. Refuses input above `DECOMPRESSED_BYTES_MAX`, which could not be read back.
 pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    check_size(bytes.len() as u64, DECOMPRESSED_BYTES_MAX)?;
+    check_file_size_limit(bytes.len() as u64, DECOMPRESSED_BYTES_MAX)?;
     zstd::bulk::compress(bytes, ZSTD_LEVEL)
 }
 
 pub(crate) fn decompress(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {
-    check_size(zstd::zstd_safe::get_frame_content_size(packed).ok().flatten().unwrap_or(0), bytes_max)?;
+    check_file_size_limit(zstd::zstd_safe::get_frame_content_size(packed).ok().flatten().unwrap_or(0), bytes_max)?;
     let mut decoder = zstd::Decoder::with_buffer(packed)?;
     decoder.window_log_max(WINDOW_LOG_MAX)?;
     read_at_most(decoder, bytes_max)
@@ -29,10 +29,10 @@ pub(crate) fn decompress(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {
 pub(crate) fn read_at_most(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    check_size(bytes.len() as u64, bytes_max).map(|()| bytes)
+    check_file_size_limit(bytes.len() as u64, bytes_max).map(|()| bytes)
 }
 
-pub(crate) fn check_size(bytes: u64, bytes_max: u64) -> io::Result<()> {
+pub(crate) fn check_file_size_limit(bytes: u64, bytes_max: u64) -> io::Result<()> {
     if bytes > bytes_max {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it has more than {bytes_max} bytes")));
     }

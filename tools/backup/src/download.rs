@@ -68,12 +68,12 @@ impl BackupDownload {
             match added {
                 Ok(false) => {}
                 Ok(true) => break,
-                Err(error) => return Err(prefer_store_error(&progress, error)),
+                Err(error) => return Err(recorded_store_error_or(&progress, error)),
             }
             watch()?;
             self.throttle(chunk.len());
         }
-        let sum = install.finish(&[]).map_err(|error| prefer_store_error(&progress, error))?;
+        let sum = install.finish(&[]).map_err(|error| recorded_store_error_or(&progress, error))?;
         let mut progress = lock(&progress);
         let spans = spans.iter().map(|span| [to_hex(&span.start), to_hex(&span.end)]);
         Ok(RangeBackup {
@@ -105,6 +105,6 @@ impl BackupDownload {
 
 /// Returns the root cause of a failed download. That is the error from writing a chunk to the backup store if `progress` has one, and
 /// `error` otherwise.
-fn prefer_store_error(progress: &Mutex<ChunkProgress>, error: impl Into<anyhow::Error>) -> anyhow::Error {
+fn recorded_store_error_or(progress: &Mutex<ChunkProgress>, error: impl Into<anyhow::Error>) -> anyhow::Error {
     lock(progress).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
 }

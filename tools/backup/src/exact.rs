@@ -131,7 +131,7 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read or is damaged, or `take` has failed.
-    pub fn replay_split_at_timestamp<E: From<StoreError>>(
+    pub fn replay_writes_around_cutoff<E: From<StoreError>>(
         &self,
         backup: &Manifest,
         end: Stamp,
@@ -145,11 +145,11 @@ impl Store {
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
         let mut divider = CutoffWriteSplitter { end, spans, prepared: BTreeMap::new() };
-        let route = self.plan_replay_to_point_after(backup, end.ms())?;
+        let route = self.plan_replay_past_time(backup, end.ms())?;
         self.replay::<E>((backup, &route), |range, entry| {
             take(divider.split_entry_at_cutoff(range, entry).map_err(damaged)?)
         })?;
-        let settlement = self.resolve_transactions((backup, &route))?;
+        let settlement = self.plan_transaction_resolution((backup, &route))?;
         for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
             let stamp = Stamp::from_u64(part.assumptions.stamp);
             if stamp < end {
@@ -166,13 +166,13 @@ impl Store {
 
     /// Plans a replay of the log archive up to a restore point, soon after `time_ms`, at which all ranges are consistent. If there is no
     /// such restore point, the plan goes as far as the archive has no gap.
-    pub(crate) fn plan_replay_to_point_after(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
+    pub(crate) fn plan_replay_past_time(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
         let whole = self.plan_replay_until_gap(backup, u64::MAX)?;
-        let Some(last_ms) = whole.last_complete_point_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
+        let Some(last_ms) = whole.last_complete_restore_point_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
         let mut ahead_ms = RESTORE_POINT_LOOK_AHEAD_MS;
         while ahead_ms < last_ms - time_ms {
             let route = self.plan_replay_until_gap(backup, time_ms + ahead_ms)?;
-            if route.last_complete_point_ms() > Some(time_ms) {
+            if route.last_complete_restore_point_ms() > Some(time_ms) {
                 return Ok(route);
             }
             ahead_ms = ahead_ms.saturating_mul(4);

@@ -24,7 +24,7 @@ use dstore_resp::Reply;
 use self::points::MultiRangeArchiverState;
 pub use self::resumption::ArchiveResumePosition;
 use self::single_range::SingleRangeArchiver;
-use crate::archive::{ArchiveWriter, MultiRangeWriter};
+use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_reply};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -40,7 +40,7 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// After a stop request, failed attempts are still retried for this time, which is enough for an election.
 const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// While the cluster is idle, an empty batch of entries is archived at this interval, to record that the archive is still up to date.
-const IDLE_FRAME_INTERVAL_MS: u64 = 10_000;
+const IDLE_HEARTBEAT_INTERVAL_MS: u64 = 10_000;
 /// Reading the log pauses while the upload backlog exceeds this size.
 const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 /// After a stop request, the archiver abandons its remaining uploads if none succeeds within this time. It also abandons them after
@@ -98,7 +98,7 @@ pub fn run_log_archiver(
     let files = place.open(false)?;
     let tail = if backup.uses_restore_points() {
         ArchiverState::Ranges(Box::new(MultiRangeArchiverState::new(MultiRangeArchiver::new(
-            MultiRangeWriter::begin(files, backup)?,
+            MultiRangeArchiveWriter::begin(files, backup)?,
             backup.restore_point(),
         ))))
     } else {
@@ -138,9 +138,13 @@ fn run_archiver_from_state(
             Err(error) if has_error_code(&error, LOG_GONE_ERROR_CODE) => {
                 session.deprioritize_node(&node);
                 let is_new = lacking.insert((node.clone(), end));
-                if is_new { session.record_failure(&node, Err(error)) } else { Ok(Some(ArchiverOutcome::Lost)) }
+                if is_new {
+                    session.count_node_failure_on_error(&node, Err(error))
+                } else {
+                    Ok(Some(ArchiverOutcome::Lost))
+                }
             }
-            Err(error) => session.record_failure(&node, Err(error)),
+            Err(error) => session.count_node_failure_on_error(&node, Err(error)),
         }
     });
     // Store the entries that were read, also after an error.
@@ -210,7 +214,7 @@ impl BackupSession<'_> {
             && let spare = &mut *lock(&slot)
             && let Some(client) = spare
         {
-            let followed = self.follow_all_ranges((client, cluster), points, control);
+            let followed = self.archive_logs_of_all_ranges((client, cluster), points, control);
             if followed.as_ref().is_err_and(|error| !is_error_reply(error)) {
                 *spare = None;
             }
@@ -219,8 +223,8 @@ impl BackupSession<'_> {
         let (node, id, mut client) = self.connect()?;
         let followed = match tail {
             _ if id != cluster => Err(WrongCluster.into()),
-            ArchiverState::Range(log) => self.follow_single_range(&mut client, log, control),
-            ArchiverState::Ranges(points) => self.follow_all_ranges((&mut client, cluster), points, control),
+            ArchiverState::Range(log) => self.archive_single_range_log(&mut client, log, control),
+            ArchiverState::Ranges(points) => self.archive_logs_of_all_ranges((&mut client, cluster), points, control),
         };
         Ok((node, followed))
     }

@@ -14,11 +14,11 @@ use anyhow::{anyhow, ensure};
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::snapshot::Records;
 
-use crate::archive::{ArchiveWriter, MultiRangeWriter};
+use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::connection::has_error_code;
 use crate::log_source::{ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
-use crate::point::{LastLogEntryTerm, LogIndexes, RestorePoint, advance_log_indexes, range_absorbed_by};
+use crate::point::{LastLogEntryTerm, LastLogIndexByRange, RestorePoint, advance_log_indexes, range_absorbed_by};
 use crate::store::Store;
 use crate::transactions::TransactionTracker;
 
@@ -26,9 +26,9 @@ use crate::transactions::TransactionTracker;
 /// the caller may retry with any later restore point.
 #[derive(Debug)]
 pub(crate) struct MultiRangeArchiver {
-    pub(crate) sequence: MultiRangeWriter,
+    pub(crate) sequence: MultiRangeArchiveWriter,
     /// The last archived log index of each range that exists at the end of the archive.
-    reached: LogIndexes,
+    reached: LastLogIndexByRange,
     terms: BTreeMap<u64, LastLogEntryTerm>,
     /// The time of the newest archived write.
     written_ms: u64,
@@ -73,7 +73,7 @@ enum LogReadLimit {
 }
 
 impl MultiRangeArchiver {
-    pub(crate) fn new(sequence: MultiRangeWriter, backup: RestorePoint) -> MultiRangeArchiver {
+    pub(crate) fn new(sequence: MultiRangeArchiveWriter, backup: RestorePoint) -> MultiRangeArchiver {
         let (reached, terms) = (backup.indexes.clone(), backup.terms.clone());
         MultiRangeArchiver {
             sequence,
@@ -94,8 +94,9 @@ impl MultiRangeArchiver {
         make_room: impl Fn(&ArchiveWriter),
     ) -> anyhow::Result<MultiRangeArchiver> {
         let route = store.plan_replay_until_gap(backup, u64::MAX)?;
-        let complete = route.last_complete_point().cloned().unwrap_or_else(|| backup.restore_point());
-        let sequence = MultiRangeWriter::begin_at(store.location().open(false)?, &backup.cluster, &complete)?;
+        let complete = route.last_complete_restore_point().cloned().unwrap_or_else(|| backup.restore_point());
+        let sequence =
+            MultiRangeArchiveWriter::begin_at_restore_point(store.location().open(false)?, &backup.cluster, &complete)?;
         let mut logs = MultiRangeArchiver::new(sequence, complete.clone());
         let Some(end) = route.last_restore_point().filter(|end| !end.is_complete()) else { return Ok(logs) };
         logs.reached = store.replay_last_segment(&complete, &route, |at, payload, entry| {
@@ -139,11 +140,11 @@ impl MultiRangeArchiver {
                 source.commit_position(end)?;
             }
         }
-        let next = |reached: &LogIndexes| {
+        let next = |reached: &LastLogIndexByRange| {
             point.indexes.iter().find(|(range, index)| reached.get(range).is_some_and(|last| last < index))
         };
         while let Some((&range, &index)) = next(&self.reached) {
-            self.archive_range_to((range, index), LogReadLimit::All, &mut BTreeSet::new(), source)?;
+            self.archive_range_to_index((range, index), LogReadLimit::All, &mut BTreeSet::new(), source)?;
         }
         ensure!(self.reached.keys().eq(point.indexes.keys()), "its logs do not lead to the ranges that it has");
         Ok(())
@@ -171,19 +172,19 @@ impl MultiRangeArchiver {
         let (mut lag, mut visited) = (LaggingRanges::default(), 0);
         // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
         while let Some((&range, _)) = self.reached.range(visited + 1..).next() {
-            self.archive_committed_of_range(range, LogReadLimit::All, &mut lag, source)?;
+            self.archive_range_to_commit_index(range, LogReadLimit::All, &mut lag, source)?;
             visited = range;
         }
         let mut exhausted = BTreeSet::new();
         loop {
             let is_readable = |range: &u64| self.reached.contains_key(range) && !exhausted.contains(range);
             let Some(range) = self.transactions.ranges_with_awaited_records().find(is_readable) else { return Ok(lag) };
-            self.archive_committed_of_range(range, LogReadLimit::Awaited, &mut lag, source)?;
-            exhausted.extend(self.transactions.awaits_record_from(range).then_some(range));
+            self.archive_range_to_commit_index(range, LogReadLimit::Awaited, &mut lag, source)?;
+            exhausted.extend(self.transactions.awaits_txn_record_from_range(range).then_some(range));
         }
     }
 
-    fn archive_committed_of_range(
+    fn archive_range_to_commit_index(
         &mut self,
         range: u64,
         extent: LogReadLimit,
@@ -193,7 +194,7 @@ impl MultiRangeArchiver {
         let Some(end) = self.archived_log_end(range) else { return Ok(()) };
         let read = source.commit_position(end).and_then(|tip| {
             lag.leaderless.extend((!tip.has_leader).then_some(range));
-            self.archive_range_to((range, tip.index), extent, &mut BTreeSet::new(), source)
+            self.archive_range_to_index((range, tip.index), extent, &mut BTreeSet::new(), source)
         });
         match read {
             Err(error)
@@ -210,7 +211,7 @@ impl MultiRangeArchiver {
 
     /// Archives a range's log up to the index `goal`, and recursively the log of each range that is merged into it. `waiting` holds the
     /// ranges on the recursion stack, to detect cycles.
-    fn archive_range_to(
+    fn archive_range_to_index(
         &mut self,
         (range, goal): (u64, u64),
         extent: LogReadLimit,
@@ -231,7 +232,7 @@ impl MultiRangeArchiver {
                 let at = (range, u64::from_be_bytes(index.try_into()?));
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
                 if let Some(right) = entry.as_ref().and_then(range_absorbed_by) {
-                    self.archive_range_to(right, LogReadLimit::All, waiting, source)?;
+                    self.archive_range_to_index(right, LogReadLimit::All, waiting, source)?;
                     self.terms.remove(&right.0);
                 }
                 advance_log_indexes(&mut self.reached, at, entry.as_ref())
@@ -244,7 +245,7 @@ impl MultiRangeArchiver {
                     self.written_ms = self.written_ms.max(entry.last_stamp.ms());
                     self.transactions.track_entry(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
                 }
-                if extent == LogReadLimit::Awaited && !self.transactions.awaits_record_from(range) {
+                if extent == LogReadLimit::Awaited && !self.transactions.awaits_txn_record_from_range(range) {
                     break 'log;
                 }
             }
@@ -260,14 +261,14 @@ impl MultiRangeArchiver {
 
     /// Returns the ranges whose logs were not fully archived at the last restore point, each with the time up to which it is archived.
     /// Returns `None` if that restore point is consistent across all ranges.
-    pub(crate) fn lagging_range_times_ms(&self) -> Option<&BTreeMap<u64, u64>> {
+    pub(crate) fn lagging_ranges_archived_ms(&self) -> Option<&BTreeMap<u64, u64>> {
         self.last_point.behind.as_ref()
     }
 
     /// Whether the set of ranges whose logs are not fully archived has changed since the last restore point. Always true if that restore
     /// point was consistent across all ranges.
-    pub(crate) fn has_lag_changed(&self, lag: &LaggingRanges) -> bool {
-        self.lagging_range_times_ms()
+    pub(crate) fn have_lagging_ranges_changed(&self, lag: &LaggingRanges) -> bool {
+        self.lagging_ranges_archived_ms()
             .is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.contains(**range))))
     }
 
@@ -281,7 +282,7 @@ impl MultiRangeArchiver {
     /// Writes the current log positions to the archive as a partial restore point, at which the ranges may be inconsistent with each other.
     /// For each range in `lag`, it records the earlier time up to which that range is archived.
     pub(crate) fn add_partial_restore_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
-        let end_ms = |range: &u64| match self.lagging_range_times_ms().and_then(|behind| behind.get(range)) {
+        let end_ms = |range: &u64| match self.lagging_ranges_archived_ms().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
             None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
             // This new range's parent may lag, so use the last time up to which all ranges are archived.

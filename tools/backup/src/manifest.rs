@@ -70,18 +70,18 @@ pub struct RangeBackup {
     pub crc32c: u32,
     /// The ids of the chunk files that hold this range's snapshot, in key order.
     pub chunks: Vec<ChunkId>,
-    /// The first key of each chunk, truncated to `FIRST_KEY_BYTES_MAX` bytes and encoded in hexadecimal. Older releases neither write nor
+    /// The first key of each chunk, truncated to `CHUNK_FIRST_KEY_BYTES_MAX` bytes and encoded in hexadecimal. Older releases neither write nor
     /// read this field.
     #[serde(default)]
     pub starts: Vec<String>,
 }
 
 /// The manifest stores at most this many bytes of a chunk's first key.
-pub(crate) const FIRST_KEY_BYTES_MAX: usize = 48;
+pub(crate) const CHUNK_FIRST_KEY_BYTES_MAX: usize = 48;
 
 /// A chunk's first key as the manifest stores it: truncated, in hexadecimal.
-pub(crate) fn encode_first_key(key: &[u8]) -> String {
-    to_hex(&key[..key.len().min(FIRST_KEY_BYTES_MAX)])
+pub(crate) fn encode_chunk_first_key(key: &[u8]) -> String {
+    to_hex(&key[..key.len().min(CHUNK_FIRST_KEY_BYTES_MAX)])
 }
 
 /// The start and end keys of a span, in hexadecimal.
@@ -254,7 +254,7 @@ mod tests {
             bytes: 3,
             crc32c: 4,
             chunks: vec![ChunkId::from_records(b"records")],
-            starts: vec![encode_first_key(b"key")],
+            starts: vec![encode_chunk_first_key(b"key")],
         };
         Manifest {
             format: FORMAT_SINGLE_RANGE,

@@ -11,7 +11,7 @@ use dstore_range::{Entry, LocalDescriptor, SplitMergePhase};
 pub(crate) const INITIAL_LOG_INDEX: u64 = 1;
 
 /// Maps each range's id to the index of its last log entry.
-pub(crate) type LogIndexes = BTreeMap<u64, u64>;
+pub(crate) type LastLogIndexByRange = BTreeMap<u64, u64>;
 
 /// The Raft term of the last log entry that a restore point includes for a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl RestorePoint {
 
     /// Whether each range's log index in this restore point is at most its index in `later`. A range that appears in only one of the two is
     /// skipped. That is safe because the split or merge that created or removed it also advanced a range that appears in both.
-    pub(crate) fn is_at_or_before(&self, later: &LogIndexes) -> bool {
+    pub(crate) fn is_at_or_before(&self, later: &LastLogIndexByRange) -> bool {
         self.indexes.iter().all(|(range, index)| later.get(range).is_none_or(|later| index <= later))
     }
 }
@@ -125,7 +125,7 @@ pub(crate) fn range_created_by(entry: &Entry) -> Option<u64> {
 /// Advances a range's position in `indexes` by one entry, and adds or removes a range if the entry splits or merges.
 /// `entry` is none for an empty entry.
 pub(crate) fn advance_log_indexes(
-    indexes: &mut LogIndexes,
+    indexes: &mut LastLogIndexByRange,
     (range, index): (u64, u64),
     entry: Option<&Entry>,
 ) -> Result<(), String> {

@@ -22,9 +22,9 @@ use prost::Message as _;
 use crate::archive::ReplayPlan;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
-use crate::point::{INITIAL_LOG_INDEX, LogIndexes, RestorePoint, range_absorbed_by, range_created_by};
+use crate::point::{INITIAL_LOG_INDEX, LastLogIndexByRange, RestorePoint, range_absorbed_by, range_created_by};
 use crate::store::Store;
-use crate::transactions::{TransactionResolution, TransactionTracker, transaction_of};
+use crate::transactions::{TransactionResolution, TransactionTracker, transaction_id_of_record_op};
 
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct ConsistentLogPrefixes {
     pub settlement: TransactionResolution,
     /// The plan for replaying the archived logs from the backup to a restore point later than the time being restored.
     route: ReplayPlan,
-    first_late: LogIndexes,
+    first_late: LastLogIndexByRange,
 }
 
 /// The state of one scan over the log entries around the restore's target time. The scan finds the entries that the restore must leave out,
@@ -44,7 +44,7 @@ pub struct ConsistentLogPrefixes {
 #[derive(Default)]
 struct EntriesAfterCutoffScan {
     end: RestorePoint,
-    first_late: LogIndexes,
+    first_late: LastLogIndexByRange,
     /// The transactions whose timestamp is at or before the target time, but which have a Prepare entry that the restore leaves out. Later
     /// transactions need no tracking, because the restore leaves out all their Prepare entries.
     late_transactions: BTreeSet<Id>,
@@ -58,7 +58,7 @@ struct EntriesAfterCutoffScan {
 fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
     let mut records = Vec::new();
     for op in &entry.ops {
-        if let (Some(id), WriteOp::Put { value, .. }) = (transaction_of(op), op) {
+        if let (Some(id), WriteOp::Put { value, .. }) = (transaction_id_of_record_op(op), op) {
             let record =
                 Record::decode(value.clone()).map_err(|error| format!("transaction {id} is malformed: {error}"))?;
             records.push((id, record));
@@ -91,9 +91,13 @@ impl EntriesAfterCutoffScan {
     fn is_after_cutoff(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
         let lacks_seal = |(right, seal)| self.first_late.get(&right).is_some_and(|first| *first <= seal);
         // An entry that aborts a transaction may also hold other writes to the same keys. Do not mistake them for a commit.
-        let is_aborted =
-            |id| entry.ops.iter().any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_of(op) == Some(id));
-        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.transaction_starting_with(range, op));
+        let is_aborted = |id| {
+            entry
+                .ops
+                .iter()
+                .any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_id_of_record_op(op) == Some(id))
+        };
+        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.txn_whose_commit_starts_with(range, op));
         let mut finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
         entry.last_stamp.ms() > self.end.at_ms
             || self.first_late.contains_key(&range)
@@ -129,7 +133,7 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or is damaged.
-    pub fn consistent_log_prefixes(
+    pub fn find_consistent_log_prefixes(
         &self,
         (backup, before): (&Manifest, &ReplayPlan),
         at_ms: u64,
@@ -137,22 +141,22 @@ impl Store {
         if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()) >= at_ms {
             return Ok(None);
         }
-        let route = self.plan_replay_to_point_after(backup, at_ms)?;
+        let route = self.plan_replay_past_time(backup, at_ms)?;
         let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
         let mut start = backup.clone();
-        if before.last_complete_point_ms() > Some(backup.snapshot_time_ms()) {
+        if before.last_complete_restore_point_ms() > Some(backup.snapshot_time_ms()) {
             before.advance_manifest_positions(&mut start);
         }
         let mut pass =
-            self.rescan_until_exclusions_stable((&start, &self.plan_replay_until_gap(&start, end_ms)?), at_ms)?;
+            self.find_all_excluded_transactions((&start, &self.plan_replay_until_gap(&start, end_ms)?), at_ms)?;
         let settlement =
-            pass.resolve_open_transactions(self.resolve_transactions((backup, &route))?.unwrap_or_default());
+            pass.resolve_open_transactions(self.plan_transaction_resolution((backup, &route))?.unwrap_or_default());
         Ok(Some(ConsistentLogPrefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
     /// Repeats the scan of the log entries until it finds no more transactions to exclude from the restore. One scan is not enough, because
     /// the archive may store a transaction's commit in one range before its Prepare in another range.
-    fn rescan_until_exclusions_stable(
+    fn find_all_excluded_transactions(
         &self,
         (start, route): (&Manifest, &ReplayPlan),
         at_ms: u64,

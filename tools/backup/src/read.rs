@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use dstore_storage::snapshot::{Records, SpanSum};
 
 use crate::chunk::ChunkId;
-use crate::compression::FILE_BYTES_MAX;
+use crate::compression::COMPRESSED_FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::read_ahead::read_files_in_order;
@@ -27,7 +27,7 @@ pub struct VerificationTotals {
 /// An upper bound on the size of a range's chunks: all its records with their length fields, plus the overhead of compression.
 pub(crate) fn chunk_bytes_max(range: &RangeBackup) -> u64 {
     let bytes = range.records.saturating_mul(8).saturating_add(range.bytes);
-    bytes.saturating_add(bytes / 128).min(FILE_BYTES_MAX)
+    bytes.saturating_add(bytes / 128).min(COMPRESSED_FILE_BYTES_MAX)
 }
 
 impl Store {

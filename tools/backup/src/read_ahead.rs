@@ -26,14 +26,14 @@ pub(crate) fn read_files_in_order<N: Sync, E: From<StoreError>>(
         content => content.map(Some),
     };
     let mut turns = names.iter();
-    read_in_order(names, ahead, |content| {
+    read_ahead_in_order(names, ahead, |content| {
         let name = turns.next().expect("each name has one result");
         take(name, content.map_or_else(|| read(name, bytes_max), Ok)?)
     })
 }
 
 /// Reads all `names` with `read`, some of them ahead, and passes the results to `take` in order, until `take` returns `Break`.
-fn read_in_order<N: Sync, T: Send, R: Send, E: From<R>>(
+fn read_ahead_in_order<N: Sync, T: Send, R: Send, E: From<R>>(
     names: &[N],
     read: impl Fn(&N) -> Result<T, R> + Sync,
     mut take: impl FnMut(T) -> Result<ControlFlow<()>, E>,
@@ -65,7 +65,7 @@ mod tests {
         let names: Vec<usize> = (0..100).collect();
         let run = |until: usize, fails: usize| {
             let mut taken = Vec::new();
-            let result = read_in_order(
+            let result = read_ahead_in_order(
                 &names,
                 |name| {
                     read.fetch_add(1, Ordering::Relaxed);

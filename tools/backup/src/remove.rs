@@ -17,12 +17,12 @@ impl Store {
     ///
     /// A named backup does not exist, or the manifest of a remaining backup cannot be read.
     pub fn remove_backups(&self, names: &[String]) -> Result<u64, StoreError> {
-        let all = self.backup_names()?;
+        let all = self.list_backup_names()?;
         // Only the names are checked, so that a damaged backup can be removed too.
         if let Some(name) = names.iter().find(|name| !all.contains(name)) {
             return Err(StoreError::NoBackup { name: name.clone(), path: self.backend().display_path("") });
         }
-        let others = all.iter().filter(|other| !names.contains(other)).map(|other| self.manifest(other));
+        let others = all.iter().filter(|other| !names.contains(other)).map(|other| self.read_manifest(other));
         let others = others.collect::<Result<Vec<_>, _>>()?;
         let needed: BTreeSet<String> = others.iter().flat_map(Manifest::chunks).map(ChunkId::file_path).collect();
         names.iter().try_for_each(|name| self.backend().remove(&manifest_path(name)))?;
@@ -78,13 +78,13 @@ mod tests {
         fs::write(&unfinished, "").unwrap();
         store.commit_backup("1", &manifest(&[one, both])).unwrap();
         store.commit_backup("2", &manifest(&[both, other])).unwrap();
-        assert_eq!((store.backup_names().unwrap(), chunks(&store)), (vec!["1".to_owned(), "2".to_owned()], 4));
+        assert_eq!((store.list_backup_names().unwrap(), chunks(&store)), (vec!["1".to_owned(), "2".to_owned()], 4));
         drop(store);
         assert!(matches!(remove(scratch.path(), "3"), Err(StoreError::NoBackup { .. })));
         assert!(remove(scratch.path(), "1").unwrap() > 0);
         assert!(!unfinished.exists());
         let store = open(scratch.path(), AccessMode::Reads).unwrap();
-        assert_eq!((store.backup_names().unwrap(), chunks(&store)), (vec!["2".to_owned()], 2));
+        assert_eq!((store.list_backup_names().unwrap(), chunks(&store)), (vec!["2".to_owned()], 2));
         assert_eq!(store.get_chunk(&both).unwrap(), b"both");
     }
 

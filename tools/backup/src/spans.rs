@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::error::StoreError;
 use crate::hash::from_hex;
-use crate::manifest::{FIRST_KEY_BYTES_MAX, RangeBackup};
+use crate::manifest::{CHUNK_FIRST_KEY_BYTES_MAX, RangeBackup};
 use crate::read::chunk_bytes_max;
 use crate::read_ahead::{READ_AHEAD_BYTES_MAX, read_files_in_order};
 use crate::store::Store;
@@ -35,7 +35,7 @@ impl ChunkFirstKeys<'_> {
     }
 
     fn chunk_begins_before(&mut self, at: usize, key: &[u8]) -> Result<bool, StoreError> {
-        let decides = |start: &&Vec<u8>| start.len() != FIRST_KEY_BYTES_MAX || !key.starts_with(start);
+        let decides = |start: &&Vec<u8>| start.len() != CHUNK_FIRST_KEY_BYTES_MAX || !key.starts_with(start);
         if let Some(start) = self.known[at].as_ref().filter(decides) {
             return Ok(start[..] < *key);
         }
@@ -100,14 +100,14 @@ mod tests {
     use super::*;
     use crate::files::AccessMode;
     use crate::location::StoreLocation;
-    use crate::manifest::encode_first_key;
+    use crate::manifest::encode_chunk_first_key;
 
     #[test]
     fn a_span_is_found_with_whole_first_keys_with_cut_ones_and_without_any() {
         let scratch = tempfile::tempdir().unwrap();
         let store = Store::open(&StoreLocation::Directory(scratch.path().to_owned()), AccessMode::Adds).unwrap();
         for (prefix_bytes, has_starts, extra_chunks_max) in
-            [(1, true, 2), (FIRST_KEY_BYTES_MAX, true, 13), (1, false, 13)]
+            [(1, true, 2), (CHUNK_FIRST_KEY_BYTES_MAX, true, 13), (1, false, 13)]
         {
             let key = |number: u8| Bytes::from([vec![3; prefix_bytes], vec![number]].concat());
             let mut range =
@@ -118,7 +118,7 @@ mod tests {
                     Records::push(&mut chunk, &key(number), b"");
                 }
                 range.chunks.push(store.put_chunk(&chunk).unwrap().0);
-                range.starts.extend(has_starts.then(|| encode_first_key(&key(first))));
+                range.starts.extend(has_starts.then(|| encode_chunk_first_key(&key(first))));
             }
             for (start, end) in [(0, 1), (3, 5), (4, 8), (77, 130), (199, 255), (200, 255)] {
                 let mut found = Vec::new();

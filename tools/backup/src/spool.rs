@@ -28,10 +28,10 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// index within about 100 MB.
 const SPOOLED_BATCHES_MAX: usize = 1 << 20;
 /// If a node returns fewer bytes of log entries than this, the spool assumes that it has reached the end of the log.
-const FULL_BATCH_BYTES: usize = 64 << 10;
+const FULL_LOG_FETCH_BYTES_MIN: usize = 64 << 10;
 /// If the archiver copies all new log entries within this time, it has caught up with the cluster. The temporary file that buffered the
 /// logs during the backup is then dropped.
-const CAUGHT_UP_ROUND_TIME_MAX: Duration = Duration::from_secs(5);
+const CAUGHT_UP_POLL_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Creates a temporary file, and returns it with its size limit.
 type TempFileFactory = fn() -> std::io::Result<(File, u64)>;
@@ -46,7 +46,7 @@ pub struct Spool {
 }
 
 /// For each range, the position of the last log entry that was copied to the temporary file.
-pub(crate) enum SpooledLogPositions {
+pub(crate) enum LastSpooledPositions {
     SingleRange(ArchivedLogEnd),
     Ranges {
         ends: BTreeMap<u64, ArchivedLogEnd>,
@@ -68,7 +68,7 @@ impl Spool {
         &self,
         target: Target,
         cluster_id: &str,
-        mut ends: SpooledLogPositions,
+        mut ends: LastSpooledPositions,
     ) -> std::io::Result<()> {
         let Some(create_file) = self.create_file else { return Ok(()) };
         self.file.take();
@@ -87,13 +87,13 @@ impl Spool {
     }
 
     /// Takes the error, if any, that has stopped the copying of log entries to the temporary file.
-    pub(crate) fn take_failure(&self) -> Option<std::io::Error> {
+    pub(crate) fn take_spooling_error(&self) -> Option<std::io::Error> {
         lock(self.file.borrow().as_ref()?).failure.take()
     }
 
     /// Reads log entries that follow `end` from the temporary file. Returns the position of the last entry read and the entries, or `None`
     /// if there are none. The caller must check that no disaster recovery has since removed these entries from the cluster's log.
-    pub(crate) fn entries_after(&self, end: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
+    pub(crate) fn read_entries_after(&self, end: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
@@ -104,7 +104,7 @@ impl Spool {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);
             let was_read = std::mem::take(&mut file.was_read);
-            took < CAUGHT_UP_ROUND_TIME_MAX || (file.is_full && !was_read)
+            took < CAUGHT_UP_POLL_DURATION_MAX || (file.is_full && !was_read)
         });
     }
 }
@@ -113,12 +113,12 @@ fn spool_file_has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
     file.upgrade().is_some_and(|file| !lock(&file).is_full)
 }
 
-impl SpooledLogPositions {
+impl LastSpooledPositions {
     /// Builds the log positions after which entries are copied to the temporary file, for a cluster with several ranges. `indexes` maps
     /// each range id to a log index.
-    pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> SpooledLogPositions {
+    pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> LastSpooledPositions {
         let ends = indexes.iter().map(|(&range, &index)| (range, ArchivedLogEnd { range, index, term: 0 })).collect();
-        SpooledLogPositions::Ranges { ends, seals: BTreeMap::new() }
+        LastSpooledPositions::Ranges { ends, seals: BTreeMap::new() }
     }
 
     /// Copies log entries from one node into the temporary file. Stops when the connection fails, or when the file is full or has been
@@ -145,8 +145,8 @@ impl SpooledLogPositions {
 
     fn next_range_log_end(&self, range: u64) -> Option<ArchivedLogEnd> {
         match self {
-            SpooledLogPositions::SingleRange(end) => Some(*end).filter(|end| end.range >= range),
-            SpooledLogPositions::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
+            LastSpooledPositions::SingleRange(end) => Some(*end).filter(|end| end.range >= range),
+            LastSpooledPositions::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
         }
     }
 
@@ -158,11 +158,11 @@ impl SpooledLogPositions {
     ) -> anyhow::Result<()> {
         let save = |end, term, piece: &[u8]| lock(&*file.upgrade().context("it has ended")?).append(end, term, piece);
         let (ends, seals) = match self {
-            SpooledLogPositions::Ranges { ends, seals } => (ends, seals),
-            SpooledLogPositions::SingleRange(end) => loop {
+            LastSpooledPositions::Ranges { ends, seals } => (ends, seals),
+            LastSpooledPositions::SingleRange(end) => loop {
                 let (_, piece) = fetch_log_entries(client, "LOG", *end, Duration::ZERO)?;
                 *end = save(*end, end.term, &piece)?;
-                if piece.len() < FULL_BATCH_BYTES {
+                if piece.len() < FULL_LOG_FETCH_BYTES_MIN {
                     return Ok(());
                 }
             },

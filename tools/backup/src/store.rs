@@ -17,7 +17,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use crate::chunk::{CHUNKS_DIR, ChunkId};
-use crate::compression::{FILE_BYTES_MAX, check_size, compress, decompress};
+use crate::compression::{COMPRESSED_FILE_BYTES_MAX, check_file_size_limit, compress, decompress};
 use crate::error::{StoreError, io_error_context};
 use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock};
 use crate::location::StoreLocation;
@@ -25,7 +25,7 @@ use crate::manifest::Manifest;
 use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
 const FORMAT_FILE: &str = "FORMAT";
-const FORMAT_TEXT: &str = "dstore backup 1\n";
+const FORMAT_FILE_CONTENTS: &str = "dstore backup 1\n";
 pub(crate) const MANIFESTS_DIR: &str = "backups";
 const FORMAT_FILE_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a manifest: about four million chunks.
@@ -49,7 +49,7 @@ impl Store {
         let adds = purpose == AccessMode::Adds;
         let files = place.open(adds)?;
         match files.read(FORMAT_FILE, FORMAT_FILE_BYTES_MAX)? {
-            Some(text) if text == FORMAT_TEXT.as_bytes() => {}
+            Some(text) if text == FORMAT_FILE_CONTENTS.as_bytes() => {}
             Some(text) => {
                 let found = String::from_utf8_lossy(&text).trim().chars().take(80).collect();
                 return Err(StoreError::Format { path: files.display_path(""), found });
@@ -60,7 +60,7 @@ impl Store {
                 if !adds || !files.list("")?.iter().all(may_be) {
                     return Err(StoreError::NotAStore { path: files.display_path("") });
                 }
-                files.write(FORMAT_FILE, FORMAT_TEXT.into())?;
+                files.write(FORMAT_FILE, FORMAT_FILE_CONTENTS.into())?;
                 files.sync(&directory_name_set([""]))?;
             }
         }
@@ -92,7 +92,7 @@ impl Store {
     /// # Errors
     ///
     /// The directory of manifests cannot be listed.
-    pub fn backup_names(&self) -> Result<Vec<String>, StoreError> {
+    pub fn list_backup_names(&self) -> Result<Vec<String>, StoreError> {
         let names = self.files.list(MANIFESTS_DIR)?.into_iter().map(|backup| backup.file_name().to_owned());
         // File managers leave files such as `.DS_Store`.
         Ok(names.filter(|name| !name.starts_with('.')).collect())
@@ -103,7 +103,7 @@ impl Store {
     /// # Errors
     ///
     /// The backup does not exist, or its manifest is damaged.
-    pub fn manifest(&self, name: &str) -> Result<Manifest, StoreError> {
+    pub fn read_manifest(&self, name: &str) -> Result<Manifest, StoreError> {
         let file = manifest_path(name);
         // A name with a slash could escape to another directory.
         let text = if name.contains('/') { None } else { self.read_manifest_bytes(&file)? };
@@ -117,7 +117,7 @@ impl Store {
         &self,
         cluster_id: &str,
     ) -> Result<impl DoubleEndedIterator<Item = Result<(String, Manifest), StoreError>>, StoreError> {
-        Ok(self.backup_names()?.into_iter().filter_map(move |name| match self.manifest(&name) {
+        Ok(self.list_backup_names()?.into_iter().filter_map(move |name| match self.read_manifest(&name) {
             Ok(backup) => (backup.cluster_id() == cluster_id).then_some(Ok((name, backup))),
             Err(StoreError::Damaged { .. } | StoreError::NoBackup { .. }) => None,
             Err(error) => Some(Err(error)),
@@ -176,13 +176,13 @@ impl Store {
             }
             text = short.encode();
         }
-        check_size(text.len() as u64, MANIFEST_BYTES_MAX)
+        check_file_size_limit(text.len() as u64, MANIFEST_BYTES_MAX)
             .map_err(io_error_context("write", &self.files.display_path(&file)))?;
         self.check_lock()?;
         self.files.write(&file, text)?;
         self.files.sync(&directory_name_set([MANIFESTS_DIR, ""]))?;
         self.check_lock()?;
-        self.manifest(name).map(drop)
+        self.read_manifest(name).map(drop)
     }
 
     /// Compresses and stores a chunk, unless the store already has it. Returns the chunk's id and the number of bytes written.
@@ -208,7 +208,7 @@ impl Store {
     ///
     /// The chunk is missing or damaged, or cannot be read.
     pub fn get_chunk(&self, id: &ChunkId) -> Result<Vec<u8>, StoreError> {
-        self.get_chunk_with_limit(id, FILE_BYTES_MAX)
+        self.get_chunk_with_limit(id, COMPRESSED_FILE_BYTES_MAX)
     }
 
     /// Reads, decompresses and verifies a chunk. Fails if the file or the decompressed records exceed `bytes_max`.

@@ -28,13 +28,13 @@ use crate::log_source::{ArchivedLogEnd, fetch_commit_position};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
 use crate::point::RestorePoint;
-use crate::spool::{Spool, SpooledLogPositions};
+use crate::spool::{LastSpooledPositions, Spool};
 use crate::store::Store;
 
 /// Time without any progress after which the backup fails.
-pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a node to catch up with the leader's log.
-pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
 const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of consecutive checks that must find the cluster's log diverged from the archived log before the backup fails.
@@ -119,7 +119,7 @@ pub fn take_backup(
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<CompletedBackup> {
     let mut session = BackupSession::new(cluster, show);
-    let manifest = session.retry(PROGRESS_TIMEOUT, |session| {
+    let manifest = session.retry(BACKUP_STALL_TIMEOUT, |session| {
         let (node, cluster, mut client) = session.connect()?;
         let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
@@ -135,7 +135,7 @@ pub fn take_backup(
             check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
         });
-        session.record_failure(&node, manifest)
+        session.count_node_failure_on_error(&node, manifest)
     })?;
     Ok(CompletedBackup { manifest, written_bytes: session.written_bytes })
 }
@@ -295,7 +295,7 @@ impl<'a> BackupSession<'a> {
         self.begin_spool(
             node,
             cluster_id,
-            SpooledLogPositions::SingleRange(ArchivedLogEnd { range: range.0, index, term }),
+            LastSpooledPositions::SingleRange(ArchivedLogEnd { range: range.0, index, term }),
         );
         download.download_range_snapshot(client, (*range, start), position, || {
             self.progressed = Instant::now();
@@ -314,7 +314,7 @@ impl<'a> BackupSession<'a> {
         let open = ["KV.BACKUP", "OPEN"];
         let [opened_at, id] = parse_u64_array_reply(client.call(&open)?)?;
         let ((point, starts), target) = (request_restore_point(client)?, &self.cluster.target);
-        self.begin_spool(node, cluster_id, SpooledLogPositions::from_log_indexes(&point.indexes));
+        self.begin_spool(node, cluster_id, LastSpooledPositions::from_log_indexes(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
             let reader = match reader {
                 Some(reader) => reader,
@@ -347,7 +347,7 @@ impl<'a> BackupSession<'a> {
         })
     }
 
-    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: SpooledLogPositions) {
+    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: LastSpooledPositions) {
         let mut target = self.cluster.target.clone();
         target.addresses.insert(0, node.to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
@@ -357,7 +357,11 @@ impl<'a> BackupSession<'a> {
     }
 
     /// Increments the failure count of `node` if `result` is an error. Errors from the backup store do not count against the node.
-    pub(crate) fn record_failure<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(crate) fn count_node_failure_on_error<T>(
+        &mut self,
+        node: &str,
+        result: anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         if let Err(error) = &result {
             if error.is::<StoreError>() {
                 return result;
@@ -374,7 +378,7 @@ impl<'a> BackupSession<'a> {
     }
 
     fn report_progress(&mut self, node: &str, download: &BackupDownload) {
-        if let Some(error) = self.cluster.spool.take_failure() {
+        if let Some(error) = self.cluster.spool.take_spooling_error() {
             (self.show)(&BackupProgress::NoSpool(&error.to_string()));
         }
         (self.show)(&BackupProgress::Reading {
@@ -391,7 +395,7 @@ impl<'a> BackupSession<'a> {
 /// timestamp.
 fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let newest = client.call_text(&["KV.STAMP"])?;
-    let until = Instant::now() + CATCH_UP_TIMEOUT;
+    let until = Instant::now() + NODE_CATCH_UP_TIMEOUT;
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
             Ok(reply) => return parse_u64_array_reply(reply),

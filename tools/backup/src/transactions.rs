@@ -72,14 +72,14 @@ struct TransactionState {
 /// Returns the keys with which a prepared transaction's commit may begin in a range's log. Usually that is just its first written key. If
 /// the transaction starts with FLUSHDB or FLUSHALL, returns each flushed prefix and also the next key, since a flush that removes nothing
 /// is not logged.
-fn keys_commit_may_write_first(part: &Part) -> impl Iterator<Item = &Bytes> {
+fn possible_first_keys_of_commit(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
     keys.take(flushes + 1)
 }
 
 /// If `op` writes or deletes a transaction record, returns that transaction's id.
-pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
+pub(crate) fn transaction_id_of_record_op(op: &WriteOp) -> Option<Id> {
     let [node, incarnation, number] = local::decode_transaction(op.key()?)?;
     Some(Id { node: NodeId(node), incarnation: Incarnation(incarnation), number })
 }
@@ -87,9 +87,9 @@ pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
 impl TransactionTracker {
     /// Updates the unfinished transactions from the next log entry of `range`. Fails on a malformed transaction record.
     pub(crate) fn track_entry(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
-        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.transaction_starting_with(range, op)));
+        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.txn_whose_commit_starts_with(range, op)));
         for op in &entry.ops {
-            let Some(id) = transaction_of(op) else { continue };
+            let Some(id) = transaction_id_of_record_op(op) else { continue };
             self.remove_prepared_part(range, id);
             if let WriteOp::Put { value, .. } = op {
                 // Copy the value: a `Bytes` slice would keep the whole decompressed frame in memory.
@@ -116,7 +116,7 @@ impl TransactionTracker {
     }
 
     /// If `op` is the first write of a prepared transaction's commit in `range`, returns that transaction's id.
-    pub(crate) fn transaction_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
+    pub(crate) fn txn_whose_commit_starts_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),
@@ -127,7 +127,7 @@ impl TransactionTracker {
     fn remove_prepared_part(&mut self, range: u64, id: Id) {
         let Some(part) = self.open.get_mut(&id).and_then(|parts| parts.prepared.remove(&range)) else { return };
         let locked = self.first_keys.entry(range).or_default();
-        for key in keys_commit_may_write_first(&part) {
+        for key in possible_first_keys_of_commit(&part) {
             locked.remove(key);
         }
     }
@@ -148,7 +148,7 @@ impl TransactionTracker {
         self.first_keys
             .entry(range)
             .or_default()
-            .extend(keys_commit_may_write_first(&part).map(|key| (key.clone(), id)));
+            .extend(possible_first_keys_of_commit(&part).map(|key| (key.clone(), id)));
         parts.prepared.insert(range, part);
         if parts.is_committed {
             self.mark_committed(id);
@@ -176,13 +176,13 @@ impl TransactionTracker {
 
     /// Whether the caller must read more of the log of `range`. That is the case while a transaction has committed in another range, but
     /// its record has not yet appeared in this range's log.
-    pub(crate) fn awaits_record_from(&self, range: u64) -> bool {
+    pub(crate) fn awaits_txn_record_from_range(&self, range: u64) -> bool {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
 
     /// The ranges whose logs must be read further, to find their records of transactions that have committed elsewhere.
     pub(crate) fn ranges_with_awaited_records(&self) -> impl Iterator<Item = u64> {
-        self.awaited.keys().copied().filter(|range| self.awaits_record_from(*range))
+        self.awaited.keys().copied().filter(|range| self.awaits_txn_record_from_range(*range))
     }
 
     /// Stops waiting for transaction records from a range whose log cannot be read further. Otherwise the transactions that involve this

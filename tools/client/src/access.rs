@@ -11,13 +11,13 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use dstore_config::private::{hide_password, read_secret};
-use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, socket_path};
+use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, parse_unix_socket_path};
 
 use crate::password_file::PasswordFile;
 use crate::tls::{TlsArgs, TlsClient};
 
 /// The address of a node with default settings.
-const LOCAL_NODE: &str = "127.0.0.1:6379";
+const DEFAULT_NODE_ADDRESS: &str = "127.0.0.1:6379";
 
 /// The arguments of every tool that talks to a cluster.
 #[derive(Args)]
@@ -73,7 +73,7 @@ impl ConnectArgs {
 
     /// Returns the connection settings for the configured cluster, or by default for the local node. A connection stays open even if AUTH
     /// fails with LOADING, which means that the node lacks a quorum to confirm its ACL users. `dstore cluster` then retries its request.
-    pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
+    pub fn target_ignoring_loading_error(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
         let dial = credentials.dialer_with_login_error_handler(ignore_loading_error);
         Ok(Target { addresses: addresses_or_local_node(addresses), login: Login::default(), dial })
@@ -88,7 +88,7 @@ impl ConnectArgs {
     pub fn peer_addresses(&self) -> anyhow::Result<Option<Vec<String>>> {
         let endpoints = self.endpoints(&env_var)?;
         let has_tls = self.tls.tls_ca_cert_file.is_some() || endpoints.iter().any(|it| it.has_tls == Some(true));
-        let has_socket = endpoints.iter().any(|it| socket_path(&it.address).is_some());
+        let has_socket = endpoints.iter().any(|it| parse_unix_socket_path(&it.address).is_some());
         Ok((!has_tls && !has_socket)
             .then(|| addresses_or_local_node(endpoints.into_iter().map(|it| it.address).collect())))
     }
@@ -123,7 +123,7 @@ impl ConnectArgs {
             tls_key_file: path(&self.tls.tls_key_file, "DSTORE_TLS_KEY_FILE"),
         };
         let wants_tls = url_component_shared_by_nodes(&endpoints, "TLS", |it| it.has_tls)? == Some(true);
-        let tls = if wants_tls { Some(tls.required_client()?) } else { tls.client()? };
+        let tls = if wants_tls { Some(tls.build_tls_client()?) } else { tls.build_client_if_configured()? };
 
         let user =
             self.user.clone().or(url_component_shared_by_nodes(&endpoints, "the user", |it| it.login.user.clone())?);
@@ -147,7 +147,7 @@ impl ConnectArgs {
 }
 
 fn addresses_or_local_node(addresses: Vec<String>) -> Vec<String> {
-    if addresses.is_empty() { vec![LOCAL_NODE.to_owned()] } else { addresses }
+    if addresses.is_empty() { vec![DEFAULT_NODE_ADDRESS.to_owned()] } else { addresses }
 }
 
 /// Returns a URL component, such as the user, that applies to all nodes. Fails if two URLs disagree on it.
@@ -203,7 +203,7 @@ impl Credentials {
     /// The connection failed.
     pub fn connect(&self, address: &str, timeout: Duration) -> anyhow::Result<Client> {
         // A Unix socket never has TLS.
-        match self.tls.as_ref().filter(|_| socket_path(address).is_none()) {
+        match self.tls.as_ref().filter(|_| parse_unix_socket_path(address).is_none()) {
             None => Client::connect(address, timeout),
             Some(tls) => Ok(Client::from_stream(tls.handshake(address, dial(address, timeout)?)?)),
         }

@@ -12,12 +12,12 @@ use indicatif::HumanCount;
 use serde::Serialize;
 
 /// Maximum number of range pairs that the report lists.
-const RANGE_PAIRS_MAX: usize = 5;
+const LISTED_RANGE_PAIRS_MAX: usize = 5;
 
 /// The operator is warned once cross-range commands make up this percentage of all commands, provided that they also reach a minimum rate
 /// per second.
 const CROSS_RANGE_WARNING_PERCENT: u64 = 20;
-const WARNING_COMMANDS_PER_SECOND: u64 = 100;
+const CROSS_RANGE_WARNING_PER_SECOND: u64 = 100;
 
 /// How many of a cluster's commands access several ranges, and which keys those commands use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -52,7 +52,8 @@ impl CrossRangeTraffic {
     /// Summarizes the command traffic that a node has reported.
     pub fn from_traffic(traffic: &CommandTraffic) -> CrossRangeTraffic {
         let percent = traffic.crossing.saturating_mul(100).checked_div(traffic.commands).unwrap_or(0).min(100);
-        let causes = traffic.crossings.iter().take(RANGE_PAIRS_MAX).map(RangePairTraffic::from_crossing).collect();
+        let causes =
+            traffic.crossings.iter().take(LISTED_RANGE_PAIRS_MAX).map(RangePairTraffic::from_crossing).collect();
         CrossRangeTraffic { commands_per_second: traffic.crossing, percent, causes }
     }
 
@@ -64,7 +65,7 @@ impl CrossRangeTraffic {
 
     /// Whether cross-range commands are frequent enough to warn the operator.
     pub fn needs_warning(&self) -> bool {
-        self.percent >= CROSS_RANGE_WARNING_PERCENT && self.commands_per_second >= WARNING_COMMANDS_PER_SECOND
+        self.percent >= CROSS_RANGE_WARNING_PERCENT && self.commands_per_second >= CROSS_RANGE_WARNING_PER_SECOND
     }
 
     /// One sentence with the share of cross-range commands, and the keys that cause most of them.

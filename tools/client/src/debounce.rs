@@ -10,11 +10,11 @@ pub const PROBLEM_PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 
 /// If two health polls are further apart than this, a problem that both find counts as new, because they may have seen two separate short
 /// problems.
-const POLL_GAP_MAX: Duration = Duration::from_secs(5);
+const CONTINUOUS_POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// A problem that outlasts this many long pauses between polls counts as continuous, although such a pause normally resets its age.
 /// Otherwise callers that poll rarely, such as scripts and background browser tabs, would never see a persistent problem.
-const CONTINUOUS_AFTER_POLL_GAPS: u32 = 2;
+const PERSISTENT_AFTER_SLOW_POLLS: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.
 #[derive(Clone, Copy)]
@@ -37,7 +37,10 @@ impl ProblemDebouncer {
     /// Records the problems that one poll has found, and forgets all others.
     pub fn record_poll(&mut self, now: Instant, problems: impl IntoIterator<Item = String>) {
         let before = std::mem::take(&mut self.streaks);
-        let is_gap = self.polled_at.replace(now).is_some_and(|at| now.saturating_duration_since(at) > POLL_GAP_MAX);
+        let is_gap = self
+            .polled_at
+            .replace(now)
+            .is_some_and(|at| now.saturating_duration_since(at) > CONTINUOUS_POLL_INTERVAL_MAX);
         for problem in problems {
             let streak = match before.get(&problem) {
                 Some(streak) if is_gap => {
@@ -53,7 +56,7 @@ impl ProblemDebouncer {
     /// How long `problem` had existed at the last poll; zero if that poll did not find it.
     pub fn age(&self, problem: &str) -> Duration {
         let Some((now, streak)) = self.polled_at.zip(self.streaks.get(problem)) else { return Duration::ZERO };
-        now.saturating_duration_since(if streak.gaps >= CONTINUOUS_AFTER_POLL_GAPS {
+        now.saturating_duration_since(if streak.gaps >= PERSISTENT_AFTER_SLOW_POLLS {
             streak.first
         } else {
             streak.resumed

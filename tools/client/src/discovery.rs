@@ -28,15 +28,18 @@ pub(crate) fn discover_nodes(addresses: &[String], credentials: &Credentials) ->
     let ask = |address: &str| {
         NodeInfo::fetch(address, credentials, NODE_REPLY_TIMEOUT).map_err(|error| without_errno(&error))
     };
-    discover_nodes_with(addresses, ask)
+    discover_nodes_with_fetcher(addresses, ask)
 }
 
 /// The first of `addresses` that answers.
-pub(crate) fn first_reachable(addresses: &[String], credentials: &Credentials) -> Option<String> {
+pub(crate) fn first_reachable_address(addresses: &[String], credentials: &Credentials) -> Option<String> {
     addresses.iter().find(|address| NodeInfo::fetch(address, credentials, NODE_REPLY_TIMEOUT).is_ok()).cloned()
 }
 
-fn discover_nodes_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync) -> DiscoveredNodes {
+fn discover_nodes_with_fetcher(
+    addresses: &[String],
+    ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync,
+) -> DiscoveredNodes {
     let mut answers: BTreeMap<String, Result<NodeInfo, String>> = BTreeMap::new();
     let mut addresses = addresses.to_vec();
     let mut wanted = addresses.clone();
@@ -141,14 +144,14 @@ mod tests {
             "h2:7001" => Ok(info_with_members(2, &[2, 3])),
             _ => Err("Connection refused".to_owned()),
         };
-        let discovery = discover_nodes_with(&["h1:7001".to_owned()], cluster);
+        let discovery = discover_nodes_with_fetcher(&["h1:7001".to_owned()], cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(())), ("h2", Ok(())), ("h3", Err("Connection refused"))]);
         // A restarted seed node that knows only itself must not hide the other seeds.
         let returned =
             |address: &str| if address == "h1:7001" { Ok(info_with_members(1, &[1])) } else { cluster(address) };
-        assert_eq!(asked(&discover_nodes_with(&["h1:7001".to_owned()], returned)).len(), 1);
+        assert_eq!(asked(&discover_nodes_with_fetcher(&["h1:7001".to_owned()], returned)).len(), 1);
         let given = ["h1:7001".to_owned(), "h2:7001".to_owned()];
-        assert_eq!(asked(&discover_nodes_with(&given, returned)).len(), 3);
+        assert_eq!(asked(&discover_nodes_with_fetcher(&given, returned)).len(), 3);
     }
 
     #[test]
@@ -163,7 +166,7 @@ mod tests {
             "h2:7001" => Ok(info_with_members(2, &[1, 2, 3])),
             _ => Err("Connection refused".to_owned()),
         };
-        let discovery = discover_nodes_with(&["h1:7001".to_owned(), "h3:7001".to_owned()], cluster);
+        let discovery = discover_nodes_with_fetcher(&["h1:7001".to_owned(), "h3:7001".to_owned()], cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(())), ("h2", Ok(())), ("h3", Ok(()))]);
     }
 
@@ -175,7 +178,7 @@ mod tests {
             _ => Err("no reply in time".to_owned()),
         };
         let given = ["h3:7001".to_owned(), "h1:7001".to_owned(), "h2:7001".to_owned()];
-        let discovery = discover_nodes_with(&given, cluster);
+        let discovery = discover_nodes_with_fetcher(&given, cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(()))]);
         assert_eq!(discovery.seed_errors, ["h3:7001: no reply in time"]);
     }
@@ -188,7 +191,7 @@ mod tests {
             "h2:7001" => Ok(info_with_members(2, &[1, 2])),
             _ => Err("Connection refused".to_owned()),
         };
-        let discovery = discover_nodes_with(&["h1:7101".to_owned()], cluster);
+        let discovery = discover_nodes_with_fetcher(&["h1:7101".to_owned()], cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(())), ("h2", Ok(()))]);
         assert_eq!(discovery.nodes[0].address, "h1:7001");
         // Nodes that refer to each other in circles must not cause a loop.
@@ -196,6 +199,6 @@ mod tests {
             let other = if address.ends_with('1') { 2 } else { 1 };
             Err(format!("ERR this port is for the nodes of the cluster; clients connect to port {other}"))
         };
-        assert_eq!(discover_nodes_with(&["h1:1".to_owned()], circle).seed_errors.len(), 1);
+        assert_eq!(discover_nodes_with_fetcher(&["h1:1".to_owned()], circle).seed_errors.len(), 1);
     }
 }

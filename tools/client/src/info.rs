@@ -98,10 +98,10 @@ impl RangeInfo {
 }
 
 /// INFO's word for a voting member.
-pub const VOTER: &str = "voter";
+pub const VOTER_ROLE_NAME: &str = "voter";
 
 /// INFO's word for a member that receives the log but does not vote.
-pub(crate) const LEARNER: &str = "learner";
+pub(crate) const LEARNER_ROLE_NAME: &str = "learner";
 
 /// A node of the cluster, as another node knows it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -220,7 +220,7 @@ impl Member {
             node,
             peer: field("peer").unwrap_or_default(),
             client: field("client").unwrap_or_default(),
-            part: field("part").unwrap_or_else(|| VOTER.to_owned()),
+            part: field("part").unwrap_or_else(|| VOTER_ROLE_NAME.to_owned()),
             snapshot: fields.contains_key("snapshot"),
             leaving: fields.contains_key("leaving"),
         })

@@ -33,7 +33,7 @@ impl ClusterConnection {
     /// No node is reachable, or authentication fails.
     pub fn connect(target: Target) -> anyhow::Result<ClusterConnection> {
         let mut link = ClusterConnection { target, client: None };
-        link.client()?;
+        link.ensure_connected()?;
         Ok(link)
     }
 
@@ -42,7 +42,7 @@ impl ClusterConnection {
     /// # Errors
     ///
     /// No node is reachable, or authentication fails.
-    pub fn client(&mut self) -> anyhow::Result<&mut Client> {
+    pub fn ensure_connected(&mut self) -> anyhow::Result<&mut Client> {
         let mut failures = Vec::new();
         while self.client.is_none() && failures.len() < self.target.addresses.len() {
             let address = self.target.addresses[0].clone();
@@ -73,7 +73,7 @@ impl ClusterConnection {
     pub fn call_with_retries(&mut self, request: &[&[u8]], is_mutation: bool) -> anyhow::Result<Reply> {
         let until = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let reply = self.client().and_then(|client| {
+            let reply = self.ensure_connected().and_then(|client| {
                 client.queue_command(request);
                 client.read_reply()
             });
@@ -98,8 +98,8 @@ impl ClusterConnection {
     }
 
     /// The client address of each node, by node id. Empty if INFO fails, as when the user's ACL forbids it.
-    pub fn client_addresses_by_node(&mut self) -> BTreeMap<String, String> {
-        let info = self.client().and_then(|client| {
+    pub fn fetch_client_addresses(&mut self) -> BTreeMap<String, String> {
+        let info = self.ensure_connected().and_then(|client| {
             let sections = [client.call_text(&["INFO", "server"])?, client.call_text(&["INFO", "raft"])?];
             NodeInfo::parse(&sections.join("\r\n"))
         });
@@ -112,7 +112,7 @@ impl ClusterConnection {
 
     /// Adds all members of the cluster to the addresses that are tried on failover.
     pub fn discover_members(&mut self) {
-        for address in self.client_addresses_by_node().into_values() {
+        for address in self.fetch_client_addresses().into_values() {
             if !self.target.addresses.contains(&address) {
                 self.target.addresses.push(address);
             }

@@ -134,7 +134,12 @@ impl PlacementSummary {
             ranges_leaderless: notable.iter().filter(|range| !range.has_leader).count() as u64,
             nodes: nodes.into_values().collect(),
             notable,
-            crowded: overview.ranges.iter().filter(|it| is_poorly_spread(it, overview)).map(|it| it.range).collect(),
+            crowded: overview
+                .ranges
+                .iter()
+                .filter(|it| can_improve_zone_spread(it, overview))
+                .map(|it| it.range)
+                .collect(),
             crossings: CrossRangeTraffic::from_traffic(&overview.traffic),
         }
     }
@@ -282,7 +287,7 @@ impl RangeHealth {
 
 /// Whether moving one voter would spread a range better over top-level failure domains, such as zones. False while the
 /// range is moving.
-fn is_poorly_spread(range: &PlacedRange, overview: &PlacementOverview) -> bool {
+fn can_improve_zone_spread(range: &PlacedRange, overview: &PlacementOverview) -> bool {
     let labelled = overview.nodes.iter().filter(|node| !node.place.is_empty());
     let (voters, others): (Vec<_>, Vec<_>) = labelled.partition(|node| range.voters.contains(&node.node));
     let beside = |node: &PlacedNode| voters.iter().filter(|voter| voter.place.first() == node.place.first()).count();

@@ -79,7 +79,7 @@ impl QuorumStatus {
 }
 
 /// Formats a message that lists the unreachable voters.
-pub(crate) fn describe_unreachable(voters: &[&NodeQueryResult]) -> String {
+pub(crate) fn describe_unreachable_voters(voters: &[&NodeQueryResult]) -> String {
     let silent = voters.iter().filter(|asked| asked.answer.is_err());
     let names = Vec::from_iter(silent.map(|asked| format!("node {} at {}", asked.node, asked.address)));
     format!("cannot reach {}", names.join(", "))

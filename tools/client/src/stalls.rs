@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const REPLICA_STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// The prefix of a node's state text if one of its replicas is stuck.
-pub const STUCK_STATE_PREFIX: &str = "gets no entries";
+pub const STUCK_REPLICA_TEXT_PREFIX: &str = "gets no entries";
 
 /// A replica that has not applied all committed entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

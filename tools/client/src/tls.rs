@@ -55,11 +55,11 @@ impl TlsArgs {
     /// # Errors
     ///
     /// A certificate or key file is missing, unreadable or invalid.
-    pub fn client(&self) -> anyhow::Result<Option<TlsClient>> {
+    pub fn build_client_if_configured(&self) -> anyhow::Result<Option<TlsClient>> {
         if self.tls_ca_cert_file.is_none() && self.tls_cert_file.is_some() {
             bail!("a client's certificate needs TLS: use rediss://, or name the file with the CA's certificate");
         }
-        self.tls_ca_cert_file.as_ref().map(|_| self.required_client()).transpose()
+        self.tls_ca_cert_file.as_ref().map(|_| self.build_tls_client()).transpose()
     }
 
     /// Builds a TLS client, as `rediss://` requires. Without a CA file, the client trusts the system's CAs.
@@ -67,7 +67,7 @@ impl TlsArgs {
     /// # Errors
     ///
     /// A certificate or key file is missing, unreadable or invalid.
-    pub fn required_client(&self) -> anyhow::Result<TlsClient> {
+    pub fn build_tls_client(&self) -> anyhow::Result<TlsClient> {
         let loaded = LastGoodTlsConfig { fingerprint: self.hash_tls_files(), config: self.load_client_config()? };
         Ok(TlsClient { args: self.clone(), loaded: Arc::new(Mutex::new(loaded)) })
     }
@@ -136,7 +136,7 @@ impl Stream for TlsStream {
 impl TlsClient {
     /// Returns the TLS configuration for a new connection, and reloads it if the certificate or key files have changed. If the files are
     /// invalid, as in the middle of a rotation, returns the previous configuration.
-    pub fn config(&self) -> Arc<ClientConfig> {
+    pub fn reload_config_if_changed(&self) -> Arc<ClientConfig> {
         let fingerprint = self.args.hash_tls_files();
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if fingerprint.is_some()
@@ -156,7 +156,7 @@ impl TlsClient {
     pub fn handshake(&self, address: &str, mut stream: TcpStream) -> anyhow::Result<TlsStream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).with_context(|| format!("`{host}` is no name of a host"))?;
-        let mut connection = ClientConnection::new(self.config(), name)?;
+        let mut connection = ClientConnection::new(self.reload_config_if_changed(), name)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut stream).map_err(explain_handshake_error)?;
         }

@@ -113,10 +113,10 @@ impl Import {
                 tls_cert_file: self.source_tls_cert_file,
                 tls_key_file: self.source_tls_key_file,
             };
-            if !server.has_tls && tls.client()?.is_some() {
+            if !server.has_tls && tls.build_client_if_configured()?.is_some() {
                 bail!("--source-tls-ca-cert-file is for a source with TLS: write rediss://");
             }
-            let tls = server.has_tls.then(|| tls.required_client()).transpose()?;
+            let tls = server.has_tls.then(|| tls.build_tls_client()).transpose()?;
             server.dial = Credentials { login: server.login.clone(), password_file, tls }.dialer();
             Source::Server(server)
         } else {
@@ -236,12 +236,13 @@ impl ImportOperator for TerminalOperator {
             if self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= PROGRESS_INTERVAL) {
                 self.printed_at = Some(Instant::now());
                 let signal = format!("send SIGUSR1 to process {}", std::process::id());
-                self.bar.suspend(|| say(&format!("{}\n", progress_text(progress, self.began.elapsed(), &signal))));
+                self.bar
+                    .suspend(|| say(&format!("{}\n", format_import_progress(progress, self.began.elapsed(), &signal))));
             }
         } else if is_new || self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= Duration::from_millis(200))
         {
             self.printed_at = Some(Instant::now());
-            self.bar.set_message(progress_text(progress, self.began.elapsed(), "press Enter"));
+            self.bar.set_message(format_import_progress(progress, self.began.elapsed(), "press Enter"));
         }
     }
 
@@ -251,7 +252,7 @@ impl ImportOperator for TerminalOperator {
 }
 
 /// Formats the import's progress as one line. `go_on` is the text that tells the operator how to start the next phase.
-fn progress_text(progress: &ImportPhase, since: Duration, go_on: &str) -> String {
+fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) -> String {
     match progress {
         ImportPhase::Waiting => "the source prepares its data".to_owned(),
         ImportPhase::Continuing => {

@@ -24,10 +24,10 @@ use crate::connection::{Connection, KeyspaceScan};
 use crate::definitions::{is_no_op_error, is_search_definition};
 use crate::options::{ExistingDataPolicy, Options};
 use crate::overwrites::OverwriteDetector;
-use crate::presence::ImportPresence;
+use crate::presence::RunningImportMarker;
 use crate::report::ImportReport;
 use crate::target::{
-    FIRST_CONNECT_TIMEOUT, KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply,
+    FIRST_CONNECT_TIMEOUT, KnownTargetDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply,
 };
 
 /// The key in database 0 that stores the import's progress. The key is deleted when the import ends.
@@ -43,7 +43,7 @@ const CHECKPOINT_STATE_LOADING: &str = "loading";
 const CHECKPOINT_STATE_ADDING_KEYS: &str = "adding";
 /// The applier sends its queued commands as one transaction once they reach this size. The limit keeps a transaction from blocking other
 /// clients for long.
-pub(crate) const BATCH_BYTES: usize = 512 << 10;
+pub(crate) const TRANSACTION_TARGET_BYTES: usize = 512 << 10;
 /// The default of the nodes' `value_bytes_max`.
 const DEFAULT_VALUE_BYTES_MAX: usize = 64 << 20;
 
@@ -56,14 +56,14 @@ pub(crate) struct TransactionApplier {
     /// A second connection to the target cluster, used for reads so that they cannot disturb the main connection's WATCH on
     /// `CHECKPOINT_KEY`.
     reader: Connection,
-    presence: ImportPresence,
+    presence: RunningImportMarker,
     /// The sequence number of the last transaction sent. Each transaction writes its number to `CHECKPOINT_KEY`, so that the import can
     /// tell whether it ran. Numbering starts at a random value, to differ from that of other imports.
     count: u64,
     /// The value of [`CHECKPOINT_KEY`] after this import's last transaction. The import WATCHes that key, so its next transaction fails if
     /// the value has changed.
     mark: Option<String>,
-    databases: KnownDatabases,
+    databases: KnownTargetDatabases,
     value_bytes_max: usize,
     keeps_keys: bool,
     /// Whether this import or an earlier one may have left a value half written. If so, a failed import leaves the checkpoint key in the
@@ -96,7 +96,7 @@ impl TransactionApplier {
         if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
             bail!("{} is no node of dstore: give the cluster's nodes with --connect", target.addresses.join(","));
         }
-        let presence = ImportPresence::announce(target);
+        let presence = RunningImportMarker::announce(target);
         presence.check_no_other_import(&mut client)?;
         let mut reader = Connection::to_cluster(target);
         let limit = reader.config_get("proto-max-bulk-len")?;
@@ -108,7 +108,7 @@ impl TransactionApplier {
             reader,
             presence,
             count: RandomState::new().hash_one(std::process::id()),
-            databases: KnownDatabases::default(),
+            databases: KnownTargetDatabases::default(),
             value_bytes_max: limit.and_then(|limit| parse_number(&limit)).unwrap_or(DEFAULT_VALUE_BYTES_MAX),
             keeps_keys: false,
             has_partial_key: false,
@@ -157,7 +157,7 @@ impl TransactionApplier {
                 "warning: a continued import still overwrites keys of the cluster, but cannot name them",
             );
         }
-        self.report.set_preexisting_indexes(self.reader.search_index_names()?);
+        self.report.set_preexisting_indexes(self.reader.fetch_search_index_names()?);
         Ok(())
     }
 
@@ -165,7 +165,7 @@ impl TransactionApplier {
     pub(crate) fn begin_import(&mut self, options: &Options) -> anyhow::Result<()> {
         let existing = options.existing;
         // Check again that no other import has begun, since the source may have taken minutes to prepare its RDB.
-        self.check_checkpoint_key()?;
+        self.check_checkpoint_unchanged()?;
         match existing {
             ExistingDataPolicy::Keep => {
                 self.has_partial_key =
@@ -191,13 +191,13 @@ impl TransactionApplier {
                 "the cluster has keys already: choose what happens to them with --existing delete, keep or prefer"
             ),
         }
-        let indexes = self.reader.search_index_names()?;
+        let indexes = self.reader.fetch_search_index_names()?;
         ensure!(
             existing != ExistingDataPolicy::Refuse || indexes.is_empty(),
             "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"
         );
         self.report.set_preexisting_indexes(indexes);
-        self.apply(
+        self.apply_in_transactions(
             Vec::new(),
             Some(if existing == ExistingDataPolicy::Prefer {
                 CHECKPOINT_STATE_ADDING_KEYS
@@ -221,7 +221,7 @@ impl TransactionApplier {
 
     /// Fails if another client has changed the checkpoint key. Transactions detect such a change through WATCH. Loading an RDB needs this
     /// explicit check, because it writes keys outside transactions.
-    pub(crate) fn check_checkpoint_key(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn check_checkpoint_unchanged(&mut self) -> anyhow::Result<()> {
         let mark = self
             .reader
             .run_with_retries(0, |client| parse_checkpoint_reply(&client.call(&["GET", CHECKPOINT_KEY])?))?;
@@ -233,22 +233,22 @@ impl TransactionApplier {
         Ok(())
     }
 
-    /// Queues a command for the next [`TransactionApplier::flush`]. Flushes immediately if the queue has reached `BATCH_BYTES`.
+    /// Queues a command for the next [`TransactionApplier::flush`]. Flushes immediately if the queue has reached `TRANSACTION_TARGET_BYTES`.
     pub(crate) fn queue_command(&mut self, command: Command) -> anyhow::Result<()> {
         self.queued_bytes += command.memory_bytes();
         self.queued.push(command);
-        if self.queued_bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+        if self.queued_bytes >= TRANSACTION_TARGET_BYTES { self.flush() } else { Ok(()) }
     }
 
     pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
         self.queued_bytes = 0;
         let commands = std::mem::take(&mut self.queued);
-        if commands.is_empty() { Ok(()) } else { self.apply(commands, None) }
+        if commands.is_empty() { Ok(()) } else { self.apply_in_transactions(commands, None) }
     }
 
     /// Executes `commands` in the target cluster, in one transaction, or in several if they are too large for one. If `state` is given, the
     /// last transaction saves it in `CHECKPOINT_KEY` as the import's progress.
-    pub(crate) fn apply(&mut self, commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
+    pub(crate) fn apply_in_transactions(&mut self, commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
         self.apply_tolerating_errors(commands, state, &|_| false)
     }
 
@@ -312,7 +312,7 @@ impl TransactionApplier {
         self.count = self.count.wrapping_add(1);
         let next = format!("{} #{}", state.or(self.checkpoint_state()).unwrap_or(CHECKPOINT_STATE_LOADING), self.count);
         let mut failed_at = None;
-        let mut result = try_transaction(&mut self.client, commands, &next);
+        let mut result = try_checkpointed_transaction(&mut self.client, commands, &next);
         loop {
             match result {
                 Ok((outcome, mark)) if mark.as_ref() == Some(&next) => {
@@ -338,7 +338,7 @@ impl TransactionApplier {
                     bail!(CHECKPOINT_CONFLICT_ERROR)
                 }
                 Ok((Some(outcome), _)) => return Ok(outcome),
-                Ok((None, _)) => result = try_transaction(&mut self.client, commands, &next),
+                Ok((None, _)) => result = try_checkpointed_transaction(&mut self.client, commands, &next),
                 Err(error) => {
                     if failed_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
                         return Err(error.context("the cluster accepts no changes"));
@@ -346,7 +346,7 @@ impl TransactionApplier {
                     self.report.report_cluster_unavailable(&error);
                     std::thread::sleep(RETRY_INTERVAL);
                     self.client = self.target.connect()?;
-                    self.presence = ImportPresence::announce(&self.target);
+                    self.presence = RunningImportMarker::announce(&self.target);
                     result = watch_checkpoint_key(&mut self.client).map(|mark| (None, mark));
                 }
             }
@@ -355,7 +355,7 @@ impl TransactionApplier {
 
     /// Runs `copy`, which may write `key` in several transactions. If `copy` fails, tries to delete the partly written key, and prints a
     /// warning if that is not possible. The command queue must be empty before the call.
-    pub(crate) fn write_key_or_clean_up<T>(
+    pub(crate) fn write_key_deleting_on_failure<T>(
         &mut self,
         key: &Key,
         copy: impl FnOnce(&mut TransactionApplier) -> anyhow::Result<T>,
@@ -395,7 +395,7 @@ impl TransactionApplier {
 
     /// Completes the import by deleting the checkpoint key. Fails if another import has changed that key.
     pub(crate) fn finish_import(mut self) -> anyhow::Result<()> {
-        self.check_checkpoint_key()?;
+        self.check_checkpoint_unchanged()?;
         let deleted = self.reader.run_with_retries(0, |client| client.call(&["DEL", CHECKPOINT_KEY]));
         deleted.map(drop).context("the copy is complete, but its mark could not be deleted")
     }
@@ -403,7 +403,7 @@ impl TransactionApplier {
 
 /// Makes one attempt at a MULTI transaction that runs `commands` and sets `CHECKPOINT_KEY` to `next`. Returns the outcome (`None` if WATCH
 /// aborted the transaction), and the value of that key afterwards.
-fn try_transaction(
+fn try_checkpointed_transaction(
     client: &mut Client,
     commands: &[Command],
     next: &str,

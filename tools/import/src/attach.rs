@@ -65,7 +65,11 @@ impl ReplicationLinks {
             {
                 continue;
             }
-            let at = if is_cluster { self.find_cursor(primary)? } else { (self.unused.len() == 1).then_some(0) };
+            let at = if is_cluster {
+                self.find_resumable_cursor_index(primary)?
+            } else {
+                (self.unused.len() == 1).then_some(0)
+            };
             let from = at.map(|at| &self.unused[at].1.position);
             match ReplicationLink::open(&primary.server, from, &options.directory)? {
                 (link, PsyncReply::Snapshot { end, position }) => {
@@ -87,7 +91,7 @@ impl ReplicationLinks {
 
     /// Finds a saved replication position from which `primary` can resume, and returns its index in `unused`. The position's replication id
     /// must equal the primary's `master_replid`, or its `master_replid2` after a failover.
-    fn find_cursor(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
+    fn find_resumable_cursor_index(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
         let info = primary.connection.info("replication")?;
         let histories = ["master_replid", "master_replid2"].map(|name| info_field(&info, name));
         Ok(self.unused.iter().position(|(_, cursor)| histories.contains(&Some(&cursor.position.history[..]))))
@@ -126,9 +130,9 @@ pub(crate) fn start_replication<'a>(
     applier.begin_import(options)?;
     deadlines.set_postponing(true);
     if was_interrupted && applier.keeps_existing_keys() {
-        deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
+        deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::KeysAndFields);
     }
-    let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
+    let mut unverified = UnverifiedKeys::new(&options.directory, new_slot_migration_tracker(source))?;
     let bytes_total = links.transfers.iter().map(FullResync::rdb_size_bytes).sum::<Option<u64>>().unwrap_or(0);
     let (mut progress, mut upstreams) = (RdbLoadProgress { bytes_total, ..RdbLoadProgress::default() }, Vec::new());
     for (at, transfer) in links.transfers.into_iter().enumerate() {
@@ -157,7 +161,7 @@ pub(crate) fn load_rdb_without_replicating(
     Ok(progress.keys)
 }
 
-fn slot_move_tracker_for(source: &Primaries) -> Option<SlotMigrations> {
+fn new_slot_migration_tracker(source: &Primaries) -> Option<SlotMigrations> {
     source.is_cluster().then(|| SlotMigrations::new(|slot| source.slot_owner_index(slot)))
 }
 
@@ -173,16 +177,16 @@ fn resume_replication<'a>(
 ) -> anyhow::Result<ReplicationFollower<'a>> {
     operator.show(&ImportPhase::Continuing);
     applier.resume_import(earlier.keeps_keys.unwrap_or(options.existing == ExistingDataPolicy::Keep))?;
-    applier.report().resume_unrepairable_command_count(earlier.lost);
+    applier.report().restore_unrepairable_count(earlier.lost);
     if earlier.is_switched {
         applier
             .report()
             .print_message("warning: applications may have moved to the cluster, so keys that differ are not repaired");
     } else {
         deadlines.set_postponing(true);
-        deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
+        deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::KeysAndFields);
     }
-    let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
+    let mut unverified = UnverifiedKeys::new(&options.directory, new_slot_migration_tracker(source))?;
     if let Some(moves) = &mut unverified.moves {
         // The checkpoint does not say which keys are unverified, so recheck all hash slots that moved. If a primary has left, recheck every
         // slot, as any may have been its own.
@@ -199,7 +203,7 @@ fn resume_replication<'a>(
 
 /// Updates the replication links after the primaries of a source Redis Cluster have changed. If this fails, `follower` may have lost its
 /// links and must not be used again.
-pub(crate) fn relink_to_primaries(
+pub(crate) fn update_replication_links(
     follower: &mut ReplicationFollower<'_>,
     source: &mut Primaries,
     options: &Options,
@@ -207,7 +211,7 @@ pub(crate) fn relink_to_primaries(
 ) -> anyhow::Result<()> {
     for at in 0..follower.upstreams().len() {
         if source.index_of_node_id(&follower.upstreams()[at].id).is_none() {
-            follower.drain_upstream(at)?;
+            follower.apply_upstream_backlog(at)?;
         }
     }
     let mut links = ReplicationLinks::default();

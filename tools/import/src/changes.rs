@@ -62,7 +62,7 @@ impl ChangeDecoder {
 
     /// Returns the byte offset up to which the replication or AOF stream is decoded. The offset may lie in the middle of a command or of a
     /// MULTI transaction.
-    pub(crate) fn offset(&self) -> u64 {
+    pub(crate) fn decoded_replication_offset(&self) -> u64 {
         self.offset
     }
 
@@ -99,7 +99,7 @@ impl ChangeDecoder {
             };
             self.consume_input(length);
             self.is_in_command = false;
-            if let Some(commands) = self.add_command(args)? {
+            if let Some(commands) = self.accumulate_command_into_change(args)? {
                 return Ok(Some(SourceChange { commands, end: self.offset, database: self.database }));
             }
         }
@@ -131,7 +131,7 @@ impl ChangeDecoder {
 
     /// Processes one decoded command, and returns the commands that are now ready to apply. A write outside MULTI is ready immediately. The
     /// commands of a transaction are ready at EXEC, or once they reach `TRANSACTION_BYTES_MAX`.
-    fn add_command(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
+    fn accumulate_command_into_change(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
         let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         Ok(match &name[..] {
             b"PING" | b"REPLCONF" => None,
@@ -201,7 +201,7 @@ mod tests {
                 (vec![command(0, "DEL a")], ends[10], 0),
             ];
             assert_eq!(found, expected);
-            assert_eq!(changes.offset(), 100 + stream.len() as u64);
+            assert_eq!(changes.decoded_replication_offset(), 100 + stream.len() as u64);
         }
     }
 

@@ -69,7 +69,7 @@ impl Stream for UnixStream {
 
 /// The path in an address of the form `unix:path`. The path must have a slash, which distinguishes it from the port of a host that is
 /// called `unix`.
-pub fn socket_path(address: &str) -> Option<&str> {
+pub fn parse_unix_socket_path(address: &str) -> Option<&str> {
     address.strip_prefix("unix:").filter(|path| path.contains('/'))
 }
 
@@ -138,7 +138,9 @@ impl Client {
     ///
     /// The connection failed.
     pub fn connect(address: &str, timeout: Duration) -> anyhow::Result<Client> {
-        let Some(path) = socket_path(address) else { return Ok(Client::from_stream(dial(address, timeout)?)) };
+        let Some(path) = parse_unix_socket_path(address) else {
+            return Ok(Client::from_stream(dial(address, timeout)?));
+        };
         let stream = UnixStream::connect(path)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;

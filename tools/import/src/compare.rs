@@ -31,8 +31,8 @@ use crate::target::Target;
 const TTL_TOLERANCE_MS: u64 = 2_000;
 /// The maximum number of elements in a vector set that the comparison reads from the cluster with DUMP. It reads larger sets in pages,
 /// because DUMP would have to build an HNSW graph.
-const VECTORS_READ_BY_DUMP_MAX: u64 = 64;
-const UNSAVED_ATTRIBUTES_MESSAGE: &str =
+const DUMPED_VECTOR_SET_LEN_MAX: u64 = 64;
+const UNSAVED_VECTOR_ATTRS_MESSAGE: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
 /// Connections to the source and to the target cluster.
@@ -108,7 +108,7 @@ impl KeyComparer {
     ) -> anyhow::Result<KeyComparisonResult> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
         let theirs = self.source.read_keys_with_redirects(database, names, |client, lookup| {
-            let mut seen = read_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
+            let mut seen = read_key_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
             mark_dumps_lacking_vector_attrs(client, lookup, &mut seen)?;
             match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
                 Some(refusal) => Err(unexpected_reply_error(refusal)),
@@ -117,8 +117,10 @@ impl KeyComparer {
         })?;
         let deadline: fn(i64) -> i64 =
             if allows_postponed { |ms| original_deadline_ms(ms).unwrap_or(ms) } else { |ms| ms };
-        let keys =
-            names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vector_count() <= VECTORS_READ_BY_DUMP_MAX));
+        let keys = names
+            .iter()
+            .cloned()
+            .zip(theirs.iter().map(|seen| seen.digest.vector_count() <= DUMPED_VECTOR_SET_LEN_MAX));
         let ours = read_cluster_digests(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
         let vector_sets = names
@@ -200,7 +202,9 @@ pub(crate) fn read_cluster_digests(
     let dumped = Vec::from_iter(keys.iter().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
     let lookup = KeyReadBatch { names: &dumped, is_asking: false };
     let mut dumps = cluster
-        .run_with_retries(database, |client| read_digests(client, lookup, true, (now_ms, deadline), string_bytes_max))?
+        .run_with_retries(database, |client| {
+            read_key_digests(client, lookup, true, (now_ms, deadline), string_bytes_max)
+        })?
         .into_iter();
     let mut ours = Vec::new();
     for (name, is_dumped) in keys {
@@ -209,7 +213,7 @@ pub(crate) fn read_cluster_digests(
         let mut seen = if *is_dumped {
             dumps.next().flatten().context("the cluster has redirected a key")?
         } else {
-            let ms = parse_integer(&pages.call(&key.build_command("PEXPIRETIME", &[]))?)?;
+            let ms = parse_integer(&pages.run_unpaged_command(&key.build_command("PEXPIRETIME", &[]))?)?;
             KeyDigest::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
         };
         if !is_dumped || seen.refusal.is_some() {
@@ -243,7 +247,7 @@ impl KeyDigest {
         };
         match (self.kind_if_unexpired_at(time_ms), ours.kind_if_unexpired_at(time_ms)) {
             (None, None) => None,
-            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_ATTRIBUTES_MESSAGE),
+            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_VECTOR_ATTRS_MESSAGE),
             (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
             (Some(_), None) => Some("missing in the cluster"),
             (None, Some(_)) => Some("only in the cluster"),
@@ -290,7 +294,7 @@ fn read_next_integer_reply(client: &mut Client, lookup: KeyReadBatch<'_>) -> any
 }
 
 /// Reads the digests and expiry times of keys from one server. None for each key that is redirected.
-fn read_digests(
+fn read_key_digests(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
     is_exact: bool,
@@ -302,7 +306,7 @@ fn read_digests(
         lookup.skip_asking_reply(client)?;
         let (mut digest, mut reader, mut is_over) = (Digest::new(now_ms, deadline), None, false);
         let other = client.read_reply_in_chunks(&mut |piece| {
-            is_over = is_over || digest_payload_chunk(&mut digest, &mut reader, piece, string_bytes_max)?;
+            is_over = is_over || add_dump_chunk_to_digest(&mut digest, &mut reader, piece, string_bytes_max)?;
             Ok(())
         })?;
         if other.is_none() && !is_over {
@@ -363,20 +367,20 @@ fn mark_dumps_lacking_vector_attrs(
 }
 
 /// The decoder state of a partly received DUMP payload.
-struct PayloadDecoder {
+struct DumpPayloadDecoder {
     reader: FileReader,
     /// Decodes the elements of a vector set. `None` if the DUMP payload holds another type.
     vectors: Option<VectorSetDecoder>,
 }
 
 /// Decodes the next piece of a DUMP payload, and adds its contents to `digest`. Returns true if the digest needs no further pieces.
-fn digest_payload_chunk(
+fn add_dump_chunk_to_digest(
     digest: &mut Digest,
-    reading: &mut Option<PayloadDecoder>,
+    reading: &mut Option<DumpPayloadDecoder>,
     piece: &[u8],
     string_bytes_max: usize,
 ) -> Result<bool, RdbError> {
-    let PayloadDecoder { reader, vectors } = match reading {
+    let DumpPayloadDecoder { reader, vectors } = match reading {
         Some(reading) => {
             reading.reader.feed(piece);
             reading
@@ -384,7 +388,7 @@ fn digest_payload_chunk(
         None => match FileReader::of_value(rdb_version_for_type(piece[0]), piece, string_bytes_max) {
             Ok(mut new) => {
                 new.value_bytes().push(piece[0]);
-                reading.insert(PayloadDecoder { reader: new, vectors: None })
+                reading.insert(DumpPayloadDecoder { reader: new, vectors: None })
             }
             Err(_) => {
                 digest.set_unreadable();
@@ -413,7 +417,7 @@ fn digest_payload_chunk(
             Some(value) => value.digest(digest),
             None => digest.set_unreadable(),
         }
-    } else if !module_value::is_decodable_value_prefix(kept, string_bytes_max) {
+    } else if !module_value::starts_supported_module_value(kept, string_bytes_max) {
         // Only module values need buffering. Keep a zero as the type byte, so that later bytes never look like a new module value.
         *kept = vec![0];
     }
@@ -434,7 +438,7 @@ mod tests {
         assert!(
             payload
                 .chunks(piece_bytes)
-                .any(|piece| digest_payload_chunk(&mut digest, &mut reader, piece, 100).unwrap())
+                .any(|piece| add_dump_chunk_to_digest(&mut digest, &mut reader, piece, 100).unwrap())
         );
         (digest.kind_if_unexpired_at(0), digest.content_hashes_at(0))
     }

@@ -105,7 +105,7 @@ impl Connection {
     }
 
     /// The names of the server's search indexes; empty if the server refuses FT._LIST.
-    pub(crate) fn search_index_names(&mut self) -> anyhow::Result<Vec<Bytes>> {
+    pub(crate) fn fetch_search_index_names(&mut self) -> anyhow::Result<Vec<Bytes>> {
         self.call_if_supported(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), parse_strings)
     }
 
@@ -131,7 +131,7 @@ impl Connection {
     }
 
     /// The key count of each non-empty database of a source. Not for the target cluster, whose key counts may lag.
-    pub(crate) fn key_counts_by_database(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
+    pub(crate) fn fetch_key_counts_by_database(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
         let line = |line: &str| {
             let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;
             Some((database.parse().ok()?, about.split(',').next()?.parse().ok()?))

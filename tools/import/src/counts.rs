@@ -7,7 +7,7 @@ use crate::progress::ImportSummary;
 
 /// How many failed source transactions the import remembers, so that it counts each only once even if the target cluster refuses several of
 /// its commands. The limit exceeds the number of source transactions that the import sends at a time.
-const REMEMBERED_REFUSALS_MAX: usize = 1 << 16;
+const TRACKED_REFUSED_CHANGES_MAX: usize = 1 << 16;
 
 /// The reason why the import skipped a key of an RDB. This does not cover keys that are skipped because the cluster already has them.
 #[derive(Clone, Copy)]
@@ -51,12 +51,12 @@ impl ImportCounters {
     /// its commands are refused.
     pub(crate) fn count_refused_change(&mut self, number: u64) {
         self.refused_changes += u64::from(self.recent_changes.insert(number));
-        if self.recent_changes.len() > REMEMBERED_REFUSALS_MAX {
+        if self.recent_changes.len() > TRACKED_REFUSED_CHANGES_MAX {
             self.recent_changes.pop_first();
         }
     }
 
-    pub(crate) fn applied_changes(&self) -> u64 {
+    pub(crate) fn applied_change_count(&self) -> u64 {
         self.last_change.saturating_sub(self.refused_changes)
     }
 
@@ -66,7 +66,7 @@ impl ImportCounters {
         ImportSummary {
             keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),
             expired: self.expired_keys + self.empty_keys,
-            changes: self.applied_changes(),
+            changes: self.applied_change_count(),
             ..summary
         }
     }

@@ -57,11 +57,11 @@ impl DeadlinePostponer {
         self.postpones.set(postpones);
     }
 
-    pub(crate) fn postponed_scope(&self) -> PostponedExpiryKinds {
+    pub(crate) fn postponed_expiry_kinds(&self) -> PostponedExpiryKinds {
         self.postponed.get()
     }
 
-    pub(crate) fn set_postponed_scope(&self, postponed: PostponedExpiryKinds) {
+    pub(crate) fn set_postponed_expiry_kinds(&self, postponed: PostponedExpiryKinds) {
         if self.postponed.replace(postponed) != postponed {
             self.report.set_postponing_deadlines(postponed != PostponedExpiryKinds::Nothing);
         }
@@ -83,7 +83,7 @@ impl DeadlinePostponer {
         if !self.is_postponing() || ms >= POSTPONABLE_DEADLINE_MS_MAX {
             return to_storable_deadline(ms);
         }
-        self.set_postponed_scope(self.postponed_scope().max(what));
+        self.set_postponed_expiry_kinds(self.postponed_expiry_kinds().max(what));
         to_storable_deadline(ms) + POSTPONE_OFFSET_MS
     }
 

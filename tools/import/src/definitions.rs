@@ -55,7 +55,7 @@ pub(crate) fn is_search_definition(command: &Command) -> bool {
 }
 
 /// Whether a translated command deletes the documents of an index.
-pub(crate) fn deletes_documents(command: &Command) -> bool {
+pub(crate) fn drops_index_with_documents(command: &Command) -> bool {
     command.has_name_in(&["FT.DROPINDEX"])
         && command.args.get(2).is_some_and(|option| equals_any_ignore_case(option, &["DD"]))
 }

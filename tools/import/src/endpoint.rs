@@ -6,7 +6,7 @@ use std::str::FromStr;
 use anyhow::{Context, bail, ensure};
 use percent_encoding::percent_decode_str;
 
-use crate::client::{Login, socket_path};
+use crate::client::{Login, parse_unix_socket_path};
 
 const DEFAULT_PORT: u16 = 6379;
 /// The error message for a malformed address. Errors never repeat the input, which may contain a password.
@@ -16,7 +16,7 @@ const ADDRESS_SYNTAX_ERROR: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@
 /// A parsed server address. The accepted forms are `host[:port]`, the path of a Unix socket, and the URLs
 /// `redis[s]://[user[:password]@]host[:port][/database]` and `unix://[user[:password]@]/path`.
 pub struct Endpoint {
-    /// The address to connect to: `host:port` for TCP, or `unix:path` for a Unix socket. [`socket_path`] extracts the path.
+    /// The address to connect to: `host:port` for TCP, or `unix:path` for a Unix socket. [`parse_unix_socket_path`] extracts the path.
     pub address: String,
     /// The user and the password, as far as they are given.
     pub login: Login,
@@ -32,7 +32,8 @@ impl FromStr for Endpoint {
     fn from_str(text: &str) -> anyhow::Result<Endpoint> {
         let Some((scheme, rest)) = text.trim().split_once("://") else {
             let text = text.trim();
-            let path = socket_path(text).or((text.starts_with(['/', '.']) && text.contains('/')).then_some(text));
+            let path =
+                parse_unix_socket_path(text).or((text.starts_with(['/', '.']) && text.contains('/')).then_some(text));
             let address = path.map_or_else(|| parse_host_port(text), |path| Ok(format!("unix:{path}")))?;
             return Ok(Endpoint { address, login: Login::default(), has_tls: None, database: None });
         };

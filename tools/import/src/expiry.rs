@@ -32,7 +32,7 @@ pub(crate) fn restore_postponed_expiries(
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
     let mut restorer = ExpiryRestorer::new(target, postponed);
-    while restorer.restore_next_page(applier, operator)? {}
+    while restorer.restore_next_scan_page(applier, operator)? {}
     Ok(())
 }
 
@@ -48,7 +48,7 @@ impl ExpiryRestorer {
 
     /// Scans the next page of the cluster's keys, and resets the expiry times that the import has postponed to their original values.
     /// Returns false once no keys are left to scan.
-    pub(crate) fn restore_next_page(
+    pub(crate) fn restore_next_scan_page(
         &mut self,
         applier: &mut TransactionApplier,
         operator: &mut dyn ImportOperator,
@@ -80,7 +80,7 @@ impl ExpiryRestorer {
     fn restore_field_expiries(&mut self, key: &Key, applier: &mut TransactionApplier) -> anyhow::Result<()> {
         let mut pages = PageReader::new(&mut self.cluster, key);
         while let Some(pairs) = pages.next_scan_page("HSCAN")? {
-            let deadlines = pages.call(&field_expiry_command(key, &pairs))?;
+            let deadlines = pages.run_unpaged_command(&field_expiry_command(key, &pairs))?;
             for (pair, deadline_ms) in pairs.chunks(2).zip(parse_array(&deadlines)?) {
                 if let Some(ms) = original_deadline_ms(parse_integer(deadline_ms)?) {
                     applier.queue_command(

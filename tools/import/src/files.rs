@@ -36,7 +36,7 @@ const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 /// The number of bytes at the end of a file that are searched for the RDB's end marker, to allow for zero padding. If the padding is
 /// longer, the import assumes that AOF commands follow, and postpones expiry times needlessly.
-const PADDING_BYTES_MAX: u64 = 64 << 10;
+const RDB_END_PADDING_BYTES_MAX: u64 = 64 << 10;
 
 /// A reader that decompresses a gzip file, which may consist of several concatenated gzip streams. Like `gzip`, it ignores zero padding
 /// after the last stream.
@@ -139,8 +139,8 @@ fn open_input_file(path: &Path, may_be_empty: bool) -> anyhow::Result<InputFile>
 
 /// Whether a file ends like an RDB: with 0xFF, a checksum, and perhaps padding. A command ends with a line break instead.
 fn ends_with_rdb_trailer(file: &File, bytes: u64) -> bool {
-    let mut end = vec![0; bytes.min(PADDING_BYTES_MAX) as usize];
-    let is_read = file.read_exact_at(&mut end, bytes.saturating_sub(PADDING_BYTES_MAX)).is_ok();
+    let mut end = vec![0; bytes.min(RDB_END_PADDING_BYTES_MAX) as usize];
+    let is_read = file.read_exact_at(&mut end, bytes.saturating_sub(RDB_END_PADDING_BYTES_MAX)).is_ok();
     let Some(last) = end.iter().rposition(|byte| *byte != 0).filter(|_| is_read) else { return false };
     // The checksum may itself end with zeros.
     end[last] != b'\n' && (last.saturating_sub(8)..=last).any(|at| end[at] == 0xFF && at + 9 <= end.len())

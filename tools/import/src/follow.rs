@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, ensure};
 use dstore_transfer::command::{Command, Key};
 
-use crate::applier::{BATCH_BYTES, CHECKPOINT_KEY, TransactionApplier};
+use crate::applier::{CHECKPOINT_KEY, TRANSACTION_TARGET_BYTES, TransactionApplier};
 use crate::checkpoint::Checkpoint;
 use crate::connection::FailedSide;
 use crate::deadlines::DeadlinePostponer;
@@ -20,7 +20,7 @@ use crate::upstream::ReplicationUpstream;
 
 /// The import sends replicated commands to the cluster once it has collected this many. It may collect more to avoid splitting a source
 /// transaction.
-const BATCH_COMMANDS: usize = 256;
+const APPLY_BATCH_TARGET_COMMANDS: usize = 256;
 /// Interval at which the operator's input is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The cluster counts as nearly caught up if no replication stream has more than this many unread bytes. With so little lag, few keys
@@ -119,7 +119,7 @@ impl<'a> ReplicationFollower<'a> {
 
     /// Reads the next chunk of each source server's replication stream, and applies its commands to the cluster. Waits up to `patience` if
     /// no data has arrived.
-    pub(crate) fn apply_next_chunks(&mut self, patience: Duration) -> anyhow::Result<()> {
+    pub(crate) fn apply_next_replication_chunks(&mut self, patience: Duration) -> anyhow::Result<()> {
         self.poll_upstreams_and_apply(0, patience)
     }
 
@@ -127,27 +127,28 @@ impl<'a> ReplicationFollower<'a> {
         self.applier.report().check_interrupt()?;
         let is_idle = self.upstreams.iter().all(|upstream| upstream.unread_bytes() == 0);
         for (at, upstream) in self.upstreams.iter_mut().enumerate() {
-            match upstream.feed_next_chunk(if is_idle && at == awaited { patience } else { Duration::ZERO }) {
+            match upstream.feed_next_chunk_to_decoder(if is_idle && at == awaited { patience } else { Duration::ZERO })
+            {
                 Err(error) if self.unverified.moves.is_some() => return Err(error.context(FailedSide::Source)),
                 received => received?,
             };
         }
-        self.apply_received()
+        self.apply_received_changes()
     }
 
     /// Applies all commands received so far from the source server with the index `at`, even if the connection to that server has closed.
-    pub(crate) fn drain_upstream(&mut self, at: usize) -> anyhow::Result<()> {
+    pub(crate) fn apply_upstream_backlog(&mut self, at: usize) -> anyhow::Result<()> {
         let mut left = self.upstreams[at].unread_bytes();
-        self.apply_received()?;
+        self.apply_received_changes()?;
         while left > 0 {
             self.applier.report().check_interrupt()?;
-            left = left.saturating_sub(self.upstreams[at].feed_next_chunk(Duration::ZERO)?);
-            self.apply_received()?;
+            left = left.saturating_sub(self.upstreams[at].feed_next_chunk_to_decoder(Duration::ZERO)?);
+            self.apply_received_changes()?;
         }
         Ok(())
     }
 
-    fn apply_received(&mut self) -> anyhow::Result<()> {
+    fn apply_received_changes(&mut self) -> anyhow::Result<()> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for at in 0..self.upstreams.len() {
             while let Some(mut change) = self.upstreams[at].next()? {
@@ -158,7 +159,7 @@ impl<'a> ReplicationFollower<'a> {
                     bytes += commands.iter().map(Command::memory_bytes).sum::<usize>();
                     batch.extend(commands);
                 }
-                if batch.len() >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
+                if batch.len() >= APPLY_BATCH_TARGET_COMMANDS || bytes >= TRANSACTION_TARGET_BYTES {
                     self.apply_with_checkpoint(std::mem::take(&mut batch))?;
                     bytes = 0;
                 }
@@ -173,7 +174,7 @@ impl<'a> ReplicationFollower<'a> {
 
     /// Applies each source server's replication stream up to that server's offset in `offsets`. Returns `keys` without the keys that the
     /// applied commands have written.
-    pub(crate) fn catch_up_and_drop_written_keys(
+    pub(crate) fn catch_up_and_filter_unchanged(
         &mut self,
         offsets: &[u64],
         keys: BTreeSet<Key>,
@@ -206,7 +207,7 @@ impl<'a> ReplicationFollower<'a> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
             while upstream.offset() < *offset || upstream.unread_bytes() > 0 {
                 self.applier.report().check_interrupt()?;
-                upstream.feed_next_chunk(POLL_INTERVAL)?;
+                upstream.feed_next_chunk_to_decoder(POLL_INTERVAL)?;
                 if let Some(change) = upstream.next()? {
                     return Ok(change.commands.into_iter().next());
                 }
@@ -247,7 +248,7 @@ impl<'a> ReplicationFollower<'a> {
 
     fn record_written_keys(&mut self, at: usize, command: &Command) -> anyhow::Result<()> {
         let keys = match definitions::translate_search_definition(command) {
-            Some(commands) => (!commands.iter().any(definitions::deletes_documents)).then(Vec::new),
+            Some(commands) => (!commands.iter().any(definitions::drops_index_with_documents)).then(Vec::new),
             None => command.written_keys(),
         };
         let Some(keys) = keys else {

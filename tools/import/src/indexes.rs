@@ -185,8 +185,8 @@ pub(crate) fn find_missing_indexes(
     if !source.info("modules")?.contains("module:name=search") {
         return Ok(None);
     }
-    let (ours, mut missing) = (cluster.search_index_names()?, CappedListing::default());
-    for name in source.search_index_names()?.iter().filter(|name| !ours.contains(name)) {
+    let (ours, mut missing) = (cluster.fetch_search_index_names()?, CappedListing::default());
+    for name in source.fetch_search_index_names()?.iter().filter(|name| !ours.contains(name)) {
         missing.push(format!("the search index {}: missing in the cluster", format_key_name(name)));
     }
     Ok((missing.count > 0).then_some(missing))

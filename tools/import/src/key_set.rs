@@ -1,4 +1,4 @@
-//! [`KeySet`]: collects keys for a later comparison. It spills to disk, so its memory is bounded for any number of keys.
+//! [`SpillingKeySet`]: collects keys for a later comparison. It spills to disk, so its memory is bounded for any number of keys.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,20 +12,20 @@ use dstore_transfer::command_file::CommandFile;
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const KEY_OVERHEAD_BYTES: usize = 96;
 /// Number of keys that are read from a server in one batch.
-pub(crate) const BATCH_KEYS: usize = 100;
+pub(crate) const KEYS_PER_READ_BATCH: usize = 100;
 
 /// A set of keys that spills to disk. Only the keys in memory are deduplicated, so a key that is inserted again after a spill appears
 /// twice.
-pub(crate) struct KeySet {
+pub(crate) struct SpillingKeySet {
     directory: PathBuf,
     recent: BTreeSet<Key>,
     recent_bytes: usize,
     earlier: CommandFile,
 }
 
-impl KeySet {
-    pub(crate) fn new(directory: &Path) -> anyhow::Result<KeySet> {
-        Ok(KeySet {
+impl SpillingKeySet {
+    pub(crate) fn new(directory: &Path) -> anyhow::Result<SpillingKeySet> {
+        Ok(SpillingKeySet {
             directory: directory.to_owned(),
             recent: BTreeSet::new(),
             recent_bytes: 0,
@@ -61,7 +61,7 @@ impl KeySet {
         let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read()?.peekable();
         Ok(std::iter::from_fn(move || {
             Some(records.next()?.map(|Command { database, args: mut names, .. }| {
-                while names.len() < BATCH_KEYS
+                while names.len() < KEYS_PER_READ_BATCH
                     && let Some(Ok(next)) =
                         records.next_if(|next| next.as_ref().is_ok_and(|next| next.database == database))
                 {
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn keys_beyond_the_memory_come_back_from_disk() {
-        let mut set = KeySet::new(&std::env::temp_dir()).unwrap();
+        let mut set = SpillingKeySet::new(&std::env::temp_dir()).unwrap();
         let keys: BTreeSet<Key> =
             (0..500).map(|at| Key { database: at % 3, name: format!("{at:<60000}").into() }).collect();
         for key in &keys {

@@ -78,9 +78,9 @@ mod write_pause;
 use std::sync::Arc;
 
 pub use self::applier::CHECKPOINT_KEY;
-pub use self::client::{Client, Dial, Login, Stream, dial, socket_path};
+pub use self::client::{Client, Dial, Login, Stream, dial, parse_unix_socket_path};
 pub use self::endpoint::Endpoint;
-pub use self::missing::STAGING_PREFIX;
+pub use self::missing::IMPORT_TEMPORARY_KEY_PREFIX;
 pub use self::options::{ExistingDataPolicy, Options, Source};
 pub use self::progress::{
     CappedListing, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress,
@@ -122,10 +122,15 @@ pub fn import(
     if let count @ 1.. = report.add_counters_to_summary(ImportSummary::default()).overwritten.count {
         report.print_message(&format!("{count} keys of the cluster were overwritten so far"));
     }
-    if deadlines.postponed_scope() != PostponedExpiryKinds::Nothing {
+    if deadlines.postponed_expiry_kinds() != PostponedExpiryKinds::Nothing {
         // Restore expiry times even on failure: if the source is gone for good, the operator may use the partial import.
         let restored = options.target.connect_within(FIRST_CONNECT_TIMEOUT).and_then(|_| {
-            expiry::restore_postponed_expiries(&options.target, deadlines.postponed_scope(), &mut applier, operator)
+            expiry::restore_postponed_expiries(
+                &options.target,
+                deadlines.postponed_expiry_kinds(),
+                &mut applier,
+                operator,
+            )
         });
         if let Err(error) = restored {
             report.print_message(&format!(

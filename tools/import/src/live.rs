@@ -32,18 +32,18 @@ use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
 use crate::expiry::{ExpiryRestorer, restore_postponed_expiries};
 use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::indexes;
-use crate::key_set::KeySet;
+use crate::key_set::SpillingKeySet;
 use crate::options::Options;
 use crate::preflight;
 use crate::progress::{CappedListing, ImportOperator, ImportPhase, ImportSummary};
 use crate::report::ImportReport;
 use crate::source::SourceServer;
 use crate::target::RETRY_TIMEOUT;
-use crate::verify::VerifyRound;
+use crate::verify::KeyVerificationRound;
 use crate::write_pause::{WritePause, pause_server_writes};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
-const FINAL_COMPARE_KEYS_MAX: u64 = 200;
+const CUTOVER_UNVERIFIED_KEYS_MAX: u64 = 200;
 /// Maximum attempts at the final comparison. It is repeated if the source has accepted writes despite the pause.
 const FINAL_COMPARISONS_MAX: usize = 5;
 /// Time between two attempts at a blocked cutover.
@@ -61,7 +61,7 @@ struct LiveImport<'a> {
     sides: KeyComparer,
     follower: ReplicationFollower<'a>,
     /// The keys that were found in the target cluster but not in the source.
-    extra: KeySet,
+    extra: SpillingKeySet,
     /// Whether the source permits the commands, such as SCAN and DUMP, that the import needs to compare its keys with the cluster's.
     can_compare: bool,
 }
@@ -86,9 +86,9 @@ pub(crate) fn run_live_import(
         let may_continue = applier.checkpoint_state().and_then(Checkpoint::parse).is_some();
         ensure!(!may_continue, "the source refuses {command}, which an interrupted import needs to continue");
     }
-    report_preflight(&mut sides, &report)?;
+    report_preflight_findings(&mut sides, &report)?;
     let (follower, loaded_keys) = attach::start_replication(options, &mut sides.source, applier, deadlines, operator)?;
-    let (extra, can_compare) = (KeySet::new(&options.directory)?, denied_command.is_none());
+    let (extra, can_compare) = (SpillingKeySet::new(&options.directory)?, denied_command.is_none());
     let mut live = LiveImport { options, deadlines, operator, report, sides, follower, extra, can_compare };
     let is_continued = loaded_keys.is_none();
     if is_continued && !live.follower.is_cut_over() {
@@ -99,11 +99,11 @@ pub(crate) fn run_live_import(
     live.follower.unverified_keys().is_all |= options.compares;
     live.with_retries(LiveImport::follow_until_cutover)?;
     let has_doubts = is_continued
-        || live.report.refused_commands().count + live.report.lost_replies() > 0
+        || live.report.refused_commands().count + live.report.lost_reply_count() > 0
         || live.follower.unverified_keys().has_moved_slots();
     let compares_all = can_compare && (options.compares || has_doubts);
     let (hold, summary) = live.with_retries(|live| live.cut_over(compares_all))?;
-    let source = &mut live.sides.source.clone_fail_fast();
+    let source = &mut live.sides.source.clone_with_fail_fast_connections();
     let source_goes_on =
         await_cutover(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
             live.report.print_message(&format!("not ready: {error:#}"));
@@ -135,7 +135,7 @@ pub(crate) fn copy_snapshot(
 }
 
 /// Prints, at the start of an import, what is copied, what is not, and what would block the cutover.
-fn report_preflight(
+fn report_preflight_findings(
     KeyComparer { source, cluster, .. }: &mut KeyComparer,
     report: &ImportReport,
 ) -> anyhow::Result<()> {
@@ -201,7 +201,7 @@ impl LiveImport<'_> {
             self.report.report_source_unavailable(&error);
             std::thread::sleep(SLOT_MAP_REFRESH_INTERVAL);
         }
-        attach::relink_to_primaries(&mut self.follower, &mut found, self.options, self.operator)?;
+        attach::update_replication_links(&mut self.follower, &mut found, self.options, self.operator)?;
         self.sides.source = found;
         Ok(has_changed)
     }
@@ -214,12 +214,12 @@ impl LiveImport<'_> {
             if self.operator.wants_next_step() {
                 return Ok(());
             }
-            self.follower.apply_next_chunks(POLL_INTERVAL)?;
+            self.follower.apply_next_replication_chunks(POLL_INTERVAL)?;
             if refreshed_at.elapsed() >= SLOT_MAP_REFRESH_INTERVAL {
                 self.sides.source.refresh_slot_map()?;
                 refreshed_at = Instant::now();
             }
-            if self.follower.is_nearly_caught_up() && self.follower.unverified_keys().claim_key_comparison_if_due() {
+            if self.follower.is_nearly_caught_up() && self.follower.unverified_keys().poll_key_comparison_due() {
                 self.run_comparison_round(true)?;
             }
         }
@@ -247,7 +247,9 @@ impl LiveImport<'_> {
         let functions = self.missing_function_load_commands()?;
         self.catch_up_with_source()?;
         let still_missing = self.missing_function_load_commands()?;
-        self.follower.applier().apply(functions.into_iter().filter(|load| still_missing.contains(load)).collect(), None)
+        self.follower
+            .applier()
+            .apply_in_transactions(functions.into_iter().filter(|load| still_missing.contains(load)).collect(), None)
     }
 
     fn missing_function_load_commands(&mut self) -> anyhow::Result<Vec<Command>> {
@@ -294,22 +296,22 @@ impl LiveImport<'_> {
         self.follower.unverified_keys().begin_cutover();
         self.follower.unverified_keys().is_all |= compares_all || self.report.has_vector_sets();
         self.deadlines.set_postponing(false);
-        let mut restorer = ExpiryRestorer::new(&self.options.target, self.deadlines.postponed_scope());
-        while restorer.restore_next_page(self.follower.applier(), self.operator)? {
-            self.follower.apply_next_chunks(Duration::ZERO)?;
+        let mut restorer = ExpiryRestorer::new(&self.options.target, self.deadlines.postponed_expiry_kinds());
+        while restorer.restore_next_scan_page(self.follower.applier(), self.operator)? {
+            self.follower.apply_next_replication_chunks(Duration::ZERO)?;
         }
-        self.recompare_while_backlog_shrinks()
+        self.reverify_recently_written_keys()
     }
 
     /// Compares keys between the source and the cluster, then repeats this for the keys that were written meanwhile. Stops once few keys
     /// are left, or when their number falls by less than a quarter.
-    fn recompare_while_backlog_shrinks(&mut self) -> anyhow::Result<()> {
+    fn reverify_recently_written_keys(&mut self) -> anyhow::Result<()> {
         let mut before = u64::MAX;
         while self.can_compare {
             self.run_comparison_round(true)?;
             self.catch_up_with_source()?;
             let left = self.follower.unverified_keys().keys.count();
-            if left <= FINAL_COMPARE_KEYS_MAX || left > before - before / 4 {
+            if left <= CUTOVER_UNVERIFIED_KEYS_MAX || left > before - before / 4 {
                 break;
             }
             before = left;
@@ -342,7 +344,7 @@ impl LiveImport<'_> {
             };
             let waited = self.wait_on_blocked_cutover(obstacle);
             // Repair differences even if the operator has given up on the cutover.
-            self.recompare_while_backlog_shrinks()?;
+            self.reverify_recently_written_keys()?;
             waited?;
         }
     }
@@ -352,7 +354,7 @@ impl LiveImport<'_> {
         self.operator.show(&ImportPhase::Blocked(obstacle.clone()));
         let since = Instant::now();
         while since.elapsed() < CUTOVER_RETRY_INTERVAL {
-            self.follower.apply_next_chunks(POLL_INTERVAL)?;
+            self.follower.apply_next_replication_chunks(POLL_INTERVAL)?;
         }
         let gives_up = self.operator.wants_next_step();
         self.catch_up_with_source()?;
@@ -378,9 +380,9 @@ impl LiveImport<'_> {
                 ensure!(self.can_compare, "the source has accepted writes while deadlines were restored");
                 continue;
             }
-            self.deadlines.set_postponed_scope(PostponedExpiryKinds::Nothing);
+            self.deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::Nothing);
             ensure!(
-                self.can_compare || self.report.lost_replies() == 0,
+                self.can_compare || self.report.lost_reply_count() == 0,
                 "replies were lost when a node failed, so commands may have been refused unnoticed: give the source's user the rights \
                  for a comparison, and start the import again"
             );
@@ -403,7 +405,7 @@ impl LiveImport<'_> {
             }
             restore_postponed_expiries(
                 &self.options.target,
-                self.deadlines.postponed_scope(),
+                self.deadlines.postponed_expiry_kinds(),
                 self.follower.applier(),
                 self.operator,
             )?;
@@ -426,14 +428,14 @@ impl LiveImport<'_> {
     /// Applies to the cluster all writes that the source has accepted so far.
     fn catch_up_with_source(&mut self) -> anyhow::Result<()> {
         self.follower
-            .catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, BTreeSet::new())
+            .catch_up_and_filter_unchanged(&self.sides.source.fetch_replication_offsets()?, BTreeSet::new())
             .map(drop)
     }
 
     fn run_comparison_round(&mut self, repairs: bool) -> anyhow::Result<CappedListing> {
         let LiveImport { sides, follower, extra, deadlines, options, operator, .. } = self;
         let repairs = repairs && !follower.is_cut_over();
-        let result = VerifyRound {
+        let result = KeyVerificationRound {
             sides,
             follower,
             deadlines,

@@ -17,24 +17,24 @@ use crate::connection::Connection;
 use crate::counts::SkipReason;
 use crate::preflight::cluster_time_ms;
 use crate::report::ImportReport;
-use crate::target::{KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
+use crate::target::{KnownTargetDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// The limits on the number and the total size of the commands that a connection sends in one pipeline.
-const BATCH_KEYS: usize = 128;
-const BATCH_BYTES: usize = 1 << 20;
+const PIPELINE_COMMANDS_MAX: usize = 128;
+const PIPELINE_TARGET_BYTES: usize = 1 << 20;
 /// Capacity of the workers' command queue. A longer queue would only cost memory.
 const COMMAND_QUEUE_CAPACITY: usize = 32;
 /// Maximum size of a command, so that the queue is bounded in bytes.
-pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
+pub(crate) const QUEUED_COMMAND_BYTES_MAX: usize = 2 << 20;
 /// The longest time for which a node may keep executing a command after the client's connection is lost.
-const ORPHANED_COMMAND_RUNTIME_MAX: Duration = Duration::from_secs(15);
+const RUNTIME_AFTER_DISCONNECT_MAX: Duration = Duration::from_secs(15);
 /// The error of a RESTORE without REPLACE if the key exists.
 const BUSYKEY_ERROR_PREFIX: &[u8] = b"BUSYKEY ";
 
 /// A pool of worker threads that restore keys, each over its own connection.
 pub(crate) struct ParallelKeyLoader {
     target: Target,
-    databases: KnownDatabases,
+    databases: KnownTargetDatabases,
     /// The workers' command queue. Dropping it tells them to end.
     queue: Option<SyncSender<Command>>,
     workers: Vec<JoinHandle<anyhow::Result<()>>>,
@@ -84,7 +84,7 @@ impl ParallelKeyLoader {
         }
         Ok(ParallelKeyLoader {
             target: target.clone(),
-            databases: KnownDatabases::default(),
+            databases: KnownTargetDatabases::default(),
             queue: Some(queue),
             workers,
             shared,
@@ -116,7 +116,7 @@ impl ParallelKeyLoader {
         // Wait until commands sent on a lost connection can no longer run, or they could overwrite later writes.
         let lost_at = *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost_at) = lost_at {
-            std::thread::sleep(ORPHANED_COMMAND_RUNTIME_MAX.saturating_sub(lost_at.elapsed()));
+            std::thread::sleep(RUNTIME_AFTER_DISCONNECT_MAX.saturating_sub(lost_at.elapsed()));
         }
         Ok(())
     }
@@ -155,7 +155,7 @@ impl KeyLoadWorker {
             let (first_writes, mut is_repeated) =
                 (self.shared.report.probe_preexisting_keys(&batch, &mut reader)?, false);
             let errors = loop {
-                let error = match self.execute(&batch) {
+                let error = match self.execute_and_collect_errors(&batch) {
                     Ok(errors) => break errors,
                     Err(error) => error,
                 };
@@ -190,7 +190,7 @@ impl KeyLoadWorker {
 
     /// Sends the commands in `batch` to the cluster as one pipeline. Returns an entry for each command, which holds the error if the
     /// cluster has refused that command permanently.
-    fn execute(&mut self, batch: &[Command]) -> anyhow::Result<Vec<Option<Bytes>>> {
+    fn execute_and_collect_errors(&mut self, batch: &[Command]) -> anyhow::Result<Vec<Option<Bytes>>> {
         let mut database = self.database;
         for command in batch {
             if command.database != database {
@@ -229,12 +229,12 @@ fn connect_with_per_key_order(target: &Target) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-/// Takes the commands for a worker's next pipeline. Waits for the first command, then adds those already queued until `BATCH_KEYS` or
-/// `BATCH_BYTES` is reached. Returns no commands once the queue is closed and empty.
+/// Takes the commands for a worker's next pipeline. Waits for the first command, then adds those already queued until `PIPELINE_COMMANDS_MAX` or
+/// `PIPELINE_TARGET_BYTES` is reached. Returns no commands once the queue is closed and empty.
 fn next_batch(queue: &Receiver<Command>) -> Vec<Command> {
     let mut batch: Vec<Command> = queue.recv().into_iter().collect();
     let mut bytes = batch.iter().map(Command::memory_bytes).sum::<usize>();
-    while !batch.is_empty() && batch.len() < BATCH_KEYS && bytes < BATCH_BYTES {
+    while !batch.is_empty() && batch.len() < PIPELINE_COMMANDS_MAX && bytes < PIPELINE_TARGET_BYTES {
         let Ok(command) = queue.try_recv() else { break };
         bytes += command.memory_bytes();
         batch.push(command);

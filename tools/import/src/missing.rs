@@ -18,17 +18,17 @@ use crate::applier::TransactionApplier;
 use crate::conditional::ConditionalWriteOutcome;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
-use crate::load::COMMAND_BYTES_MAX;
+use crate::load::QUEUED_COMMAND_BYTES_MAX;
 use crate::preflight::cluster_time_ms;
-use crate::staging::{Destination, StagedWrite};
+use crate::staging::{RenameDestination, StagedWrite};
 use crate::target::Target;
 use crate::value::{LargeValueSink, PendingRdbValue, RdbFeeder};
 
 /// The names of the temporary keys of an import begin with this.
-pub const STAGING_PREFIX: &str = "dstore:import:";
+pub const IMPORT_TEMPORARY_KEY_PREFIX: &str = "dstore:import:";
 /// The maximum number of attempts to build a large value under a temporary key. A node failure or the eviction of that key forces a new
 /// attempt.
-const STAGING_ATTEMPTS_MAX: usize = 10;
+const LARGE_KEY_COPY_ATTEMPTS_MAX: usize = 10;
 
 pub(crate) const AOF_UNSUPPORTED_ERROR: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
     the cluster's own keys. Start a Redis on the file, and import that server or its dump";
@@ -65,12 +65,12 @@ pub(crate) fn copy_value_if_absent(
     applier: &mut TransactionApplier,
     target: &Target,
 ) -> anyhow::Result<Option<Command>> {
-    let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
+    let bytes_max = QUEUED_COMMAND_BYTES_MAX.min(applier.value_bytes_max());
     let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.key_deadline_to_write(ms));
     let mut recording = SpooledValue { applier, directory: value.directory, commands: None };
     // Leave out the expiry time for now: a large value is built under a temporary key with its own TTL.
     if let Some(restore) =
-        (PendingRdbValue { deadline_ms: None, ..*value }).build_restore_or_stream_value(reader, feed, &mut recording)?
+        (PendingRdbValue { deadline_ms: None, ..*value }).convert_to_write_commands(reader, feed, &mut recording)?
     {
         let mut add = value.key.build_command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         add.args.extend([restore.args[3].clone(), Bytes::from("ABSTTL")]);
@@ -80,14 +80,19 @@ pub(crate) fn copy_value_if_absent(
         recording.put(restore)?;
     }
     if let Some(commands) = recording.commands {
-        create_large_key_if_absent(Destination { key: value.key, deadline_ms, seen: 0 }, commands, applier, target)?;
+        create_large_key_if_absent(
+            RenameDestination { key: value.key, deadline_ms, seen: 0 },
+            commands,
+            applier,
+            target,
+        )?;
     }
     Ok(None)
 }
 
 /// Creates a key with these commands, unless the key exists in the cluster.
 fn create_large_key_if_absent(
-    to: Destination<'_>,
+    to: RenameDestination<'_>,
     mut commands: CommandFile,
     applier: &mut TransactionApplier,
     target: &Target,
@@ -103,7 +108,7 @@ fn create_large_key_if_absent(
         Ok(())
     };
     let mut may_be_added = false;
-    for _ in 0..STAGING_ATTEMPTS_MAX {
+    for _ in 0..LARGE_KEY_COPY_ATTEMPTS_MAX {
         if cluster.run_with_retries(to.key.database, |client| {
             parse_integer(&client.call(&to.key.build_command("EXISTS", &[]).args)?)
         })? > 0
@@ -117,7 +122,7 @@ fn create_large_key_if_absent(
             report.record_skipped_key(SkipReason::Expired);
             return Ok(());
         }
-        let staging = StagedWrite::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
+        let staging = StagedWrite::new(&mut cluster, IMPORT_TEMPORARY_KEY_PREFIX, to, &check_interrupt);
         match staging.write_temp_key_and_rename(&mut pieces, applier.value_bytes_max())? {
             Some(ConditionalWriteOutcome::Executed) => return Ok(()),
             None => {
@@ -132,7 +137,7 @@ fn create_large_key_if_absent(
             Some(ConditionalWriteOutcome::NotExecuted) => {}
         }
     }
-    bail!("nodes have failed or evicted its pieces {STAGING_ATTEMPTS_MAX} times: run the import again")
+    bail!("nodes have failed or evicted its pieces {LARGE_KEY_COPY_ATTEMPTS_MAX} times: run the import again")
 }
 
 /// Given the commands for one search definition, returns a single command that adds the definition without replacing an existing index or

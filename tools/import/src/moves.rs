@@ -17,8 +17,8 @@ use crate::slots::Slots;
 
 /// The initial delay between a slot migration and the comparison of the slot's keys with the source. The interval between comparisons
 /// doubles while no slot moves, so that the import rarely rereads frequently written keys.
-const COMPARE_INTERVAL_MIN: Duration = Duration::from_millis(500);
-const COMPARE_INTERVAL_MAX: Duration = Duration::from_secs(600);
+const SLOT_COMPARE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const SLOT_COMPARE_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) struct SlotMigrations {
     /// For each hash slot, the index of the source primary that last wrote a key in that slot.
@@ -41,7 +41,7 @@ impl SlotMigrations {
             moved: Slots::new(),
             doubted: Slots::new(),
             check_at: None,
-            check_interval: COMPARE_INTERVAL_MIN,
+            check_interval: SLOT_COMPARE_INTERVAL_MIN,
         }
     }
 
@@ -58,7 +58,7 @@ impl SlotMigrations {
         let slot = hash_slot(name);
         if self.writers[usize::from(slot)].replace(primary).is_some_and(|before| before != primary) {
             self.moved.insert(slot);
-            self.schedule_comparison_soon();
+            self.schedule_moved_key_comparison();
         }
     }
 
@@ -67,7 +67,7 @@ impl SlotMigrations {
         if !slots.is_empty() {
             self.moved.extend(&slots);
             self.doubted.extend(slots);
-            self.schedule_comparison_soon();
+            self.schedule_moved_key_comparison();
         }
     }
 
@@ -109,19 +109,19 @@ impl SlotMigrations {
     }
 
     /// Whether it is time to compare the keys of moved slots. If so, schedules the next comparison.
-    pub(crate) fn claim_key_comparison_if_due(&mut self) -> bool {
+    pub(crate) fn poll_key_comparison_due(&mut self) -> bool {
         let is_due = self.check_at.is_some_and(|at| at <= Instant::now());
         if is_due {
             self.check_at = Some(Instant::now() + self.check_interval);
-            self.check_interval = (2 * self.check_interval).min(COMPARE_INTERVAL_MAX);
+            self.check_interval = (2 * self.check_interval).min(SLOT_COMPARE_INTERVAL_MAX);
         }
         is_due
     }
 
-    fn schedule_comparison_soon(&mut self) {
-        let soon = Instant::now() + COMPARE_INTERVAL_MIN;
+    fn schedule_moved_key_comparison(&mut self) {
+        let soon = Instant::now() + SLOT_COMPARE_INTERVAL_MIN;
         self.check_at = Some(self.check_at.map_or(soon, |at| at.min(soon)));
-        self.check_interval = COMPARE_INTERVAL_MIN;
+        self.check_interval = SLOT_COMPARE_INTERVAL_MIN;
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::command_file::scratch_file;
+use dstore_transfer::command_file::create_scratch_file;
 use dstore_transfer::reply::parse_integer;
 
 use crate::connection::Connection;
@@ -21,14 +21,14 @@ use crate::target::is_permanent_error_reply;
 
 /// The number of hashes in each bucket of [`WrittenKeys`]. The next constant is the number of buckets in the first hash table.
 const HASHES_PER_BUCKET: usize = 64;
-const FIRST_TABLE_BUCKETS: u64 = 1 << 10;
+const FIRST_HASH_TABLE_BUCKETS: u64 = 1 << 10;
 /// Each hash table in the file of written keys is this many times as large as the table before it.
 const TABLE_GROWTH_FACTOR: u64 = 4;
 /// Maximum number of EXISTS commands in one pipeline.
 const EXISTS_PIPELINE_MAX: usize = 1000;
 
 /// For each key that the import is about to write for the first time: whether the cluster has it.
-pub(crate) type KeyPreexistence = BTreeMap<Key, bool>;
+pub(crate) type KeyExistedBeforeImport = BTreeMap<Key, bool>;
 
 /// Tracks the keys that the import has written, to detect first writes to existing keys. All threads of an import share it.
 pub(crate) struct OverwriteDetector(Mutex<WrittenKeys>);
@@ -44,7 +44,7 @@ impl WrittenKeys {
     /// The file offset of the free slot for a key's hash, and that hash. None if the hash is stored already.
     fn find_free_slot_for_key(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
         let hash = self.hasher.hash_one((key.database, &key.name)).max(1);
-        let (mut first, mut buckets) = (0, FIRST_TABLE_BUCKETS);
+        let (mut first, mut buckets) = (0, FIRST_HASH_TABLE_BUCKETS);
         loop {
             let mut bucket = [[0; 8]; HASHES_PER_BUCKET];
             let offset = (first + hash % buckets) * size_of_val(&bucket) as u64;
@@ -71,7 +71,10 @@ fn written_keys_of(command: &Command) -> Vec<Key> {
 
 impl OverwriteDetector {
     pub(crate) fn new(directory: &Path) -> anyhow::Result<OverwriteDetector> {
-        Ok(OverwriteDetector(Mutex::new(WrittenKeys { file: scratch_file(directory)?, hasher: RandomState::new() })))
+        Ok(OverwriteDetector(Mutex::new(WrittenKeys {
+            file: create_scratch_file(directory)?,
+            hasher: RandomState::new(),
+        })))
     }
 
     fn lock_written_hashes(&self) -> MutexGuard<'_, WrittenKeys> {
@@ -84,8 +87,8 @@ impl OverwriteDetector {
         &self,
         commands: &[Command],
         cluster: &mut Connection,
-    ) -> anyhow::Result<KeyPreexistence> {
-        let (mut new, mut first_writes) = (Vec::new(), KeyPreexistence::new());
+    ) -> anyhow::Result<KeyExistedBeforeImport> {
+        let (mut new, mut first_writes) = (Vec::new(), KeyExistedBeforeImport::new());
         for key in commands.iter().flat_map(written_keys_of) {
             if self.lock_written_hashes().find_free_slot_for_key(&key)?.is_some() {
                 new.push(key);
@@ -116,7 +119,7 @@ impl OverwriteDetector {
     pub(crate) fn record_written_keys(
         &self,
         command: &Command,
-        first_writes: &KeyPreexistence,
+        first_writes: &KeyExistedBeforeImport,
     ) -> io::Result<Vec<Key>> {
         let mut overwritten = Vec::new();
         for key in written_keys_of(command) {
@@ -139,7 +142,7 @@ mod tests {
     fn more_keys_than_the_first_table_holds_are_each_new_once() {
         let overwrites = OverwriteDetector::new(&std::env::temp_dir()).unwrap();
         for is_new in [true, false] {
-            for at in 0..FIRST_TABLE_BUCKETS * HASHES_PER_BUCKET as u64 + 100 {
+            for at in 0..FIRST_HASH_TABLE_BUCKETS * HASHES_PER_BUCKET as u64 + 100 {
                 let key = Key { database: at % 2, name: (at / 2).to_string().into() };
                 assert_eq!(overwrites.lock_written_hashes().insert(&key).unwrap(), is_new);
             }

@@ -24,7 +24,7 @@ const CLUSTER_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
 const USERS_SHOWN_MAX: usize = 20;
 
 /// The source's current replication offset.
-pub(crate) fn source_replication_offset(source: &mut Connection) -> anyhow::Result<u64> {
+pub(crate) fn fetch_replication_offset(source: &mut Connection) -> anyhow::Result<u64> {
     let offset = info_field(&source.info("replication")?, "master_repl_offset").and_then(|offset| offset.parse().ok());
     offset.context("the source does not say how much it has sent")
 }
@@ -93,7 +93,7 @@ pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
 pub(crate) fn find_denied_compare_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
     let mut needed =
         vec![["SCAN", "0"], ["DUMP", CHECKPOINT_KEY], ["PTTL", CHECKPOINT_KEY], ["EXISTS", CHECKPOINT_KEY]];
-    if source.key_counts_by_database()?.iter().any(|(database, _)| *database != 0) {
+    if source.fetch_key_counts_by_database()?.iter().any(|(database, _)| *database != 0) {
         needed.push(["SELECT", "0"]);
     }
     for command in needed {

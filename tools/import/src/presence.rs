@@ -1,4 +1,4 @@
-//! [`ImportPresence`]: keeps a second import from beginning while one runs.
+//! [`RunningImportMarker`]: keeps a second import from beginning while one runs.
 //!
 //! The stored checkpoint looks the same whether its import is running or was killed, but a connection ends with its process. So each import
 //! subscribes to a Pub/Sub channel, and refuses to start if the channel has another subscriber.
@@ -16,26 +16,26 @@ use crate::target::{RETRY_INTERVAL, Target};
 const IMPORT_PRESENCE_CHANNEL: &str = "dstore:import";
 /// How long a new import waits for another import's Pub/Sub subscription to disappear, since the nodes need time to notice that an import
 /// has ended.
-const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(3);
+const OTHER_IMPORT_EXIT_WAIT: Duration = Duration::from_secs(3);
 
 /// A Pub/Sub subscription by which other imports detect that this import is running. Dropping this value ends the subscription.
-pub(crate) struct ImportPresence {
+pub(crate) struct RunningImportMarker {
     subscriber: Option<Client>,
 }
 
-impl ImportPresence {
-    pub(crate) fn announce(target: &Target) -> ImportPresence {
+impl RunningImportMarker {
+    pub(crate) fn announce(target: &Target) -> RunningImportMarker {
         let subscriber = target.connect_within(Duration::ZERO).ok().and_then(|mut client| {
             // The name only helps an operator to find the connection.
             let _ = client.call(&["CLIENT", "SETNAME", IMPORT_PRESENCE_CHANNEL]);
             client.call(&["SUBSCRIBE", IMPORT_PRESENCE_CHANNEL]).ok().map(|_| client)
         });
-        ImportPresence { subscriber }
+        RunningImportMarker { subscriber }
     }
 
     /// Fails if another import runs.
     pub(crate) fn check_no_other_import(&self, client: &mut Client) -> anyhow::Result<()> {
-        let until = Instant::now() + UNSUBSCRIBE_DELAY;
+        let until = Instant::now() + OTHER_IMPORT_EXIT_WAIT;
         loop {
             let count = client
                 .call(&["PUBSUB", "NUMSUB", IMPORT_PRESENCE_CHANNEL])

@@ -13,7 +13,7 @@ use dstore_transfer::reply::parse_string;
 use crate::client::Client;
 use crate::connection::{Connection, FailedSide, info_field};
 use crate::layout::{ClusterNodesReply, SlotMap};
-use crate::preflight::source_replication_offset;
+use crate::preflight::fetch_replication_offset;
 use crate::slots::Slots;
 use crate::source::SourceServer;
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
@@ -159,7 +159,7 @@ impl Primaries {
     }
 
     /// Returns the same primaries with new connections that retry only once, and so fail quickly if a server is down.
-    pub(crate) fn clone_fail_fast(&self) -> Primaries {
+    pub(crate) fn clone_with_fail_fast_connections(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }
     }
@@ -215,8 +215,8 @@ impl Primaries {
     }
 
     /// The current replication offset of each primary.
-    pub(crate) fn replication_offsets(&mut self) -> anyhow::Result<Vec<u64>> {
-        self.members.iter_mut().map(|member| source_replication_offset(&mut member.connection)).collect()
+    pub(crate) fn fetch_replication_offsets(&mut self) -> anyhow::Result<Vec<u64>> {
+        self.members.iter_mut().map(|member| fetch_replication_offset(&mut member.connection)).collect()
     }
 
     /// Reloads the slot map. Fails with [`FailedSide::Source`] if the set of primaries has changed.
@@ -247,7 +247,7 @@ impl Primaries {
         loop {
             let mut groups: BTreeMap<KeyReadRoute, Vec<usize>> = BTreeMap::new();
             for at in (0..names.len()).filter(|at| found[*at].is_none()) {
-                routes[at] = self.route(&names[at], routes[at]);
+                routes[at] = self.choose_key_read_route(&names[at], routes[at]);
                 if let Some(route) = routes[at] {
                     groups.entry(route).or_default().push(at);
                 }
@@ -277,7 +277,7 @@ impl Primaries {
 
     /// Chooses the primary for the next attempt to read a key. During a slot migration both nodes may have the key, so the migration's
     /// target is chosen only after the slot's owner has redirected the read.
-    fn route(&self, name: &[u8], redirected_by: Option<KeyReadRoute>) -> Option<KeyReadRoute> {
+    fn choose_key_read_route(&self, name: &[u8], redirected_by: Option<KeyReadRoute>) -> Option<KeyReadRoute> {
         let Some(layout) = &self.layout else { return Some(KeyReadRoute { member: 0, is_asking: false }) };
         let slot = hash_slot(name);
         let owner = KeyReadRoute { member: self.slot_owner_index(slot)?, is_asking: false };

@@ -50,7 +50,7 @@ pub(crate) fn import_files(
     check_not_cut_over(applier.checkpoint_state())?;
     applier.begin_import(options)?;
     if was_interrupted && applier.keeps_existing_keys() {
-        deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
+        deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::KeysAndFields);
     }
     // Keep keys from expiring if AOF commands follow: a command may extend a TTL that has run out by now.
     deadlines.set_postponing(has_commands && !applier.adds_only_missing_keys());
@@ -64,7 +64,7 @@ pub(crate) fn import_files(
         applier.flush()?;
         replayed.with_context(|| part.path.display().to_string())?;
     }
-    restore_postponed_expiries(&options.target, deadlines.postponed_scope(), applier, operator)?;
+    restore_postponed_expiries(&options.target, deadlines.postponed_expiry_kinds(), applier, operator)?;
     Ok(ImportSummary { keys: progress.keys, refused: report.refused_commands(), ..ImportSummary::default() })
 }
 
@@ -90,12 +90,12 @@ fn import_file(
             progress.bytes += rest.len() as u64;
         }
         if rest.first() == Some(&0) {
-            return skip_padding(rest.as_slice().chain(&mut part.content), applier);
+            return skip_rdb_zero_padding(rest.as_slice().chain(&mut part.content), applier);
         }
     }
     let mut changes = ChangeDecoder::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
     changes.feed(&rest);
-    let (mut chunk, lost_replies) = (vec![0; READ_CHUNK_BYTES], applier.report().lost_replies());
+    let (mut chunk, lost_replies) = (vec![0; READ_CHUNK_BYTES], applier.report().lost_reply_count());
     loop {
         while let Some(mut change) = changes.next()? {
             ensure!(
@@ -122,17 +122,17 @@ fn import_file(
     ensure!(
         !changes.has_partial_change(),
         "it is cut off within a command or a transaction. The {} changes before that are applied; redis-check-aof --fix removes the rest",
-        applier.report().applied_changes()
+        applier.report().applied_change_count()
     );
     ensure!(
-        applier.report().lost_replies() == lost_replies,
+        applier.report().lost_reply_count() == lost_replies,
         "replies were lost when a node failed, so commands may have been refused unnoticed: import it again"
     );
     Ok(())
 }
 
 /// Skips the zero bytes that some servers append to an RDB file to fill its last block. Fails if any other byte follows.
-fn skip_padding(mut padding: impl Read, applier: &TransactionApplier) -> anyhow::Result<()> {
+fn skip_rdb_zero_padding(mut padding: impl Read, applier: &TransactionApplier) -> anyhow::Result<()> {
     let mut chunk = vec![0; READ_CHUNK_BYTES];
     loop {
         applier.report().check_interrupt()?;

@@ -10,7 +10,7 @@ use dstore_transfer::command::{Command, Key, format_key_name};
 
 use crate::connection::Connection;
 use crate::counts::{ImportCounters, SkipReason};
-use crate::overwrites::{KeyPreexistence, OverwriteDetector};
+use crate::overwrites::{KeyExistedBeforeImport, OverwriteDetector};
 use crate::progress::{CappedListing, ImportEventObserver, ImportSummary};
 
 /// After this many messages of one kind, only one message per [`THROTTLED_LINE_INTERVAL`] is printed.
@@ -139,8 +139,8 @@ impl ImportReport {
     }
 
     /// Returns how many of the source's commands and transactions the cluster has applied in full. A transaction counts as one.
-    pub(crate) fn applied_changes(&self) -> u64 {
-        self.state().counts.applied_changes()
+    pub(crate) fn applied_change_count(&self) -> u64 {
+        self.state().counts.applied_change_count()
     }
 
     fn print_and_list_refusal(&self, command: &Command, why: &str) {
@@ -179,7 +179,7 @@ impl ImportReport {
     }
 
     /// Restores the count of unrepairable commands from the checkpoint of an interrupted import.
-    pub(crate) fn resume_unrepairable_command_count(&self, count: u64) {
+    pub(crate) fn restore_unrepairable_count(&self, count: u64) {
         if count > 0 {
             self.print_message(&format!(
                 "refused: {count} commands before the interruption, which no repair makes up for"
@@ -232,8 +232,8 @@ impl ImportReport {
         &self,
         commands: &[Command],
         cluster: &mut Connection,
-    ) -> anyhow::Result<KeyPreexistence> {
-        self.overwrites.get().map_or(Ok(KeyPreexistence::new()), |overwrites| {
+    ) -> anyhow::Result<KeyExistedBeforeImport> {
+        self.overwrites.get().map_or(Ok(KeyExistedBeforeImport::new()), |overwrites| {
             overwrites.probe_keys_before_first_write(commands, cluster)
         })
     }
@@ -242,7 +242,7 @@ impl ImportReport {
     pub(crate) fn record_overwritten_keys(
         &self,
         command: &Command,
-        first_writes: &KeyPreexistence,
+        first_writes: &KeyExistedBeforeImport,
     ) -> anyhow::Result<()> {
         let Some(overwrites) = self.overwrites.get() else { return Ok(()) };
         for key in overwrites.record_written_keys(command, first_writes)? {
@@ -310,7 +310,7 @@ impl ImportReport {
         self.state().lost_replies += 1;
     }
 
-    pub(crate) fn lost_replies(&self) -> u64 {
+    pub(crate) fn lost_reply_count(&self) -> u64 {
         self.state().lost_replies
     }
 

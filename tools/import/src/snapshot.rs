@@ -13,7 +13,7 @@ use crate::applier::TransactionApplier;
 use crate::counts::SkipReason;
 use crate::deadlines::DeadlinePostponer;
 use crate::indexes::{self, UndecodableSearchIndexes};
-use crate::load::{COMMAND_BYTES_MAX, ParallelKeyLoader};
+use crate::load::{ParallelKeyLoader, QUEUED_COMMAND_BYTES_MAX};
 use crate::missing;
 use crate::options::{Options, Source};
 use crate::progress::{ImportOperator, ImportPhase, RdbLoadProgress};
@@ -21,7 +21,7 @@ use crate::value::{PendingRdbValue, RdbFeeder};
 
 pub(crate) const READ_CHUNK_BYTES: usize = 256 << 10;
 /// Time between two checks that no other import has taken over.
-const CHECKPOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const IMPORT_TAKEOVER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of loading an RDB.
 pub(crate) struct LoadedRdb {
@@ -88,8 +88,8 @@ pub(crate) fn load_rdb_snapshot(
             Some(Event::Element(_) | Event::ValueEnd | Event::Sizes { .. }) => {}
         }
         applier.flush()?;
-        if checked_at.elapsed() >= CHECKPOINT_CHECK_INTERVAL {
-            applier.check_checkpoint_key()?;
+        if checked_at.elapsed() >= IMPORT_TAKEOVER_CHECK_INTERVAL {
+            applier.check_checkpoint_unchanged()?;
             checked_at = Instant::now();
         }
     }
@@ -111,14 +111,14 @@ fn load_key(
     let copied = match applier.adds_only_missing_keys() {
         true => missing::copy_value_if_absent(value, reader, feed, applier, &options.target),
         false => {
-            applier.write_key_or_clean_up(key, |applier| value.build_restore_or_stream_value(reader, feed, applier))
+            applier.write_key_deleting_on_failure(key, |applier| value.convert_to_write_commands(reader, feed, applier))
         }
     };
     match copied.with_context(|| format!("the key {key}"))? {
-        Some(command) if command.memory_bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
+        Some(command) if command.memory_bytes() <= QUEUED_COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
             return loader.queue_restore(command);
         }
-        Some(command) => applier.apply(vec![command], None)?,
+        Some(command) => applier.apply_in_transactions(vec![command], None)?,
         None if applier.report().empty_key_count() > empty_keys => return Ok(()),
         None => {}
     }

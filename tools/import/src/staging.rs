@@ -24,7 +24,7 @@ const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 /// The key to which a large value is renamed after it has been built under a temporary name. Also holds the expiry time to set, and the
 /// version that this key must have for the rename to happen.
 #[derive(Clone, Copy)]
-pub(crate) struct Destination<'a> {
+pub(crate) struct RenameDestination<'a> {
     pub(crate) key: &'a Key,
     pub(crate) deadline_ms: Option<i64>,
     /// The version that the destination key must still have; 0 if the key must not exist.
@@ -34,7 +34,7 @@ pub(crate) struct Destination<'a> {
 /// One attempt to build a large value under a temporary key, and to rename it atomically.
 pub(crate) struct StagedWrite<'a> {
     cluster: &'a mut Connection,
-    to: Destination<'a>,
+    to: RenameDestination<'a>,
     check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
     temporary: Key,
     queued: Vec<Command>,
@@ -58,7 +58,7 @@ impl<'a> StagedWrite<'a> {
     pub(crate) fn new(
         cluster: &'a mut Connection,
         prefix: &str,
-        to: Destination<'a>,
+        to: RenameDestination<'a>,
         check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
     ) -> StagedWrite<'a> {
         let name = format!("{prefix}{:016x}", RandomState::new().hash_one(std::process::id()));

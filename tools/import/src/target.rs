@@ -65,9 +65,9 @@ impl Target {
 
 /// Databases that the cluster is known to have.
 #[derive(Default)]
-pub(crate) struct KnownDatabases(BTreeSet<u64>);
+pub(crate) struct KnownTargetDatabases(BTreeSet<u64>);
 
-impl KnownDatabases {
+impl KnownTargetDatabases {
     /// Fails if the cluster lacks the database that `command` uses. Without this check, SELECT would fail and the command would run in the
     /// previously selected database.
     pub(crate) fn check_database_exists(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {

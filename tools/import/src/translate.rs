@@ -19,8 +19,8 @@ pub(crate) fn translate_replicated_command(
     applier: &TransactionApplier,
 ) -> Vec<Command> {
     if let Some(mut commands) = definitions::translate_search_definition(&command) {
-        for drop in
-            commands.extract_if(.., |command| applier.keeps_existing_keys() && definitions::deletes_documents(command))
+        for drop in commands
+            .extract_if(.., |command| applier.keeps_existing_keys() && definitions::drops_index_with_documents(command))
         {
             applier.report().record_refused_command(&drop, DELETES_KEPT_KEYS_ERROR);
         }
@@ -124,7 +124,7 @@ fn rewrite_expiry_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> 
 /// Converts the expiry time at `args[time_at]` to milliseconds, and replaces it with the result of `choose`. `args[unit_at]` is the command
 /// name or option that sets the unit, and is changed to its millisecond form, such as EX to PX.
 fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
-    const MILLISECOND_VARIANTS: [(&str, &str); 7] = [
+    const MILLISECOND_EXPIRY_KEYWORDS: [(&str, &str); 7] = [
         ("EX", "PX"),
         ("EXAT", "PXAT"),
         ("SETEX", "PSETEX"),
@@ -134,8 +134,9 @@ fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choos
         ("HEXPIREAT", "HPEXPIREAT"),
     ];
     let mut time: i64 = parse_number(args.get(time_at)?)?;
-    if let Some((_, in_ms)) =
-        MILLISECOND_VARIANTS.into_iter().find(|(in_seconds, _)| equals_any_ignore_case(&args[unit_at], &[in_seconds]))
+    if let Some((_, in_ms)) = MILLISECOND_EXPIRY_KEYWORDS
+        .into_iter()
+        .find(|(in_seconds, _)| equals_any_ignore_case(&args[unit_at], &[in_seconds]))
     {
         time = time.checked_mul(1000)?;
         args[unit_at] = in_ms.into();

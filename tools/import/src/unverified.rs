@@ -6,13 +6,13 @@ use std::path::Path;
 
 use dstore_transfer::command::Key;
 
-use crate::key_set::KeySet;
+use crate::key_set::SpillingKeySet;
 use crate::moves::SlotMigrations;
 
 /// The keys that the import must still compare between the source and the cluster. Before the cutover begins, the set collects only keys
 /// whose hash slots have moved between source primaries.
 pub(crate) struct UnverifiedKeys {
-    pub(crate) keys: KeySet,
+    pub(crate) keys: SpillingKeySet,
     /// Whether the import must compare all keys between the source and the cluster, not only those in `keys`.
     pub(crate) is_all: bool,
     /// The tracker of slot migrations; none unless the source is a Redis Cluster.
@@ -22,7 +22,7 @@ pub(crate) struct UnverifiedKeys {
 
 impl UnverifiedKeys {
     pub(crate) fn new(directory: &Path, moves: Option<SlotMigrations>) -> anyhow::Result<UnverifiedKeys> {
-        Ok(UnverifiedKeys { keys: KeySet::new(directory)?, is_all: false, moves, is_switching: false })
+        Ok(UnverifiedKeys { keys: SpillingKeySet::new(directory)?, is_all: false, moves, is_switching: false })
     }
 
     /// Records that the cutover has begun. From now on, every key that the source writes is queued to be compared with the cluster's copy.
@@ -66,7 +66,7 @@ impl UnverifiedKeys {
 
     /// Whether the import should compare keys with the source now, without waiting for the cutover. Returns true if a comparison of all
     /// keys is pending, or if the periodic check of migrated hash slots is due. In the second case, also schedules the next check.
-    pub(crate) fn claim_key_comparison_if_due(&mut self) -> bool {
-        self.moves.as_mut().is_some_and(SlotMigrations::claim_key_comparison_if_due) || self.is_all
+    pub(crate) fn poll_key_comparison_due(&mut self) -> bool {
+        self.moves.as_mut().is_some_and(SlotMigrations::poll_key_comparison_due) || self.is_all
     }
 }

@@ -48,7 +48,7 @@ impl ReplicationUpstream {
 
     /// The replication offset up to which the stream is decoded.
     pub(crate) fn offset(&self) -> u64 {
-        self.changes.offset()
+        self.changes.decoded_replication_offset()
     }
 
     /// Returns how many bytes of the replication stream are buffered on disk and not yet read.
@@ -76,7 +76,7 @@ impl ReplicationUpstream {
     }
 
     /// Feeds one chunk from the disk queue to the decoder, and returns its size. Waits up to `patience` if the queue is empty.
-    pub(crate) fn feed_next_chunk(&mut self, patience: Duration) -> anyhow::Result<u64> {
+    pub(crate) fn feed_next_chunk_to_decoder(&mut self, patience: Duration) -> anyhow::Result<u64> {
         if !self.link.stream.wait_for_data(patience)? {
             return Ok(0);
         }
@@ -105,7 +105,8 @@ impl ReplicationUpstream {
         }
         // Move the cursor past PINGs too, so that PSYNC works after a failover: the new primary's backlog may start after the last write.
         if !self.changes.has_partial_change() {
-            (self.cursor.position.offset, self.cursor.database) = (self.changes.offset(), self.changes.database());
+            (self.cursor.position.offset, self.cursor.database) =
+                (self.changes.decoded_replication_offset(), self.changes.database());
         }
         Ok(None)
     }

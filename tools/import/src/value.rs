@@ -62,7 +62,7 @@ pub(crate) struct PendingRdbValue<'a> {
 impl PendingRdbValue<'_> {
     /// Reads the value from `reader`, which must be set to retain the value's raw bytes. For a small value, returns a RESTORE command. For
     /// a large value, sends the commands that build it to `output` instead.
-    pub(crate) fn build_restore_or_stream_value(
+    pub(crate) fn convert_to_write_commands(
         &self,
         reader: &mut FileReader,
         feed: &mut RdbFeeder<'_>,
@@ -70,7 +70,7 @@ impl PendingRdbValue<'_> {
     ) -> anyhow::Result<Option<Command>> {
         let is_mark = self.key.database == 0 && self.key.name == CHECKPOINT_KEY;
         if !is_mark
-            && module_value::is_decodable_value_prefix(reader.value_bytes(), output.applier().string_bytes_max())
+            && module_value::starts_supported_module_value(reader.value_bytes(), output.applier().string_bytes_max())
         {
             return self.copy_module_value(reader, feed, output);
         }
@@ -101,17 +101,17 @@ impl PendingRdbValue<'_> {
             let (mut elements, pieces) = self.emit_buffered_elements(large, reader, output)?;
             pieces.finish(elements.take_stream_extras(), &mut |command| output.put(command))?;
         } else if !is_set {
-            let command = self.restore_command_for_value(std::mem::take(reader.value_bytes()), output)?;
+            let command = self.restore_command_for_rdb_value(std::mem::take(reader.value_bytes()), output)?;
             // Redis also leaves out a collection without elements.
             if bytes == 0 {
                 output.applier().report().record_skipped_key(SkipReason::Empty);
             }
             return Ok((bytes > 0).then_some(command));
         }
-        self.set_deadline(output).map(|()| None)
+        self.emit_key_expiry_command(output).map(|()| None)
     }
 
-    fn set_deadline(&self, output: &mut dyn LargeValueSink) -> anyhow::Result<()> {
+    fn emit_key_expiry_command(&self, output: &mut dyn LargeValueSink) -> anyhow::Result<()> {
         let Some(deadline_ms) = self.deadline_ms else { return Ok(()) };
         output.put(
             self.key.build_command(
@@ -135,7 +135,7 @@ impl PendingRdbValue<'_> {
                     if VectorSetReader::recognizes(reader.value_bytes()) {
                         return self.copy_vector_set(reader, feed, output);
                     }
-                    if !module_value::is_decodable_value_prefix(
+                    if !module_value::starts_supported_module_value(
                         reader.value_bytes(),
                         output.applier().string_bytes_max(),
                     ) {
@@ -152,7 +152,7 @@ impl PendingRdbValue<'_> {
         }
         let payload = std::mem::take(reader.value_bytes());
         if module_value::decode(&payload, output.applier().string_bytes_max())?.is_some() {
-            return self.restore_command_for_value(payload, output).map(Some);
+            return self.restore_command_for_rdb_value(payload, output).map(Some);
         }
         output.refuse(self.key, &why);
         Ok(None)
@@ -206,23 +206,27 @@ impl PendingRdbValue<'_> {
         }
         let Some(payload) = batch.as_mut().map(VectorElementBatch::take_payload) else { return Ok(None) };
         if !is_created {
-            return Ok(Some(self.restore_command_for_payload(payload)));
+            return Ok(Some(self.restore_command_for_dump(payload)));
         }
         output.put(self.key.build_command("KV.VRESTORE", &[&payload]))?;
-        self.set_deadline(output).map(|()| None)
+        self.emit_key_expiry_command(output).map(|()| None)
     }
 
     /// Builds the RESTORE command for an RDB-encoded value.
-    fn restore_command_for_value(&self, mut payload: Vec<u8>, output: &dyn LargeValueSink) -> anyhow::Result<Command> {
+    fn restore_command_for_rdb_value(
+        &self,
+        mut payload: Vec<u8>,
+        output: &dyn LargeValueSink,
+    ) -> anyhow::Result<Command> {
         seal_payload(&mut payload, self.version);
         let payload = self
             .deadlines
             .postpone_dump_field_deadlines(&payload, output.applier().value_bytes_max())?
             .unwrap_or(payload);
-        Ok(self.restore_command_for_payload(payload))
+        Ok(self.restore_command_for_dump(payload))
     }
 
-    fn restore_command_for_payload(&self, payload: Vec<u8>) -> Command {
+    fn restore_command_for_dump(&self, payload: Vec<u8>) -> Command {
         let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.key_deadline_to_write(ms)).to_string();
         let mut command = self.key.build_command("RESTORE", &[deadline.as_bytes()]);
         command.args.extend([payload.into(), "REPLACE".into(), "ABSTTL".into()]);

@@ -1,4 +1,4 @@
-//! [`VerifyRound`]: compares keys while the source changes, and repairs those that differ.
+//! [`KeyVerificationRound`]: compares keys while the source changes, and repairs those that differ.
 //!
 //! The difficulty is to tell a real difference from replication lag. The cluster is never ahead of the source, and the import applies no
 //! commands while it reads a batch of keys from both sides. Two rules follow:
@@ -23,32 +23,32 @@ use bytes::Bytes;
 use dstore_rdb::{FileReader, Kind};
 use dstore_resp::hash_slot;
 use dstore_transfer::command::Key;
-use dstore_transfer::command_file::scratch_file;
+use dstore_transfer::command_file::create_scratch_file;
 
 use crate::applier::CHECKPOINT_KEY;
 use crate::compare::{FetchedValue, KeyComparer, KeyComparisonResult, KeyDifference, rdb_version_for_type};
 use crate::connection::KeyspaceScan;
 use crate::deadlines::DeadlinePostponer;
 use crate::follow::ReplicationFollower;
-use crate::key_set::{BATCH_KEYS, KeySet};
+use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use crate::moves::SlotMigrations;
 use crate::progress::{CappedListing, ImportOperator, ImportPhase};
 use crate::snapshot::READ_CHUNK_BYTES;
 use crate::value::PendingRdbValue;
 
 /// One round of comparing the source with the cluster and repairing differences, over the unverified keys or over all keys.
-pub(crate) struct VerifyRound<'r, 'a> {
+pub(crate) struct KeyVerificationRound<'r, 'a> {
     pub(crate) sides: &'r mut KeyComparer,
     pub(crate) follower: &'r mut ReplicationFollower<'a>,
     pub(crate) deadlines: &'r DeadlinePostponer,
     pub(crate) directory: &'r Path,
     pub(crate) operator: &'r mut dyn ImportOperator,
     /// Keys that were found only in the cluster. Somebody else may have written them, so they are never deleted.
-    pub(crate) extra: &'r mut KeySet,
+    pub(crate) extra: &'r mut SpillingKeySet,
     pub(crate) repairs: bool,
 }
 
-impl VerifyRound<'_, '_> {
+impl KeyVerificationRound<'_, '_> {
     /// Compares the queued keys between the source and the cluster, and repairs them if that is allowed. Returns the keys that still
     /// differ.
     pub(crate) fn run(mut self) -> anyhow::Result<CappedListing> {
@@ -104,15 +104,16 @@ impl VerifyRound<'_, '_> {
             {
                 self.follower.unverified_keys().add(&Key { database, name })?;
             }
-            self.follower.apply_next_chunks(Duration::ZERO)?;
+            self.follower.apply_next_replication_chunks(Duration::ZERO)?;
         }
         Ok(())
     }
 
     fn compare_all_keys(&mut self) -> anyhow::Result<CappedListing> {
         let members = self.sides.source.members().iter_mut();
-        let databases =
-            members.map(|member| member.connection.key_counts_by_database()).collect::<anyhow::Result<Vec<_>>>()?;
+        let databases = members
+            .map(|member| member.connection.fetch_key_counts_by_database())
+            .collect::<anyhow::Result<Vec<_>>>()?;
         let keys_total = databases.iter().flatten().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
         let (mut keys, mut different) = (0, CappedListing::default());
         for (at, databases) in databases.iter().enumerate() {
@@ -120,7 +121,7 @@ impl VerifyRound<'_, '_> {
             while let Some((database, names)) = scan.next_key_page(&mut self.sides.source.members()[at].connection)? {
                 keys += names.len() as u64;
                 self.operator.show(&ImportPhase::Comparing { keys, keys_total });
-                for names in names.chunks(BATCH_KEYS) {
+                for names in names.chunks(KEYS_PER_READ_BATCH) {
                     different.append(self.compare_and_repair_keys(database, names)?);
                 }
             }
@@ -139,7 +140,7 @@ impl VerifyRound<'_, '_> {
             for (name, _) in names.into_iter().zip(exist).filter(|(_, exists)| !exists) {
                 self.extra.insert(Key { database, name })?;
             }
-            self.follower.apply_next_chunks(Duration::ZERO)?;
+            self.follower.apply_next_replication_chunks(Duration::ZERO)?;
         }
         Ok(())
     }
@@ -147,7 +148,7 @@ impl VerifyRound<'_, '_> {
     /// Compares keys between the source and the cluster, and repairs the differences if repairs are allowed now. `names` are keys that
     /// exist in the source or that the source has written earlier. Keys that differ afterwards stay queued for the next comparison.
     fn compare_and_repair_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CappedListing> {
-        self.follower.apply_next_chunks(Duration::ZERO)?;
+        self.follower.apply_next_replication_chunks(Duration::ZERO)?;
         let KeyComparisonResult { mut differences, vector_sets } =
             self.sides.compare(database, names, self.deadlines.is_postponing())?;
         if self.follower.unverified_keys().has_cutover_begun() {
@@ -157,7 +158,7 @@ impl VerifyRound<'_, '_> {
         }
         // Repair only if the lag is small, because a repair must first catch up with the source.
         if !differences.is_empty() && self.repairs && self.follower.is_nearly_caught_up() {
-            let copied = self.repair(database, &differences)?;
+            let copied = self.recopy_differing_keys(database, &differences)?;
             let remaining = self.sides.compare(database, &copied, self.deadlines.is_postponing())?.differences;
             for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
                 let has_moved = self.follower.unverified_keys().is_key_in_moved_slot(&was.key);
@@ -183,20 +184,22 @@ impl VerifyRound<'_, '_> {
 
     /// Copies the keys in `differences` from the source to the cluster again, skipping those that the source writes meanwhile. Returns the
     /// names of the copied keys.
-    fn repair(&mut self, database: u64, differences: &[KeyDifference]) -> anyhow::Result<Vec<Bytes>> {
+    fn recopy_differing_keys(&mut self, database: u64, differences: &[KeyDifference]) -> anyhow::Result<Vec<Bytes>> {
         let mut wanted: Vec<&KeyDifference> =
             differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
         let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
         // Catch up first: most differences are only replication lag.
-        let keys = self.follower.catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, keys)?;
+        let keys =
+            self.follower.catch_up_and_filter_unchanged(&self.sides.source.fetch_replication_offsets()?, keys)?;
         wanted.retain(|difference| keys.contains(&difference.key));
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
-        let file = scratch_file(self.directory)?;
+        let file = create_scratch_file(self.directory)?;
         let fetched = self.sides.download_source_values(database, &names, &file)?;
-        let keys = self.follower.catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, keys)?;
+        let keys =
+            self.follower.catch_up_and_filter_unchanged(&self.sides.source.fetch_replication_offsets()?, keys)?;
         for (difference, fetched) in wanted.into_iter().zip(fetched).filter(|(found, _)| keys.contains(&found.key)) {
             self.recopy_key(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
         }
@@ -223,7 +226,7 @@ impl VerifyRound<'_, '_> {
         *reader.value_bytes() = type_number;
         let value =
             PendingRdbValue { key, deadline_ms, version, kind, deadlines: self.deadlines, directory: self.directory };
-        let restore = value.build_restore_or_stream_value(
+        let restore = value.convert_to_write_commands(
             &mut reader,
             &mut |reader| read(READ_CHUNK_BYTES).map(|chunk| reader.feed(&chunk)),
             applier,

@@ -14,7 +14,7 @@ use crate::stream::Stream;
 const READ_CHUNK_BYTES: usize = 256 << 10;
 
 /// The longest wait between two calls of [`LoadGenerator::should_continue`].
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Generates the requests of a benchmark, and receives their outcomes.
 pub trait LoadGenerator {
@@ -26,7 +26,7 @@ pub trait LoadGenerator {
     /// time until the last reply arrived.
     fn on_replies(&mut self, took: Duration, requests: usize);
 
-    /// Called with the text of each error reply, and with [`NULL_REPLY`](crate::NULL_REPLY) for each null reply. The request still counts
+    /// Called with the text of each error reply, and with [`NULL_REPLY_DESCRIPTION`](crate::NULL_REPLY_DESCRIPTION) for each null reply. The request still counts
     /// as answered.
     ///
     /// # Errors
@@ -59,13 +59,13 @@ pub fn run_load(
     pipeline: usize,
     generator: &mut impl LoadGenerator,
 ) -> anyhow::Result<()> {
-    let mut run = LoadRun::begin(target, connections, pipeline)?;
+    let mut run = LoadTestRun::begin(target, connections, pipeline)?;
     for at in 0..connections {
         run.send_next_batch(at, generator)?;
     }
     let mut events = Events::with_capacity(1024);
     while run.busy > 0 && generator.should_continue() {
-        match run.poll.poll(&mut events, Some(POLL_INTERVAL)) {
+        match run.poll.poll(&mut events, Some(STOP_CHECK_INTERVAL)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             polled => polled?,
         }
@@ -74,7 +74,7 @@ pub fn run_load(
         }
         while let Some((at, stream)) = run.connector.next_reconnected() {
             run.busy -= 1;
-            run.connections[at] = Some(run.register(at, stream)?);
+            run.connections[at] = Some(run.register_connection(at, stream)?);
             run.send_next_batch(at, generator)?;
         }
     }
@@ -95,7 +95,7 @@ struct Connection {
     begun: Instant,
 }
 
-struct LoadRun {
+struct LoadTestRun {
     pipeline: usize,
     poll: Poll,
     /// The connections by number. An entry is `None` while it is reconnecting.
@@ -106,21 +106,21 @@ struct LoadRun {
     input: Vec<u8>,
 }
 
-impl LoadRun {
-    fn begin(target: &Target, connections: usize, pipeline: usize) -> anyhow::Result<LoadRun> {
+impl LoadTestRun {
+    fn begin(target: &Target, connections: usize, pipeline: usize) -> anyhow::Result<LoadTestRun> {
         let mut opener = ConnectionOpener::new(target.clone());
         let opened = (0..connections).map(|at| opener.open(at)).collect::<Result<Vec<_>, _>>()?;
         let connector = Reconnector::start(opener)?;
         let input = vec![0; READ_CHUNK_BYTES];
-        let mut run = LoadRun { pipeline, poll: Poll::new()?, connections: Vec::new(), busy: 0, connector, input };
+        let mut run = LoadTestRun { pipeline, poll: Poll::new()?, connections: Vec::new(), busy: 0, connector, input };
         for (at, stream) in opened.into_iter().enumerate() {
-            let connection = run.register(at, stream)?;
+            let connection = run.register_connection(at, stream)?;
             run.connections.push(Some(connection));
         }
         Ok(run)
     }
 
-    fn register(&self, at: usize, mut stream: Stream) -> anyhow::Result<Connection> {
+    fn register_connection(&self, at: usize, mut stream: Stream) -> anyhow::Result<Connection> {
         self.poll.registry().register(&mut stream.socket, Token(at), Interest::READABLE | Interest::WRITABLE)?;
         let (output, replies) = (Vec::new(), ReplyCounter::default());
         Ok(Connection { stream, output, sent: 0, replies, pending: 0, group: 0, begun: Instant::now() })
@@ -137,7 +137,7 @@ impl LoadRun {
         (connection.sent, connection.begun) = (0, Instant::now());
         (connection.pending, connection.group) = (group, group);
         self.busy += 1;
-        match connection.send() {
+        match connection.send_buffered_requests() {
             Ok(()) => Ok(()),
             Err(error) => self.reconnect(at, error, generator),
         }
@@ -187,7 +187,7 @@ impl Connection {
         input: &mut [u8],
         on_error: &mut dyn FnMut(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
-        self.send()?;
+        self.send_buffered_requests()?;
         loop {
             match self.stream.read(input) {
                 Ok(0) => bail!("the server closed the connection"),
@@ -208,7 +208,7 @@ impl Connection {
         }
     }
 
-    fn send(&mut self) -> anyhow::Result<()> {
+    fn send_buffered_requests(&mut self) -> anyhow::Result<()> {
         while self.sent < self.output.len() {
             match self.stream.write(&self.output[self.sent..]) {
                 Ok(length) => self.sent += length,

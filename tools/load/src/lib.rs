@@ -17,5 +17,5 @@ mod zipf;
 pub use self::connector::Target;
 pub use self::drive::{LoadGenerator, run_load};
 pub use self::histogram::Histogram;
-pub use self::replies::{NULL_REPLY, ReplyCounter};
+pub use self::replies::{NULL_REPLY_DESCRIPTION, ReplyCounter};
 pub use self::zipf::Zipf;

@@ -3,7 +3,7 @@
 use anyhow::{bail, ensure};
 
 /// The text that stands for a null reply in error reports.
-pub const NULL_REPLY: &str = "nothing";
+pub const NULL_REPLY_DESCRIPTION: &str = "nothing";
 
 /// Maximum length of a RESP header line.
 const LINE_BYTES_MAX: usize = 512;
@@ -21,7 +21,7 @@ pub struct ReplyCounter {
 
 impl ReplyCounter {
     /// Parses the next bytes from the connection, and returns how many replies they complete, including error and null replies. Calls
-    /// `on_error` with the text of each error reply, and with [`NULL_REPLY`] for each null reply.
+    /// `on_error` with the text of each error reply, and with [`NULL_REPLY_DESCRIPTION`] for each null reply.
     ///
     /// # Errors
     ///
@@ -83,7 +83,7 @@ impl ReplyCounter {
                 Ok(false)
             }
             (Some(b'-'), _) => on_error(&text[1..]).map(|()| true),
-            _ if matches!(text, "$-1" | "*-1" | "_") => on_error(NULL_REPLY).map(|()| true),
+            _ if matches!(text, "$-1" | "*-1" | "_") => on_error(NULL_REPLY_DESCRIPTION).map(|()| true),
             _ => bail!("the server answered: {text}"),
         }
     }
@@ -113,7 +113,7 @@ mod tests {
             };
             let first = replies.feed(&stream[..cut], &mut on_error).unwrap();
             assert_eq!(first + replies.feed(&stream[cut..], &mut on_error).unwrap(), 7, "cut at {cut}");
-            assert_eq!(told, ["ERR no", NULL_REPLY]);
+            assert_eq!(told, ["ERR no", NULL_REPLY_DESCRIPTION]);
         }
     }
 

@@ -6,7 +6,7 @@ use dstore_config::terminal::say;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// Interval between progress lines if standard error is not a terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const NON_TTY_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between redraws of the progress line on a terminal.
 const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -26,7 +26,7 @@ impl ProgressLine {
 
     /// Updates the progress line, unless the last update was too recent. `text` gets the time elapsed since the start.
     pub(crate) fn show(&mut self, text: impl FnOnce(Duration) -> String) {
-        let interval = if self.bar.is_hidden() { LINE_INTERVAL } else { DRAW_INTERVAL };
+        let interval = if self.bar.is_hidden() { NON_TTY_PROGRESS_INTERVAL } else { DRAW_INTERVAL };
         if self.last_shown.elapsed() < interval {
             return;
         }

@@ -15,14 +15,14 @@ pub struct CommandFile {
 }
 
 /// A file that is deleted when it is closed.
-pub fn scratch_file(directory: &Path) -> anyhow::Result<File> {
+pub fn create_scratch_file(directory: &Path) -> anyhow::Result<File> {
     tempfile::tempfile_in(directory).with_context(|| format!("cannot write to {}", directory.display()))
 }
 
 impl CommandFile {
     /// Creates an empty list with its file in `directory`.
     pub fn new(directory: &Path) -> anyhow::Result<CommandFile> {
-        Ok(CommandFile { file: BufWriter::new(scratch_file(directory)?), count: 0 })
+        Ok(CommandFile { file: BufWriter::new(create_scratch_file(directory)?), count: 0 })
     }
 
     /// The number of commands in the list.
@@ -53,9 +53,9 @@ impl CommandFile {
         let mut file = BufReader::new(self.file.into_inner()?);
         file.rewind()?;
         Ok((0..self.count).map(move |_| {
-            let mut command = Command { database: read_number(&mut file)?, args: Vec::new(), change: None };
-            for _ in 0..read_number(&mut file)? {
-                let mut arg = vec![0; read_number(&mut file)? as usize];
+            let mut command = Command { database: read_u64_le(&mut file)?, args: Vec::new(), change: None };
+            for _ in 0..read_u64_le(&mut file)? {
+                let mut arg = vec![0; read_u64_le(&mut file)? as usize];
                 file.read_exact(&mut arg)?;
                 command.args.push(arg.into());
             }
@@ -64,7 +64,7 @@ impl CommandFile {
     }
 }
 
-fn read_number(file: &mut impl Read) -> io::Result<u64> {
+fn read_u64_le(file: &mut impl Read) -> io::Result<u64> {
     let mut bytes = [0; 8];
     file.read_exact(&mut bytes)?;
     Ok(u64::from_le_bytes(bytes))

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dstore_client::debounce::{PROBLEM_PERSISTENT_AFTER, ProblemDebouncer};
-use dstore_client::info::VOTER;
+use dstore_client::info::VOTER_ROLE_NAME;
 use dstore_client::placement::PlacementSummary;
-use dstore_client::stalls::STUCK_STATE_PREFIX;
+use dstore_client::stalls::STUCK_REPLICA_TEXT_PREFIX;
 use dstore_client::status::{ClusterStatus, HealthVerdict, NodeStatus};
 use dstore_config::identity::node_text;
 use dstore_node::{DatabaseOverview, Overview, QuotaOverview};
@@ -145,7 +145,7 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
 fn stuck(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
     let advice =
         "It is behind and does not catch up. Look at its log, and at the network between it and the range's leader.";
-    let stuck = status.nodes.iter().filter(|node| node.state.starts_with(STUCK_STATE_PREFIX));
+    let stuck = status.nodes.iter().filter(|node| node.state.starts_with(STUCK_REPLICA_TEXT_PREFIX));
     stuck.map(move |node| urgent(format!("Node {} {}.", name_of(node), node.state), advice).at_once())
 }
 
@@ -279,7 +279,7 @@ fn of_placement(placement: &PlacementSummary, status: &ClusterStatus) -> Vec<War
 fn of_members(status: &ClusterStatus) -> Option<Warning> {
     let nodes = status.nodes.iter().filter(|node| node.state != "removed").count();
     // Not `part`: it leaves out a node until that votes in all ranges that every node holds.
-    let voters = status.nodes.iter().filter(|node| node.overall_part == VOTER).count();
+    let voters = status.nodes.iter().filter(|node| node.overall_part == VOTER_ROLE_NAME).count();
     if let Some(placement) = status.placement.as_ref().filter(|it| it.ranges > 0 && it.copies < 3 && voters >= 3) {
         let what = format!(
             "A range stops when one of its nodes fails: the number of its copies is only {}.",

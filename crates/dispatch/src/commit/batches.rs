@@ -114,7 +114,7 @@ impl Batches {
         member: BatchMember,
         outbox: &mut Outbox<'_>,
     ) {
-        match self.schedule_queue(QueueId::Home(home)).lower_contended_range(now, home, &member, outbox) {
+        match self.schedule_queue(QueueId::Home(home)).find_redirect_target(now, home, &member, outbox) {
             Some(cause) => self.forward_to_contended_range(now, member, cause, outbox),
             None => self.enqueue(QueueId::Home(home), member, outbox),
         }
@@ -201,7 +201,7 @@ impl Batches {
             let members = take_batch(&mut queue.waiting, BATCH_REQUESTS_MAX - queue.size_reduction);
             if !members.is_empty() {
                 queue.begin_batch(now, name, &members);
-                let locks = queue.locks_for_batch(now, id, &members, outbox);
+                let locks = queue.plan_batch_locks(now, id, &members, outbox);
                 return Some((members, Some(id), locks));
             }
         }
@@ -219,7 +219,7 @@ impl Batches {
     }
 
     /// Returns the earliest time at which a queue stops waiting for more requests and may begin its next batch.
-    pub(super) fn deadline(&self) -> Time {
+    pub(super) fn next_batching_deadline(&self) -> Time {
         self.delayed.values().copied().min().unwrap_or(Time::FAR_FUTURE)
     }
 
@@ -229,7 +229,7 @@ impl Batches {
 
     /// Drops the idle queues.
     pub(super) fn drop_idle_queues(&mut self, now: Time) {
-        self.queues.retain(|_, queue| !queue.is_unused(now));
+        self.queues.retain(|_, queue| !queue.prune_and_check_unused(now));
     }
 
     /// Lets the queue that `batch` came from start its next batch, once `batch` has ended or is slow. A slow batch should not hold up the
@@ -311,7 +311,7 @@ impl Batches {
     /// key's leader if conflicts are frequent.
     fn handle_failed_try_locks(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
         let taken = batch.postponed.iter().filter(|member| member.taken.is_some()).count();
-        let is_sporadic = self.conflicts.is_sporadic(taken, batch.size);
+        let is_sporadic = self.conflicts.are_conflicts_sporadic(taken, batch.size);
         for mut member in std::mem::take(&mut batch.postponed) {
             member.refusals += u32::from(member.taken.is_some());
             match member.taken.take() {
@@ -386,7 +386,7 @@ impl Batches {
         let reserves = batch.queue.is_none()
             && members.first().map(BatchKind::of) == Some(BatchKind::Writes)
             && self.conflicts.should_try_lock();
-        let is_sporadic = self.conflicts.is_sporadic(causes.iter().flatten().count(), members.len());
+        let is_sporadic = self.conflicts.are_conflicts_sporadic(causes.iter().flatten().count(), members.len());
         for (mut member, cause) in members.into_iter().zip(causes) {
             member.refusals += 1;
             let is_dismissed = |all: &[_]| member.inner.ticket.is_some_and(|ticket| all.contains(&ticket));

@@ -21,7 +21,7 @@ use super::queue::QueueId;
 use crate::cache::RangeCache;
 
 /// If at least this many clients are already blocked on a key, a new blocking command is not expected to get an element from that key soon.
-const LONG_QUEUE_CLIENTS_MIN: usize = 8;
+const LONG_WAIT_QUEUE_CLIENTS_MIN: usize = 8;
 
 /// How long a blocking command is delayed so that it can share a transaction with other requests. The delay applies only if many clients
 /// are already blocked on each of its keys.
@@ -70,7 +70,7 @@ impl BlockedRequests {
     /// How long to delay a new blocking command so that it can share a batch. Zero unless all its keys have long wait queues.
     pub(super) fn batching_delay(&self, home: RangeId, command: &Command) -> Duration {
         let waiting = |key: &Bytes| self.by_key.get(&home).and_then(|keys| keys.get(key)).map_or(0, BTreeSet::len);
-        if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE_CLIENTS_MIN) {
+        if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_WAIT_QUEUE_CLIENTS_MIN) {
             BLOCKED_COMMAND_BATCH_DELAY
         } else {
             Duration::ZERO
@@ -85,7 +85,7 @@ impl BlockedRequests {
 
 impl Coordinator {
     /// Whether any command that was forwarded to the range `home` is blocked here.
-    pub(crate) fn has_blocked_forwarded(&self, home: RangeId) -> bool {
+    pub(crate) fn has_blocked_forwarded_request(&self, home: RangeId) -> bool {
         self.blocked.by_key.contains_key(&home)
     }
 
@@ -93,8 +93,9 @@ impl Coordinator {
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
         // Skip a woken client that is already popping its element, so that one transaction can still serve all the clients queued behind
         // it. Otherwise the leader would have to wake them one by one.
-        let is_queued =
-            |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_popping);
+        let is_queued = |name: &TransactionName| {
+            !self.transactions.get(name).is_some_and(ActiveTransaction::is_popping_after_wakeup)
+        };
         let queue = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_queued);
         Some(Waiters::of(queue.map(|name| self.waiter(home, name))))
     }
@@ -108,7 +109,7 @@ impl Coordinator {
 
     /// Cancels the forwarded blocking commands that may no longer commit. Each needs permission from the leader that it was forwarded to,
     /// and `is_valid` says whether that permission still holds.
-    pub(crate) fn cancel_unpermitted_commands(
+    pub(crate) fn cancel_unpermitted_requests(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
@@ -119,13 +120,13 @@ impl Coordinator {
         for name in Vec::from_iter(
             forwarded_requests.filter(|(_, (home, forwarded))| !is_valid(*home, forwarded)).map(|(name, _)| name),
         ) {
-            self.drive_transaction(now, ranges, name, ActiveTransaction::cancel_forwarded);
+            self.drive_transaction(now, ranges, name, ActiveTransaction::cancel_forwarded_request);
         }
     }
 
     /// Ends the forwarded blocking command of connection `origin`, because the leader has revoked the permission to commit it.
     #[inline]
-    pub(crate) fn cancel_forwarded(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
+    pub(crate) fn cancel_forwarded_request(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         let is_from_client = |name: &TransactionName| {
             self.transactions
                 .get(name)
@@ -133,7 +134,7 @@ impl Coordinator {
                 .is_some_and(|(_, it)| it.request.origin == origin)
         };
         if let Some(name) = self.blocked.transaction_for_connection(origin.node, origin.lane).filter(is_from_client) {
-            self.drive_transaction(now, ranges, name, ActiveTransaction::cancel_forwarded);
+            self.drive_transaction(now, ranges, name, ActiveTransaction::cancel_forwarded_request);
         }
     }
 
@@ -161,7 +162,9 @@ impl Coordinator {
         for (name, transaction) in self.blocked.suspended.remove(&batch).unwrap_or_default() {
             let event = match transaction.forwarded_request() {
                 _ if client.woken.is_empty() => ActiveTransaction::end,
-                Some((_, forwarded)) if client.has_revoked_ticket(&forwarded) => ActiveTransaction::cancel_forwarded,
+                Some((_, forwarded)) if client.has_revoked_ticket(&forwarded) => {
+                    ActiveTransaction::cancel_forwarded_request
+                }
                 _ => ActiveTransaction::resume_wait,
             };
             self.transactions.insert(name, transaction);
@@ -170,7 +173,7 @@ impl Coordinator {
         let Some(home) = client.queue.and_then(QueueId::contended_range) else { return };
         for (member, nothing) in client.blocked.drain(..) {
             // If this request was resent, its earlier copy can no longer commit, so cancel that copy.
-            self.cancel_forwarded(now, ranges, member.inner.request.origin);
+            self.cancel_forwarded_request(now, ranges, member.inner.request.origin);
             let name = self.batches.next_transaction_name();
             let transaction = ActiveTransaction::for_blocked_command(name, home, member, nothing);
             self.blocked.add(name, &transaction);

@@ -175,7 +175,7 @@ impl Commits {
     }
 
     /// Whether these locks conflict with an earlier transaction of this node.
-    pub(super) fn conflict_with(&self, locks: &Locks) -> bool {
+    pub(super) fn any_conflicts_with(&self, locks: &Locks) -> bool {
         self.locked.conflicts_with(locks)
     }
 

@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 /// Batches try-lock their keys while needless aborts affect more than one in this many requests. An abort is needless if only other
 /// requests in the batch had a conflict. `NEEDLESS_ABORTS_BURST_MAX` sets how large a random burst of such aborts is tolerated.
-const REQUESTS_PER_NEEDLESS_ABORT_MIN: usize = 4;
+const REQUESTS_PER_TOLERATED_ABORT: usize = 4;
 const NEEDLESS_ABORTS_BURST_MAX: usize = 12;
 
 /// Contention counts as widespread if more than one in this many writes has a conflict, not counting repeated conflicts on the same key.
 /// All writes to the affected ranges are then forwarded to one leader.
-const WRITES_PER_CONFLICT_MIN: usize = 10;
+const WRITES_PER_TOLERATED_CONFLICT: usize = 10;
 const TOLERATED_CONFLICT_BURST_MAX: usize = 7;
 
 /// How many keys of recent conflicts are remembered. Another conflict on one of them indicates a single hot key, so it does not count
@@ -44,28 +44,30 @@ impl ConflictStats {
             if !self.recent.contains(&hash) {
                 self.recent.push_front(hash);
                 self.recent.truncate(RECENT_CONFLICT_KEYS_MAX);
-                self.contention += WRITES_PER_CONFLICT_MIN;
+                self.contention += WRITES_PER_TOLERATED_CONFLICT;
             }
         }
-        self.contention =
-            self.contention.saturating_sub(members).min(2 * TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_CONFLICT_MIN);
-        // Batches try-lock their keys as long as `waste` is high. The generous cap keeps a few lucky large batches from draining it.
-        self.waste = (self.waste + spared * REQUESTS_PER_NEEDLESS_ABORT_MIN)
+        self.contention = self
+            .contention
             .saturating_sub(members)
-            .min(10 * NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_NEEDLESS_ABORT_MIN);
+            .min(2 * TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_TOLERATED_CONFLICT);
+        // Batches try-lock their keys as long as `waste` is high. The generous cap keeps a few lucky large batches from draining it.
+        self.waste = (self.waste + spared * REQUESTS_PER_TOLERATED_ABORT)
+            .saturating_sub(members)
+            .min(10 * NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_TOLERATED_ABORT);
     }
 
     /// Whether `count` conflicts among `members` requests look sporadic, so that a local retry is better than forwarding.
-    pub(super) fn is_sporadic(&self, count: usize, members: usize) -> bool {
+    pub(super) fn are_conflicts_sporadic(&self, count: usize, members: usize) -> bool {
         !self.is_contention_widespread() && count <= members.div_ceil(2)
     }
 
     pub(super) fn should_try_lock(&self) -> bool {
-        self.waste >= NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_NEEDLESS_ABORT_MIN
+        self.waste >= NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_TOLERATED_ABORT
     }
 
     pub(super) fn is_contention_widespread(&self) -> bool {
-        self.contention >= TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_CONFLICT_MIN
+        self.contention >= TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_TOLERATED_CONFLICT
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dstore_raft::Time;
 
 /// With more clients than this, batches fill without a group commit delay.
-pub(super) const DELAYED_WRITERS_MAX: usize = 8;
+pub(super) const GROUP_COMMIT_WRITERS_MAX: usize = 8;
 
 /// The longest time that a batch waits for more writers to share its commit. It also never waits longer than the previous batch took to
 /// run.
@@ -49,7 +49,7 @@ impl GroupCommitDelay {
     /// already queued.
     pub(super) fn record_batch_end(&mut self, now: Time, waiting: usize) {
         let (began, answered) = self.last;
-        let pauses = self.skipped == 0 && (2..=DELAYED_WRITERS_MAX).contains(&(answered + waiting));
+        let pauses = self.skipped == 0 && (2..=GROUP_COMMIT_WRITERS_MAX).contains(&(answered + waiting));
         self.expected = pauses.then(|| (answered + waiting, now + now.since(began).min(GROUP_COMMIT_DELAY_MAX)));
     }
 

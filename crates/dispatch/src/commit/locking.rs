@@ -23,11 +23,11 @@ const LOCK_SET_GROWTHS_MAX: u32 = 4;
 
 /// A transaction's normal timeout allows for taking this many locks. Each further lock that it gets extends the timeout, because each may
 /// cost a round trip.
-const LOCK_GRANTS_PER_REQUEST_TIMEOUT: usize = 2;
+const GRANTS_BEFORE_TIMEOUT_EXTENSION: usize = 2;
 
 /// A transaction whose lock request stalls in one range releases its locks in the other ranges. After more than this many releases, each
 /// further release requires twice as many stalls as the last, so that the transaction cannot starve.
-const EAGER_LOCK_RELEASES_MAX: u32 = 4;
+const LOCK_RELEASES_BEFORE_BACKOFF: u32 = 4;
 
 /// A lock request counts as stalled once the transaction has renewed it this many times without an answer from the leader.
 const UNANSWERED_RENEWALS_MAX: u32 = 3;
@@ -115,7 +115,7 @@ impl TransactionLocks {
 
     /// Whether the transaction has asked the leader of `range` for a lock or for a place in a wait queue, even if the leader has not
     /// granted it yet.
-    pub(super) fn has_request_in_range(&self, range: RangeId) -> bool {
+    pub(super) fn has_requested_lock_or_wait(&self, range: RangeId) -> bool {
         self.asked.contains_key(&range)
     }
 
@@ -132,11 +132,11 @@ impl TransactionLocks {
         }))
     }
 
-    pub(super) fn is_for_batch(&self) -> bool {
+    pub(super) fn is_for_cross_range_batch(&self) -> bool {
         self.batch.is_some()
     }
 
-    pub(super) fn name(&self) -> TransactionName {
+    pub(super) fn transaction_name(&self) -> TransactionName {
         self.name
     }
 
@@ -206,7 +206,7 @@ impl TransactionLocks {
     }
 
     /// Whether the locks in `wanted` cover every key that the transaction's commands have read or written.
-    pub(super) fn covers(&self, evaluation: &Evaluation) -> bool {
+    pub(super) fn wanted_locks_cover(&self, evaluation: &Evaluation) -> bool {
         evaluation.parts.iter().all(|(range, (locks, _))| {
             self.wanted
                 .get(range)
@@ -216,7 +216,7 @@ impl TransactionLocks {
 
     /// Adds an evaluation's read and write sets to the locks for the next attempt.
     pub(super) fn add_wanted_locks(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
-        if self.covers(evaluation) {
+        if self.wanted_locks_cover(evaluation) {
             return;
         }
         self.growths += 1;
@@ -294,7 +294,7 @@ impl TransactionLocks {
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
         };
         let next = self.wanted.range(range..).take(if asks_ahead || self.is_try_lock() { usize::MAX } else { 1 });
-        let unfetched_ranges = next.filter(|(range, _)| !self.has_request_in_range(**range));
+        let unfetched_ranges = next.filter(|(range, _)| !self.has_requested_lock_or_wait(**range));
         let steps =
             Vec::from_iter(unfetched_ranges.filter_map(|(range, locks)| {
                 Some((outbox.ranges.participant(*range)?, self.lock_action(*range, locks)))
@@ -328,7 +328,7 @@ impl TransactionLocks {
             return;
         }
         self.stalls += 1;
-        if self.stalls >= 2u32.saturating_pow(self.stall_releases.saturating_sub(EAGER_LOCK_RELEASES_MAX)) {
+        if self.stalls >= 2u32.saturating_pow(self.stall_releases.saturating_sub(LOCK_RELEASES_BEFORE_BACKOFF)) {
             (self.stalled_on, self.stall_releases) = (Some(range), self.stall_releases + 1);
             for (_, (participant, _)) in self.asked.extract_if(.., |other, _| *other != range) {
                 outbox.send(participant, (self.id, self.name), Action::Release(()));
@@ -346,7 +346,7 @@ impl TransactionLocks {
     }
 
     /// Sends a message about this transaction's lock in `range`, if one was requested there.
-    pub(super) fn send_if_requested(&self, range: RangeId, action: Action, outbox: &mut Outbox<'_>) {
+    pub(super) fn send_if_lock_requested(&self, range: RangeId, action: Action, outbox: &mut Outbox<'_>) {
         if let Some((participant, _)) = self.asked.get(&range) {
             outbox.send(*participant, (self.id, self.name), action);
         }
@@ -370,7 +370,7 @@ impl TransactionLocks {
     /// Whether the transaction now holds more locks than any earlier attempt did. Only that counts as progress, so a
     /// transaction that keeps failing at the same range times out.
     pub(super) fn update_held_locks_peak(&mut self) -> bool {
-        let before = self.grants_max.max(LOCK_GRANTS_PER_REQUEST_TIMEOUT);
+        let before = self.grants_max.max(GRANTS_BEFORE_TIMEOUT_EXTENSION);
         self.grants_max = before.max(self.grants().count());
         self.grants_max > before
     }
@@ -392,7 +392,7 @@ impl TransactionLocks {
     /// Counts one more retry interval spent waiting for the local replica of `range`. Returns whether the transaction should release its
     /// locks, which it does ever less often: after 2, 4, 8, ... intervals, or from 8 on if this node leads the range. Moving on to a range
     /// with a higher id is progress, and is not counted.
-    pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
+    pub(super) fn record_lag_and_check_limit(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
             return false;
@@ -422,7 +422,7 @@ impl TransactionLocks {
         let busy = std::mem::take(&mut self.busy);
         for range in self.asked.keys() {
             let again = self.wanted.get(range).filter(|_| busy.contains(range));
-            self.send_if_requested(
+            self.send_if_lock_requested(
                 *range,
                 again.map_or(Action::Renew(()), |locks| self.lock_action(*range, locks)),
                 outbox,
@@ -433,7 +433,7 @@ impl TransactionLocks {
     }
 
     /// Removes a blocked client from the wait queues of all ranges except `range`, whose leader has woken the client and granted it a lock.
-    pub(super) fn release_all_except(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
+    pub(super) fn leave_other_wait_queues(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let kept = self.asked.remove_entry(&range);
         self.release(&[], outbox);
         self.asked.extend(kept);

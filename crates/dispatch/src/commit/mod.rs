@@ -81,9 +81,11 @@ impl Coordinator {
     }
 
     /// Resumes the transactions that wait for a local replica, after one has applied entries.
-    pub(crate) fn handle_applied(&mut self, now: Time, ranges: &mut RangeCache) {
+    pub(crate) fn handle_entries_applied(&mut self, now: Time, ranges: &mut RangeCache) {
         for name in self.catching_up.clone() {
-            self.drive_transaction(now, ranges, name, |active, context| active.transaction.handle_applied(context));
+            self.drive_transaction(now, ranges, name, |active, context| {
+                active.transaction.handle_entries_applied(context)
+            });
         }
     }
 
@@ -105,7 +107,7 @@ impl Coordinator {
 
     /// Updates what the coordinator knows about the cluster. `has_isolation` means that every node runs a version that can work around
     /// unavailable ranges (feature level 11). `hears_majority` means that this node is in contact with a majority of the nodes.
-    pub(crate) fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
+    pub(crate) fn set_fault_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
         (self.shared.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
     }
 
@@ -125,7 +127,13 @@ impl Coordinator {
     }
 
     /// Queues a request that was forwarded to `home`, a range that this node leads. Its result follows as [`Output::Outcome`].
-    pub(crate) fn handle_forwarded(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, forwarded: Member) {
+    pub(crate) fn handle_forwarded_request(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        home: RangeId,
+        forwarded: Member,
+    ) {
         self.shared.counts.guests += 1;
         let delayed_until =
             forwarded.request.batch.blocking_pop().map_or(now, |taker| now + self.blocked.batching_delay(home, taker));
@@ -138,10 +146,10 @@ impl Coordinator {
     /// that key's leader.
     #[inline]
     pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, supports_forwarding: bool) -> bool {
-        if !self.batches.has_work() && !self.shared.shared_snapshots.has_work() {
+        if !self.batches.has_work() && !self.shared.shared_snapshots.can_start_snapshot() {
             return false;
         }
-        while let Some((snapshot, work)) = self.shared.shared_snapshots.poll() {
+        while let Some((snapshot, work)) = self.shared.shared_snapshots.poll_snapshot_to_start() {
             let (name, deadline) = (self.batches.next_transaction_name(), now + self.shared.request_timeout);
             self.begin_transaction(now, ranges, ActiveTransaction::for_shared_snapshot(name, snapshot, work, deadline));
         }
@@ -167,7 +175,7 @@ impl Coordinator {
 
     /// Returns the range in whose queue of contending requests the batch `name` was formed. Returns `None` if there is no such range, or if
     /// the batch is not waiting for its commands to execute.
-    pub(crate) fn queue_range_of_batch(&self, name: TransactionName) -> Option<RangeId> {
+    pub(crate) fn contended_range_of_batch(&self, name: TransactionName) -> Option<RangeId> {
         self.transactions
             .get(&name)
             .filter(|active| active.transaction.awaits_evaluation())?
@@ -177,7 +185,7 @@ impl Coordinator {
     }
 
     /// Passes the result of an [`Output::Evaluate`] to its transaction.
-    pub(crate) fn handle_evaluated(
+    pub(crate) fn handle_evaluation_result(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
@@ -188,7 +196,7 @@ impl Coordinator {
             self.suspend_served_waiters(name, &evaluation.woken);
         }
         self.drive_transaction(now, ranges, name, |active, context| {
-            active.transaction.handle_evaluated(evaluated, context)
+            active.transaction.handle_evaluation_result(evaluated, context)
         });
     }
 
@@ -230,7 +238,7 @@ impl Coordinator {
     /// Answers the scatter-gather reads that have succeeded, and requeues the others.
     fn finish_scatter_reads(&mut self, now: Time, ranges: &mut RangeCache, ended: Vec<ScatterOutcome>) {
         let mut context = self.shared.context(now, ranges);
-        let done = || ended.iter().filter_map(ScatterOutcome::succeeded_batch);
+        let done = || ended.iter().filter_map(ScatterOutcome::commands_if_succeeded);
         if let Some((first, last)) =
             done().next().and_then(|batch| batch.data_keys().min().zip(batch.data_keys().max()))
         {
@@ -255,7 +263,7 @@ impl Coordinator {
     /// Cancels the request of a local client. It may still commit if its Prepares are sent, or if it is in a batch that has begun.
     pub(crate) fn cancel_client_request(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         self.batches.cancel_queued_request(|request| request.origin == origin);
-        for batch in self.transactions.values_mut().filter_map(ActiveTransaction::batch_mut) {
+        for batch in self.transactions.values_mut().filter_map(ActiveTransaction::batch_client_mut) {
             batch.leave(origin);
         }
         self.drive_transaction(now, ranges, TransactionName::Lane(origin.lane), ActiveTransaction::end);
@@ -330,7 +338,10 @@ impl Coordinator {
 
     /// The next time at which [`Coordinator::handle_timeout`] has work.
     pub(crate) fn deadline(&self) -> Time {
-        if !self.shared.outputs.is_empty() || self.batches.has_work() || self.shared.shared_snapshots.has_work() {
+        if !self.shared.outputs.is_empty()
+            || self.batches.has_work()
+            || self.shared.shared_snapshots.can_start_snapshot()
+        {
             return Time::default();
         }
         let repeat = if self.shared.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
@@ -338,7 +349,7 @@ impl Coordinator {
             .first()
             .map_or(repeat, |(at, _)| repeat.min(*at))
             .min(self.scatter_deadline())
-            .min(self.batches.deadline())
+            .min(self.batches.next_batching_deadline())
     }
 
     #[inline]
@@ -411,7 +422,7 @@ impl Coordinator {
             self.blocked.remove(name, &active);
             if let Some(ended) = active.snapshot_client() {
                 self.end_shared_snapshot(now, ranges, ended);
-            } else if let Some(mut batch) = active.into_batch() {
+            } else if let Some(mut batch) = active.into_batch_client() {
                 self.resolve_blocked_after_batch(now, ranges, name, &mut batch);
                 self.batches.handle_batch_ended(now, name, batch, &mut self.shared.outbox(ranges));
             }

@@ -20,9 +20,9 @@ pub(crate) enum Output {
     /// or reports that the writers are no longer blocked. The node may be this one, and the message may be lost.
     Pause(NodeId, Pause),
     /// Execute a transaction's commands without committing them, then pass the result to
-    /// [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
+    /// [`Coordinator::handle_evaluation_result`](super::Coordinator::handle_evaluation_result).
     Evaluate(EvaluationRequest),
-    /// Stop executing this transaction's commands. The dispatcher must not pass their result to `Coordinator::handle_evaluated`.
+    /// Stop executing this transaction's commands. The dispatcher must not pass their result to `Coordinator::handle_evaluation_result`.
     CancelEvaluation(TransactionName),
     /// Read the next chunk of a large value from its temporary file on another thread, then call
     /// [`Coordinator::handle_chunk_loaded`](super::Coordinator::handle_chunk_loaded) with this name.

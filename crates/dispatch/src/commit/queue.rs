@@ -12,7 +12,7 @@ use dstore_transaction::messages::TransactionName;
 use dstore_wire::waits::Cause;
 
 use super::clients::BatchMember;
-use super::group_commit_delay::{DELAYED_WRITERS_MAX, GroupCommitDelay};
+use super::group_commit_delay::{GROUP_COMMIT_WRITERS_MAX, GroupCommitDelay};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 
@@ -66,7 +66,7 @@ pub(super) struct BatchQueue {
 
 impl BatchQueue {
     /// Expires old conflicts. True if the queue then has no requests, no running batch and no contended keys.
-    pub(super) fn is_unused(&mut self, now: Time) -> bool {
+    pub(super) fn prune_and_check_unused(&mut self, now: Time) -> bool {
         self.contended.retain(|_, (until, _)| now < *until);
         self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
     }
@@ -112,7 +112,7 @@ impl BatchQueue {
 
     /// Looks for a range to redirect the request to: one that has a lower id than `home`, and owns a key of the request that has conflicted
     /// repeatedly. Returns the range and the key.
-    pub(super) fn lower_contended_range(
+    pub(super) fn find_redirect_target(
         &self,
         now: Time,
         home: RangeId,
@@ -143,7 +143,7 @@ impl BatchQueue {
     /// Returns the locks that a batch must take, and the timestamps that local replicas must apply, before the batch executes. The batch
     /// locks its keys in the queue's own range, which this node usually leads. Without these locks, single-range writes would keep changing
     /// a hot key between the batch's reads and its Prepare.
-    pub(super) fn locks_for_batch(
+    pub(super) fn plan_batch_locks(
         &mut self,
         now: Time,
         id: QueueId,
@@ -179,13 +179,13 @@ impl BatchQueue {
     }
 }
 
-/// Counts the requests that are not blocking pops. It stops once the count exceeds `DELAYED_WRITERS_MAX`, because [`GroupCommitDelay`]
+/// Counts the requests that are not blocking pops. It stops once the count exceeds `GROUP_COMMIT_WRITERS_MAX`, because [`GroupCommitDelay`]
 /// never delays more writers than that.
 fn count_nonblocking_requests<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
     members
         .into_iter()
         .filter(|member| member.inner.request.batch.blocking_pop().is_none())
-        .take(DELAYED_WRITERS_MAX + 1)
+        .take(GROUP_COMMIT_WRITERS_MAX + 1)
         .count()
 }
 

@@ -39,7 +39,7 @@ impl ScatterOutcome {
     }
 
     /// Returns the request's commands if the read has succeeded.
-    pub(super) fn succeeded_batch(&self) -> Option<&Batch> {
+    pub(super) fn commands_if_succeeded(&self) -> Option<&Batch> {
         if let ScatterOutcome::Done(member, _) = self { Some(&member.inner.request.batch) } else { None }
     }
 }

@@ -60,7 +60,7 @@ impl LargeValueStaging {
             has_begun: portions.has_begun(),
             changes,
         };
-        locking.send_if_requested(range, Action::Stage(portion.into()), outbox);
+        locking.send_if_lock_requested(range, Action::Stage(portion.into()), outbox);
         self.sends_at = now + timeout;
     }
 

@@ -83,8 +83,8 @@ impl Dispatcher {
     }
 
     /// Queues a request that was forwarded to `home`, a range that this node leads.
-    pub fn handle_forwarded(&mut self, now: Time, home: RangeId, forwarded: Member) {
-        self.coordinator.handle_forwarded(now, self.sender.ranges_mut(), home, forwarded);
+    pub fn handle_forwarded_request(&mut self, now: Time, home: RangeId, forwarded: Member) {
+        self.coordinator.handle_forwarded_request(now, self.sender.ranges_mut(), home, forwarded);
     }
 
     /// Advances the hybrid logical clock, so that later transactions get versions above `stamp`, even if the local replicas lag.
@@ -137,7 +137,7 @@ impl Dispatcher {
             self.coordinator.handle_split_or_merge(now, cache, range);
         }
         if has_applied {
-            self.coordinator.handle_applied(now, cache);
+            self.coordinator.handle_entries_applied(now, cache);
         }
     }
 
@@ -152,8 +152,8 @@ impl Dispatcher {
 
     /// Tells the transaction coordinator about the cluster. `has_isolation` means that all nodes are new enough (feature level 11) for
     /// transactions to work around unavailable ranges. `hears_majority` means that this node can reach a majority of nodes.
-    pub fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
-        self.coordinator.set_isolation_and_quorum(has_isolation, hears_majority);
+    pub fn set_fault_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
+        self.coordinator.set_fault_isolation_and_quorum(has_isolation, hears_majority);
     }
 
     /// Runs the retries and transaction timers that are due.
@@ -167,7 +167,7 @@ impl Dispatcher {
     pub fn poll_timeout(&self, now: Time) -> Duration {
         self.coordinator
             .deadline()
-            .min(self.sender.next_due(now))
+            .min(self.sender.next_retry_or_fetch_at(now))
             .min(self.pacers.deadline())
             .since(now)
             .min(self.evaluations.poll_timeout(now))

@@ -75,14 +75,18 @@ impl Dispatcher {
         match notice {
             ClientNotice::Leave(origin) => {
                 coordinator.cancel_client_request(now, cache, *origin);
-                coordinator.cancel_forwarded(now, cache, *origin);
+                coordinator.cancel_forwarded_request(now, cache, *origin);
             }
             ClientNotice::Unblock { lane, with_error } => {
                 coordinator.unblock_client(now, cache, (from, *lane), *with_error)
             }
             ClientNotice::Forget(forget) => {
                 for &lane in &forget.connections {
-                    coordinator.cancel_forwarded(now, cache, Origin::from_numbers(from.0, forget.incarnation, lane));
+                    coordinator.cancel_forwarded_request(
+                        now,
+                        cache,
+                        Origin::from_numbers(from.0, forget.incarnation, lane),
+                    );
                 }
             }
         }
@@ -106,7 +110,7 @@ impl Dispatcher {
             self.unsent.extend(self.pages.handle_fetch(now.mono, fetch));
         }
         for pin in envelope.pins.into_iter().filter(|pin| pin.subject.id.node == from) {
-            self.pages.handle_pin(now.mono, pin);
+            self.pages.handle_snapshot_pin(now.mono, pin);
         }
         for pause in envelope.pauses.into_iter().filter(|pause| pause.subject.id.node == from) {
             self.pacers.handle_writer_pause(now.mono, pause);
@@ -130,12 +134,12 @@ impl Dispatcher {
                 self.unsent.push_back(*page);
             }
             JobResult::Loaded(name) => self.coordinator.handle_chunk_loaded(now.mono, self.sender.ranges_mut(), name),
-            JobResult::Spilled(id) => self.evaluations.handle_spilled(id),
+            JobResult::Spilled(id) => self.evaluations.handle_spill_done(id),
             JobResult::Pass { token, result, .. } => {
                 if let Some((name, evaluated)) =
                     self.evaluations.handle_background_pass_done(now.mono, token, *result, self.sender.ranges())
                 {
-                    self.deliver_evaluated(now, name, evaluated, ranges);
+                    self.deliver_evaluation_result(now, name, evaluated, ranges);
                 }
             }
             JobResult::Freed => {}
@@ -145,7 +149,7 @@ impl Dispatcher {
 
     /// Passes the result of executing a transaction's commands to the coordinator, along with the blocked clients that those commands
     /// served.
-    fn deliver_evaluated(
+    fn deliver_evaluation_result(
         &mut self,
         now: Now,
         name: TransactionName,
@@ -156,7 +160,7 @@ impl Dispatcher {
             && !evaluation.woken.is_empty()
         {
             let mut forwarded_requests = evaluation.woken.iter().filter_map(|woken| woken.transaction);
-            let home = self.coordinator.queue_range_of_batch(name);
+            let home = self.coordinator.contended_range_of_batch(name);
             let home =
                 home.filter(|home| forwarded_requests.all(|name| self.coordinator.waiter(*home, name).is_some()));
             if !home
@@ -166,7 +170,7 @@ impl Dispatcher {
                 evaluated = EvaluationStatus::Regroup(Regroup::Outdated);
             }
         }
-        self.coordinator.handle_evaluated(now.mono, self.sender.ranges_mut(), name, evaluated);
+        self.coordinator.handle_evaluation_result(now.mono, self.sender.ranges_mut(), name, evaluated);
     }
 
     /// Routes a local range's answer to the transaction coordinator on node `to`, which may be this node.
@@ -185,7 +189,7 @@ impl Dispatcher {
     pub fn deliver_buffered_answers(&mut self, now: Time) {
         self.pages.retry_waiting_fetches(now);
         if !self.answers.is_empty() {
-            self.deliver_answers_after(now, 0);
+            self.deliver_answers_from_index(now, 0);
         }
     }
 
@@ -196,7 +200,7 @@ impl Dispatcher {
 
     /// Delivers the buffered answers to the coordinator, except for the first `count`, which stay buffered. The node uses this to deliver
     /// only the answers that its own ranges have just produced.
-    pub fn deliver_answers_after(&mut self, now: Time, count: usize) {
+    pub fn deliver_answers_from_index(&mut self, now: Time, count: usize) {
         for answer in self.answers.drain(count..) {
             self.coordinator.handle_answer(now, self.sender.ranges_mut(), answer);
         }
@@ -207,7 +211,7 @@ impl Dispatcher {
     pub fn renew_commit_permits(&mut self, now: Now, ranges: &mut impl LocalRanges) {
         let is_valid =
             |home, forwarded: &_| ranges.replica(home).is_some_and(|home| home.renew_commit_ticket(now, forwarded));
-        self.coordinator.cancel_unpermitted_commands(now.mono, self.sender.ranges_mut(), is_valid);
+        self.coordinator.cancel_unpermitted_requests(now.mono, self.sender.ranges_mut(), is_valid);
     }
 
     /// Whether [`Dispatcher::poll`] certainly has no work.
@@ -216,7 +220,7 @@ impl Dispatcher {
         !self.coordinator.has_output()
             && self.evaluations.is_idle()
             && self.unsent.is_empty()
-            && !self.pacers.has_admitted()
+            && !self.pacers.has_admitted_snapshot()
             && !self.pages.poll_timeout().is_zero()
     }
 
@@ -234,10 +238,10 @@ impl Dispatcher {
                     return Ok(event);
                 }
             }
-            if let Some(subject) = self.pacers.poll_admitted() {
+            if let Some(subject) = self.pacers.poll_admitted_snapshot() {
                 let earlier = self.buffered_answer_count();
                 self.route_answer_to_coordinator(subject.id.node, Answer::new(subject, Verdict::YES), out);
-                self.deliver_answers_after(now.mono, earlier);
+                self.deliver_answers_from_index(now.mono, earlier);
                 continue;
             }
             let spawn = |job| out.push_back(Output::Job(job).into());
@@ -245,7 +249,7 @@ impl Dispatcher {
                 self.evaluations.poll(now, ranges.readable(), self.sender.ranges(), &self.coordinator, spawn)?;
             let Some((name, evaluated)) = polled else { return self.poll_fetches(now, ranges, out) };
             let is_point = matches!(&evaluated, EvaluationStatus::Done(evaluation) if evaluation.is_point);
-            self.deliver_evaluated(now, name, evaluated, ranges);
+            self.deliver_evaluation_result(now, name, evaluated, ranges);
             if is_point && let TransactionName::Lane(lane) = name {
                 return Ok(Some(Event::Point(Origin { node: self.me.node, incarnation: self.me.incarnation, lane })));
             }
@@ -311,7 +315,7 @@ impl Dispatcher {
                 EvaluationOutput::Fetch(to, fetch) => {
                     self.peer_buffers.envelope_with_room(to, fetch.encoded_len(), out).fetches.push(*fetch)
                 }
-                EvaluationOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_pin(now.mono, pin),
+                EvaluationOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_snapshot_pin(now.mono, pin),
                 EvaluationOutput::Pin(to, pin) => {
                     self.peer_buffers.envelope_with_room(to, pin.encoded_len(), out).pins.push(pin)
                 }

@@ -23,8 +23,8 @@ use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::ClusterView;
-use super::metadata::{MetadataReadTracker, needs_metadata_version};
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS, forwarded_request_record};
+use super::metadata::{MetadataReadTracker, must_bump_metadata_version};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE, forwarded_request_record};
 use super::wakeup_keys::WakeupKeys;
 use crate::evaluation::{BatchRequests, Evaluation, EvaluationStatus, MemberResult, Regroup};
 
@@ -96,7 +96,7 @@ impl EvaluationInputs {
         let BatchPass { block, filled, messages, forwarded_requests, woken, deleted, writers, .. } = pass;
         let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
         if !planted!(self, HidePassingKeys) {
-            add_transient_keys(&mut changes, deleted);
+            add_transient_key_deletions(&mut changes, deleted);
         }
         let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
         let assumptions = Assumptions {
@@ -107,11 +107,14 @@ impl EvaluationInputs {
             is_batch: true,
             ..self.assumptions().clone()
         };
-        let mut shares = self.partition_by_range(read.keys(), changes).expect(SOURCES_COVER_ALL_KEYS);
-        self.add_fallback_read_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
-        self.add_key_lists_to_prepares(&mut shares, members.home, filled, writers.unwrap_or_default());
+        let mut shares = self.partition_by_range(read.keys(), changes).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+        self.ensure_nonempty_read_set(
+            members.all.iter().flat_map(|member| member.request.batch.commands()),
+            &mut shares,
+        );
+        self.add_wakeup_and_noloop_keys(&mut shares, members.home, filled, writers.unwrap_or_default());
         if !forwarded_requests.is_empty() {
-            let Some(home) = members.home.and_then(|home| self.position_of(home)) else {
+            let Some(home) = members.home.and_then(|home| self.source_position_for_range(home)) else {
                 return Ok(EvaluationStatus::Unavailable);
             };
             shares[home].1.forwarded_requests = forwarded_requests;
@@ -123,7 +126,7 @@ impl EvaluationInputs {
 
     /// Adds to each range's Prepare the written keys that blocked clients may be waiting for. Also adds the keys whose only writer uses
     /// `CLIENT TRACKING ... NOLOOP`, since that client must not get invalidations for its own writes.
-    fn add_key_lists_to_prepares(
+    fn add_wakeup_and_noloop_keys(
         &self,
         shares: &mut [(Locks, Part)],
         home: Option<RangeId>,
@@ -132,17 +135,22 @@ impl EvaluationInputs {
     ) {
         let (reused, served) = filled.into_reused_and_awaited_keys();
         for key in reused {
-            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].1.reused.push(key);
+            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].1.reused.push(key);
         }
         // Tell the other ranges which keys served blocked clients. Skip `home`: all clients blocked there were already considered.
-        for (at, key) in served.into_iter().map(|key| (self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS), key)) {
+        for (at, key) in
+            served.into_iter().map(|key| (self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE), key))
+        {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
                 shares[at].1.home = home.map(|home| home.0);
             }
         }
         for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?))) {
-            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].1.writers.push(Writer { origin, key });
+            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)]
+                .1
+                .writers
+                .push(Writer { origin, key });
         }
     }
 }
@@ -230,7 +238,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         let was_due = self.filled.has_unserved_waiters();
         for item in items {
             let item_result = self.evaluate(item)?;
-            if self.filled.take_overtook_waiter() {
+            if self.filled.take_waiter_overtaken_flag() {
                 return Ok(Err(if was_due { ExclusionReason::Waits } else { ExclusionReason::Unbatchable }));
             }
             match item_result {
@@ -246,7 +254,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                 None => return Ok(Err(ExclusionReason::Unbatchable)),
             }
             self.serve_ready_keys()?;
-            while self.serve_blocked_member()? {
+            while self.serve_next_blocked_request()? {
                 self.serve_ready_keys()?;
             }
             if self.spent - spent > self.sources.limits().read_bytes_max
@@ -271,14 +279,14 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;
         let mode = Mode::Write { stamp, ordinal: self.versions };
-        let divided = planted!(sources, DivideCondition).then(|| split_into_pairs(&item.work));
+        let divided = planted!(sources, DivideCondition).then(|| split_into_key_value_commands(&item.work));
         let outcome = evaluator.evaluate_without_watch_check(
             divided.as_ref().unwrap_or(&item.work),
             &self.filled.tracking_view(&self.block),
             mode,
         );
         self.spent += meter.spent();
-        let is_lacking = self.data.take_hit_unreachable_range();
+        let is_lacking = self.data.take_unreachable_range_flag();
         let mut outcome = match outcome {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
             outcome => outcome?,
@@ -286,7 +294,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         // A batch may write user keys, and the new scripts that EVAL stores, but no other metadata.
         let is_plain = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
-                key::is_users(key) || (is_script_key(key) && !needs_metadata_version(change))
+                key::is_users(key) || (is_script_key(key) && !must_bump_metadata_version(change))
             }
             Change::Emptied { .. } => false,
         };
@@ -360,7 +368,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
 
     /// Retries the batch's blocking commands that found no data, since a later command may have written their keys. Serves the first one
     /// that now succeeds, and returns false if none does.
-    fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
+    fn serve_next_blocked_request(&mut self) -> Result<bool, ViewError> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
             if batch.blocking_pop().into_iter().flat_map(awaited_keys).any(|key| self.filled.contains(&key))
@@ -381,7 +389,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         let has_room =
             self.result_bytes() < BATCH_RESULT_BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
         let item_result = if has_room { self.evaluate(item)? } else { None };
-        let overtook_waiter = self.filled.take_overtook_waiter();
+        let overtook_waiter = self.filled.take_waiter_overtaken_flag();
         Ok(item_result.filter(|it| !overtook_waiter && !matches!(it.done, Done::Reply(Reply::Error(_)))))
     }
 
@@ -418,7 +426,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
 }
 
 /// For fault injection: splits a command such as MSET into one command for each key and value.
-fn split_into_pairs(work: &Work) -> Work {
+fn split_into_key_value_commands(work: &Work) -> Work {
     let whole = &work.commands()[0];
     let pairs =
         whole.args[1..].chunks(2).map(|pair| Command { args: [&whole.args[..1], pair].concat(), ..whole.clone() });
@@ -427,7 +435,7 @@ fn split_into_pairs(work: &Work) -> Work {
 
 /// Adds a deletion to `changes` for each key that the batch created and then deleted. Such a key has no net change, but WATCH, `KV.WATCH`
 /// and client-side caches must still see it as modified.
-fn add_transient_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
+fn add_transient_key_deletions(changes: &mut Changes, deleted: Vec<Bytes>) {
     for key in deleted {
         let place = changes.binary_search_by(|change| match change {
             Change::Key { key: other, .. } | Change::Sub { key: other, .. } => other.cmp(&key),

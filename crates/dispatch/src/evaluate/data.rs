@@ -22,7 +22,7 @@ use prost::Message as _;
 use super::job::PassOutcome;
 use super::remote::fetched_records::{FetchedRecords, UnfetchedSpan};
 use super::source::{Location, RangeSource};
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE};
 use crate::evaluate::misses::Misses;
 use crate::evaluation::EvaluationStatus;
 
@@ -35,7 +35,7 @@ pub(super) struct ClusterView<'a> {
     /// The unreachable range that the commands need, if any. It is not set after a miss, because the commands are then running on a guess,
     /// and may not really need what they read.
     lacking: Cell<Option<&'a RangeSource>>,
-    /// The size of `misses` at the last call of [`ClusterView::should_continue`].
+    /// The size of `misses` at the last call of [`ClusterView::should_continue_evaluation`].
     seen: Cell<u64>,
     /// Whether the current command needs values, their lengths, or only record headers.
     need: Cell<Need>,
@@ -68,11 +68,11 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    pub(super) fn with_memory(self, memory: Option<&'a SpillingMemoryBudget>) -> ClusterView<'a> {
+    pub(super) fn with_memory_budget(self, memory: Option<&'a SpillingMemoryBudget>) -> ClusterView<'a> {
         ClusterView { memory, ..self }
     }
 
-    pub(super) fn memory(&self) -> Option<&'a SpillingMemoryBudget> {
+    pub(super) fn memory_budget(&self) -> Option<&'a SpillingMemoryBudget> {
         self.memory
     }
 
@@ -99,7 +99,7 @@ impl<'a> ClusterView<'a> {
 
     /// Requests a fetch of a range's applied state, unless that state is known. Returns the range's id, or `None` if this node does not
     /// know which range owns the span; execution then fails.
-    pub(super) fn require_applied_state(&self, source: &'a RangeSource) -> Option<RangeId> {
+    pub(super) fn fetch_applied_state_if_unknown(&self, source: &'a RangeSource) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.record_miss(source, |_, _| ());
         }
@@ -113,20 +113,20 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the commands have tried to read an unreachable range since the last call of this method. If so, the caller must discard the
     /// results produced in that time.
-    pub(super) fn take_hit_unreachable_range(&self) -> bool {
+    pub(super) fn take_unreachable_range_flag(&self) -> bool {
         self.lacking.take().is_some()
     }
 
     /// Whether long-running commands should keep executing. Returns false if they need unfetched remote records and have asked for no new
     /// ones since the last call. Unfetched records read as absent, which could make a script loop forever.
-    pub(super) fn should_continue(&self) -> bool {
+    pub(super) fn should_continue_evaluation(&self) -> bool {
         let bytes = self.misses.borrow().bytes();
         self.seen.replace(bytes) < bytes || bytes == 0
     }
 
     /// Decides whether one run of the commands produced a result, needs remote records to be fetched, or exceeded a limit. `spent` is the
     /// metered cost of that run.
-    pub(super) fn classify_pass(
+    pub(super) fn classify_evaluation_outcome(
         &self,
         evaluated: Result<EvaluationStatus, ViewError>,
         spent: u64,
@@ -222,13 +222,13 @@ impl View for ClusterView<'_> {
         while flow.is_continue()
             && let Some((data, part)) = parts.next()
         {
-            let is_known = data.scan_available(part, direction, &mut |key, value| {
+            let is_known = data.scan_local_or_fetched(part, direction, &mut |key, value| {
                 flow = visit(key, value);
                 flow
             })?;
             if !is_known {
                 for (data, part) in parts.filter(|(data, _)| !data.source.is_local()).take(self.sources.ranges_ahead) {
-                    data.scan_available(part, direction, &mut |_, _| ControlFlow::Break(()))?;
+                    data.scan_local_or_fetched(part, direction, &mut |_, _| ControlFlow::Break(()))?;
                 }
                 return Err(ViewError::NotHere);
             }
@@ -256,7 +256,7 @@ impl RemoteRanges for ClusterView<'_> {
     /// response only if it makes an identical request, so the request uses time 0 instead of the current time. If the response shows that a
     /// key has expired, the commands restart on a snapshot and use its fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
-        let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS)];
+        let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
         let shard_request = ShardRequest { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..shard_request };
         let stored =
@@ -285,7 +285,7 @@ impl RemoteRanges for ClusterView<'_> {
 impl SourceView<'_, '_> {
     /// The id of the range that this view reads. Fails with `NotHere` if the id is unknown.
     pub(super) fn range(&self) -> Result<RangeId, ViewError> {
-        self.source.range().or_else(|| self.all.require_applied_state(self.source)).ok_or(ViewError::NotHere)
+        self.source.range().or_else(|| self.all.fetch_applied_state_if_unknown(self.source)).ok_or(ViewError::NotHere)
     }
 
     /// Scans the records fetched from a remote range. Records that were fetched without their values are replaced by
@@ -315,7 +315,7 @@ impl SourceView<'_, '_> {
 
     /// Scans the records that are local or already fetched. If the scan reaches unfetched records before `visit` stops it, marks the rest
     /// of the span for fetching and returns false.
-    fn scan_available(
+    fn scan_local_or_fetched(
         &self,
         span: Range<&[u8]>,
         direction: Direction,
@@ -372,7 +372,7 @@ impl View for SourceView<'_, '_> {
     /// Scans the available records, and treats the unfetched part of the span as empty. One run of `KV.WATCH` can thus discover what it
     /// must fetch from the change feeds of all ranges.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.scan_available(span, direction, visit).map(drop)
+        self.scan_local_or_fetched(span, direction, visit).map(drop)
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {

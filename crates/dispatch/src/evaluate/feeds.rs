@@ -86,7 +86,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     /// Returns the watched prefix and the applied state of each range that a standalone `KV.WATCH ... FROM` has read. Returns `None` for
     /// any other request.
-    pub(super) fn feed_read(&self) -> Option<FeedRead> {
+    pub(super) fn watched_prefix_and_states(&self) -> Option<FeedRead> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
         let ranges = self
             .sources_of_prefix(&prefix)

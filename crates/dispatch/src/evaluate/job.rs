@@ -45,5 +45,5 @@ impl JobDone {
 }
 
 pub(crate) fn new_dispatcher_job(work: impl FnOnce() -> Result<JobResult, NodeError> + Send + 'static) -> Job<JobDone> {
-    Job::for_clients(|| JobDone(work()))
+    Job::for_client_requests(|| JobDone(work()))
 }

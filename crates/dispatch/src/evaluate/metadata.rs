@@ -41,7 +41,7 @@ impl MetadataLockScope {
 
     /// Returns the locks that a transaction needs in the metadata range if it leaves the metadata version unchanged. The only metadata that
     /// such a transaction can add is new scripts.
-    pub(super) fn locks(self, part: &Part) -> Locks {
+    pub(super) fn required_locks(self, part: &Part) -> Locks {
         let writes = if part.changes.is_empty() { KeySet::default() } else { KeySet::scripts() };
         let reads = match self {
             MetadataLockScope::Nothing => writes.clone(),
@@ -74,7 +74,7 @@ pub(super) fn used_script_and_index_keys(reads: &KeySet) -> KeySet {
 
 /// Whether a change must raise the metadata version, so that all ranges see the change atomically. This is true of every metadata change
 /// except storing or evicting individual scripts.
-pub(super) fn needs_metadata_version(change: &Change) -> bool {
+pub(super) fn must_bump_metadata_version(change: &Change) -> bool {
     let Change::Sub { key, record } = change else { return false };
     let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
     key.first() == Some(&tag::LIBRARY) && (!is_script_key(key) || flushes_scripts())
@@ -84,7 +84,7 @@ pub(super) fn needs_metadata_version(change: &Change) -> bool {
 /// change, or it would keep using the old definitions.
 pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
     let mut removed = KeySet::default();
-    for change in changes.iter().filter(|change| needs_metadata_version(change)) {
+    for change in changes.iter().filter(|change| must_bump_metadata_version(change)) {
         let Change::Sub { key, record } = change else { continue };
         if is_script_key(key) {
             removed.join(&KeySet::scripts());

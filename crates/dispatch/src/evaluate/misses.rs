@@ -18,7 +18,7 @@ const MISS_LIST_BYTES_MAX: u64 = 4 << 20;
 const READ_AHEAD_BYTES_MIN: u64 = 2 << 10;
 
 /// Estimates the bytes of memory that a record fetched from another node occupies.
-pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
+pub(crate) fn fetched_record_memory_bytes(key: &[u8], value: &[u8]) -> u64 {
     RECORD_OVERHEAD_BYTES + (key.len() + value.len()) as u64
 }
 
@@ -69,7 +69,7 @@ impl Misses {
         if wanted.keys.get(key).is_none_or(|took_stub| *took_stub && !takes_stub) {
             let key = Bytes::copy_from_slice(key);
             wanted.keys.insert(key.clone(), takes_stub);
-            self.bytes += record_bytes(&key, &[]);
+            self.bytes += fetched_record_memory_bytes(&key, &[]);
             self.last = Some((range, key));
             self.last_takes_stub = takes_stub;
         }
@@ -79,7 +79,7 @@ impl Misses {
         if let Some(RangeMisses { scans, .. }) = self.ranges.get_mut(&range)
             && scans.last().is_none_or(|(last, _)| *last != scan)
         {
-            self.bytes += record_bytes(&scan.start, &scan.end);
+            self.bytes += fetched_record_memory_bytes(&scan.start, &scan.end);
             let edge = if scan.is_backward { &scan.end } else { &scan.start };
             self.last = (!scan.leaps).then(|| (range, edge.clone()));
             self.last_takes_stub = scan.takes_stubs;

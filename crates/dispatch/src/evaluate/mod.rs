@@ -29,7 +29,8 @@ use std::time::Duration;
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_raft::{NodeId, Time};
 use dstore_range::eval::{
-    BackgroundEvaluation, CancelOnDrop, FETCH_SPILL_FAILED, IoMode, OverlayView, event_loop_read_meter, snapshot_for,
+    BackgroundEvaluation, CancelOnDrop, FETCH_SPILL_FAILED, IoMode, OverlayView, event_loop_read_meter,
+    take_snapshot_for,
 };
 use dstore_range::{
     EVICTION_WAIT_MAX, Job, NodeError, NodeResources, Range, TIMESTAMP_MAX, may_grow_databases, warm_cpu_caches,
@@ -138,7 +139,7 @@ impl Task {
     }
 
     /// Copies the SCAN cursors for one run of the commands, so that discarding the run's result also discards its cursor changes.
-    fn copy_cursors(&mut self, all: &mut Cursors) -> Cursors {
+    fn copy_scan_cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
         self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
@@ -278,13 +279,13 @@ impl Evaluations {
                         (task, PassOutcome::Evaluated(sources::limit_error_result(FETCH_SPILL_FAILED)))
                     }
                 }
-            } else if let Some(mut task) = self.next_runnable_task() {
+            } else if let Some(mut task) = self.pop_runnable_task() {
                 task.since = now.mono;
                 match self.run_pass(now, &mut task, ranges.clone(), cache, coordinator)? {
                     PassStart::Ended(pass) => (task, pass),
                     PassStart::Elsewhere { sources, data, is_first } => {
                         let news = (task.request.name, EvaluationStatus::Frozen(sources.assumptions().clone()));
-                        spawn(self.background_pass_job(task, *sources, data));
+                        spawn(self.start_background_evaluation(task, *sources, data));
                         if is_first {
                             return Ok(Some(news));
                         }
@@ -302,7 +303,7 @@ impl Evaluations {
 
     /// The next task that may be evaluated.
     #[inline]
-    fn next_runnable_task(&mut self) -> Option<Task> {
+    fn pop_runnable_task(&mut self) -> Option<Task> {
         if let task @ Some(_) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
             return task;
         } else if self.long.is_empty() || Arc::strong_count(&self.slots) > BACKGROUND_EVALUATIONS_MAX {
@@ -330,7 +331,7 @@ impl Evaluations {
                 self.shared_snapshots.open(snapshot, (&task.request, task.long.is_some()), &mut self.fetches);
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
-            let sources = sources.with_fetched(&task.request, &self.fetches);
+            let sources = sources.with_fetched_records(&task.request, &self.fetches);
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         }
         let Some((mut bare, engine)) =
@@ -350,16 +351,19 @@ impl Evaluations {
             )?));
         } else if let Some(long) = &mut task.long {
             // The transaction may release its locks once it has the local snapshot, so pin the locked remote ranges' snapshots first.
-            let sources = bare.clone().with_fetched(&task.request, &self.fetches);
+            let sources = bare.clone().with_fetched_records(&task.request, &self.fetches);
             let unfetched_ranges = sources.unfetched_ranges(&task.request);
             if !unfetched_ranges.is_empty() {
                 return Ok(PassStart::Ended(PassOutcome::Missed(unfetched_ranges, 0)));
             }
-            let data =
-                long.frozen.insert((bare, snapshot_for(&task.request.batch.items[0].work, engine).into())).1.clone();
+            let data = long
+                .frozen
+                .insert((bare, take_snapshot_for(&task.request.batch.items[0].work, engine).into()))
+                .1
+                .clone();
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: true });
         }
-        let sources = bare.with_fetched(&task.request, &self.fetches);
+        let sources = bare.with_fetched_records(&task.request, &self.fetches);
         if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
             let misses =
                 if sources.are_local { Default::default() } else { sources.declared_key_misses(&task.request) };
@@ -368,14 +372,14 @@ impl Evaluations {
             }
             warm_cpu_caches(engine, task.request.batches().flat_map(Batch::commands));
         }
-        let mut twin = (!sources.are_local).then(|| task.copy_cursors(&mut self.cursors));
+        let mut twin = (!sources.are_local).then(|| task.copy_scan_cursors(&mut self.cursors));
         let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
         let meter = event_loop_read_meter(sources.limits(), &batch.items[0].work);
         let local = OverlayView::of_all_ranges(engine, IoMode::NonBlocking);
         let pass = sources.run_pass(batch, &ClusterView::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = pass {
-            let data = snapshot_for(&batch.items[0].work, engine).into();
+            let data = take_snapshot_for(&batch.items[0].work, engine).into();
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let (Ok(PassOutcome::Evaluated(_)), Some(twin)) = (&pass, twin) {
             self.cursors.join(twin);
@@ -395,7 +399,7 @@ impl Evaluations {
             PassOutcome::Evaluated(evaluated) => Some(evaluated),
             PassOutcome::TooMuch => {
                 // Have the retry pin snapshots of these remote ranges up front, so that it survives if one of them later splits or moves.
-                for range in self.fetches.ranges(task.request.name) {
+                for range in self.fetches.source_ranges_of(task.request.name) {
                     task.request.at_least.entry(range).or_default();
                 }
                 None
@@ -458,12 +462,12 @@ impl Evaluations {
     }
 
     /// Handles the end of the job that spilled the fetched records of evaluation `id` to disk.
-    pub(crate) fn handle_spilled(&mut self, id: Id) {
-        self.fetches.handle_spilled(id);
+    pub(crate) fn handle_spill_done(&mut self, id: Id) {
+        self.fetches.handle_spill_done(id);
     }
 
     /// Builds the job that runs a task's commands on another thread.
-    fn background_pass_job(
+    fn start_background_evaluation(
         &mut self,
         mut task: Task,
         sources: EvaluationInputs,
@@ -475,7 +479,7 @@ impl Evaluations {
             .long
             .as_ref()
             .map(|long| BackgroundEvaluation::new(&batch.items[0].work, long.claim.clone(), &running));
-        let mut cursors = task.copy_cursors(&mut self.cursors);
+        let mut cursors = task.copy_scan_cursors(&mut self.cursors);
         let pool = self.pool.clone();
         self.last_token += 1;
         let token = self.last_token;
@@ -483,13 +487,13 @@ impl Evaluations {
         new_dispatcher_job(move || {
             let (work, local) = (&batch.items[0].work, OverlayView::of_all_ranges(&*local, IoMode::Blocking));
             let memory = long.as_ref().map(|long| long.new_memory_budget(pool, sources.limits()));
-            let data = ClusterView::new(&local, &sources).with_memory(memory.as_ref());
+            let data = ClusterView::new(&local, &sources).with_memory_budget(memory.as_ref());
             let claim = long.as_ref().map(BackgroundEvaluation::memory_reservation);
             let is_last_try = || claim.is_some_and(|claim| !claim.waits());
             let mut evaluate = |meter: &Meter<'_>| sources.run_pass(&batch, &data, &mut cursors, meter, &is_last_try);
             let pass = match &long {
                 Some(long) => {
-                    long.run_metered(sources.limits(), memory.as_ref(), || data.should_continue(), evaluate)?
+                    long.run_metered(sources.limits(), memory.as_ref(), || data.should_continue_evaluation(), evaluate)?
                 }
                 None => evaluate(&event_loop_read_meter(sources.limits(), work))?,
             };

@@ -24,7 +24,7 @@ pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &C
     let mut by_id = Vec::from_iter(&sources.all);
     by_id.sort_by_key(|source| source.range());
     for source in by_id {
-        let Some(range) = data.require_applied_state(source) else { continue };
+        let Some(range) = data.fetch_applied_state_if_unknown(source) else { continue };
         let (state, locks) = (source.applied_state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
         // A backup must not hold half of a metadata change. Such a change locks no user key once prepared, so check the metadata version

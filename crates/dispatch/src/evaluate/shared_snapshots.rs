@@ -16,7 +16,7 @@ use super::data::ClusterView;
 use super::job::PassOutcome;
 use super::metadata::MetadataLockScope;
 use super::remote::fetches::Fetches;
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE};
 use crate::evaluation::{EvaluationRequest, EvaluationStatus, SharedSnapshot};
 
 struct FrozenSnapshot {
@@ -51,22 +51,26 @@ impl FrozenSnapshots {
         (bare, engine): (EvaluationInputs, &impl Engine),
         fetches: &Fetches,
     ) -> Result<PassOutcome, ViewError> {
-        let (sources, local) =
-            (bare.clone().with_fetched(request, fetches), OverlayView::of_all_ranges(engine, IoMode::NonBlocking));
+        let (sources, local) = (
+            bare.clone().with_fetched_records(request, fetches),
+            OverlayView::of_all_ranges(engine, IoMode::NonBlocking),
+        );
         let data = ClusterView::new(&local, &sources);
         // Searches expire keys as of the snapshot's time, so range leaders must record it in the Raft log.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
         reads.join(&snapshot.keys);
-        let shares = sources.partition_by_range(&reads, Vec::new()).expect(SOURCES_COVER_ALL_KEYS);
+        let shares = sources.partition_by_range(&reads, Vec::new()).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
         let extent = if snapshot.keys.meets(&metadata_span().into()) {
             MetadataLockScope::All
         } else {
             MetadataLockScope::Nothing
         };
-        let pass =
-            data.classify_pass(Ok(sources.with_participants(Box::default(), shares, &assumptions, extent, &data)), 0)?;
+        let pass = data.classify_evaluation_outcome(
+            Ok(sources.with_participants(Box::default(), shares, &assumptions, extent, &data)),
+            0,
+        )?;
         if matches!(pass, PassOutcome::Evaluated(EvaluationStatus::Done(_))) {
             let (users, data) = (Arc::downgrade(snapshot), engine.freeze(Caching::Keep).into());
             self.0.insert(snapshot.number, FrozenSnapshot { users, name: request.name, sources: bare, data });
@@ -83,7 +87,7 @@ impl FrozenSnapshots {
     ) -> (EvaluationInputs, EngineSnapshot) {
         let frozen = &self.0[&snapshot.number];
         fetches.share_pinned_snapshots(frozen.name, request.name, is_long);
-        (frozen.sources.clone().with_fetched(request, fetches), frozen.data.clone())
+        (frozen.sources.clone().with_fetched_records(request, fetches), frozen.data.clone())
     }
 
     /// Drops the snapshots that no search uses, also at the remote leaders.

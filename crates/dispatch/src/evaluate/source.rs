@@ -151,14 +151,14 @@ pub(super) fn local_replica_state(ownership: &Ownership, applied: AppliedState, 
         stamp,
         complete_to: prepared.map_or(stamp, |version| stamp.min(version - 1)),
         generation: shape.generation,
-        inherited: shape.inherited_records_source().map(|range| range.0),
+        inherited: shape.inherited_records_range_id().map(|range| range.0),
         has_locks: !ownership.locked_keys().is_empty(),
     }
 }
 
 /// Sorts the sources, and adjusts them so that exactly one covers each user key. The node learns of splits and merges range by range, so
 /// their spans may overlap or leave gaps. The metadata range must be among the sources.
-pub(super) fn cover_key_space(all: &mut Vec<RangeSource>) {
+pub(super) fn fix_span_gaps_and_overlaps(all: &mut Vec<RangeSource>) {
     // Of two ranges with the same start, the one with the lower id was merged away.
     all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));
     all.dedup_by(|a, b| a.span().start == b.span().start);

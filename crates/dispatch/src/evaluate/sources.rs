@@ -10,7 +10,7 @@ use dstore_cache::Cached;
 use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
     CHANGES_TOO_LARGE, Evaluator, NewValueRecords, Settings, encode_large_item_replies, finalize_script_calls,
-    limit_error, rejection_reply, to_item_result,
+    limit_exceeded_message, rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::Group;
@@ -26,12 +26,12 @@ use super::data::ClusterView;
 use super::feeds::{self, MergedFeeds};
 use super::job::PassOutcome;
 use super::metadata::{
-    MetadataLockScope, MetadataReadTracker, add_metadata_change_locks, needs_metadata_version,
+    MetadataLockScope, MetadataReadTracker, add_metadata_change_locks, must_bump_metadata_version,
     removed_script_and_index_keys, used_script_and_index_keys,
 };
 use super::point;
 use super::remote::fetches::Fetches;
-use super::source::{RangeSource, cover_key_space};
+use super::source::{RangeSource, fix_span_gaps_and_overlaps};
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
 use crate::evaluate::misses::Misses;
@@ -39,7 +39,7 @@ use crate::evaluation::{
     BatchRequests, Evaluation, EvaluationRequest, EvaluationStatus, Regroup, is_restore_point_request,
 };
 
-pub(super) const SOURCES_COVER_ALL_KEYS: &str = "the sources have all keys and the library";
+pub(super) const SOURCES_COVER_ALL_KEYS_MESSAGE: &str = "the sources have all keys and the library";
 
 /// The inputs of an evaluation: a state of each range, the settings, and the assumptions that the leaders will validate.
 #[derive(Clone)]
@@ -103,7 +103,7 @@ impl EvaluationInputs {
             }
         }
         let metadata = metadata?;
-        cover_key_space(&mut all);
+        fix_span_gaps_and_overlaps(&mut all);
         // A range without a leader would stall all batched requests. Mark it unreachable, to exclude just the requests that need it.
         let is_leaderless = |it: &&mut RangeSource| {
             it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none())
@@ -144,7 +144,7 @@ impl EvaluationInputs {
     }
 
     /// Attaches the evaluation's fetched records, and raises its timestamp above the timestamps of the fetched states.
-    pub(super) fn with_fetched(mut self, request: &EvaluationRequest, fetches: &Fetches) -> EvaluationInputs {
+    pub(super) fn with_fetched_records(mut self, request: &EvaluationRequest, fetches: &Fetches) -> EvaluationInputs {
         if !self.are_local {
             self.ranges_ahead = fetches.attach_fetched_records(request, &mut self.all);
             let latest = self.all.iter().map(|source| source.applied_state().stamp).max().unwrap_or(0);
@@ -207,7 +207,7 @@ impl EvaluationInputs {
             None if is_restore_point_request(batch) => Ok(point::evaluate_restore_point(self, data)),
             None => self.evaluate(&batch.items[0], data, cursors, meter, is_last_try),
         };
-        data.classify_pass(evaluated, meter.spent())
+        data.classify_evaluation_outcome(evaluated, meter.spent())
     }
 
     fn evaluate<'a>(
@@ -225,11 +225,11 @@ impl EvaluationInputs {
         let (all, stamp) = (MetadataReadTracker::new(data), Stamp::from_u64(self.assumptions.stamp));
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
-        let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory());
+        let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory_budget());
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
             self.map_limit_error_to_reply(result, &first.work, is_last_try)?;
         let mut done = vec![to_item_result(&first.work, encode_large_item_replies(first, reply))];
-        let (ends, changes_metadata) = (read.key_bounds(), changes.iter().any(needs_metadata_version));
+        let (ends, changes_metadata) = (read.key_bounds(), changes.iter().any(must_bump_metadata_version));
         let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.earliest_expiry_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
@@ -241,7 +241,7 @@ impl EvaluationInputs {
             ..self.assumptions.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, finalize_script_calls));
-        let (feed, flushes_nothing) = (data.feed_read(), flushes_nothing(&changes, &all)?);
+        let (feed, flushes_nothing) = (data.watched_prefix_and_states(), flushes_nothing(&changes, &all)?);
         let messages = messages.into_iter().map(Into::into).collect();
         let mut evaluation =
             Box::new(Evaluation { done, messages, script_calls, feed, flushes_nothing, ends, ..Evaluation::default() });
@@ -258,16 +258,16 @@ impl EvaluationInputs {
         data.read_spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
         let removed = removed_script_and_index_keys(&changes, all_data)?;
-        let mut shares = self.partition_by_range(&reads, changes).expect(SOURCES_COVER_ALL_KEYS);
+        let mut shares = self.partition_by_range(&reads, changes).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
         if let Some((home, member)) = forwarded {
-            let Some(home) = self.position_of(*home) else { return Ok(EvaluationStatus::Unavailable) };
+            let Some(home) = self.source_position_for_range(*home) else { return Ok(EvaluationStatus::Unavailable) };
             shares[home].1.forwarded_requests.extend(forwarded_request_record(member, &evaluation.done));
         }
-        self.add_watched_keys(&first.work, &mut shares).expect(SOURCES_COVER_ALL_KEYS);
-        self.add_fallback_read_key(first.work.commands().iter(), &mut shares);
+        self.add_watched_keys(&first.work, &mut shares).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+        self.ensure_nonempty_read_set(first.work.commands().iter(), &mut shares);
         evaluation.staged = assumptions
             .is_staged
-            .then(|| self.stage_large_values(staged, all_data.memory(), &mut shares))
+            .then(|| self.stage_large_values(staged, all_data.memory_budget(), &mut shares))
             .transpose()?;
         if changes_metadata {
             self.add_metadata_participants(&removed, &assumptions, &mut shares);
@@ -300,7 +300,7 @@ impl EvaluationInputs {
         extent: MetadataLockScope,
         data: &ClusterView<'a>,
     ) -> EvaluationStatus {
-        let code = used_script_and_index_keys(&shares.last().expect(SOURCES_COVER_ALL_KEYS).0.reads);
+        let code = used_script_and_index_keys(&shares.last().expect(SOURCES_COVER_ALL_KEYS_MESSAGE).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
                 // Some range must check that the metadata is unchanged. If there is no other, use this one.
@@ -311,11 +311,11 @@ impl EvaluationInputs {
                 };
                 locks = match assumptions.changes_metadata {
                     true => Locks { reads: metadata_span().into(), ..locks },
-                    false => extent.max(least).locks(&part),
+                    false => extent.max(least).required_locks(&part),
                 };
             }
             if locks != Locks::default() || !part.forwarded_requests.is_empty() {
-                let Some(range) = data.require_applied_state(source) else { continue };
+                let Some(range) = data.fetch_applied_state_if_unknown(source) else { continue };
                 if source.collect_locked_keys(&locks.reads, &mut evaluation.locked_keys) {
                     evaluation.locked_ranges.push(range);
                 }
@@ -348,7 +348,7 @@ impl EvaluationInputs {
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<(Outcome, NewValueRecords), ViewError> {
         let why = match &outcome {
-            Err(ViewError::TooMuch) if is_last_try() => limit_error(work),
+            Err(ViewError::TooMuch) if is_last_try() => limit_exceeded_message(work),
             Ok((outcome, _))
                 if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>
             {
@@ -366,7 +366,7 @@ impl EvaluationInputs {
     }
 
     /// The position in `all` of a range's source.
-    pub(super) fn position_of(&self, range: RangeId) -> Option<usize> {
+    pub(super) fn source_position_for_range(&self, range: RangeId) -> Option<usize> {
         self.all.iter().position(|source| source.range() == Some(range))
     }
 
@@ -401,7 +401,7 @@ impl EvaluationInputs {
 
     /// If the transaction accessed no key, adds the first key that its scripts declare to the read set. Some range leader must check that
     /// the metadata is unchanged, and using this key's leader avoids depending on the metadata range.
-    pub(super) fn add_fallback_read_key<'a>(
+    pub(super) fn ensure_nonempty_read_set<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,
         shares: &mut [(Locks, Part)],
@@ -412,7 +412,7 @@ impl EvaluationInputs {
             && let Some(key) =
                 commands.filter(|it| it.spec.group == Group::Scripting).flat_map(Command::data_keys).next()
         {
-            of_users[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].0.reads.add_record(&key);
+            of_users[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].0.reads.add_record(&key);
         }
     }
 

@@ -6,7 +6,7 @@ use dstore_range::eval::{NewValueRecords, SpillingMemoryBudget};
 use dstore_transaction::Locks;
 use dstore_transaction::messages::Part;
 
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE};
 use crate::evaluation::StagedRecords;
 
 impl EvaluationInputs {
@@ -21,11 +21,11 @@ impl EvaluationInputs {
         let mut owned = vec![NewValueRecords::default(); shares.len()];
         // Values spilled to disk need no new locks: `shares` already covers their keys.
         for name in records.spilled {
-            owned[self.owner_position(&name).expect(SOURCES_COVER_ALL_KEYS)].spilled.push(name);
+            owned[self.owner_position(&name).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].spilled.push(name);
         }
         for change in records.changes {
             let Change::Sub { key, .. } = &change else { unreachable!("only sub-records have generations") };
-            let at = self.owner_position(key).expect(SOURCES_COVER_ALL_KEYS);
+            let at = self.owner_position(key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
             shares[at].0.writes.add(key);
             owned[at].changes.push(change);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_range::Range;
-use dstore_range::blocking::move_destination_key;
+use dstore_range::blocking::blocking_move_destination;
 use dstore_storage::Engine;
 use dstore_transaction::messages::Subject;
 use dstore_transaction::{Member, Waiters};
@@ -21,7 +21,10 @@ pub(super) fn waiters_for_batch(
     coordinator: &Coordinator,
 ) -> BTreeMap<Bytes, Waiters> {
     let mut all = BTreeMap::new();
-    if !home.has_blocked_clients().is_some_and(|has_own| has_own || coordinator.has_blocked_forwarded(home.id())) {
+    if !home
+        .has_blocked_clients()
+        .is_some_and(|has_own| has_own || coordinator.has_blocked_forwarded_request(home.id()))
+    {
         return all;
     }
     let forwarded = |subject: Subject| {
@@ -37,7 +40,10 @@ pub(super) fn waiters_for_batch(
         let waiters =
             if is_own { home.clients_blocked_on(&key, forwarded) } else { coordinator.waiters(home.id(), &key) };
         keys.extend(
-            waiters.iter().flat_map(|it| &it.first).filter_map(|it| move_destination_key(&it.member.request.batch)),
+            waiters
+                .iter()
+                .flat_map(|it| &it.first)
+                .filter_map(|it| blocking_move_destination(&it.member.request.batch)),
         );
         all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
     }

@@ -81,7 +81,7 @@ impl<'a> WakeupKeys<'a> {
     }
 
     /// Whether, since the last call, a command has accessed a key ahead of a blocked client that must be served from that key first.
-    pub(super) fn take_overtook_waiter(&self) -> bool {
+    pub(super) fn take_waiter_overtaken_flag(&self) -> bool {
         self.overtook_waiter.take()
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn searched_index(command: &Command) -> Option<&Bytes> {
 
 impl IndexCache {
     /// The cached key spans that a search index covers.
-    pub(crate) fn spans(&self, name: &[u8]) -> Option<&KeySet> {
+    pub(crate) fn key_spans_of_index(&self, name: &[u8]) -> Option<&KeySet> {
         self.all.get(name).map(|known| &known.spans)
     }
 
@@ -50,7 +50,7 @@ impl IndexCache {
     pub(crate) fn update_spans(&mut self, name: &[u8], spans: &KeySet) {
         if spans.is_empty() {
             self.all.remove(name);
-        } else if self.spans(name) != Some(spans) {
+        } else if self.key_spans_of_index(name) != Some(spans) {
             if self.bytes > CACHE_BYTES_MAX {
                 *self = IndexCache::default();
             }

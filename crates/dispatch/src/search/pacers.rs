@@ -82,13 +82,13 @@ impl SnapshotRateLimiters {
     }
 
     #[inline]
-    pub(crate) fn has_admitted(&self) -> bool {
+    pub(crate) fn has_admitted_snapshot(&self) -> bool {
         !self.admitted.is_empty()
     }
 
     /// Takes the next transaction that a rate limiter has allowed to block writers and take a snapshot for searches.
     #[inline]
-    pub(crate) fn poll_admitted(&mut self) -> Option<Subject> {
+    pub(crate) fn poll_admitted_snapshot(&mut self) -> Option<Subject> {
         self.admitted.pop_front()
     }
 }

@@ -12,7 +12,7 @@ use dstore_storage::layout::Stamp;
 use prost::Message as _;
 
 /// The lowest memory limit for searching one range. The actual limit is `fetched_bytes_max` or this value, whichever is larger.
-const MEMORY_BYTES_MIN: usize = 4 << 20;
+const SHARD_SEARCH_BUDGET_BYTES_MIN: usize = 4 << 20;
 
 /// Searches one range on behalf of a search's coordinator.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl ShardExecutor {
             (ShardRequest::decode(encoded).unwrap_or_default(), &*self.settings);
         let stamp = Stamp::from_ms(shard_request.time_ms.min(Stamp::MS_MAX));
         let goes_on = |_| self.pin.strong_count() > 0;
-        let may_hold = |bytes| bytes <= limits.fetched_bytes_max.max(MEMORY_BYTES_MIN);
+        let may_hold = |bytes| bytes <= limits.fetched_bytes_max.max(SHARD_SEARCH_BUDGET_BYTES_MIN);
         let context = Context {
             db: 0,
             mode: Mode::Write { stamp, ordinal: 0 },

@@ -48,16 +48,16 @@ impl SharedSnapshots {
         self.count
     }
 
-    /// Whether searches wait for a snapshot that may be started now, in which case [`SharedSnapshots::poll`] returns that snapshot.
+    /// Whether searches wait for a snapshot that may be started now, in which case [`SharedSnapshots::poll_snapshot_to_start`] returns that snapshot.
     #[inline]
-    pub(crate) fn has_work(&self) -> bool {
+    pub(crate) fn can_start_snapshot(&self) -> bool {
         self.groups.last().is_some_and(|group| group.work.is_some())
             && self.begun.iter().filter(|snapshot| snapshot.strong_count() > 0).count() < SHARED_SNAPSHOTS_MAX
     }
 
     /// Returns the next snapshot whose transaction may begin, together with the request of the first search that waits for the snapshot.
-    pub(crate) fn poll(&mut self) -> Option<(Arc<SharedSnapshot>, Arc<Batch>)> {
-        if !self.has_work() {
+    pub(crate) fn poll_snapshot_to_start(&mut self) -> Option<(Arc<SharedSnapshot>, Arc<Batch>)> {
+        if !self.can_start_snapshot() {
             return None;
         }
         let (work, snapshot) =

@@ -55,7 +55,7 @@ impl Sender {
 
     /// Records which node executed a client's latest commands, if they may have published Pub/Sub messages. The client's later messages
     /// must not overtake those messages.
-    pub(super) fn record_publisher(&mut self, id: SessionLane) {
+    pub(super) fn record_publisher_node(&mut self, id: SessionLane) {
         let Some(sub_batch) = self.sub_batch(id).filter(|sub_batch| self.fences.may_publish(sub_batch)) else { return };
         let node = match sub_batch.place {
             SubBatchLocation::Sent { leader, .. } => leader,
@@ -67,7 +67,7 @@ impl Sender {
 
     /// The node that may still have undelivered Pub/Sub messages of this connection. A node that leads no range any
     /// more may be down, and is ignored.
-    fn last_publisher(&self, id: SessionLane) -> Option<NodeId> {
+    fn last_publisher_node(&self, id: SessionLane) -> Option<NodeId> {
         self.queues
             .get(id)?
             .last_publisher
@@ -80,7 +80,7 @@ impl Sender {
     pub fn pending_publisher_nodes(&self, id: SessionId) -> Vec<NodeId> {
         match self.ranges().ids_in_key_order() {
             [only] => Vec::from_iter(self.ranges().leader(*only)),
-            _ => vec![self.last_publisher(id.first_lane()).unwrap_or(self.node)],
+            _ => vec![self.last_publisher_node(id.first_lane()).unwrap_or(self.node)],
         }
     }
 
@@ -94,7 +94,7 @@ impl Sender {
             Target::Range(range) => self.ranges().leader(range),
             Target::Coordinator => Some(self.node),
         });
-        let Some(last) = self.last_publisher(id).filter(|last| next.is_some_and(|next| next != *last)) else {
+        let Some(last) = self.last_publisher_node(id).filter(|last| next.is_some_and(|next| next != *last)) else {
             return false;
         };
         let delay = match self.queues.get_or_default(id).last_publisher.fence {

@@ -123,7 +123,7 @@ impl Queues {
     }
 
     /// Whether a session has unanswered commands that were sent in parallel.
-    pub(super) fn has_parallel_run(&self, id: SessionId) -> bool {
+    pub(super) fn has_parallel_commands_pending(&self, id: SessionId) -> bool {
         self.lanes.get(id).is_some_and(|lanes| !lanes.parallel_run.is_empty())
     }
 }
@@ -167,7 +167,7 @@ impl Sender {
     }
 
     /// Prepares the next commands to send for a session whose commands on different ranges may run in parallel. Returns the id of one queue
-    /// that is ready to send. The caller gets the other ready queues from `pop_retry`.
+    /// that is ready to send. The caller gets the other ready queues from `pop_lane_to_retry`.
     pub(super) fn form_parallel_sub_batches(
         &mut self,
         id: SessionId,
@@ -177,9 +177,9 @@ impl Sender {
         // Send nothing in parallel while keyspace notifications are on: a connection's events must stay in order, and
         // each leader sends its own.
         if lanes.parallel_run.is_empty() && !self.fences.events.is_any() {
-            for at in queue.next_parallel_run(&self.router) {
+            for at in queue.plan_parallel_run(&self.router) {
                 let number = (1 + at % LANES_PER_SESSION_MAX) as u8;
-                queue.move_to_lane(&mut lanes.all.entry(number).or_default().queue);
+                queue.move_next_item_to_lane(&mut lanes.all.entry(number).or_default().queue);
                 lanes.parallel_run.push_back(number);
             }
         }
@@ -248,7 +248,7 @@ mod tests {
         for (number, place) in [(1, SubBatchLocation::Here), (2, SubBatchLocation::Here), (3, SubBatchLocation::Held)] {
             sender.submit(id, item("DEL a"), None, item("DEL a").work.bytes());
             let queue = &mut sender.queues.lanes.get_or_default(id).all.entry(number).or_default().queue;
-            sender.queues.own.get_or_default(id).move_to_lane(queue);
+            sender.queues.own.get_or_default(id).move_next_item_to_lane(queue);
             assert!(queue.form_sub_batch(&sender.router, sender.timeout, 0, &mut WatchedKeysByMulti::new()));
             queue.sub_batch_mut().unwrap().place = place;
         }

@@ -43,7 +43,7 @@ impl LargeAnswers {
         self.waiting.push(LargeAnswer { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });
     }
 
-    pub(super) fn is_any_waiting(&self) -> bool {
+    pub(super) fn has_waiting_downloads(&self) -> bool {
         !self.waiting.is_empty()
     }
 
@@ -57,9 +57,9 @@ impl Sender {
     /// Resumes the downloads of large responses that waited for memory or for other downloads. Returns the commands that are now complete,
     /// with their results.
     #[inline]
-    pub fn resume_fetches(&mut self, now: Time) -> Vec<FinishedSubBatch> {
+    pub fn resume_large_answer_fetches(&mut self, now: Time) -> Vec<FinishedSubBatch> {
         let mut finished = Vec::new();
-        if self.large_answers.is_any_waiting() {
+        if self.large_answers.has_waiting_downloads() {
             for fetching in std::mem::take(&mut self.large_answers.waiting) {
                 finished.extend(self.fetch_next_chunk(now, fetching));
             }
@@ -84,7 +84,7 @@ impl Sender {
             let fetch = Fetch { answer, offset: fetching.fetched_bytes as u64 };
             self.large_answers
                 .running
-                .insert(self.out.call(NodeId(answer.node), FETCH.number, &fetch, timeout), fetching);
+                .insert(self.out.queue_peer_rpc(NodeId(answer.node), FETCH.number, &fetch, timeout), fetching);
         } else {
             return self.complete_with_remote_outcomes(
                 now,

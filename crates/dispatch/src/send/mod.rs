@@ -60,7 +60,7 @@ use crate::cache::{RangeCache, Route};
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of an RPC that carries commands to a leader, after which this node resends them. It is separate from the commands' own
 /// deadline, which may be extended during the RPC.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
+const LEADER_RPC_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Commands of one client that were sent together and have finished, with their results.
 pub struct FinishedSubBatch {
     /// Identifies the session, and which of its queues sent the commands.
@@ -208,7 +208,7 @@ impl Sender {
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
         let sub_batch = queue.sub_batch_mut().filter(|sub_batch| sub_batch.place == SubBatchLocation::Held)?;
-        let Target::Range(range) = sub_batch.target else { return Some(local_request(id, origin, sub_batch)) };
+        let Target::Range(range) = sub_batch.target else { return Some(begin_local_request(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
         if sub_batch.routing == Routing::ToHome {
             self.router.record_forwarded_keys(now, &sub_batch.batch, range);
@@ -219,7 +219,7 @@ impl Sender {
             && sub_batch.routing != Routing::ToHome
             && leader.is_some();
         if is_served_here || (may_follow && sub_batch.batch.only_reads() && !sub_batch.batch.watches()) {
-            return Some(local_request(id, origin, sub_batch));
+            return Some(begin_local_request(id, origin, sub_batch));
         }
         // Do not send commands that are past their deadline: `check_deadlines` reports them.
         let is_earlier = |term| sub_batch.sent_to.is_some_and(|(to, last)| to == range && term < last);
@@ -245,7 +245,7 @@ impl Sender {
             ..Execute::default()
         };
         execute.set_batch(now, &sub_batch.batch);
-        let token = self.out.call(leader, EXECUTE.number, &execute, CALL_TIMEOUT);
+        let token = self.out.queue_peer_rpc(leader, EXECUTE.number, &execute, LEADER_RPC_TIMEOUT);
         self.calls.insert(token, id);
         sub_batch.sent_at = now;
         (sub_batch.place, sub_batch.sent_to) = (SubBatchLocation::Sent { token, leader, term }, Some((range, term)));
@@ -265,7 +265,7 @@ impl Sender {
         mut outcomes: Vec<Done>,
     ) -> Option<FinishedSubBatch> {
         if self.fences.are_needed {
-            self.record_publisher(id);
+            self.record_publisher_node(id);
         }
         let batch = self.update_queue(id, |queue| queue.complete_sub_batch(now, first, &mut outcomes))?;
         Some(FinishedSubBatch { lane: id, batch, outcomes, is_uncertain: false })
@@ -278,7 +278,7 @@ impl Sender {
         sub_batch.needs_leader |= sub_batch.place == SubBatchLocation::Here;
         match why {
             RefusalCode::Elsewhere => {
-                self.queues.get_or_default(id).redirect(now, &self.router, self.timeout);
+                self.queues.get_or_default(id).reroute_sub_batch(now, &self.router, self.timeout);
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Contended => {
@@ -366,7 +366,7 @@ impl Sender {
     }
 
     /// Puts a command that has just finished back at the front of its session's queue, so that it runs again.
-    pub fn resubmit(&mut self, id: SessionId, item: Item) {
+    pub fn requeue_item_at_front(&mut self, id: SessionId, item: Item) {
         self.waiting_bytes += item.work.bytes();
         self.queues.own.get_or_default(id).requeue(item);
     }
@@ -392,7 +392,7 @@ impl Sender {
     /// Reroutes the commands in flight to ranges that no longer exist. The commands go to the range that inherited the removed range's
     /// first key and deduplication records.
     pub fn reroute_removed_ranges(&mut self, now: Time) {
-        let successors = self.router.ranges.take_successors();
+        let successors = self.router.ranges.take_range_successors();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
             let Target::Range(range) = &mut sub_batch.target else { continue };
             let Some(successor) = successors.get(range) else { continue };
@@ -404,7 +404,7 @@ impl Sender {
                 self.retries.hold_for_retry(id, sub_batch);
             }
         }
-        self.retry_pending(now);
+        self.retry_held_sub_batches(now);
     }
 
     /// Updates a range's route, which names its leader, and schedules a resend of the commands in flight to an earlier leader. Returns the
@@ -428,7 +428,7 @@ impl Sender {
             });
         }
         if route.leader != before.leader || (route.is_served_here && !before.is_served_here) {
-            self.retry_pending(now);
+            self.retry_held_sub_batches(now);
         }
         before
     }
@@ -443,18 +443,18 @@ impl Sender {
     #[inline]
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         if !self.retries.held.is_empty() && now >= self.retries.next_at {
-            self.retry_pending(now);
+            self.retry_held_sub_batches(now);
         }
     }
 
     /// Returns when this node should next retry commands that wait for a leader, or resume the download of a large response.
     #[inline]
-    pub(crate) fn next_due(&self, now: Time) -> Time {
+    pub(crate) fn next_retry_or_fetch_at(&self, now: Time) -> Time {
         let retry = if self.retries.held.is_empty() { Time::FAR_FUTURE } else { self.retries.next_at };
-        if self.large_answers.is_any_waiting() { retry.min(now + CLAIM_INTERVAL) } else { retry }
+        if self.large_answers.has_waiting_downloads() { retry.min(now + CLAIM_INTERVAL) } else { retry }
     }
 
-    fn retry_pending(&mut self, now: Time) {
+    fn retry_held_sub_batches(&mut self, now: Time) {
         self.retries.next_at = now + RETRY_INTERVAL;
         let mut held = std::mem::take(&mut self.retries.held);
         held.sort_unstable();
@@ -474,7 +474,7 @@ impl Sender {
 
     /// Takes the id of the next client queue whose commands must be routed again.
     #[inline]
-    pub fn pop_retry(&mut self) -> Option<SessionLane> {
+    pub fn pop_lane_to_retry(&mut self) -> Option<SessionLane> {
         self.retries.due.pop_front()
     }
 
@@ -565,7 +565,8 @@ impl Sender {
     #[inline]
     pub fn can_form_sub_batch(&self, id: SessionId) -> bool {
         self.queues.own.get(id).is_some_and(|queue| {
-            queue.can_form_sub_batch() || (queue.has_per_key_ordering() && self.queues.has_parallel_run(id))
+            queue.can_form_sub_batch()
+                || (queue.has_per_key_ordering() && self.queues.has_parallel_commands_pending(id))
         })
     }
 
@@ -592,7 +593,7 @@ impl Sender {
     }
 
     /// The number of commands and MULTI blocks that wait unsent in a session's main queue.
-    pub fn unsent_len(&self, id: SessionId) -> usize {
+    pub fn unsent_item_count(&self, id: SessionId) -> usize {
         self.queues.own.get(id).map_or(0, |queue| queue.unsent().len())
     }
 
@@ -602,7 +603,7 @@ impl Sender {
     }
 
     /// The number of client queues whose commands wait for a leader.
-    pub fn awaiting_leader_len(&self) -> usize {
+    pub fn leaderless_sub_batch_count(&self) -> usize {
         self.retries.held.len()
     }
 
@@ -614,7 +615,7 @@ impl Sender {
 
 /// Marks a client's commands as executing on this node, and returns their receiver and the request to hand to it.
 #[inline]
-fn local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
+fn begin_local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
     sub_batch.place = SubBatchLocation::Here;
     (
         sub_batch.target,
@@ -691,7 +692,7 @@ mod tests {
             RangeId(1),
             Route { leader: Some((NodeId(0), dstore_storage::Term(2))), is_served_here: true, ..Route::default() },
         );
-        assert_eq!(sender.pop_retry(), Some(id));
+        assert_eq!(sender.pop_lane_to_retry(), Some(id));
         let (_, request) = sender.route_sub_batch(NOW, id).unwrap();
         assert_eq!((request.batch.first, request.is_remembered), (1, true));
     }

@@ -57,7 +57,13 @@ impl Outputs {
     }
 
     /// Queues a call to a peer. Returns the token that identifies its reply.
-    pub(super) fn call(&mut self, to: NodeId, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
+    pub(super) fn queue_peer_rpc(
+        &mut self,
+        to: NodeId,
+        method: u32,
+        request: &impl prost::Message,
+        timeout: Duration,
+    ) -> u64 {
         self.last_token += 1;
         self.queue.push_back(SenderOutput::Call {
             to,

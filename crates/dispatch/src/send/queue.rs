@@ -56,7 +56,7 @@ pub(super) struct SubBatch {
     contended: Option<RangeId>,
     bytes: usize,
     /// The client's blocking XREAD, set aside until a lookup has replaced each `$` with the stream's last id: see
-    /// [`substitute_last_id_lookup`].
+    /// [`replace_xread_with_id_lookup`].
     xread: Option<Box<Item>>,
 }
 
@@ -187,7 +187,7 @@ impl Queue {
 
     /// Finds the commands at the head of the queue that may be sent in parallel, and returns the position of each command's range in the
     /// range cache. The result is empty unless the commands go to at least two ranges.
-    pub(super) fn next_parallel_run(&self, router: &Router) -> Vec<usize> {
+    pub(super) fn plan_parallel_run(&self, router: &Router) -> Vec<usize> {
         // Commands up to `by_runs_until` may have deduplication records under this queue's id, so they must stay in this queue.
         let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
         if router.ranges.ids_in_key_order().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
@@ -202,7 +202,7 @@ impl Queue {
     }
 
     /// Moves the next unsent command to `lane`, one of the queues through which the session sends to several ranges in parallel.
-    pub(super) fn move_to_lane(&mut self, lane: &mut Queue) {
+    pub(super) fn move_next_item_to_lane(&mut self, lane: &mut Queue) {
         let (item, _) = self.unsent.pop_front().expect("it is in the wave");
         let bytes = item.work.bytes();
         (self.bytes, self.last_number, lane.answered) = (self.bytes - bytes, self.last_number + 1, self.answered);
@@ -250,7 +250,7 @@ impl Queue {
             if let Some(wait) = wait {
                 // A blocking command is sent alone. Its timeout starts once all earlier commands are answered.
                 (items[0].arrived, deadline) = (start, deadline + wait);
-                xread = substitute_last_id_lookup(&mut items[0]);
+                xread = replace_xread_with_id_lookup(&mut items[0]);
                 break;
             }
         }
@@ -295,7 +295,7 @@ impl Queue {
 
     /// Reroutes commands that went to [the wrong range](dstore_wire::RefusalCode::Elsewhere). The first command gets a new destination, and
     /// the others return to the queue.
-    pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
+    pub(super) fn reroute_sub_batch(&mut self, now: Time, router: &Router, timeout: Duration) {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
@@ -406,7 +406,7 @@ fn is_nonblocking_with_known_keys(work: &Work) -> bool {
 /// ```text
 ///  XREAD BLOCK 0 STREAMS key $ ── KV.LASTID key ──> 7-0 ──> XREAD BLOCK 0 STREAMS key 7-0 ──> waits
 /// ```
-fn substitute_last_id_lookup(item: &mut Item) -> Option<Box<Item>> {
+fn replace_xread_with_id_lookup(item: &mut Item) -> Option<Box<Item>> {
     let Work::One(command) = &item.work else { return None };
     let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
     let question = Command::new(CommandSpec::of(CommandId::KvLastId), args, command.db);
@@ -439,7 +439,7 @@ pub(super) mod tests {
     }
 
     /// A dummy range id for the sub-batches that go to the coordinator.
-    const COORDINATOR: u64 = 0;
+    const COORDINATOR_RANGE_ID: u64 = 0;
 
     /// Queues the commands in `lines`, and returns the range, first sequence number and length of each resulting sub-batch. Range 2 starts
     /// at the key `h`, and range 3 at the key `p`.
@@ -454,7 +454,11 @@ pub(super) mod tests {
             assert!(!queue.can_form_sub_batch(), "one sub-batch at a time");
             let SubBatch { target, batch, .. } = queue.sub_batch().unwrap();
             let (first, len) = (batch.first, batch.items.len());
-            sub_batches.push((if let Target::Range(range) = target { range.0 } else { COORDINATOR }, first, len));
+            sub_batches.push((
+                if let Target::Range(range) = target { range.0 } else { COORDINATOR_RANGE_ID },
+                first,
+                len,
+            ));
             queue.complete_sub_batch(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
         }
         assert_eq!(queue.bytes(), 0);
@@ -464,16 +468,16 @@ pub(super) mod tests {
     #[test]
     fn a_pipeline_is_cut_where_its_range_changes() {
         let lines = ["SET a 1", "GET g", "GET h", "DBSIZE", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
-        let across = [4, 5, 6].map(|first| (COORDINATOR, first, 1));
+        let across = [4, 5, 6].map(|first| (COORDINATOR_RANGE_ID, first, 1));
         assert_eq!(sub_batches(&lines, 9), [&[(1, 1, 2), (2, 3, 1)][..], &across, &[(3, 7, 2), (1, 9, 1)]].concat());
     }
 
     #[test]
     fn a_pipeline_of_many_runs_is_one_transaction_but_only_once() {
         let lines = ["SET a 1", "GET h", "SET z 1", "GET b"];
-        assert_eq!(sub_batches(&lines, 9), [(COORDINATOR, 1, 4)]);
-        assert_eq!(sub_batches(&lines, 1), [(COORDINATOR, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
-        assert_eq!(sub_batches(&["GET a", "MGET a z"], 9), [(COORDINATOR, 1, 2)]);
+        assert_eq!(sub_batches(&lines, 9), [(COORDINATOR_RANGE_ID, 1, 4)]);
+        assert_eq!(sub_batches(&lines, 1), [(COORDINATOR_RANGE_ID, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
+        assert_eq!(sub_batches(&["GET a", "MGET a z"], 9), [(COORDINATOR_RANGE_ID, 1, 2)]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::search::indexes::searched_index;
 
 /// A pipeline normally needs one commit for each run of consecutive commands on one range. With at least this many runs, it instead joins a
 /// cross-range transaction shared by many clients, which commits only once.
-const RANGE_RUNS_FOR_BATCHING_MIN: usize = 3;
+const CROSS_RANGE_PIPELINE_RUNS_MIN: usize = 3;
 
 /// The receiver of a sub-batch: the commands of one connection that are sent together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl Router {
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);
         }
-        if runs >= RANGE_RUNS_FOR_BATCHING_MIN { count } else { 0 }
+        if runs >= CROSS_RANGE_PIPELINE_RUNS_MIN { count } else { 0 }
     }
 
     /// Whether `work` is a MULTI block that watches a key outside `range`.
@@ -137,7 +137,7 @@ impl Router {
                         return is_with_others(place(command.db, start));
                     }
                     searched_index(command)
-                        .and_then(|name| self.ranges.position_for_search_index(name))
+                        .and_then(|name| self.ranges.range_position_for_index(name))
                         .is_some_and(&mut is_with_others)
                 })
             }

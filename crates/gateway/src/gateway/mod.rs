@@ -271,7 +271,7 @@ impl Gateway {
                 self.wake(env, id);
             }
         }
-        for finished in self.dispatcher.sender.resume_fetches(now) {
+        for finished in self.dispatcher.sender.resume_large_answer_fetches(now) {
             self.finish(env, Some(finished));
         }
         self.pubsub.end_turn(now, &mut self.out).into_iter().for_each(|id| self.wake(env, id));
@@ -484,8 +484,10 @@ impl Gateway {
 
     /// Approximate memory held for a client: waiting and queued requests, unsent replies, watched keys.
     pub fn client_bytes(&self, id: SessionId) -> usize {
-        let own =
-            self.sessions.get(id).map_or(0, |session| session.memory_bytes(self.dispatcher.sender.unsent_len(id)));
+        let own = self
+            .sessions
+            .get(id)
+            .map_or(0, |session| session.memory_bytes(self.dispatcher.sender.unsent_item_count(id)));
         own + self.dispatcher.sender.buffered_reply_bytes(id)
             + self.pubsub.memory_bytes(id)
             + self.tracking.memory_bytes(id)
@@ -498,7 +500,7 @@ impl Gateway {
 
     /// Requests that wait for a leader.
     pub fn requests_held(&self) -> usize {
-        self.dispatcher.sender.awaiting_leader_len() + self.auth.waiting_len()
+        self.dispatcher.sender.leaderless_sub_batch_count() + self.auth.waiting_len()
     }
 
     /// Number of connected clients.

@@ -310,7 +310,7 @@ impl Gateway {
     /// Forms batches from queued work and sends them. Returns the next one for a range on this node.
     pub fn poll_request(&mut self, now: Now) -> Option<(RangeId, Request)> {
         loop {
-            let id = match self.dispatcher.sender.pop_retry() {
+            let id = match self.dispatcher.sender.pop_lane_to_retry() {
                 Some(id) => id,
                 None => self.form_next()?,
             };

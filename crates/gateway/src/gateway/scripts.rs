@@ -74,7 +74,7 @@ impl Gateway {
             }
             *caller = Caller::new(options, self.subscribers()).into();
         }
-        self.dispatcher.sender.resubmit(id, item);
+        self.dispatcher.sender.requeue_item_at_front(id, item);
     }
 
     /// The script has checked the user's rights already.

@@ -162,7 +162,7 @@ impl Opening<'_, '_> {
                 segment.hide_acl_denied_rows(restriction, |key| rights.may_read(key), reader)?;
             }
             let keep = |key: &[u8]| reader.hold(KEY_BYTES + key.len()).map(|()| uncertain.push(key.to_vec()));
-            let next = segment.hide_oversized_and_expired(reader.evaluation.time_ms(), keep, reader)?;
+            let next = segment.hide_oversized_and_expired_rows(reader.evaluation.time_ms(), keep, reader)?;
             self.next_deadline = self.next_deadline.take().into_iter().chain(next).min();
             self.contents.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
         }

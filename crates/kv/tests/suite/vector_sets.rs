@@ -9,7 +9,7 @@ use dstore_kv::{Context, Direction, Events, Meter, Mode, NO_REDIS_8, View, ViewE
 use dstore_resp::{ProtocolVersion, Reply, resolve};
 use dstore_storage::layout::{collection, key};
 use dstore_testkit::requests::Random;
-use dstore_vectors::{code_bytes, list_ids};
+use dstore_vectors::{code_bytes, vector_ids_in_list};
 
 use crate::json::{converse, parts, run_examples, said};
 use crate::support::{Data, Store, owner, setting, words};
@@ -113,8 +113,8 @@ impl Model {
         }
         let mut lists = BTreeMap::<&[u8], Vec<u32>>::new();
         for (key, page) in &pages {
-            assert!(list_ids(page, DIM).all(|id| places[&id.to_be_bytes()[..]] == key[..4]));
-            lists.entry(&key[..4]).or_default().extend(list_ids(page, DIM));
+            assert!(vector_ids_in_list(page, DIM).all(|id| places[&id.to_be_bytes()[..]] == key[..4]));
+            lists.entry(&key[..4]).or_default().extend(vector_ids_in_list(page, DIM));
         }
         let mut listed = Vec::from_iter(lists.values().flatten().copied());
         listed.sort_unstable();

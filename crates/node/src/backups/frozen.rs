@@ -34,7 +34,7 @@ impl FrozenRange {
     pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<FrozenRange> {
         let replica = ranges.get(range).filter(|replica| !replica.is_receiving_snapshot())?;
         let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.descriptor()?)));
-        Some(FrozenRange { range, applied: replica.applied(), export: Some(export) })
+        Some(FrozenRange { range, applied: replica.applied_state(), export: Some(export) })
     }
 }
 

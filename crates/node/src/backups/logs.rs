@@ -1,6 +1,6 @@
 //! What this node's log of a range adds to a client's archive.
 
-use dstore_range::{SYSTEM_RANGE, departed_at, to_storage_position};
+use dstore_range::{SYSTEM_RANGE, read_moved_away_entry, to_storage_position};
 use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
 
 use crate::backup_pieces::PieceSource;
@@ -61,8 +61,8 @@ pub(super) fn look_up<E: Engine>(wanted: &Wanted, ranges: &Ranges<E>, piece: &mu
 fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<LogIndex> {
     let log = &ranges.resources().log;
     let known = match ranges.get(range).filter(|replica| replica.has_data()) {
-        Some(replica) => replica.applied().position,
-        None => match departed_at(ranges.engine(), range).ok()? {
+        Some(replica) => replica.applied_state().position,
+        None => match read_moved_away_entry(ranges.engine(), range).ok()? {
             Some(entry) => to_storage_position(entry),
             None => return ranges.retired_log_end(range),
         },

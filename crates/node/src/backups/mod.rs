@@ -14,8 +14,8 @@ use bytes::Bytes;
 use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
 use dstore_range::{
-    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY, backup_spans_of,
-    decode_level,
+    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY,
+    backup_spans_of, decode_level,
 };
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
@@ -118,7 +118,7 @@ impl Backups {
             BackupStep::EntriesAfter(range, last) => {
                 return Ok(self.search_logs(now, session, behind(Kind::Entries, range, last), ranges, out));
             }
-            BackupStep::Tip(..) if level(ranges)? < RANGE_FAULT_ISOLATION => Reply::error(NO_TIPS),
+            BackupStep::Tip(..) if level(ranges)? < RANGE_FAULT_ISOLATION_LEVEL => Reply::error(NO_TIPS),
             BackupStep::Tip(range, last) => {
                 return Ok(self.search_logs(now, session, behind(Kind::Tip, range, last), ranges, out));
             }
@@ -140,7 +140,7 @@ impl Backups {
         ranges: &Ranges<E>,
     ) -> Result<Reply, NodeError> {
         let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
-        let applied = replica.applied();
+        let applied = replica.applied_state();
         let is_behind = replica.is_receiving_snapshot() || applied.stamp < stamp || applied.position.index.0 == 0;
         let is_recovering = epoch(applied.position.term) < epoch(replica.raft_status().term);
 
@@ -357,7 +357,7 @@ fn only_log<E: Engine>(
     ranges: &Ranges<E>,
 ) -> Result<PieceSource, Reply> {
     let replica = ranges.get(range).filter(|_| range != SYSTEM_RANGE).ok_or_else(|| missing(range))?;
-    let (applied, archived_epoch) = (replica.applied().position, term.map_or(0, epoch));
+    let (applied, archived_epoch) = (replica.applied_state().position, term.map_or(0, epoch));
     if !ranges.key_space().is_whole(replica.descriptor()) {
         // Behind the first split, this log lacks writes. The gateway is about to refuse it.
         Err(Reply::error("TRYAGAIN the range is being split"))

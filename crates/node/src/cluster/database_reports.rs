@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_gateway::Lookups;
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{QUOTAS, RemovedKeyCounts};
+use dstore_range::{QUOTAS_LEVEL, RemovedKeyCounts};
 use dstore_wire::DATABASES;
 use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
 use dstore_wire::indexes::IndexOverview;
@@ -102,7 +102,7 @@ impl Controller {
         let bytes = ranges.key_space().only_range().and_then(|only| ranges.status(only)?.database_bytes);
         let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default(), indexes };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
-        if self.level.current() >= QUOTAS {
+        if self.level.current() >= QUOTAS_LEVEL {
             let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));
             out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::RANGE_FAULT_ISOLATION;
+use dstore_range::RANGE_FAULT_ISOLATION_LEVEL;
 use dstore_rpc::Status;
 use dstore_wire::Now;
 use dstore_wire::operations::{INSPECT, Inspect, Inspected};
@@ -95,7 +95,7 @@ impl Controller {
             ..Inspection::default()
         };
         for to in self.registry().peers() {
-            if self.level() < RANGE_FAULT_ISOLATION && !self.registry().all_support(RANGE_FAULT_ISOLATION) {
+            if self.level() < RANGE_FAULT_ISOLATION_LEVEL && !self.registry().all_support(RANGE_FAULT_ISOLATION_LEVEL) {
                 round.silent.push(to);
                 continue;
             }

@@ -1,7 +1,7 @@
 //! An operator's word on placement, at the leader of the system range: the policy, moves by hand, and the moves before a merge.
 
 use dstore_raft::NodeId;
-use dstore_range::{FORWARDED_REQUESTS, SYSTEM_RANGE};
+use dstore_range::{FORWARDED_REQUESTS_LEVEL, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -32,7 +32,7 @@ impl Controller {
             } else {
                 why
             });
-        } else if !new.together.is_empty() && self.level() < FORWARDED_REQUESTS {
+        } else if !new.together.is_empty() && self.level() < FORWARDED_REQUESTS_LEVEL {
             return refuse("not all nodes run a version that can keep prefixes together");
         } else if self.registry().members().all(|record| new.is_far(&record.place)) {
             return refuse(format!("all nodes are in {}, so none could vote", new.far_place));

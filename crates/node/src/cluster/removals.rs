@@ -11,7 +11,7 @@
 //! The system range's log decides between a cancellation and the mark: each is written only if the log lacks the other.
 
 use dstore_raft::NodeId;
-use dstore_range::{RANGE_FAULT_ISOLATION, SYSTEM_RANGE};
+use dstore_range::{RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE};
 use dstore_storage::layout::system;
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::Now;
@@ -69,7 +69,7 @@ impl Controller {
     ) -> Result<(), Failure> {
         let node = NodeId(drain.node);
         let mut may_drain =
-            wanted.id != 0 && !wanted.force && self.level() >= RANGE_FAULT_ISOLATION && self.is_up(now, node);
+            wanted.id != 0 && !wanted.force && self.level() >= RANGE_FAULT_ISOLATION_LEVEL && self.is_up(now, node);
         if drain.since_ms.is_none() {
             if !wanted.force {
                 self.check_dispensable(now, node, ranges)?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::FORWARDED_REQUESTS;
+use dstore_range::FORWARDED_REQUESTS_LEVEL;
 use dstore_wire::traffic::{CROSSINGS_MAX, TRAFFIC, Traffic};
 
 use super::Controller;
@@ -70,7 +70,7 @@ impl Controller {
     /// Tells this node's traffic to all others. To be called once a second, with the crossings since the last call.
     pub(crate) fn report_traffic(&mut self, totals: Totals, crossings: Traffic, out: &mut Outbox) {
         let (report, registry) = (self.traffic.add(totals, crossings), self.membership.registry());
-        if self.level() >= FORWARDED_REQUESTS {
+        if self.level() >= FORWARDED_REQUESTS_LEVEL {
             let (method, body) = (TRAFFIC.number, TRAFFIC.encode(&report));
             out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
         }

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::NodeId;
-use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, SYSTEM_RANGE, decode_level, encode_level};
+use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, SYSTEM_RANGE, decode_level, level_write_op};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -35,7 +35,7 @@ impl Controller {
     pub(super) fn write_first_level(&self, now: Now, ranges: &mut impl Store) {
         let lowest = self.lowest_level(&self.founders);
         let level = if self.level.is_restored() { self.level() } else { lowest.max(AUTO_UPGRADE_LEVEL_MAX) };
-        ranges.write_system(now, encode_level(system::level_key(), level));
+        ranges.write_system(now, level_write_op(system::level_key(), level));
         if lowest == 0 && level < supported(ranges.limits()) {
             store(now, UpgradeRecord { is_founding: true, ..UpgradeRecord::default() }, ranges);
         }
@@ -221,7 +221,7 @@ fn begin(now: Now, target: u32, ranges: &mut impl Store) {
 fn raise(now: Now, level: u32, ranges: &mut impl Store) {
     mark!(LevelRaised);
     tracing::info!("all nodes support feature level {level}: it is in use from now on");
-    ranges.write_system(now, encode_level(system::level_key(), level));
+    ranges.write_system(now, level_write_op(system::level_key(), level));
 }
 
 fn store(now: Now, upgrade: UpgradeRecord, ranges: &mut impl Store) {

@@ -30,7 +30,9 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, FORWARDED_REQUESTS, NodeResources, REPLICATED_METRICS, RangeCommand, SYSTEM_RANGE};
+use dstore_range::{
+    Event, FORWARDED_REQUESTS_LEVEL, NodeResources, REPLICATED_METRICS_LEVEL, RangeCommand, SYSTEM_RANGE,
+};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -199,7 +201,7 @@ impl<E: Engine> Node<E> {
         self.drain_transactions(now)?;
         for range in begun {
             if let Some(replica) = self.ranges.get_mut(range) {
-                replica.begin_turn(now)?;
+                replica.begin_loop_iteration(now)?;
             }
             self.drain_range(now, range);
         }
@@ -216,7 +218,7 @@ impl<E: Engine> Node<E> {
             self.follow_ranges(now)?;
             self.gateway.dispatcher.deliver_buffered_answers(now.mono);
             self.drain_transactions(now)?;
-            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level() >= FORWARDED_REQUESTS) {
+            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level() >= FORWARDED_REQUESTS_LEVEL) {
                 self.drain_transactions(now)?;
             }
             let has_more = self.gateway.end_turn(at!(self, now));
@@ -236,7 +238,7 @@ impl<E: Engine> Node<E> {
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
-        let system_index = self.ranges.get(SYSTEM_RANGE).map(|system| system.applied().position.index);
+        let system_index = self.ranges.get(SYSTEM_RANGE).map(|system| system.applied_state().position.index);
         self.cluster.end_turn(system_index, self.process.host(), &mut self.ranges, &mut self.outputs)?;
         if let Some(witnessed) = self.cluster.rollback.witness.poll_store(now.mono) {
             self.outputs.push_back(Output::Witnessed(witnessed));
@@ -287,7 +289,7 @@ impl<E: Engine> Node<E> {
         if self.ranges.key_space().has_split()
             && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
         {
-            applied = replica.applied().stamp.as_u64();
+            applied = replica.applied_state().stamp.as_u64();
             self.gateway.dispatcher.sender.observe_commit_timestamp(applied);
         }
         let mut notes = Notes::default();
@@ -298,7 +300,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::ForwardedRequest(forwarded) => {
-                    self.gateway.dispatcher.handle_forwarded(now.mono, range, *forwarded);
+                    self.gateway.dispatcher.handle_forwarded_request(now.mono, range, *forwarded);
                     continue;
                 }
                 FromRange::Event(event) => {
@@ -359,7 +361,7 @@ impl<E: Engine> Node<E> {
                 FromDispatcher::Asked(range) => {
                     let count = self.gateway.dispatcher.buffered_answer_count();
                     self.drain_range(now, range);
-                    self.gateway.dispatcher.deliver_answers_after(now.mono, count);
+                    self.gateway.dispatcher.deliver_answers_from_index(now.mono, count);
                 }
                 FromDispatcher::Point(origin) => self.backups.freeze(origin.lane.client(), &self.ranges),
                 FromDispatcher::PointOf(origin, range) => {
@@ -488,8 +490,11 @@ impl<E: Engine> Node<E> {
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
             let sample = self.gateway.tick(at!(self, now));
-            let peers =
-                if self.cluster.level() >= REPLICATED_METRICS { self.cluster.registry().peers() } else { Vec::new() };
+            let peers = if self.cluster.level() >= REPLICATED_METRICS_LEVEL {
+                self.cluster.registry().peers()
+            } else {
+                Vec::new()
+            };
             self.history.tick(now, sample, &peers, &mut self.outputs);
             self.sync_times.tick(now.mono, &self.process.host().log().sync_us);
             self.gateway.dispatcher.renew_commit_permits(now, &mut self.ranges);

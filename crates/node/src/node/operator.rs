@@ -199,13 +199,13 @@ impl<E: Engine> Node<E> {
 
     /// How far a range is applied.
     pub fn applied(&self, range: RangeId) -> Option<AppliedState> {
-        self.ranges.get(range).map(|replica| replica.applied())
+        self.ranges.get(range).map(|replica| replica.applied_state())
     }
 
     /// The last applied entry of a range, and the last entry of its log.
     pub fn reach(&self, range: RangeId) -> Option<(LogIndex, LogIndex)> {
         let replica = self.ranges.get(range)?;
-        Some((replica.applied().position.index, replica.status().last.index))
+        Some((replica.applied_state().position.index, replica.status().last.index))
     }
 
     fn view(&self) -> NodeView<'_, E> {

@@ -172,7 +172,7 @@ impl<E: Engine> Node<E> {
         // An idle range gets no turn for this. A follower still has one at the deadline that the heartbeat has postponed.
         self.ranges.touch_if(range, |replica| {
             replica.handle_message(now, message, sync);
-            let Some(answers) = replica.messages_if_idle() else { return Ok(true) };
+            let Some(answers) = replica.take_raft_messages_if_idle() else { return Ok(true) };
             for answer in answers {
                 let (to, body) = (answer.to, RaftBody::of(range, answer).encode_to_vec().into());
                 self.outputs.push_back(Output::Send { to, method: messages::RAFT.number, body });

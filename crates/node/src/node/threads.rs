@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_gateway::{Permit, ThreadGate, Traffic};
-use dstore_range::{LeaseReader, is_simple_read};
+use dstore_range::{LeaseReader, is_lease_readable};
 use dstore_resp::{Reply, resolve};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::{Command, Now, SessionId, bytes_of};
@@ -34,7 +34,9 @@ impl<E: Engine> ThreadReader<E> {
         args: Vec<Bytes>,
     ) -> Result<(Reply, Option<SampledRead>), Vec<Bytes>> {
         let spec = match resolve(&args) {
-            Ok(spec) if is_simple_read(spec) && bytes_of(&args) <= REQUEST_BYTES_MAX && permit.allows(spec, &args) => {
+            Ok(spec)
+                if is_lease_readable(spec) && bytes_of(&args) <= REQUEST_BYTES_MAX && permit.allows(spec, &args) =>
+            {
                 spec
             }
             _ => return Err(args),

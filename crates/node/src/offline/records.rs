@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
-use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, encode_level};
+use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, level_write_op};
 use dstore_storage::layout::{Stamp, key, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::DATABASES;
@@ -36,7 +36,7 @@ impl NewRange {
         ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
         ops.push(put_number(local::library_version_key(self.range), metadata_version));
         // Its first leader raises it to the cluster's level.
-        ops.push(encode_level(local::level_key(self.range), AUTO_UPGRADE_LEVEL_MAX));
+        ops.push(level_write_op(local::level_key(self.range), AUTO_UPGRADE_LEVEL_MAX));
         ops
     }
 
@@ -56,7 +56,7 @@ impl NewRange {
         })?;
         // With version 0, it would run commands before its node has the metadata.
         let mut ops = self.begin(last, 1);
-        ops.push(encode_level(local::level_key(self.range), level));
+        ops.push(level_write_op(local::level_key(self.range), level));
         for (db, (keys, bytes)) in (0..DATABASES).zip(sums) {
             let numbers = [(local::count_key(self.range, db), keys), (local::size_key(self.range, db), bytes)];
             ops.extend(
@@ -78,7 +78,7 @@ pub fn begin_system(
     ranges: &[NewRange],
     level: u32,
 ) -> Result<Vec<WriteOp>, EngineError> {
-    let level = vec![encode_level(system::level_key(), level)];
+    let level = vec![level_write_op(system::level_key(), level)];
     Ok([begin_restored(SYSTEM_RANGE, node, Stamp::ZERO), describe(data, ranges, 0)?, level].concat())
 }
 

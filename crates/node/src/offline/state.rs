@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Restored};
-use dstore_range::{Tombstone, check_no_log_gap, departed_at, to_storage_position};
+use dstore_range::{Tombstone, check_no_log_gap, read_moved_away_entry, to_storage_position};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Log, Position, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -84,7 +84,7 @@ impl RangeState {
 pub fn dropped_ranges(data: &dyn Reader) -> Result<BTreeSet<RangeId>, NodeError> {
     let mut dropped = BTreeSet::new();
     for range in metadata::ranges_with_records(data)? {
-        dropped.extend(departed_at(data, range)?.map(|_| range));
+        dropped.extend(read_moved_away_entry(data, range)?.map(|_| range));
     }
     Ok(dropped)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dstore_raft::{Configuration, NodeId, Restored};
 use dstore_range::{
-    LocalDescriptor, SplitMergePhase, departed_at, metadata_span, stored_descriptor, to_storage_position,
+    LocalDescriptor, SplitMergePhase, metadata_span, read_moved_away_entry, stored_descriptor, to_storage_position,
 };
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term};
@@ -65,7 +65,7 @@ impl Survey {
             shapes.insert(range, stored_descriptor(data, range)?);
         }
         // Once the key space is cut, range 1 is like any other: it may be dropped, or may never have come.
-        let is_split = shapes.values().any(Option::is_some) || departed_at(data, USER_RANGE)?.is_some();
+        let is_split = shapes.values().any(Option::is_some) || read_moved_away_entry(data, USER_RANGE)?.is_some();
         if is_split && metadata::applied(data, USER_RANGE)?.position == Position::default() {
             shapes.remove(&USER_RANGE);
         }

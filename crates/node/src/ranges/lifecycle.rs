@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
     LocalDescriptor, METADATA_RANGE, NodeError, Output, Range, RangeCommand, SYSTEM_RANGE, SplitMergePhase, Tombstone,
-    departed_at, stored_descriptor, tombstone_ops,
+    read_moved_away_entry, stored_descriptor, tombstone_ops,
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
@@ -85,7 +85,7 @@ impl<E: Engine> Ranges<E> {
         let mut first = first_ranges(if founders.is_empty() || !is_new { &[] } else { split_keys });
         // Last, so that all others exist if it does.
         first.sort_by_key(|(id, _)| *id == USER_RANGE);
-        if departed_at(&engine, USER_RANGE)?.is_some() {
+        if read_moved_away_entry(&engine, USER_RANGE)?.is_some() {
             first.retain(|(id, _)| *id == SYSTEM_RANGE);
         }
         for (id, span) in first {
@@ -110,7 +110,7 @@ impl<E: Engine> Ranges<E> {
             }
         }
         for id in metadata::ranges_with_records(&engine)? {
-            if departed_at(&engine, id)?.is_some() {
+            if read_moved_away_entry(&engine, id)?.is_some() {
                 self.lifecycle.newest_dropped = id.0;
                 self.key_space.note_split();
             }
@@ -225,7 +225,7 @@ impl<E: Engine> Ranges<E> {
     #[inline]
     pub(crate) fn refresh_descriptors(&mut self) -> Result<bool, NodeError> {
         let system = self.get(SYSTEM_RANGE).filter(|system| !system.is_receiving_snapshot());
-        let applied = system.map(|system| system.applied().position.index);
+        let applied = system.map(|system| system.applied_state().position.index);
         let is_new = applied.is_some() && std::mem::replace(&mut self.descriptors_at, applied) != applied;
         if is_new {
             self.set_descriptors(Descriptors::read(self.engine())?);
@@ -309,7 +309,7 @@ impl<E: Engine> Ranges<E> {
         } else if let Some((child, first)) = shape.split_child() {
             let fits = single_range::may_create(replica.descriptor(), child, &first);
             let is_free = self.get(child).is_none_or(|empty| !empty.has_data() && !empty.status().is_writing);
-            if fits && is_free && replica.status().durable > replica.applied().position.index {
+            if fits && is_free && replica.status().durable > replica.applied_state().position.index {
                 self.split(now, id, child)
             } else {
                 Ok(false)
@@ -320,7 +320,7 @@ impl<E: Engine> Ranges<E> {
                 return self.merge(id, right);
             }
             let Some(replica) = self.get(right) else { return Ok(false) };
-            if replica.applied().position.index < seal.index {
+            if replica.applied_state().position.index < seal.index {
                 if self.command(now, right, RangeCommand::LearnCommit(seal)) {
                     mark!(SealLearned);
                 }

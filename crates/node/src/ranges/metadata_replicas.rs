@@ -66,7 +66,7 @@ fn stored_version(ranges: &Ranges<impl Engine>) -> u64 {
 
 /// What this node tells.
 pub(super) fn own_report(now: Time, ranges: &Ranges<impl Engine>) -> Option<MetadataReport> {
-    let at = ranges.get(METADATA_RANGE)?.applied().position;
+    let at = ranges.get(METADATA_RANGE)?.applied_state().position;
     // This node may be the only link between two groups. It passes on only what peers have themselves, so nothing goes round for ever.
     let of_peers = heard(now, ranges).map(|(_, report)| report.version);
     let latest_version = ranges
@@ -150,7 +150,7 @@ pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) 
         metadata::visit_logged(
             &*ranges.resources().log,
             METADATA_RANGE,
-            replica.applied().position.index,
+            replica.applied_state().position.index,
             |at, entry| {
                 for op in entry.ops {
                     if let WriteOp::Put { key, value } = op

@@ -365,7 +365,7 @@ impl<E: Engine> Ranges<E> {
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
-            if let Some(&size) = resident.range.stored_size().filter(|size| **size != resident.size) {
+            if let Some(&size) = resident.range.applied_database_sizes().filter(|size| **size != resident.size) {
                 resident.size = size;
                 self.follow_size(id);
             }

@@ -131,7 +131,7 @@ impl<E: Engine> Ranges<E> {
             return Vec::new();
         }
         let led = |it: &Range<E>| {
-            Some(Led { range: it.id(), size: *it.stored_size()?, scores: it.eviction_score_histograms(now) })
+            Some(Led { range: it.id(), size: *it.applied_database_sizes()?, scores: it.eviction_score_histograms(now) })
         };
         let led = Vec::from_iter(self.user_ranges().filter(|replica| replica.is_leader()).filter_map(led));
         let (mut exhausted, mut urgent) = (DatabaseSet::NONE, Vec::new());

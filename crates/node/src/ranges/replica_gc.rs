@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{GLOBAL_CHANGE_FEEDS_RANGE, NodeError, Range, Tombstone, departed_at, spans_of};
+use dstore_range::{GLOBAL_CHANGE_FEEDS_RANGE, NodeError, Range, Tombstone, read_moved_away_entry, spans_of};
 use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
@@ -80,7 +80,7 @@ impl<E: Engine> Ranges<E> {
             ops.extend(spans.map(|span| WriteOp::DeleteRange { start: span.start.clone(), end: span.end.clone() }));
         }
         ops.push(
-            Tombstone::Departed(departed_at(self.engine(), id)?.map_or(entry, |before| before.max(entry)))
+            Tombstone::Departed(read_moved_away_entry(self.engine(), id)?.map_or(entry, |before| before.max(entry)))
                 .to_write_op(id),
         );
         match self.engine().write(&ops) {

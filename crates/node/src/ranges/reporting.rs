@@ -22,7 +22,7 @@ const SIZE_SHARE: u64 = 100;
 
 /// Whether a range that is led here has changed so much that its report cannot wait for the next round.
 pub(crate) fn is_report_due<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> bool {
-    let Some(size) = replica.stored_size().filter(|_| replica.is_leader()) else { return false };
+    let Some(size) = replica.applied_database_sizes().filter(|_| replica.is_leader()) else { return false };
     let is_told = ranges.reports().get(replica.id()).is_some_and(|told| {
         let is_near = |quota: Quota| {
             let (before, now) = (quota.databases.sum(&told.size()), quota.databases.sum(size));
@@ -41,7 +41,7 @@ pub(super) fn report_of<E: Engine>(
     replica: &Range<E>,
     ranges: &Ranges<E>,
 ) -> Result<Option<RangeReport>, NodeError> {
-    let (id, at) = (replica.id(), replica.applied().position);
+    let (id, at) = (replica.id(), replica.applied_state().position);
     if id == SYSTEM_RANGE || !replica.is_leader() || replica.leader() != Some((ranges.me(), at.term)) {
         return Ok(None);
     }
@@ -60,7 +60,7 @@ pub(super) fn report_of<E: Engine>(
     for numbers in [&mut keys, &mut expiring_keys, &mut database_bytes] {
         while numbers.pop_if(|number| *number == 0).is_some() {}
     }
-    let (scores, (reads, writes)) = (replica.eviction_score_histograms(now), replica.request_rates(now));
+    let (scores, (reads, writes)) = (replica.eviction_score_histograms(now), replica.reads_and_writes_per_second(now));
     Ok(Some(RangeReport {
         range: id.0,
         term: at.term.0,

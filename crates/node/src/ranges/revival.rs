@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind, NodeId};
 use dstore_range::{
-    AppliedState, Entry, LocalDescriptor, METADATA_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE, departed_at,
-    spans_of,
+    AppliedState, Entry, LocalDescriptor, METADATA_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE,
+    read_moved_away_entry, spans_of,
 };
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, local, system};
@@ -48,8 +48,8 @@ impl<E: Engine> Ranges<E> {
     pub(super) fn report_replicas(&mut self) -> Result<Inspected, NodeError> {
         let mut reports = BTreeMap::new();
         for replica in self.iter() {
-            if departed_at(self.engine(), replica.id())?.is_none() {
-                reports.insert(replica.id(), (replica.applied().position.index, self.report(replica)?));
+            if read_moved_away_entry(self.engine(), replica.id())?.is_none() {
+                reports.insert(replica.id(), (replica.applied_state().position.index, self.report(replica)?));
             }
         }
         let replicas = reports.values().map(|(_, report)| report.clone()).collect();
@@ -64,7 +64,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn report(&self, replica: &Range<E>) -> Result<ReplicaReport, NodeError> {
-        let (id, status, applied) = (replica.id(), replica.raft_status(), replica.applied());
+        let (id, status, applied) = (replica.id(), replica.raft_status(), replica.applied_state());
         let leads = replica.is_leader() && applied.position.term == status.term;
         let (last_term, last_index) = (status.last.term.0, status.last.index.0);
         if let Some((index, known)) = self.revivals.reports.get(&id)
@@ -149,15 +149,20 @@ impl<E: Engine> Ranges<E> {
     fn skip_user_changes(&self, replica: &Range<E>) -> Result<WriteOp, NodeError> {
         let key = library::key(Table::UserChanges, b"");
         let mut stored = self.engine().get(&key)?;
-        metadata::visit_logged(&*self.resources.log, replica.id(), replica.applied().position.index, |_, entry| {
-            for op in entry.ops {
-                if let WriteOp::Put { key: written, value } = op
-                    && written == key
-                {
-                    stored = Some(value);
+        metadata::visit_logged(
+            &*self.resources.log,
+            replica.id(),
+            replica.applied_state().position.index,
+            |_, entry| {
+                for op in entry.ops {
+                    if let WriteOp::Put { key: written, value } = op
+                        && written == key
+                    {
+                        stored = Some(value);
+                    }
                 }
-            }
-        })?;
+            },
+        )?;
         let count = stored.and_then(|stored| stored[..].try_into().ok()).map_or(0, u64::from_be_bytes);
         Ok(WriteOp::Put { key, value: Bytes::copy_from_slice(&count.saturating_add(USER_CHANGES_LEAP).to_be_bytes()) })
     }
@@ -180,7 +185,8 @@ impl<E: Engine> Ranges<E> {
         let mut ops = Vec::from_iter(deletions);
         // Its only voter is no node. So after a crash it waits for the next recovery, and does not lead in an old term.
         let empty = NewRange { range: id, shape, node: u64::MAX };
-        let stamp = self.iter().map(|replica| replica.applied().stamp).fold(Stamp::from_ms(now.wall_ms()), Stamp::max);
+        let stamp =
+            self.iter().map(|replica| replica.applied_state().stamp).fold(Stamp::from_ms(now.wall_ms()), Stamp::max);
         ops.extend(empty.begin(stamp, self.metadata_version_of(METADATA_RANGE)?));
         match self.engine().write(&ops) {
             Err(EngineError::Busy(_)) => return Ok(()),

@@ -85,7 +85,7 @@ impl<E: Engine> Ranges<E> {
     fn latest_size<'a>(&'a self, reported: &'a ReportedRange) -> Option<(&'a Span<Bytes>, Counted)> {
         let is_newer = |replica: &&Range<E>| !reported.is_ahead_of(replica) || planted!(self, CountStaleReplica);
         let own = self.get(RangeId(reported.report.range)).filter(is_newer);
-        let (shape, bytes) = match own.and_then(|replica| replica.descriptor().zip(replica.stored_size())) {
+        let (shape, bytes) = match own.and_then(|replica| replica.descriptor().zip(replica.applied_database_sizes())) {
             Some((shape, bytes)) => (shape, *bytes),
             None => (reported.shape.as_ref()?, reported.size()),
         };

@@ -49,7 +49,7 @@ pub(super) fn produce(
     let is_move = shape.is_some() && !configuration.is_voter(to);
     let room_bytes = if is_move { leader.status().data_bytes().unwrap_or(0) + leader.search_index_bytes() } else { 0 };
     let meta = SnapshotMeta { last: to_raft_entry_id(applied.position), configuration };
-    if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
+    if ranges.get_mut(range).is_some_and(|replica| replica.handle_snapshot_produced(to, meta)) {
         tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
         let span = shape.as_ref().map(LocalDescriptor::encode);
         let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes, has_sections };

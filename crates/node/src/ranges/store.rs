@@ -39,7 +39,7 @@ impl<E: Engine> Store for Ranges<E> {
     }
 
     fn shape(&self, id: RangeId) -> Option<&LocalDescriptor> {
-        let applied = self.get(id).map_or(0, |replica| replica.applied().position.index.0);
+        let applied = self.get(id).map_or(0, |replica| replica.applied_state().position.index.0);
         match self.reports.get(id).filter(|reported| reported.report.index > applied) {
             Some(reported) => reported.shape.as_ref(),
             None => self.get(id)?.descriptor(),

@@ -64,7 +64,7 @@ impl Totals {
             expiring_keys: replica.expiring_counts()?.unwrap_or_default(),
             bytes: replica.status().data_bytes().unwrap_or(0),
             database_bytes: replica.status().database_bytes,
-            applied: replica.applied().position.index.0,
+            applied: replica.applied_state().position.index.0,
         })
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Lookups, MetadataContact, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
-use dstore_range::{ORDERED_PUBSUB, Range, RangeCounts, SYSTEM_RANGE};
+use dstore_range::{ORDERED_PUBSUB_LEVEL, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
 use dstore_wire::Now;
@@ -72,7 +72,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
 
     fn user_changes(&self) -> Option<u64> {
         let replica = self.ranges.metadata_range()?;
-        (replica.applied().position.index > LogIndex(0)).then(|| replica.cluster_settings().user_changes)
+        (replica.applied_state().position.index > LogIndex(0)).then(|| replica.cluster_settings().user_changes)
     }
 
     fn logged_shared(&self) -> Shared {
@@ -150,7 +150,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn orders_messages(&self) -> bool {
-        self.cluster.level() >= ORDERED_PUBSUB
+        self.cluster.level() >= ORDERED_PUBSUB_LEVEL
     }
 
     fn lacks_level(&self, level: u32) -> bool {
@@ -287,7 +287,7 @@ impl<E: Engine> NodeView<'_, E> {
             is_serving: replica.serving_term().is_some(),
             is_in_use: self.ranges.local(replica.id()).is_some(),
             commit: status.commit.0,
-            applied: replica.applied().position.index.0,
+            applied: replica.applied_state().position.index.0,
             last: status.last.index.0,
             durable: status.durable.0,
             begin: status.base.index.0,

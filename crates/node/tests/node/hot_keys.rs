@@ -112,7 +112,7 @@ fn it_is_refused_until_every_node_is_upgraded() {
     let (mut cluster, [_, node, _]) = start();
     cluster.flush_all(node);
     let engine = &cluster.machine(node).engine;
-    engine.write(&[dstore_range::encode_level(system::level_key(), dstore_range::QUOTAS - 1)]).unwrap();
+    engine.write(&[dstore_range::level_write_op(system::level_key(), dstore_range::QUOTAS_LEVEL - 1)]).unwrap();
     engine.flush().unwrap();
     restart(&mut cluster, node);
     assert_has(&mut cluster, node, "HOTKEYS START METRICS 1 CPU", "cannot be used yet");

@@ -38,7 +38,7 @@ fn the_version_is_that_of_redis_8_only_when_its_commands_work() {
     let (mut cluster, [leader, node, _]) = start();
     cluster.flush_all(node);
     let engine = &cluster.machine(node).engine;
-    engine.write(&[dstore_range::encode_level(system::level_key(), dstore_range::REDIS_8 - 1)]).unwrap();
+    engine.write(&[dstore_range::level_write_op(system::level_key(), dstore_range::REDIS_8_LEVEL - 1)]).unwrap();
     engine.flush().unwrap();
     cluster.restart(node, ["one:1", "two:1", "three:1"][node as usize - 1], node == 1);
     cluster.back(node);

@@ -1,7 +1,7 @@
 //! Nodes that hold only some ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4.
 
 use dstore_node::{
-    Administer, NodeLimits, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE, departed_at, ranges_in,
+    Administer, NodeLimits, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE, ranges_in, read_moved_away_entry,
 };
 use dstore_storage::layout::tag;
 use dstore_storage::{Direction, Log, RangeId, Reader};
@@ -61,7 +61,9 @@ fn a_founder_gives_up_all_keys_and_still_serves_them_after_a_restart() {
     assert!(machine.engine.scan(&[tag::USER][..]..&[tag::USER + 1], Direction::Forward).unwrap().entry().is_none());
     for range in RANGES {
         assert_eq!(holders(&cluster, range), [2, 3, 4]);
-        assert!(machine.log.status(range).is_none() && departed_at(&*machine.engine, range).unwrap().is_some());
+        assert!(
+            machine.log.status(range).is_none() && read_moved_away_entry(&*machine.engine, range).unwrap().is_some()
+        );
     }
 }
 

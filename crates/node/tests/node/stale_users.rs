@@ -181,7 +181,7 @@ fn a_node_that_needs_a_snapshot_admits_nobody_by_the_users_before_it() {
     let (mut cluster, chief, _) = with_users(&[]);
     cluster.machine(3).away = true;
     change(&mut cluster, chief, &["ACL SETUSER default >secret"]);
-    for round in 0..=dstore_node::RETAINED_FLUSHES_MAX {
+    for round in 0..=dstore_node::LOG_RETENTION_FLUSHES_MAX {
         change(&mut cluster, chief, &[&format!("SET k {round}")]);
         cluster.flush();
     }

@@ -144,7 +144,7 @@ impl BlockedClients {
     }
 
     /// Makes the leader re-evaluate a blocked client at least at this interval, for XREADGROUP CLAIM.
-    pub(super) fn set_claim_interval(&mut self, now: Time, token: Token, interval: Option<Duration>) {
+    pub(super) fn set_stream_claim_interval(&mut self, now: Time, token: Token, interval: Option<Duration>) {
         let Some((client, interval)) = self.clients.get_mut(&token).zip(interval) else { return };
         if self.claimers.is_empty() {
             self.claimed_at = now;
@@ -166,12 +166,12 @@ impl BlockedClients {
         }
     }
 
-    pub(crate) fn prefetches(&mut self) -> &mut PrefetchState {
+    pub(crate) fn prefetch_state_mut(&mut self) -> &mut PrefetchState {
         &mut self.prefetches
     }
 
     /// Whether the leader should retry blocked commands now: one of their keys was written, and no disk read for them is running.
-    pub(crate) fn can_wake(&self) -> bool {
+    pub(crate) fn has_clients_to_wake(&self) -> bool {
         self.has_ready_keys() && !self.prefetches.is_running()
     }
 
@@ -213,7 +213,7 @@ impl BlockedClients {
                 claim_interval: None,
             },
         );
-        self.set_claim_interval(now, token, interval);
+        self.set_stream_claim_interval(now, token, interval);
         if has_waited {
             // Check all keys again: the command may have stopped at a key of the wrong type, before one that has data.
             self.clients[&token].keys.clone().iter().for_each(|key| self.signal_key_ready(key));
@@ -223,7 +223,7 @@ impl BlockedClients {
 
     /// Adds a client that has just found no data to the wait queues of its keys. The client's command waits at a transaction coordinator,
     /// so this leader does not hold it.
-    pub(super) fn block_remote(&mut self, (arrived, token): QueuePosition, subject: Subject, wait: RemoteWait) {
+    pub(super) fn block_remote_client(&mut self, (arrived, token): QueuePosition, subject: Subject, wait: RemoteWait) {
         let RemoteWait { keys, kind, home, .. } = wait;
         let (found, remote) = (Some((self.changes, StillBlockedReason::NothingForItself)), Some((subject, kind)));
         let (deadline, is_group_read, nothing) = (Time::FAR_FUTURE, kind == WakeCondition::AnyChange, Reply::Null);
@@ -268,7 +268,7 @@ impl BlockedClients {
 
     /// Whether any blocked client's request was forwarded to a coordinator by a leader.
     #[inline]
-    pub(crate) fn has_forwarded(&self) -> bool {
+    pub(crate) fn has_forwarded_requests(&self) -> bool {
         self.forwarded_requests > 0
     }
 

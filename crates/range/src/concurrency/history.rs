@@ -91,7 +91,7 @@ impl KeyChangeHistory {
 
     /// Tags the writes recorded from now on with `batch`, the id of a cross-range transaction shared by many clients. Transactions that
     /// have already seen these writes can then ignore them during validation. `None` ends the tagging.
-    pub(super) fn set_committing_batch(&mut self, batch: Option<Id>) {
+    pub(super) fn attribute_writes_to_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }
 

@@ -89,25 +89,25 @@ impl LockTable {
     }
 
     /// Whether a key is reserved for a woken client that has not popped its element yet.
-    pub(super) fn is_reserved_for_woken(&self, data_key: &[u8]) -> bool {
+    pub(super) fn is_reserved_for_woken_client(&self, data_key: &[u8]) -> bool {
         self.turns.has(data_key)
     }
 
     /// Whether these locks conflict with the keys reserved for a woken client.
-    pub(super) fn conflicts_with_woken(&self, locks: &Locks) -> bool {
+    pub(super) fn conflicts_with_woken_client(&self, locks: &Locks) -> bool {
         self.turns.conflicts_with(locks)
     }
 
     /// Whether these locks cannot be granted now.
     pub(super) fn conflicts_with(&self, locks: &Locks) -> bool {
         self.all.conflicts_with(locks)
-            && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.blocks(*owner, locks)))
+            && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.owner_blocks_request(*owner, locks)))
     }
 
     /// Whether a request for `locks` must wait for `owner`. A metadata change does not wait for an in-doubt transaction, unless that
     /// transaction also changes metadata. This is safe because the transaction was evaluated before the change, and its keys stay locked
     /// until it ends.
-    fn blocks(&self, owner: LockOwner, locks: &Locks) -> bool {
+    fn owner_blocks_request(&self, owner: LockOwner, locks: &Locks) -> bool {
         self.locks_of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
             LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
@@ -131,7 +131,7 @@ impl LockTable {
 
     /// An in-doubt transaction that these locks would wait for.
     pub(super) fn in_doubt_blocker(&self, locks: &Locks) -> Option<Id> {
-        self.in_doubt.iter().copied().find(|id| self.blocks(LockOwner::Prepared(*id), locks))
+        self.in_doubt.iter().copied().find(|id| self.owner_blocks_request(LockOwner::Prepared(*id), locks))
     }
 
     /// Whether the lock that `locks` wants on `data_key` conflicts with a granted lock.
@@ -141,7 +141,7 @@ impl LockTable {
 
     /// Whether the Redis key that owns the storage key `data_key` is locked, or reserved for a client woken from a blocking command.
     pub(super) fn is_locked(&self, data_key: &[u8]) -> bool {
-        self.all.has(data_key) || self.is_reserved_for_woken(data_key)
+        self.all.has(data_key) || self.is_reserved_for_woken_client(data_key)
     }
 
     /// Whether one of these changes is to a locked key.
@@ -163,7 +163,7 @@ impl LockTable {
     }
 
     /// Returns whether locks were released since the last call. If so, the caller must retry the requests that wait for locks.
-    pub(super) fn take_released_flag(&mut self) -> bool {
+    pub(super) fn take_locks_released_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_released)
     }
 
@@ -197,7 +197,7 @@ mod tests {
         locks.release(owner(3));
         assert!(!locks.has_released_locks(), "it held nothing");
         locks.release(owner(2));
-        assert!(locks.take_released_flag() && !locks.has_released_locks());
+        assert!(locks.take_locks_released_flag() && !locks.has_released_locks());
         assert_eq!(forbidden(&locks), [true, false, false]);
     }
 }

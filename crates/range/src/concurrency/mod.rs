@@ -114,8 +114,8 @@ impl ConcurrencyManager {
     /// Whether locks were released since the last call. If so, the caller resumes the waiting commands, then the blocked clients, then the
     /// queued lock requests.
     #[inline]
-    pub(crate) fn take_released_flag(&mut self) -> bool {
-        let has_released = self.locks.take_released_flag();
+    pub(crate) fn take_locks_released_flag(&mut self) -> bool {
+        let has_released = self.locks.take_locks_released_flag();
         if has_released {
             self.blocked.requeue_deferred_keys();
         }
@@ -133,7 +133,7 @@ impl ConcurrencyManager {
             {
                 self.absent.record_create_or_delete(key, record.as_deref());
             } else if let Change::Key { key, record: None, was: None } = change {
-                self.absent.record_transient_key(key);
+                self.absent.record_created_then_deleted(key);
             }
             // A deleted key matters too: clients may wait for a consumer group of that stream.
             if !self.blocked.is_empty() {
@@ -161,8 +161,8 @@ impl ConcurrencyManager {
 
     /// Tags the writes recorded from now on with `batch`, the id of a cross-range transaction shared by many clients. Transactions that
     /// have already seen these writes can then ignore them during validation. `None` ends the tagging.
-    pub(crate) fn set_committing_batch(&mut self, batch: Option<Id>) {
-        self.history.set_committing_batch(batch);
+    pub(crate) fn attribute_writes_to_batch(&mut self, batch: Option<Id>) {
+        self.history.attribute_writes_to_batch(batch);
     }
 
     /// Records a span as changed at `stamp`, so that earlier reads of its keys fail validation.
@@ -171,7 +171,7 @@ impl ConcurrencyManager {
     }
 
     #[inline]
-    pub(crate) fn absent_keys(&self) -> &AbsentKeyVersions {
+    pub(crate) fn absent_key_versions(&self) -> &AbsentKeyVersions {
         &self.absent
     }
 }
@@ -202,14 +202,15 @@ impl ConcurrencyManager {
 
     /// Whether a transaction or background write that has passed validation may take these locks, or commit, without waiting. If it already
     /// held an unreplicated lock (`was_locked`), it goes ahead of queued requests and woken clients.
-    pub(crate) fn may_lock(&self, locks: &Locks, was_locked: bool) -> bool {
-        (was_locked || !(self.unreplicated.conflicts_with_queued(locks) || self.locks.conflicts_with_woken(locks)))
+    pub(crate) fn may_lock_without_waiting(&self, locks: &Locks, was_locked: bool) -> bool {
+        (was_locked
+            || !(self.unreplicated.conflicts_with_queued(locks) || self.locks.conflicts_with_woken_client(locks)))
             && !self.locks.conflicts_with(locks)
     }
 
     /// Whether the lock that `locks` wants on `data_key` conflicts with a granted or queued lock.
     pub(crate) fn is_contended(&self, data_key: &[u8], locks: &Locks) -> bool {
-        self.locks.conflicts_on(data_key, locks) || self.unreplicated.conflicts_with_queued_on(data_key, locks)
+        self.locks.conflicts_on(data_key, locks) || self.unreplicated.conflicts_with_queued_on_key(data_key, locks)
     }
 
     /// Returns the keys that changed after `since`, ignoring the writes of the cross-range transactions in `after`. Returns `None` if the
@@ -220,7 +221,7 @@ impl ConcurrencyManager {
 
     /// Keeps track of all key changes after `last`, the log's last timestamp, so that a background write that reads at `last` can validate
     /// its reads. This lasts until that attempt of the write ends.
-    pub(crate) fn pin_history(&mut self, last: Stamp) {
+    pub(crate) fn pin_key_change_history(&mut self, last: Stamp) {
         self.history.pin(last);
     }
 
@@ -242,7 +243,7 @@ impl ConcurrencyManager {
 
     /// Returns an owner that would keep a request for `locks` waiting for long, if any. That is a prepared transaction whose outcome is
     /// overdue, a background write or a long-running transaction.
-    pub(crate) fn blocker(&self, locks: &Locks) -> Option<Blocker> {
+    pub(crate) fn long_lived_blocker(&self, locks: &Locks) -> Option<Blocker> {
         if !self.locks.conflicts_with(locks) {
             return None;
         }
@@ -252,7 +253,7 @@ impl ConcurrencyManager {
 
     /// Whether a request for `locks` would have to wait for another unreplicated lock, granted or queued. The holder of such a lock may
     /// itself be waiting for locks in other ranges, whereas a prepared transaction is not.
-    pub(crate) fn waits_for_holder(&self, locks: &Locks) -> bool {
+    pub(crate) fn is_behind_unreplicated_lock(&self, locks: &Locks) -> bool {
         let mut held = self.locks.owners().filter(|(owner, _)| !matches!(owner, LockOwner::Prepared(_)));
         self.unreplicated.conflicts_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
     }
@@ -292,7 +293,7 @@ impl ConcurrencyManager {
     /// the keys that are contended. The second value is `None` if all of `wanted` is available.
     pub(crate) fn try_lock(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
         self.unreplicated.add_transaction_lock(now, subject, true);
-        if self.may_lock(&wanted, false) {
+        if self.may_lock_without_waiting(&wanted, false) {
             return (wanted, None);
         }
         let (mut free, mut taken) = (Locks::default(), Vec::new());
@@ -314,7 +315,7 @@ impl ConcurrencyManager {
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
         let changed_at = fixed.unwrap_or_else(|| self.history.last_change_timestamp(&locks.reads, applied, |_| false));
         // A coordinator knows what its own batched transactions wrote, so it need not wait for those writes to apply.
-        let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_batch(id) {
+        let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_cross_range_batch(id) {
             true => self.history.last_change_timestamp(&locks.reads, applied, |batch| batch.node == id.node),
             false => changed_at,
         };
@@ -338,7 +339,7 @@ impl ConcurrencyManager {
         for (holder, locks) in self.unreplicated.dequeue_grantable(&self.locks) {
             match holder {
                 LockHolder::LongWrite(token) => self.grant_to_background_write(token, locks),
-                LockHolder::Transaction(id) => ready.push((self.unreplicated.subject(id), locks)),
+                LockHolder::Transaction(id) => ready.push((self.unreplicated.subject_of(id), locks)),
             }
         }
         ready
@@ -348,7 +349,7 @@ impl ConcurrencyManager {
         match self.unreplicated.get(holder) {
             None => LockStatus::Ended,
             Some(LockState::Granted(changed_at)) => LockStatus::Granted(*changed_at),
-            Some(LockState::Queued(locks)) => LockStatus::Waiting(self.blocker(locks)),
+            Some(LockState::Queued(locks)) => LockStatus::Waiting(self.long_lived_blocker(locks)),
             Some(LockState::New | LockState::Blocked(_) | LockState::Turn) => LockStatus::Waiting(None),
         }
     }
@@ -375,7 +376,7 @@ impl ConcurrencyManager {
     /// Releases the unreplicated locks that were not renewed within `timeout`. Also records `in_doubt`, the sorted ids of the prepared
     /// transactions whose outcome is overdue.
     pub(crate) fn handle_timeout(&mut self, now: Time, timeout: Duration, in_doubt: Vec<Id>) {
-        for id in self.unreplicated.expired(now, timeout) {
+        for id in self.unreplicated.expired_transactions(now, timeout) {
             self.unlock(id);
         }
         self.locks.set_in_doubt(in_doubt);
@@ -394,7 +395,7 @@ impl ConcurrencyManager {
 
     /// Whether some holder of an unreplicated lock may be unable to proceed until a log entry newer than `stamp` is applied.
     pub(crate) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
-        self.unreplicated.awaits_entry_after(stamp)
+        self.unreplicated.holder_awaits_log_entry_after(stamp)
     }
 
     /// Whether a transaction that changes the cluster metadata holds locks in this range. A prepared transaction whose outcome is overdue
@@ -427,7 +428,7 @@ impl ConcurrencyManager {
     }
 
     /// Queues a client that is blocked at a coordinator. Its wait is renewed and released like an unreplicated lock.
-    pub(crate) fn block_remote(
+    pub(crate) fn block_remote_client(
         &mut self,
         now: Time,
         place @ (_, token): QueuePosition,
@@ -435,16 +436,16 @@ impl ConcurrencyManager {
         wait: RemoteWait,
     ) {
         let claim_interval = wait.claim_interval;
-        self.blocked.block_remote(place, subject, wait);
-        self.blocked.set_claim_interval(now, token, claim_interval);
+        self.blocked.block_remote_client(place, subject, wait);
+        self.blocked.set_stream_claim_interval(now, token, claim_interval);
         self.unreplicated.add_transaction_lock(now, subject, false);
         self.unreplicated.set_state(subject.id.into(), LockState::Blocked(token));
     }
 
     /// Tries to wake a client that is blocked at a coordinator. If `locks` are available, this removes the client from the wait queues and
     /// returns true. The caller must then grant the locks.
-    pub(crate) fn try_wake_remote(&mut self, token: Token, locks: &Locks) -> bool {
-        let are_free = !self.locks.conflicts_with(locks) && !self.locks.conflicts_with_woken(locks);
+    pub(crate) fn try_wake_remote_client(&mut self, token: Token, locks: &Locks) -> bool {
+        let are_free = !self.locks.conflicts_with(locks) && !self.locks.conflicts_with_woken_client(locks);
         if are_free {
             self.blocked.remove_remote(token);
         }
@@ -463,7 +464,7 @@ impl ConcurrencyManager {
 
     /// Whether a push to this key would wake a blocked client. False while the key is reserved for a client that is
     /// already woken.
-    pub(crate) fn would_wake(&self, data_key: &[u8]) -> bool {
-        !self.locks.is_reserved_for_woken(data_key) && self.blocked.next_waiter(data_key, None).is_some()
+    pub(crate) fn would_wake_blocked_client(&self, data_key: &[u8]) -> bool {
+        !self.locks.is_reserved_for_woken_client(data_key) && self.blocked.next_waiter(data_key, None).is_some()
     }
 }

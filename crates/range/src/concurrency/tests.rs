@@ -71,7 +71,7 @@ fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
         let (op, changed) = any_op(random);
         if changed.iter().all(|number| *number >= round / 2_000) {
             let batch = [None, Some(&known), Some(&other)][random.below(3) as usize];
-            history.set_committing_batch(batch.cloned());
+            history.attribute_writes_to_batch(batch.cloned());
             history.record_write(Stamp::from_u64(now), &op);
             changed.iter().for_each(|number| changed_at[*number as usize] = now);
             changed.iter().filter(|_| batch != Some(&known)).for_each(|number| by_others_at[*number as usize] = now);
@@ -128,7 +128,7 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
         } else {
             assert!(unreplicated.release(model.remove(at).id.into(), &mut table).is_some());
         }
-        let is_woken = table.take_released_flag();
+        let is_woken = table.take_locks_released_flag();
         for (holder, locks) in unreplicated.dequeue_grantable(&table) {
             let LockHolder::Transaction(id) = holder else { panic!("{holder:?}") };
             assert!(is_woken || id.number == ms, "a leader looks at the queue only after a release");
@@ -137,7 +137,7 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
             unreplicated.set_state(holder, LockState::Granted(Stamp::ZERO));
             model.iter_mut().find(|lock| lock.id == id).unwrap().is_granted = true;
         }
-        let expired = unreplicated.expired(now, Duration::from_millis(20));
+        let expired = unreplicated.expired_transactions(now, Duration::from_millis(20));
         for (at, lock) in model.iter().enumerate() {
             assert_eq!(lock.is_granted, !model[..at].iter().any(|earlier| earlier.conflicts_with(lock)), "at {ms} ms");
             assert_eq!(expired.contains(&lock.id), ms - lock.renewed_ms > 20);

@@ -94,12 +94,12 @@ impl UnreplicatedLocks {
     }
 
     /// The `Subject` that identifies a transaction's lock in answers to its coordinator. The lock must exist.
-    pub(super) fn subject(&self, id: Id) -> Subject {
+    pub(super) fn subject_of(&self, id: Id) -> Subject {
         self.all[&id.into()].subject
     }
 
     /// Whether a lock belongs to a cross-range batch: one transaction with the requests of many clients.
-    pub(super) fn is_for_batch(&self, id: Id) -> bool {
+    pub(super) fn is_for_cross_range_batch(&self, id: Id) -> bool {
         self.all.get(&id.into()).is_some_and(|lock| lock.is_for_batch)
     }
 
@@ -109,7 +109,7 @@ impl UnreplicatedLocks {
     }
 
     /// Whether some lock holder may be unable to proceed until a log entry newer than `stamp` is applied.
-    pub(super) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
+    pub(super) fn holder_awaits_log_entry_after(&self, stamp: Stamp) -> bool {
         self.all.values().any(|lock| match lock.state {
             LockState::New | LockState::Blocked(_) => false,
             LockState::Granted(_) => lock.needs > stamp,
@@ -150,7 +150,7 @@ impl UnreplicatedLocks {
     }
 
     /// Whether the lock that `locks` wants on `data_key` conflicts with a queued request that may not be overtaken.
-    pub(super) fn conflicts_with_queued_on(&self, data_key: &[u8], locks: &Locks) -> bool {
+    pub(super) fn conflicts_with_queued_on_key(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.queued.forbids(data_key, locks)
     }
 
@@ -232,7 +232,7 @@ impl UnreplicatedLocks {
     }
 
     /// The transactions whose locks were not renewed within `timeout`.
-    pub(super) fn expired(&self, now: Time, timeout: Duration) -> Vec<Id> {
+    pub(super) fn expired_transactions(&self, now: Time, timeout: Duration) -> Vec<Id> {
         let silent = self.all.iter().filter(|(_, lock)| now.since(lock.renewed_at) > timeout);
         let expired: Vec<Id> = silent
             .filter_map(|(holder, _)| if let LockHolder::Transaction(id) = holder { Some(*id) } else { None })

@@ -40,7 +40,7 @@ impl DecidedTransactions {
     /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers only transactions that
     /// commit many clients' cross-range requests together, because only their changes are kept in memory.
     pub(crate) fn from_prepared(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
-        let batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
+        let batches = ownership.prepared_transactions().iter().filter(|(_, part)| part.changes.is_some());
         DecidedTransactions {
             transactions: batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect(),
         }
@@ -148,6 +148,10 @@ impl ReadBarrier for UndecidedLocks<'_> {
     fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let is_decided = |id: &Id| self.decided.transactions.iter().any(|(decided, ..)| decided == id);
         self.ownership.locked_keys().overlaps_span(start, end)
-            && self.ownership.prepared().iter().any(|(id, part)| !is_decided(id) && part.keys.overlaps_span(start, end))
+            && self
+                .ownership
+                .prepared_transactions()
+                .iter()
+                .any(|(id, part)| !is_decided(id) && part.keys.overlaps_span(start, end))
     }
 }

@@ -1,7 +1,7 @@
 //! [`BackgroundEvaluation`]: controls a command that runs on a background thread because it would stall the event loop. Limits the
 //! command's reads and memory, and lets the range cancel it.
 //!
-//! Background reads, background writes and long cross-range transactions all use it, over an [engine snapshot](snapshot_for). The
+//! Background reads, background writes and long cross-range transactions all use it, over an [engine snapshot](take_snapshot_for). The
 //! caller only schedules the evaluation.
 
 use std::sync::{Arc, Weak};
@@ -109,7 +109,7 @@ impl BackgroundEvaluation {
 
 /// Takes an engine snapshot for running the commands in `work` on another thread. If any command is a scan, reads from the snapshot are not
 /// cached, since a scan reads many keys that are not worth caching.
-pub fn snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
+pub fn take_snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
     let is_scan = work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if is_scan { Caching::Pass } else { Caching::Keep })
 }
@@ -126,7 +126,7 @@ pub fn event_loop_read_meter(limits: &NodeLimits, work: &Work) -> Meter<'static>
 }
 
 /// The error message for `work` that has exceeded its read limit or script budget on a background thread.
-pub fn limit_error(work: &Work) -> &'static str {
+pub fn limit_exceeded_message(work: &Work) -> &'static str {
     match work {
         Work::One(command) if command.spec.id == CommandId::FunctionLoad => FUNCTION_LOAD_TIMED_OUT,
         work if work.runs_script() => SCRIPT_RUNS_TOO_LONG,

@@ -24,7 +24,9 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
 pub use self::decided::DecidedTransactions;
-pub use self::long_work::{BackgroundEvaluation, CancelOnDrop, event_loop_read_meter, limit_error, snapshot_for};
+pub use self::long_work::{
+    BackgroundEvaluation, CancelOnDrop, event_loop_read_meter, limit_exceeded_message, take_snapshot_for,
+};
 pub use self::overflow::SpillingMemoryBudget;
 pub use self::ownership::{Ownership, ReadBarrier, is_code_or_index_key, is_script_key};
 pub use self::read_set::{Granularity, ReadSet, RecordingView};
@@ -308,8 +310,8 @@ impl<'a> Evaluator<'a> {
         };
         let versions_by_wall_clock = KeyVersions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
         for Watched { db, key, version } in watched {
-            let current = versions.version_since_watch(*db, key, *version)?;
-            if current != versions_by_wall_clock.version_since_watch(*db, key, *version)? {
+            let current = versions.version_for_watch_check(*db, key, *version)?;
+            if current != versions_by_wall_clock.version_for_watch_check(*db, key, *version)? {
                 return Ok(None);
             }
             if current != *version || current == UNKNOWN_VERSION {
@@ -370,7 +372,7 @@ impl KeyVersions<'_> {
 
     /// Returns the version that EXEC compares with `watched`, the key's version at the time of WATCH. The two are equal if the key is
     /// unchanged.
-    pub(crate) fn version_since_watch(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
+    pub(crate) fn version_for_watch_check(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
         let current = self.current_version(db, name)?;
         let has_stayed_absent =
             |absent: &AbsentKeyVersions| absent.has_stayed_absent(&key::encode_buf(db, name), watched);

@@ -10,7 +10,7 @@ use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
 /// Sets how fast the overlay forgets its peak size: `keys_peak` drops by 1/N with each proposed log entry.
-const PEAK_KEY_COUNT_DECAY_ENTRIES: usize = 32;
+const PEAK_KEY_COUNT_DECAY_DIVISOR: usize = 32;
 
 /// The newest unapplied write to each key, and the unapplied range deletions.
 #[derive(Debug, Default)]
@@ -110,7 +110,7 @@ impl Overlay {
     /// entry is proposed.
     #[inline(never)]
     pub(crate) fn shrink_after_entry(&mut self) {
-        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / PEAK_KEY_COUNT_DECAY_ENTRIES);
+        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / PEAK_KEY_COUNT_DECAY_DIVISOR);
         self.keys.shrink_for(self.keys_peak);
     }
 

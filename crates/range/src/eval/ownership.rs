@@ -190,7 +190,7 @@ impl Ownership {
         &self.locked
     }
 
-    pub(crate) fn prepared(&self) -> &BTreeMap<Id, Arc<PreparedWrites>> {
+    pub(crate) fn prepared_transactions(&self) -> &BTreeMap<Id, Arc<PreparedWrites>> {
         &self.prepared
     }
 
@@ -253,7 +253,7 @@ impl Ownership {
 
     /// Fails with [`ViewError::NotHere`] unless all `changes` are to user keys in this range. Other changes need a
     /// cross-range transaction.
-    pub(crate) fn check_changes(&self, changes: &[Change]) -> Result<(), ViewError> {
+    pub(crate) fn check_changes_in_range(&self, changes: &[Change]) -> Result<(), ViewError> {
         let is_own = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key) && self.contains_key(key),
             Change::Emptied { .. } => false,

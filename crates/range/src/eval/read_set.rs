@@ -55,7 +55,7 @@ impl ReadSet {
 
     /// Whether all records in the read set are unchanged since the engine snapshot `frozen_at`. Checks for newer writes both in the engine
     /// and in its write buffer.
-    pub(crate) fn is_current(&self, engine: &Cached<impl Engine>, frozen_at: EngineWrites) -> bool {
+    pub(crate) fn is_unchanged_since(&self, engine: &Cached<impl Engine>, frozen_at: EngineWrites) -> bool {
         engine.is_current(
             frozen_at,
             self.keys.keys().map(|key| &key[..]),

@@ -39,7 +39,7 @@ pub struct LeaseReader<E> {
 
 /// Whether a [`LeaseReader`] may serve the command: its first argument is a key, and its reply depends only on its
 /// keys' records and on the time.
-pub fn is_simple_read(spec: &CommandSpec) -> bool {
+pub fn is_lease_readable(spec: &CommandSpec) -> bool {
     use CommandId::*;
     matches!(spec.id, Get | MGet | StrLen | GetRange | GetBit | Exists | Type | Ttl | PTtl | ExpireTime | PExpireTime)
         || matches!(spec.id, HGet | HMGet | HGetAll | HKeys | HVals | HLen | HStrLen | HExists)
@@ -53,7 +53,7 @@ impl<E: Engine> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
 
-    /// Serves a [simple read](is_simple_read), or returns `None` if the event loop must serve it. The command must have arrived before
+    /// Serves a [simple read](is_lease_readable), or returns `None` if the event loop must serve it. The command must have arrived before
     /// `now`. A range id in the result means that the read was sampled for the load statistics: the caller must pass the command to that
     /// range's [`record_lease_read`](crate::Range::record_lease_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
@@ -84,7 +84,9 @@ impl<E: Engine> LeaseReader<E> {
 }
 
 fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, cursors: &mut Cursors) -> Option<Reply> {
-    if (now.mono >= lease.until && !planted!(lease, ThreadReadsAfterLease)) || lease.pauses.clone().detect_step(now) {
+    if (now.mono >= lease.until && !planted!(lease, ThreadReadsAfterLease))
+        || lease.pauses.clone().detect_wall_clock_jump(now)
+    {
         mark!(ThreadFindsLeaseEnded);
         return None;
     }

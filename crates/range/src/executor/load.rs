@@ -119,7 +119,7 @@ impl LoadMeter {
     }
 
     /// The lowest and highest keys of recently sampled requests, oldest first.
-    pub(crate) fn recent_request_bounds(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
+    pub(crate) fn recent_request_key_bounds(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
         self.request_samples.recent(now)
     }
 

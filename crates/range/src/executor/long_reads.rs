@@ -30,10 +30,10 @@ use dstore_storage::{Engine, Reader};
 use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused, Work};
 
 use super::Executor;
-use super::searches::{CacheFillLimiter, SearchCosts, is_costly, is_search};
+use super::searches::{CacheFillLimiter, SearchCosts, is_costly_search, is_search};
 use crate::eval::refusals::{SCRIPT_RUNS_TOO_LONG, rejection_reply};
 use crate::eval::view::OverlayView;
-use crate::eval::{BackgroundEvaluation, CancelOnDrop, Evaluator, finalize_script_calls, snapshot_for};
+use crate::eval::{BackgroundEvaluation, CancelOnDrop, Evaluator, finalize_script_calls, take_snapshot_for};
 use crate::job::{BackgroundReadResult, JobOutput, JobPurpose, RangeJob, Token};
 use crate::output::Output;
 use crate::pool::absent_keys::AbsentKeyVersions;
@@ -101,11 +101,12 @@ impl BackgroundReads {
         replica: &Replica<impl Engine>,
     ) -> bool {
         let limits = &executor.settings.limits;
-        let is_busy = is_costly(executor.pool.turn.read_bytes(), limits)
+        let is_busy = is_costly_search(executor.pool.turn.read_bytes(), limits)
             || self.running_and_queued().any(|read| read.queue == ReadQueueKind::Searches);
         // A background read cannot wait for a lock, so searches start on the event loop while any transaction is
         // prepared.
-        let may_be_locked = replica.state().ownership().is_some_and(|ownership| !ownership.prepared().is_empty());
+        let may_be_locked =
+            replica.state().ownership().is_some_and(|ownership| !ownership.prepared_transactions().is_empty());
         !may_be_locked && self.search_costs.should_offload(search, is_busy, limits)
     }
 
@@ -118,7 +119,7 @@ impl BackgroundReads {
             .waiting_command()
             .and_then(|command| dstore_kv::Wait::of(command.spec, &command.args))
             .map(|wait| wait.timeout);
-        let deadline = (!task.is_local())
+        let deadline = (!task.is_from_local_client())
             .then(|| now + executor.settings.limits.request_timeout + blocking_timeout.unwrap_or_default());
         let (origin, batch, claim) = (task.origin(), task.request.batch.clone(), executor.pool.replies.claim());
         let token = scheduler.park(now, task, WaitReason::LongRead, ResumeAction::LongRead);
@@ -152,11 +153,11 @@ impl BackgroundReads {
             let now_ms = read.as_of_ms.unwrap_or_else(|| replica.corrected_wall_clock_ms(now));
             let work = &read.batch.items[0].work;
             let is_one_search = read.queue == ReadQueueKind::Searches && matches!(work, Work::One(_));
-            let (data, misses) = if is_one_search && self.cache_fill_limiter.admit_search_fills() {
+            let (data, misses) = if is_one_search && self.cache_fill_limiter.admit_next_search() {
                 let (data, misses) = replica.state().engine().freeze_with_misses();
                 (data, Some(misses))
             } else {
-                (snapshot_for(work, replica.state().engine()), None)
+                (take_snapshot_for(work, replica.state().engine()), None)
             };
             let running = RunningRead { read, now_ms, cancel_handle: CancelOnDrop::default(), misses };
             running.spawn(data, absent.map(AbsentKeyVersions::snapshot), replica, executor, scheduler);

@@ -48,7 +48,7 @@ use crate::replica::Replica;
 
 /// Bounds the memory of replies that wait for a Raft commit or for a slow client. A batch ends early once its replies reach this size, and
 /// the client's node then resends the remaining commands.
-const REPLIES_BYTES_MAX: usize = 1 << 20;
+const BATCH_REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a range's commands on the event loop. Owns the range's settings, cursors and load statistics.
 pub(crate) struct Executor {
@@ -112,18 +112,18 @@ impl Executor {
     }
 
     pub(crate) fn supports_forwarding(&self) -> bool {
-        self.level >= level::FORWARDED_REQUESTS
+        self.level >= level::FORWARDED_REQUESTS_LEVEL
     }
 
-    pub(crate) fn supports_index_sections(&self) -> bool {
-        self.level >= level::STORED_SEARCH_INDEXES
+    pub(crate) fn supports_stored_search_indexes(&self) -> bool {
+        self.level >= level::STORED_SEARCH_INDEXES_LEVEL
     }
 
-    pub(crate) fn pool(&self) -> &NodeResources {
+    pub(crate) fn node_resources(&self) -> &NodeResources {
         &self.pool
     }
 
-    pub(crate) fn cursors(&mut self) -> &mut Cursors {
+    pub(crate) fn scan_cursors_mut(&mut self) -> &mut Cursors {
         &mut self.cursors
     }
 
@@ -150,7 +150,7 @@ impl Executor {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
             && self.hot_keys.should_sample()
         {
-            self.load.record_transaction(now.mono, load_epoch(replica), part);
+            self.load.record_transaction(now.mono, generation_and_term(replica), part);
         }
     }
 
@@ -181,9 +181,9 @@ impl Executor {
             // Followers enable short cursors too, since with `follower_reads` they serve SCAN.
             let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
-                level::features(applied).has_short_cursors || replica.state().span().is_some();
+                level::features_at_level(applied).has_short_cursors || replica.state().span().is_some();
             // Followers enable this format too, since a transaction coordinator may run writes with a follower's settings.
-            state.features.has_member_pages |= level::features(applied).has_member_pages;
+            state.features.has_member_pages |= level::features_at_level(applied).has_member_pages;
         }
         replica
             .state()
@@ -211,7 +211,7 @@ impl Executor {
     }
 
     /// Whether the loaded cluster metadata (users and settings) is at `version` or newer.
-    pub(crate) fn has_metadata_version(&self, version: u64) -> bool {
+    pub(crate) fn has_metadata_version_at_least(&self, version: u64) -> bool {
         self.metadata_version >= version
     }
 
@@ -253,7 +253,7 @@ impl Executor {
     /// up its budget, or if the replies need too much memory.
     #[inline]
     pub(crate) fn must_end_batch(&self, bytes: usize) -> bool {
-        self.pool.turn.is_spent() || bytes > REPLIES_BYTES_MAX || !self.pool.replies.admits(|| bytes)
+        self.pool.turn.is_spent() || bytes > BATCH_REPLY_BYTES_MAX || !self.pool.replies.admits(|| bytes)
     }
 
     /// Takes the statistics of the commands that scripts have called during the current batch of client commands.
@@ -422,7 +422,7 @@ impl Executor {
     /// Adds `work` to the load statistics, and the first key of a single command to the hot-key counts.
     #[inline(never)]
     pub(crate) fn sample_load(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
-        self.load.record_work(now.mono, load_epoch(replica), work);
+        self.load.record_work(now.mono, generation_and_term(replica), work);
         let Work::One(command) = work else { return };
         let Some(name) = command.spec.keys(&command.args).next() else { return };
         self.hot_keys.record_access(now.mono, (command.db, name));
@@ -430,7 +430,7 @@ impl Executor {
 }
 
 /// The range's descriptor generation and Raft term. The load statistics restart when either changes.
-pub(crate) fn load_epoch(replica: &Replica<impl Engine>) -> GenerationAndTerm {
+pub(crate) fn generation_and_term(replica: &Replica<impl Engine>) -> GenerationAndTerm {
     (replica.state().descriptor().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 

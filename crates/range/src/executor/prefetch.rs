@@ -51,7 +51,7 @@ impl PrefetchState {
         let token = scheduler.next_token();
         *self = PrefetchState { count: self.count.saturating_add(1), running: Some(token) };
         let (data, _) = replica.state().engine().freeze_inner();
-        spawn(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
+        spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
     }
 
     /// Marks the running prefetch as finished, if `token` identifies it.
@@ -65,7 +65,7 @@ impl PrefetchState {
 
     /// The I/O mode for the next attempt: non-blocking at first, and blocking once several prefetches have not helped.
     pub(crate) fn next_io_mode(&self) -> IoMode {
-        IoMode::after_prefetches(self.count)
+        IoMode::for_prefetch_count(self.count)
     }
 
     /// Resets the count of prefetches. Call it once the task has read the data that it needs.
@@ -88,9 +88,10 @@ pub(crate) fn prefetch_and_park(
         && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
     let engine = replica.state().engine();
     if is_single_read {
-        let (read, (data, frozen_at)) = (single_read_job(now, &task, replica, executor), engine.freeze_inner());
+        let (read, (data, frozen_at)) =
+            (single_read_prefetch_job(now, &task, replica, executor), engine.freeze_inner());
         let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
-        return spawn(token, data, replica, scheduler, move |view| read(view, frozen_at));
+        return spawn_prefetch_job(token, data, replica, scheduler, move |view| read(view, frozen_at));
     }
     let read = batch_dry_run(now, &task, replica, executor);
     let (data, result) = if executor.settings.limits.caches_prefetched {
@@ -100,7 +101,7 @@ pub(crate) fn prefetch_and_park(
         (engine.freeze_inner().0, JobOutput::Nothing)
     };
     let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
-    spawn(token, data, replica, scheduler, |view| read(view).map(|()| result));
+    spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| result));
 }
 
 /// Returns a closure that prefetches the records for a batch of client commands, by running the commands and discarding their results.
@@ -111,7 +112,7 @@ pub(crate) fn batch_dry_run<E: Engine>(
     executor: &Executor,
 ) -> impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + use<E> {
     let (batch, remembered, owner) =
-        (task.request.batch.clone(), task.dedup_origin(), replica.state().range_and_spans().clone());
+        (task.request.batch.clone(), task.connection_to_deduplicate(), replica.state().range_and_spans().clone());
     let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
     // The dry run needs only an approximate timestamp, since its writes are discarded.
     let stamp = Stamp::next(applied.as_u64(), now_ms);
@@ -139,7 +140,7 @@ pub(crate) fn batch_dry_run<E: Engine>(
 
 /// Returns a job that prefetches the records of a single read command by running it. The job also returns the reply and the read set, so
 /// that the event loop need not run the command again.
-fn single_read_job<E: Engine>(
+fn single_read_prefetch_job<E: Engine>(
     now: Now,
     task: &Task,
     replica: &Replica<E>,
@@ -167,7 +168,7 @@ fn single_read_job<E: Engine>(
 }
 
 /// Runs `read` on another thread, over an engine snapshot that excludes the write buffer.
-fn spawn(
+fn spawn_prefetch_job(
     token: Token,
     data: Box<dyn Reader + Send + Sync>,
     replica: &mut Replica<impl Engine>,

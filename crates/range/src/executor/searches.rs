@@ -6,10 +6,10 @@ use dstore_wire::{NodeLimits, Work};
 
 /// A search counts as costly if this many such searches would use up the event loop's limit on bytes read. Running such a search costs
 /// about twice as much as handing it to another thread.
-const COSTLY_SEARCHES_PER_READ_LIMIT: u64 = 8;
+const COSTLY_SEARCH_READ_LIMIT_DIVISOR: u64 = 8;
 /// Keeps cheap searches from queueing behind very expensive ones that look similar. After a search that cost more than this multiple of the
 /// event loop's read limit, similar searches try the event loop first. For an expensive search, that wasted attempt matters little.
-const COST_TO_READ_LIMIT_RATIO_MAX: u64 = 4;
+const OFFLOAD_READ_LIMIT_FACTOR_MAX: u64 = 4;
 const RECENT_SEARCH_COST_BUCKETS: usize = 16;
 /// On average, a search on another thread adds at most this many records to the cache.
 const RECORDS_CACHED_PER_SEARCH: usize = 8;
@@ -21,8 +21,8 @@ pub(crate) fn is_search(work: &Work) -> bool {
     work.commands().iter().any(|command| matches!(command.spec.id, FtSearch | FtAggregate | FtHybrid | VSim))
 }
 
-pub(crate) fn is_costly(cost: u64, limits: &NodeLimits) -> bool {
-    cost >= limits.portion_bytes_max / COSTLY_SEARCHES_PER_READ_LIMIT
+pub(crate) fn is_costly_search(cost: u64, limits: &NodeLimits) -> bool {
+    cost >= limits.portion_bytes_max / COSTLY_SEARCH_READ_LIMIT_DIVISOR
 }
 
 /// Predicts from a range's recent searches whether the next one should start on a background thread, which saves a
@@ -47,8 +47,8 @@ impl SearchCosts {
     pub(crate) fn should_offload(&self, search: &Work, is_busy: bool, limits: &NodeLimits) -> bool {
         let [older, newer] = self.recent_costs[cost_bucket_of(search)];
         let (expected, read_limit) = (older.min(newer), limits.portion_bytes_max);
-        older.max(newer) <= COST_TO_READ_LIMIT_RATIO_MAX * read_limit
-            && (expected > read_limit || (is_busy && is_costly(expected, limits)))
+        older.max(newer) <= OFFLOAD_READ_LIMIT_FACTOR_MAX * read_limit
+            && (expected > read_limit || (is_busy && is_costly_search(expected, limits)))
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct CacheFillLimiter {
 impl CacheFillLimiter {
     /// Returns whether the next search may add records to the record cache, which it may once `excess_records` is back at zero. Each call
     /// first lowers that count by `RECORDS_CACHED_PER_SEARCH`.
-    pub(crate) fn admit_search_fills(&mut self) -> bool {
+    pub(crate) fn admit_next_search(&mut self) -> bool {
         self.excess_records = self.excess_records.saturating_sub(RECORDS_CACHED_PER_SEARCH);
         self.excess_records == 0
     }

@@ -22,7 +22,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;
 
-const VERSION: u8 = 1;
+const ENTRY_FORMAT_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 21;
 const OP_HEADER_BYTES: usize = 9;
 
@@ -82,7 +82,7 @@ impl Entry {
     pub fn encode(&self) -> Bytes {
         let length = HEADER_BYTES + self.ops.iter().map(encoded_len).sum::<usize>();
         let mut out = BytesMut::with_capacity(length);
-        out.put_u8(VERSION);
+        out.put_u8(ENTRY_FORMAT_VERSION);
         out.put_u64_le(self.stamp.as_u64());
         out.put_u64_le(self.last_stamp.as_u64());
         out.put_u32_le(u32::try_from(self.ops.len()).expect("an entry's bytes are bounded far below 2^32 operations"));
@@ -137,7 +137,7 @@ pub(crate) fn visit_ops<'a>(
 ) -> Result<(Stamp, Stamp), EntryError> {
     let length = |expected| EntryError::Length { actual: payload.len(), expected };
     let version = *payload.first().ok_or(length(HEADER_BYTES))?;
-    if version != VERSION {
+    if version != ENTRY_FORMAT_VERSION {
         return Err(EntryError::UnknownVersion(version));
     }
     let header: &[u8; HEADER_BYTES] = payload.first_chunk().ok_or(length(HEADER_BYTES))?;

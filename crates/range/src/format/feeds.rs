@@ -13,7 +13,7 @@ use dstore_storage::{RangeId, WriteOp};
 use super::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 
 /// The engine key under which a range stores the KV.WATCH change feed record `key`; see [`feed`].
-pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
+pub(crate) fn feed_record_engine_key(range: RangeId, key: &[u8]) -> Bytes {
     if range == GLOBAL_CHANGE_FEEDS_RANGE { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
 }
 
@@ -53,11 +53,12 @@ impl LocalFeeds<'_> {
 
 impl View for LocalFeeds<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.view.get(&stored_key(self.range, key))
+        self.view.get(&feed_record_engine_key(self.range, key))
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        let (start, end) = (stored_key(self.range, span.start), stored_key(self.range, span.end));
+        let (start, end) =
+            (feed_record_engine_key(self.range, span.start), feed_record_engine_key(self.range, span.end));
         let added = start.len() - span.start.len();
         self.view.scan(&start..&end, direction, &mut |key, record| visit(&key[added..], record))
     }
@@ -70,13 +71,18 @@ impl View for LocalFeeds<'_> {
 /// Redirects a write of a KV.WATCH change feed record (see [`feed`]) to the engine key under which `range` stores that record.
 pub(crate) fn to_range_local_op(range: RangeId, mut op: WriteOp) -> WriteOp {
     if let WriteOp::Put { key, .. } | WriteOp::Delete { key } = &mut op {
-        *key = stored_key(range, key);
+        *key = feed_record_engine_key(range, key);
     }
     op
 }
 
 /// Returns the operations that delete a range's unused change feeds, and up to `max` feed records that are outdated at `now_ms`.
-pub(crate) fn sweep(view: &dyn View, range: RangeId, now_ms: u64, max: usize) -> Result<Vec<WriteOp>, ViewError> {
+pub(crate) fn feed_cleanup_ops(
+    view: &dyn View,
+    range: RangeId,
+    now_ms: u64,
+    max: usize,
+) -> Result<Vec<WriteOp>, ViewError> {
     let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
     Ok(ops.into_iter().map(|op| to_range_local_op(range, op)).collect())
 }

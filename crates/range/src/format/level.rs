@@ -36,80 +36,80 @@ pub const LEVEL_MAX: u32 = 16;
 pub const AUTO_UPGRADE_LEVEL_MAX: u32 = 14;
 
 /// A cluster must be upgraded to this feature level before it can store collections, such as hashes and sets.
-const COLLECTIONS: u32 = 1;
+const COLLECTIONS_LEVEL: u32 = 1;
 
 /// A cluster must be upgraded to this feature level before it can use streams, scripts and functions.
-const STREAMS: u32 = 2;
+const STREAMS_LEVEL: u32 = 2;
 
 /// A cluster must be upgraded to this feature level before it can store ACL users.
-const USERS: u32 = 3;
+const ACL_USERS_LEVEL: u32 = 3;
 
 /// Once a cluster is upgraded to this feature level, a large sorted set may defer updating its member counts.
-const DEFERRED_ZSET_COUNTS: u32 = 4;
+const DEFERRED_ZSET_COUNTS_LEVEL: u32 = 4;
 
 /// Once a cluster is upgraded to this feature level, PUBLISH works within MULTI. A client's Pub/Sub messages also stay in order when the
 /// client's node publishes some and the range's leader publishes others.
-pub const ORDERED_PUBSUB: u32 = 5;
+pub const ORDERED_PUBSUB_LEVEL: u32 = 5;
 
 /// Once a cluster is upgraded to this feature level, SCAN cursors fit into 53 bits, so that clients can keep them in a double.
-const SHORT_SCAN_CURSORS: u32 = 5;
+const SHORT_SCAN_CURSORS_LEVEL: u32 = 5;
 
 /// Once a cluster is upgraded to this feature level, it stores a list of the replicas that have failed a consistency check.
-pub(crate) const SUSPECT_REPLICAS: u32 = 5;
+pub(crate) const SUSPECT_REPLICAS_LEVEL: u32 = 5;
 
 /// The feature level that lets a range have replicas on only a subset of the nodes. Sharding needs this level, and the operator must also
 /// enable it.
-pub const PLACEMENT: u32 = 7;
+pub const REPLICA_PLACEMENT_LEVEL: u32 = 7;
 
 /// A cluster must be upgraded to this feature level before it can use the commands and options of Redis 8, and the record formats that they
 /// need.
-pub const REDIS_8: u32 = 8;
+pub const REDIS_8_LEVEL: u32 = 8;
 
 /// The feature level that adds per-database quotas, counts of keys with an expiry, HOTKEYS, and ACL users restricted to certain databases.
-pub const QUOTAS: u32 = 9;
+pub const QUOTAS_LEVEL: u32 = 9;
 
 /// Once a cluster is upgraded to this feature level, it can run scatter-gather reads across ranges. Nodes can also forward cross-range
 /// requests that compete for the same keys to a single leader.
-pub const FORWARDED_REQUESTS: u32 = 10;
+pub const FORWARDED_REQUESTS_LEVEL: u32 = 10;
 
 /// Once a cluster is upgraded to this feature level, a range that has lost its quorum no longer blocks metadata changes, or the
 /// transactions, splits and merges of other ranges.
-pub const RANGE_FAULT_ISOLATION: u32 = 11;
+pub const RANGE_FAULT_ISOLATION_LEVEL: u32 = 11;
 
 /// A cluster must be upgraded to this feature level before it can use the JSON and search commands.
-pub const JSON_AND_SEARCH: u32 = 12;
+pub const JSON_AND_SEARCH_LEVEL: u32 = 12;
 
 /// A cluster must be upgraded to this feature level before it can store search indexes, autocomplete suggestions and spell-check
 /// dictionaries.
-pub(crate) const STORED_SEARCH_INDEXES: u32 = 13;
+pub(crate) const STORED_SEARCH_INDEXES_LEVEL: u32 = 13;
 
 /// A cluster must be upgraded to this feature level before it can use vector sets and FT.HYBRID.
-pub(crate) const VECTOR_SETS: u32 = 14;
+pub(crate) const VECTOR_SETS_LEVEL: u32 = 14;
 
 /// The feature level from which log entries mark which deletions are evictions, and the cluster stores the time of its last backup.
-pub const BACKUP_RECORDS: u32 = 14;
+pub const BACKUP_RECORDS_LEVEL: u32 = 14;
 
 /// Once a cluster is upgraded to this feature level, it replicates all nodes' metric samples for the web console.
-pub const REPLICATED_METRICS: u32 = 14;
+pub const REPLICATED_METRICS_LEVEL: u32 = 14;
 
 /// Once a cluster is upgraded to this feature level, hashes, sets and sorted sets pack several short members into one record (a page).
-const MEMBER_PAGES: u32 = 16;
+const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 
 /// Returns the features that commands may use at feature level `level`.
-pub(crate) fn features(level: u32) -> Features {
+pub(crate) fn features_at_level(level: u32) -> Features {
     Features {
-        has_collections: level >= COLLECTIONS,
-        has_streams: level >= STREAMS,
-        has_users: level >= USERS,
-        has_late_counts: level >= DEFERRED_ZSET_COUNTS,
-        has_short_cursors: level >= SHORT_SCAN_CURSORS,
-        has_redis_8: level >= REDIS_8,
-        has_quotas: level >= QUOTAS,
-        has_default_order: level >= FORWARDED_REQUESTS,
-        has_documents: level >= JSON_AND_SEARCH,
-        has_sections: level >= STORED_SEARCH_INDEXES,
-        has_vector_sets: level >= VECTOR_SETS,
-        has_member_pages: level >= MEMBER_PAGES,
+        has_collections: level >= COLLECTIONS_LEVEL,
+        has_streams: level >= STREAMS_LEVEL,
+        has_users: level >= ACL_USERS_LEVEL,
+        has_late_counts: level >= DEFERRED_ZSET_COUNTS_LEVEL,
+        has_short_cursors: level >= SHORT_SCAN_CURSORS_LEVEL,
+        has_redis_8: level >= REDIS_8_LEVEL,
+        has_quotas: level >= QUOTAS_LEVEL,
+        has_default_order: level >= FORWARDED_REQUESTS_LEVEL,
+        has_documents: level >= JSON_AND_SEARCH_LEVEL,
+        has_sections: level >= STORED_SEARCH_INDEXES_LEVEL,
+        has_vector_sets: level >= VECTOR_SETS_LEVEL,
+        has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
     }
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn read_applied_level(range: RangeId, engine: &impl Reader) -> Result
 }
 
 /// Returns the operation that stores the feature level `level` under `key`.
-pub fn encode_level(key: Bytes, level: u32) -> WriteOp {
+pub fn level_write_op(key: Bytes, level: u32) -> WriteOp {
     WriteOp::Put { key, value: Bytes::copy_from_slice(&level.to_be_bytes()) }
 }
 

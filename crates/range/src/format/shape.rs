@@ -174,13 +174,13 @@ impl LocalDescriptor {
         if let Some(SplitMergePhase::Dividing(child)) = self.phase {
             Some(RangeId(child))
         } else {
-            self.inherited_records_source()
+            self.inherited_records_range_id()
         }
     }
 
     /// After a merge or the cluster's first split, some of this range's internal records are still stored under another range id. Returns
     /// that id, or `None` once the range has moved them under its own.
-    pub fn inherited_records_source(&self) -> Option<RangeId> {
+    pub fn inherited_records_range_id(&self) -> Option<RangeId> {
         match self.phase {
             Some(SplitMergePhase::Absorbed(AbsorbedRange { range, .. })) => Some(RangeId(range)),
             Some(SplitMergePhase::Sharded(())) => Some(GLOBAL_CHANGE_FEEDS_RANGE),

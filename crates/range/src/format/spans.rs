@@ -39,7 +39,7 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans
         None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY].map(whole)),
     }
     let annex = shape
-        .and_then(LocalDescriptor::inherited_records_source)
+        .and_then(LocalDescriptor::inherited_records_range_id)
         .filter(|annex| ![range, GLOBAL_CHANGE_FEEDS_RANGE].contains(annex));
     spans.extend(annex.map(|annex| local(local::expiry_span(annex))));
     spans.sort_by(|a, b| a.start.cmp(&b.start));

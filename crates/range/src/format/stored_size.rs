@@ -39,7 +39,7 @@ impl StoredSize {
 
     /// Returns the operation that adds `grown` bytes to a database's stored size, or `None` if the size is unchanged. If `is_emptied` is
     /// true, the size is first reset to zero.
-    pub(crate) fn resize_op(&self, range: RangeId, db: u8, is_emptied: bool, grown: i64) -> Option<WriteOp> {
+    pub(crate) fn size_update_op(&self, range: RangeId, db: u8, is_emptied: bool, grown: i64) -> Option<WriteOp> {
         let before = self.0[usize::from(db)];
         match (if is_emptied { 0 } else { before }).saturating_add_signed(grown) {
             after if after == before => None,

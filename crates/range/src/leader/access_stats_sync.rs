@@ -30,7 +30,7 @@ pub(super) struct AccessStatsSync {
 
 impl AccessStatsSync {
     /// Notes that a disconnected node needs the key access statistics again, because it may be restarting and would then lose them.
-    pub(super) fn peer_lost(&mut self, peer: NodeId) {
+    pub(super) fn handle_peer_disconnected(&mut self, peer: NodeId) {
         self.informed.iter_mut().for_each(|informed| _ = informed.remove(&peer));
         self.listeners.retain(|listener| *listener != peer);
     }
@@ -69,7 +69,7 @@ impl AccessStatsSync {
 
     /// Sends the key access statistics that a background job has read to the replicas that lack them. Does nothing unless `token`
     /// identifies the current job.
-    pub(super) fn send(
+    pub(super) fn send_scanned_stats(
         &mut self,
         token: Token,
         (known, next): (KnownUses, Option<Bytes>),

@@ -55,5 +55,5 @@ pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager)
     }
     let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);
     // Skip a key if one of its blocked clients is already woken, because that client may be waiting for this transaction.
-    filled.filter(|key| concurrency.would_wake(key) && !part.served.contains(key)).cloned().collect()
+    filled.filter(|key| concurrency.would_wake_blocked_client(key) && !part.served.contains(key)).cloned().collect()
 }

@@ -146,7 +146,7 @@ impl Leader {
     fn may_need_rerouting(&self, task: &Task) -> bool {
         task.request.routing == Routing::ToHome
             || self.forwarded_requests.has_joinable_batch()
-            || self.concurrency.blocked_clients().has_forwarded()
+            || self.concurrency.blocked_clients().has_forwarded_requests()
     }
 
     /// Decides whether a client's commands must go to a transaction coordinator, on this node or another, because that coordinator orders
@@ -159,14 +159,14 @@ impl Leader {
     ) -> Option<BatchOutcome> {
         if record.is_some_and(|record| record.covers_sequence_number(task.batch().first)) {
             return None;
-        } else if self.forwarded_requests.should_join_batch(
+        } else if self.forwarded_requests.should_join_cross_range_batch(
             &task.request,
             context.executor.supports_forwarding(),
             &self.concurrency,
         ) {
             return Some(BatchOutcome::ToCoordinator);
         }
-        let (key, home) = forwarded_requests::find_forwarded_blocked_key(
+        let (key, home) = forwarded_requests::find_key_with_forwarded_waiter(
             task.batch(),
             context.replica.id(),
             &self.concurrency,
@@ -200,7 +200,7 @@ impl Leader {
                     mark!(BatchForgotten);
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
-                RecordedOutcome::No => match self.run_item(&item.work, &mut run, context)? {
+                RecordedOutcome::No => match self.run_next_batch_item(&item.work, &mut run, context)? {
                     // The script needs an answer from the client's node. Its question is not a result, so it is not recorded.
                     Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
@@ -219,7 +219,7 @@ impl Leader {
                         if !has_changed && has_flushed_database(&item.work, &done) {
                             context.scheduler.notify_gateway(Told::FlushedNothing);
                         }
-                        self.proposals.tag_messages_with_cause(task, at);
+                        self.proposals.link_pubsub_to_command(task, at);
                         run.needs_dedup_record |= has_changed;
                         run.done.push(done);
                         if self.concurrency.blocked_clients().has_ready_keys() {
@@ -260,7 +260,7 @@ impl Leader {
 
     /// Runs the next item of a batch. If its writes do not fit into the log entry being built, proposes that entry
     /// first.
-    fn run_item(
+    fn run_next_batch_item(
         &mut self,
         work: &Work,
         run: &mut BatchProgress<'_>,
@@ -292,7 +292,7 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Attempt, ViewError> {
         let (now, Context { replica, executor, .. }) = (context.now, context);
-        self.proposals.set_writer(Some(ChangeAuthor::Client(task.origin())));
+        self.proposals.set_change_author(Some(ChangeAuthor::Client(task.origin())));
         let tried = executor.run_with_read_limit(now, work, replica, |executor, replica, meter| match work {
             Work::Watch { db, keys } => Ok(Attempt::Done(
                 watch::with_key_versions(
@@ -330,7 +330,7 @@ impl Leader {
             }
             Work::One(_) | Work::Block { .. } => self.evaluate(now, work, (io, meter), replica, executor),
         });
-        self.proposals.set_writer(None);
+        self.proposals.set_change_author(None);
         tried
     }
 
@@ -363,7 +363,7 @@ impl Leader {
         };
         executor.check_reply_memory(&outcome.reply)?;
         if let Some(ownership) = self.proposals.ownership() {
-            ownership.check_changes(&outcome.changes)?;
+            ownership.check_changes_in_range(&outcome.changes)?;
         }
         if self.concurrency.blocks_changes(&outcome.changes) && !planted!(replica, IgnoreLocks) {
             return Ok(Attempt::Locked);
@@ -427,12 +427,14 @@ fn read_dedup_record(
     proposals: &Proposals,
     replica: &Replica<impl Engine>,
 ) -> Result<Option<DedupRecord>, NodeError> {
-    let Some(origin) = task.dedup_origin().filter(|_| !planted!(replica, ForgetRequests)) else { return Ok(None) };
+    let Some(origin) = task.connection_to_deduplicate().filter(|_| !planted!(replica, ForgetRequests)) else {
+        return Ok(None);
+    };
     let read = |range| {
         let stored = proposals.view(task.io_mode(), replica).get(&request_record::key(range, origin))?;
         stored.map(|stored| DedupRecord::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
     };
-    let Some(source_range) = replica.state().descriptor().and_then(LocalDescriptor::inherited_records_source) else {
+    let Some(source_range) = replica.state().descriptor().and_then(LocalDescriptor::inherited_records_range_id) else {
         return read(replica.id());
     };
     Ok([read(replica.id())?, read(source_range)?].into_iter().flatten().max_by_key(DedupRecord::recency_key))

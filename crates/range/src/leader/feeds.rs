@@ -24,7 +24,7 @@ use crate::replica::Replica;
 /// Creates or renews the `KV.WATCH` change feeds that a validated transaction requests. The feeds miss no change after the transaction's
 /// timestamp, because validation has shown that their keys are unchanged since then. If the transaction fails, the feeds expire after an
 /// hour without readers.
-pub(super) fn renew_feeds(
+pub(super) fn create_or_renew_change_feeds(
     now: Now,
     part: &Part,
     proposals: &mut Proposals,
@@ -55,7 +55,7 @@ pub(super) fn renew_feeds(
 
 /// Tells a reader where the change feed for `prefix` ends: no acknowledged change has a higher version than the one returned. Also keeps
 /// the feed from expiring, by renewing it at most once every `FEED_RENEWAL_MS`.
-pub(super) fn last_feed_version(
+pub(super) fn renew_feed_and_report_version(
     now: Now,
     prefix: &Bytes,
     proposals: &mut Proposals,
@@ -93,7 +93,7 @@ pub(super) fn wait_for_feed(
     let token = context.scheduler.next_token();
     let wait =
         RemoteWait { keys: vec![key::named_like(prefix)], kind: WakeCondition::Feed, home: None, claim_interval: None };
-    concurrency.block_remote(context.now.mono, (context.now.mono, token), subject, wait);
+    concurrency.block_remote_client(context.now.mono, (context.now.mono, token), subject, wait);
     Ok(Response::Nothing)
 }
 
@@ -103,7 +103,7 @@ fn read_feed(prefix: &[u8], proposals: &Proposals, replica: &Replica<impl Engine
 
 /// Logs a change feed's record, with the current time as its last access.
 fn put_feed(now: Now, prefix: &[u8], feed: Feed, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
-    proposals.make_room_for_cleanup(replica);
+    proposals.propose_entry_if_half_full(replica);
     let value = Feed { asked_ms: proposals.next_command_timestamp(now, replica).ms(), ..feed }.encode();
     let key = local::feed_key(replica.id(), &feed::feed_key(prefix));
     proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);

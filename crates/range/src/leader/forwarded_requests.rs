@@ -26,8 +26,8 @@ use dstore_wire::{Batch, Now, Origin, Refused, Request, Routing, joining, plante
 
 use super::Leader;
 use super::proposals::Proposals;
-use super::steps::{Response, refusal};
-use crate::blocking::move_destination_key;
+use super::steps::{Response, refusal_response};
+use crate::blocking::blocking_move_destination;
 use crate::concurrency::{ConcurrencyManager, LockOwner};
 use crate::eval::view::IoMode;
 use crate::format::request_record::{self, DedupRecord};
@@ -86,7 +86,7 @@ impl ForwardedRequests {
     /// Returns a refusal if this range must not prepare a cross-range batch. That is the case if a forwarded request in the batch no longer
     /// has a valid ticket (permission to commit), or if the batch would use a key ahead of a client that is blocked on that key.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
-    pub(super) fn check_forwarded_requests(
+    pub(super) fn check_tickets_and_wait_order(
         &self,
         id: Id,
         part: &Part,
@@ -96,14 +96,14 @@ impl ForwardedRequests {
         if let Some(tickets) = self.invalid_tickets(part).filter(|_| !planted!(replica, IgnoreTickets)) {
             return Some(Response::Now(RefusalReason::Dismissed(tickets).into()));
         }
-        let awaited = keys_overtaking_waiters(id.node, part, concurrency);
+        let awaited = keys_owed_to_blocked_clients(id.node, part, concurrency);
         (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
-            .then(|| refusal(Some(RefusalReason::Observed(())), awaited))
+            .then(|| refusal_response(Some(RefusalReason::Observed(())), awaited))
     }
 
     /// Whether the leader should forward a request to the transaction coordinator, which runs it together with other requests for the same
     /// keys. Otherwise the request runs in this range, or waits here for locks.
-    pub(super) fn should_join_batch(
+    pub(super) fn should_join_cross_range_batch(
         &self,
         request: &Request,
         supports_forwarding: bool,
@@ -140,15 +140,15 @@ impl ForwardedRequests {
 
     fn issue_ticket(&mut self, now: Now, origin: Origin, token: Token) -> Ticket {
         self.tickets.insert(origin, (token, now.mono));
-        self.ticket(token)
+        self.commit_ticket_for(token)
     }
 
-    fn ticket(&self, token: Token) -> Ticket {
+    fn commit_ticket_for(&self, token: Token) -> Ticket {
         Ticket { term: self.term, number: token.0 }
     }
 
     fn is_ticket_valid(&self, origin: Origin, ticket: Ticket) -> bool {
-        self.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
+        self.tickets.get(&origin).is_some_and(|(token, _)| self.commit_ticket_for(*token) == ticket)
     }
 
     /// Revokes the ticket of the request that was forwarded for connection `origin`. This range then refuses to prepare any transaction
@@ -175,7 +175,7 @@ impl ForwardedRequests {
 
     /// Takes back a request that the transaction coordinator has not run, and revokes the coordinator's permission to commit it. Returns
     /// true if that permission was still valid, in which case this range may run the request itself.
-    pub(crate) fn reclaim_request(&mut self, Member { request, ticket }: &Member) -> bool {
+    pub(crate) fn take_back_unexecuted_request(&mut self, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_ticket_valid(request.origin, ticket));
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
@@ -211,7 +211,7 @@ impl Leader {
             None => {
                 let request = scheduler.parked_tasks(WaitReason::Key).get(&token)?.task.request.clone();
                 Some(Waiter {
-                    member: Member { request, ticket: Some(self.forwarded_requests.ticket(token)) },
+                    member: Member { request, ticket: Some(self.forwarded_requests.commit_ticket_for(token)) },
                     transaction: None,
                 })
             }
@@ -233,7 +233,7 @@ impl Leader {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
         let waits = |ticket: Ticket| {
-            ticket == self.forwarded_requests.ticket(Token(ticket.number))
+            ticket == self.forwarded_requests.commit_ticket_for(Token(ticket.number))
                 && scheduler.parked_tasks(WaitReason::Key).contains_key(&Token(ticket.number))
         };
         if !tickets().all(|(_, ticket)| waits(ticket)) {
@@ -251,13 +251,13 @@ impl Leader {
 /// Checks whether a client's writes use a key that a blocked cross-range command, such as BLMOVE, waits for at a transaction coordinator.
 /// Returns that key and the range that forwarded the blocked command. Sending the writes to that range lets one transaction both run them
 /// and serve the blocked command.
-pub(super) fn find_forwarded_blocked_key(
+pub(super) fn find_key_with_forwarded_waiter(
     batch: &Batch,
     own: RangeId,
     concurrency: &ConcurrencyManager,
     scheduler: &Scheduler,
 ) -> Option<(Bytes, RangeId)> {
-    if !concurrency.blocked_clients().has_forwarded() || !batch.writes() || !batch.may_join() {
+    if !concurrency.blocked_clients().has_forwarded_requests() || !batch.writes() || !batch.may_join() {
         return None;
     }
     // If the first client blocked on this key runs BLMOVE, its push could wake a forwarded request, so check its destination list too.
@@ -267,7 +267,7 @@ pub(super) fn find_forwarded_blocked_key(
             .get(&concurrency.blocked_clients().waiters_for_key(data_key).next()?)?;
         concurrency
             .blocked_clients()
-            .forwarding_range_of_key(&move_destination_key(first.task.batch())?)
+            .forwarding_range_of_key(&blocking_move_destination(first.task.batch())?)
             .filter(|home| *home == own)
     };
     batch.data_keys().find_map(|key| {
@@ -289,7 +289,7 @@ pub(super) fn owns_declared_script_keys(batch: &Batch, proposals: &Proposals) ->
 
 /// Returns the keys on which a cross-range transaction would jump the queue of blocked clients. `part` holds the transaction's reads and
 /// changes in this range, and `node` is its coordinator.
-fn keys_overtaking_waiters(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+fn keys_owed_to_blocked_clients(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node =
         |token| concurrency.blocked_clients().remote_wait(token).is_some_and(|(subject, ..)| subject.id.node == node);
     let is_forwarded_by_it = |token| {
@@ -313,7 +313,7 @@ pub(super) fn store_dedup_records(
         // Keep a newer record. The client gets its reply before this commit is logged, so its next request may have run already.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
         if stored.is_none_or(|stored| DedupRecord::first_sequence_number(&stored) < Some(*end)) {
-            proposals.make_room_for_cleanup(replica);
+            proposals.propose_entry_if_half_full(replica);
             proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);
         }
     }

@@ -43,7 +43,7 @@ impl GatewayTable {
     /// Returns the state to save with a client's writes when they are suspended. For a client of another node, the state holds that node's
     /// `GatewayEpoch`, so that the leader can later tell whether the node has restarted or reconnected meanwhile.
     pub(super) fn resume_state_for(&self, task: &Task) -> ResumeAction {
-        ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
+        ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_from_local_client()))
     }
 
     /// Records the `GatewayEpoch` that came with a request from `node`. Returns false if the request is stale, because the node has
@@ -107,8 +107,9 @@ pub(crate) fn delete_client_dedup_records(
     proposals: &mut Proposals,
     replica: &mut Replica<impl Engine>,
 ) -> Result<(), NodeError> {
-    proposals.make_room_for_cleanup(replica);
-    let ranges = [Some(replica.id()), replica.state().descriptor().and_then(LocalDescriptor::inherited_records_source)];
+    proposals.propose_entry_if_half_full(replica);
+    let ranges =
+        [Some(replica.id()), replica.state().descriptor().and_then(LocalDescriptor::inherited_records_range_id)];
     for key in
         origins.flat_map(|origin| ranges.into_iter().flatten().map(move |range| request_record::key(range, origin)))
     {
@@ -137,7 +138,7 @@ fn delete_dedup_records_before(
     }
     drop(cursor);
     let found = !keys.is_empty();
-    proposals.make_room_for_cleanup(replica);
+    proposals.propose_entry_if_half_full(replica);
     keys.into_iter().for_each(|key| proposals.append_internal_op(now, WriteOp::Delete { key }, replica));
     Ok(found)
 }

@@ -31,14 +31,14 @@ pub(super) struct IndexChecker {
 impl IndexChecker {
     /// Stores the progress of a background job that checked the search indexes, and any mismatch that the job found. Ignores a job that
     /// belongs to an earlier consistency check.
-    pub(super) fn store_step_result(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
+    pub(super) fn store_check_job_result(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
         if self.job.take_if(|job| *job == token).is_some() {
             self.check = Some(check);
             self.found.extend(found);
         }
     }
 
-    fn begin_step(&mut self, context: &mut Context<'_, impl Engine>) {
+    fn spawn_check_job(&mut self, context: &mut Context<'_, impl Engine>) {
         let (range, state) = (context.replica.id(), context.replica.state());
         let data = self.data.get_or_insert_with(|| state.engine().freeze(Caching::Pass).into()).clone();
         let (begun, span, settings) =
@@ -72,7 +72,7 @@ impl Leader {
             // The check's snapshot would keep the disk space of deleted keys from being freed.
             IndexVerdict::Skipped("a disk is nearly full")
         } else {
-            return checker.begin_step(context);
+            return checker.spawn_check_job(context);
         };
         if checker.found.is_empty() {
             tracing::info!("range {}: {verdict}", context.replica.id());

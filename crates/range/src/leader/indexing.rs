@@ -27,7 +27,7 @@ use crate::replica::Replica;
 
 /// Limits the I/O of one search indexing job to this multiple of the `portion_bytes_max` setting, so that a job takes about a tenth of a
 /// second.
-const READ_LIMITS_PER_INDEXING_JOB: u64 = 4;
+const INDEXING_IO_BUDGET_FACTOR: u64 = 4;
 /// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// An idle indexer with many sections is polled less often: each group of this many sections adds one `POLL_INTERVAL`.
@@ -100,7 +100,7 @@ impl IndexScheduler {
     ) {
         context.replica.counts_mut().sections_rebuilt += sections.len() as u64;
         for op in proposals.indexer.discard(sections) {
-            proposals.make_room_for_cleanup(context.replica);
+            proposals.propose_entry_if_half_full(context.replica);
             proposals.append_internal_op(context.now, op, context.replica);
         }
         proposals.propose_open_entry(context.replica);
@@ -108,7 +108,7 @@ impl IndexScheduler {
     }
 
     /// Logs the next writes of the indexer, in an entry of their own. False if the indexer has no writes to log.
-    fn log_next_chunk(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
+    fn log_next_index_writes(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
         let limits = &context.executor.settings().limits;
         let bytes_max = (limits.portion_bytes_max as usize).min(limits.entry_bytes_max / 4);
         let Some(first) = proposals.indexer.next_write() else { return false };
@@ -127,23 +127,25 @@ impl IndexScheduler {
     /// Starts a job that rereads the search index definitions if they may have changed, and returns whether a job was started. No job
     /// starts while the node's metadata is older than the range's, because that metadata could lack indexes that the range has already
     /// built.
-    fn maybe_reload_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
+    fn maybe_reload_index_definitions(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
         let (now, reads, state) = (context.now.mono, context.executor.metadata_reload_count(), context.replica.state());
         let is_due = !self.is_catalog_new
             && self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
             && state
                 .ownership()
-                .is_none_or(|ownership| context.executor.has_metadata_version(ownership.metadata_version()));
+                .is_none_or(|ownership| context.executor.has_metadata_version_at_least(ownership.metadata_version()));
         if is_due {
             self.is_catalog_new = true;
             let span = state.range_and_spans().span.clone();
             self.catalog = Some((reads, now + CATALOG_RELOAD_INTERVAL));
-            self.spawn(JobPurpose::Clients, context, move |view| Catalog::read(view, &span).map(JobOutput::Catalog));
+            self.spawn_indexing_job(JobPurpose::Clients, context, move |view| {
+                Catalog::read(view, &span).map(JobOutput::Catalog)
+            });
         }
         is_due
     }
 
-    fn begin_step(&mut self, indexer: &mut Indexer, context: &mut Context<'_, impl Engine>) {
+    fn start_next_indexing_step(&mut self, indexer: &mut Indexer, context: &mut Context<'_, impl Engine>) {
         let (now, settings) = (context.now.mono, context.executor.settings().clone());
         self.is_catalog_new = false;
         let Some(step) = indexer.next_step(now.since(Time::default()).as_millis() as u64) else {
@@ -156,16 +158,15 @@ impl IndexScheduler {
             IndexWork::Flush | IndexWork::Collect | IndexWork::Remove => JobPurpose::Clients,
             IndexWork::Fill | IndexWork::TakeOver | IndexWork::Merge => JobPurpose::Indexing,
         };
-        self.spawn(purpose, context, move |view| {
+        self.spawn_indexing_job(purpose, context, move |view| {
             let (limits, cache) = (&settings.limits, settings.state.segments.clone());
             Ok(JobOutput::Indexed(
-                step.run(view, READ_LIMITS_PER_INDEXING_JOB * limits.portion_bytes_max, &limits.commands, cache)?
-                    .into(),
+                step.run(view, INDEXING_IO_BUDGET_FACTOR * limits.portion_bytes_max, &limits.commands, cache)?.into(),
             ))
         });
     }
 
-    fn spawn(
+    fn spawn_indexing_job(
         &mut self,
         purpose: JobPurpose,
         context: &mut Context<'_, impl Engine>,
@@ -212,33 +213,37 @@ impl Leader {
         let waits = indexing.job.is_some()
             || context.now.mono < indexing.polls_at
             || state.applied().position.index < indexing.logged;
-        if waits || !serves || !may_hold_documents(context.replica) || !context.executor.supports_index_sections() {
+        if waits
+            || !serves
+            || !may_hold_documents(context.replica)
+            || !context.executor.supports_stored_search_indexes()
+        {
             return;
         }
         // A new leader may not know the key of a running split yet. It must keep the index data that was built for that split.
         let lacks_split_key = reshaper.split_key().is_none()
             && state.descriptor().is_some_and(|it| matches!(it.phase, Some(SplitMergePhase::Dividing(_))));
-        if indexing.log_next_chunk(proposals, context) || indexing.maybe_reload_catalog(context) {
+        if indexing.log_next_index_writes(proposals, context) || indexing.maybe_reload_index_definitions(context) {
             return;
         }
         if !lacks_split_key {
             proposals.indexer.set_split_key(reshaper.split_key());
             proposals.indexer.lay_out();
         }
-        if !indexing.log_next_chunk(proposals, context) {
-            indexing.begin_step(&mut proposals.indexer, context);
+        if !indexing.log_next_index_writes(proposals, context) {
+            indexing.start_next_indexing_step(&mut proposals.indexer, context);
         }
     }
 
     /// Whether a batch writes a key whose search index lags too far behind the writes.
     #[inline]
-    pub(super) fn index_lags_for(&self, batch: &Batch) -> bool {
+    pub(super) fn batch_writes_lagging_index(&self, batch: &Batch) -> bool {
         let indexer = &self.proposals.indexer;
         !indexer.is_empty() && batch.writes() && batch.data_keys().any(|key| indexer.is_outrun_at(&key))
     }
 
     /// Whether a transaction's Prepare writes a key whose search index lags too far behind the writes.
-    pub(crate) fn index_lags_for_prepare(&self, step: &Step) -> bool {
+    pub(crate) fn prepare_writes_lagging_index(&self, step: &Step) -> bool {
         let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
         !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
     }

@@ -14,7 +14,7 @@ use dstore_wire::Now;
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
-use super::steps::{CONFLICT_RESPONSE, Response, answer_output, refusal};
+use super::steps::{CONFLICT_RESPONSE, Response, answer_output, refusal_response};
 use super::{Leader, validation};
 use crate::blocking::{StillBlockedReason, WakeCondition};
 use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, WakeOutcome};
@@ -44,20 +44,21 @@ impl Leader {
             let locked = self.concurrency.locks_of(owner);
             locks.reads.keys().filter(move |key| locked.is_some_and(|it| it.reads.has(key))).cloned()
         };
-        let blocker = self.concurrency.blocker(&locks);
+        let blocker = self.concurrency.long_lived_blocker(&locks);
         match blocker {
             Some(Blocker::InDoubt(id)) => {
-                return refusal(self.participant.in_doubt_refusal(id), keys_of(LockOwner::Prepared(id)));
+                return refusal_response(self.participant.in_doubt_refusal(id), keys_of(LockOwner::Prepared(id)));
             }
             Some(Blocker::LongWork(owner)) if request.is_for_batch => {
-                return refusal(Some(RefusalReason::Stalled(subject.range.0)), keys_of(owner));
+                return refusal_response(Some(RefusalReason::Stalled(subject.range.0)), keys_of(owner));
             }
             Some(Blocker::LongWork(_)) | None => {}
         }
         if request.invites && subject.id.node == context.replica.raft().id() {
             self.forwarded_requests.set_joinable_batch(subject.id);
         }
-        let tells_wait = blocker.is_some() || (request.is_parallel && self.concurrency.waits_for_holder(&locks));
+        let tells_wait =
+            blocker.is_some() || (request.is_parallel && self.concurrency.is_behind_unreplicated_lock(&locks));
         let writes_wait = || {
             context
                 .scheduler
@@ -112,7 +113,7 @@ fn grant_lock(
     // A metadata change that gets stuck blocks all later ones. So first prove that this range has a quorum, by making the coordinator wait
     // until a new log entry commits.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
-        proposals.log_timestamp(now, replica);
+        proposals.ensure_timestamp_is_logged(now, replica);
         proposals.next_command_timestamp(now, replica)
     });
     let needs = concurrency.grant(subject.id, locks, replica.state().applied().stamp, new_entry);
@@ -171,7 +172,7 @@ pub(super) fn register_blocked_client(
     let token = context.scheduler.next_token();
     let claim_interval = wait.claim_interval_ms.map(|ms| Duration::from_millis(ms.max(1).into()));
     let remote = RemoteWait { keys: wait.keys.clone(), kind, claim_interval, home: wait.home.map(RangeId) };
-    concurrency.block_remote(context.now.mono, (arrived, token), subject, remote);
+    concurrency.block_remote_client(context.now.mono, (arrived, token), subject, remote);
     for key in wait.keys.iter().filter(|_| is_unchecked) {
         // Wake the client if the key may exist. A prepared write to the key wakes it later, on commit.
         if !matches!(proposals.view(IoMode::NonBlocking, context.replica).get(key), Ok(None)) {
@@ -212,7 +213,7 @@ pub(super) fn wake_client_at_coordinator(
         } else {
             StillBlockedReason::NothingForItself
         }));
-    } else if !concurrency.try_wake_remote(token, &locks) {
+    } else if !concurrency.try_wake_remote_client(token, &locks) {
         return Ok(WakeOutcome::Locked);
     }
     let granted = Verdict::Granted(grant_lock(context.now, subject, locks, proposals, concurrency, context.replica));

@@ -39,8 +39,8 @@ use crate::eval::refusals::{READ_KEYS_EXPIRE_TOO_FAST, rejection_reply};
 use crate::eval::staged::StagedValues;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{
-    BackgroundEvaluation, CancelOnDrop, Evaluator, encode_large_item_replies, finalize_script_calls, limit_error,
-    snapshot_for, to_item_result, unlimited_meter,
+    BackgroundEvaluation, CancelOnDrop, Evaluator, encode_large_item_replies, finalize_script_calls,
+    limit_exceeded_message, take_snapshot_for, to_item_result, unlimited_meter,
 };
 use crate::executor::Executor;
 use crate::job::{BackgroundWriteResult, JobOutput, Token};
@@ -56,7 +56,7 @@ const BACKGROUND_WRITE_ATTEMPTS_MAX: u32 = 8;
 
 /// How long the leader keeps a partly logged large value, as a multiple of the request timeout. The value is garbage collected if neither
 /// its next chunk nor its commit follows in that time.
-const STAGED_VALUE_TTL_IN_TIMEOUTS: u32 = 2;
+const STAGED_VALUE_TIMEOUT_FACTOR: u32 = 2;
 
 /// The queue of write commands that are too slow for the event loop. They run on a background thread, one at a time.
 #[derive(Default)]
@@ -117,12 +117,12 @@ impl BackgroundWrites {
         executor: &Executor,
         scheduler: &mut Scheduler,
     ) {
-        let (batch, claim) = (task.request.batch.clone(), executor.pool().replies.claim());
+        let (batch, claim) = (task.request.batch.clone(), executor.node_resources().replies.claim());
         let token = scheduler.park(now, task, WaitReason::LongWrite, resume);
         self.queue.push_back(BackgroundWrite { token, batch, claim, tries: 0, has_met_lock: false });
     }
 
-    pub(super) fn first_token(&self) -> Option<Token> {
+    pub(super) fn oldest_write_token(&self) -> Option<Token> {
         self.queue.front().map(|write| write.token)
     }
 
@@ -142,7 +142,7 @@ impl BackgroundWrites {
         concurrency: &mut ConcurrencyManager,
         scheduler: &mut Scheduler,
     ) -> Task {
-        if self.first_token() == Some(token) {
+        if self.oldest_write_token() == Some(token) {
             self.phase = Phase::Idle;
             concurrency.unlock(LockHolder::LongWrite(token));
         }
@@ -170,7 +170,7 @@ impl BackgroundWrites {
             self.queue.make_contiguous()[..=next].rotate_right(1);
             proposals.propose_open_entry(context.replica);
             self.since = context.replica.state().last_timestamp();
-            concurrency.pin_history(self.since);
+            concurrency.pin_key_change_history(self.since);
             self.phase = Phase::Draining(context.replica.state().last_index());
         }
         if let Phase::Staging(written, _) = &mut self.phase
@@ -244,7 +244,7 @@ impl BackgroundWrites {
         #[cfg(feature = "planted")]
         super::planted::report_script_killed(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
         let Some(Outcome { versions_used, .. }) = written.outcome else {
-            return Ok(refusal_step(limit_error(&write.batch.items[0].work)));
+            return Ok(refusal_step(limit_exceeded_message(&write.batch.items[0].work)));
         };
         // Propose the open entry first, so that this write gets an empty log entry with a later timestamp.
         proposals.propose_open_entry(context.replica);
@@ -265,11 +265,11 @@ impl BackgroundWrites {
             changes.clear();
         }
         let mut portion = Outcome { changes, versions_used, ..Outcome::unchanged(Reply::Null) };
-        proposals.append_evaluated(context.now, &mut portion, *stamp, concurrency, context.replica)?;
+        proposals.append_background_write(context.now, &mut portion, *stamp, concurrency, context.replica)?;
         if matches!(portion.reply, Reply::Error(_)) {
             return Ok(Step::Refuse(Done::Reply(portion.reply)));
         }
-        let timeout = STAGED_VALUE_TTL_IN_TIMEOUTS * context.executor.settings().limits.request_timeout;
+        let timeout = STAGED_VALUE_TIMEOUT_FACTOR * context.executor.settings().limits.request_timeout;
         for op in staged.postpone_cleanup(context.replica.id(), next_ms, timeout) {
             proposals.append_internal_op(context.now, op, context.replica);
         }
@@ -288,12 +288,13 @@ impl BackgroundWrites {
         let mut task = self.remove_and_unlock(self.queue[0].token, concurrency, context.scheduler);
         let BackgroundWriteResult { outcome, staged, script_calls, stamp, cursors, .. } = written;
         let (mut outcome, state) = (outcome.expect("it is validated"), context.replica.state());
-        context.executor.cursors().join(cursors);
+        context.executor.scan_cursors_mut().join(cursors);
         concurrency.record_late_changes(&outcome.changes, stamp, state.last_timestamp(), state.applied().stamp);
-        proposals.set_writer(Some(ChangeAuthor::Client(task.origin())));
-        let has_changed = proposals.append_evaluated(context.now, &mut outcome, stamp, concurrency, context.replica)?;
-        proposals.set_writer(None);
-        for op in staged.cancel_cleanup_ops().filter(|_| has_changed) {
+        proposals.set_change_author(Some(ChangeAuthor::Client(task.origin())));
+        let has_changed =
+            proposals.append_background_write(context.now, &mut outcome, stamp, concurrency, context.replica)?;
+        proposals.set_change_author(None);
+        for op in staged.ops_to_cancel_cleanup().filter(|_| has_changed) {
             proposals.append_internal_op(context.now, op, context.replica);
         }
         let mut done = to_item_result(&task.batch().items[0].work, outcome.reply);
@@ -301,8 +302,8 @@ impl BackgroundWrites {
         if StillBlockedReason::from_result(&task.batch().items[0].work, &done, false).is_some() {
             waking::block_client(task, timeout_reply(&done), proposals, concurrency, context);
         } else {
-            proposals.tag_messages_with_cause(&task, 0);
-            proposals.answer_first_item(task, (done, has_changed), context);
+            proposals.link_pubsub_to_command(&task, 0);
+            proposals.answer_first_batch_item(task, (done, has_changed), context);
         }
         Ok(())
     }
@@ -318,13 +319,14 @@ impl BackgroundWrite {
         let batch = super::planted::suppress_script_kill(replica.planted, batch);
         let (long, pool) = (
             BackgroundEvaluation::new(work, self.claim.clone(), &handle).with_write_command_read_limit(),
-            executor.pool().clone(),
+            executor.node_resources().clone(),
         );
         let (range, settings, now_ms) =
             (replica.id(), executor.settings().clone(), replica.corrected_wall_clock_ms(*now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
-        let (data, ownership) = (snapshot_for(work, replica.state().engine()), replica.state().ownership().cloned());
-        let mut cursors = executor.cursors().branch(&work.cursors());
+        let (data, ownership) =
+            (take_snapshot_for(work, replica.state().engine()), replica.state().ownership().cloned());
+        let mut cursors = executor.scan_cursors_mut().branch(&work.cursors());
         scheduler.spawn_job(range, self.token, move || {
             let (limits, item, claim) = (&settings.limits, &batch.items[0], long.memory_reservation());
             let memory = long.new_memory_budget(pool, limits);
@@ -336,7 +338,8 @@ impl BackgroundWrite {
             let ((result, read), script_calls) = long.run_metered(limits, Some(&memory), || true, evaluate);
             let expires_at_ms = read.earliest_expiry_ms();
             let (mut locks, mut staged) = (Locks::shared(read.into_keys()), StagedValues::default());
-            let are_foreign = |changes: &[Change]| ownership.iter().any(|own| own.check_changes(changes).is_err());
+            let are_foreign =
+                |changes: &[Change]| ownership.iter().any(|own| own.check_changes_in_range(changes).is_err());
             let outcome = match result {
                 Ok((outcome, new)) if are_foreign(&outcome.changes) || are_foreign(&new.changes) => {
                     return Ok(JobOutput::Refused(Refused::WrongRange));
@@ -391,10 +394,10 @@ impl BackgroundWrite {
             // The commit takes no locks, but must respect those of others. As an exception, a write that held a lock may change keys that
             // are reserved for woken clients.
             let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.blocks_changes(&outcome.changes));
-            (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
+            (!is_forbidden || (was_locked && concurrency.may_lock_without_waiting(locks, was_locked)))
                 && !proposals.ownership().is_some_and(|own| own.locked_keys().meets(&locks.reads))
         } else {
-            concurrency.may_lock(locks, was_locked)
+            concurrency.may_lock_without_waiting(locks, was_locked)
         };
         self.has_met_lock |= !is_free;
         is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
@@ -427,7 +430,7 @@ impl BackgroundWrite {
             .request_background_write_lock(self.token, self.locks_for_retry(Locks { reads, writes: locks.writes }));
         if let LockStatus::Waiting(_) = concurrency.lock_status(LockHolder::LongWrite(self.token)) {
             // Release the reserved memory, which requests ahead in the lock queue may need.
-            self.claim = executor.pool().replies.claim();
+            self.claim = executor.node_resources().replies.claim();
         }
         Step::Wait
     }

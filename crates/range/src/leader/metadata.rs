@@ -17,7 +17,7 @@ pub(super) fn catch_up_metadata(
     let Some(own) = proposals.ownership().filter(|it| !it.descriptor().is_frozen_for_merge()) else {
         return Ok(());
     };
-    context.executor.load_metadata(context.executor.pool().latest_metadata_version(), context.replica)?;
+    context.executor.load_metadata(context.executor.node_resources().latest_metadata_version(), context.replica)?;
     // Skip the range that stores the metadata if a change is in progress: its version must be written together with the changed records.
     let lacks_records = context.replica.id() == METADATA_RANGE && own.is_metadata_changing();
     if own.metadata_version() < context.executor.metadata_version() && !lacks_records {
@@ -25,7 +25,7 @@ pub(super) fn catch_up_metadata(
             local::library_version_key(context.replica.id()),
             local::encode_count(context.executor.metadata_version()),
         );
-        proposals.make_room_for_cleanup(context.replica);
+        proposals.propose_entry_if_half_full(context.replica);
         proposals.append_internal_op(context.now, WriteOp::Put { key, value }, context.replica);
     }
     Ok(())

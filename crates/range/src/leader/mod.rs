@@ -100,14 +100,14 @@ impl Leader {
         replica: &Replica<impl Engine>,
         executor: &Executor,
     ) -> Result<Leader, NodeError> {
-        let pool = executor.pool();
+        let pool = executor.node_resources();
         let mut proposals = Proposals::new(term, executor.settings().limits.entry_bytes_max, pool.replies.clone());
         if !planted!(replica, ForgetFeeds) {
             proposals.reload_feeds(replica)?;
         }
         *proposals.sizes_mut() = DatabaseSizes::read(replica)?;
         proposals.indexer = indexing::load_indexer(replica)?;
-        let history = unsplit::track_ownership(&mut proposals, replica);
+        let history = unsplit::track_owned_key_span(&mut proposals, replica);
         let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), term)
             .with_creation_times(replica.state().key_creation_times().cloned());
         let (mut concurrency, mut participant) =
@@ -129,7 +129,7 @@ impl Leader {
             reshaper: SplitMergeDriver::new(now, replica),
             check: None,
             index_checker: None,
-            _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
+            _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.register_leader()),
         })
     }
 
@@ -142,7 +142,7 @@ impl Leader {
     /// Whether the leader may execute commands. False during a leadership transfer, while paused for a split or merge, and once Raft
     /// knows that the term is over.
     pub(crate) fn is_serving(&self, replica: &Replica<impl Engine>) -> bool {
-        replica.is_leader_in_term(self.proposals.term()) && !self.reshaper.is_paused()
+        replica.can_propose_in_term(self.proposals.term()) && !self.reshaper.is_paused()
     }
 
     pub(crate) fn proposals(&self) -> &Proposals {
@@ -154,7 +154,7 @@ impl Leader {
     }
 
     pub(crate) fn absent_keys(&self) -> &AbsentKeyVersions {
-        self.concurrency.absent_keys()
+        self.concurrency.absent_key_versions()
     }
 
     pub(crate) fn concurrency_mut(&mut self) -> &mut ConcurrencyManager {
@@ -175,8 +175,8 @@ impl Leader {
 
     /// Handles a lost connection to a node: its forwarded requests may no longer commit, and it needs the access
     /// statistics again.
-    pub(crate) fn peer_lost(&mut self, peer: NodeId) {
-        self.access_stats_sync.peer_lost(peer);
+    pub(crate) fn handle_peer_lost(&mut self, peer: NodeId) {
+        self.access_stats_sync.handle_peer_disconnected(peer);
         self.forwarded_requests.revoke_node_tickets(peer);
     }
 
@@ -283,12 +283,12 @@ impl Leader {
 
     /// Ends an event loop iteration: sends the results of applied entries, and advances background writes and jobs. Returns true if the
     /// leader can continue without waiting, because locks were released or blocked clients can be woken.
-    pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
+    pub(crate) fn end_loop_iteration(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
         self.maintain_size_counter(context)?;
         self.proposals.results().record_commit_waits(context.now.mono, context.replica);
         self.proposals.send_applied_results(context.replica, context.scheduler);
-        self.participant.send_applied_answers(context.now.mono, context.replica, context.scheduler);
-        if self.long_writes.first_token().is_some() && self.is_serving(context.replica) {
+        self.participant.send_answers_once_applied(context.now.mono, context.replica, context.scheduler);
+        if self.long_writes.oldest_write_token().is_some() && self.is_serving(context.replica) {
             let step = self.long_writes.poll(&mut self.proposals, &mut self.concurrency, context)?;
             self.step_background_write(step, context)?;
         }
@@ -296,7 +296,7 @@ impl Leader {
         if self.index_checker.is_some() {
             self.check_indexes(context);
         }
-        if self.reshaper.is_busy() {
+        if self.reshaper.is_splitting_or_merging() {
             self.step_split_or_merge(context)?;
         }
         // A read may have just started a new log entry. Make sure that the next event loop iteration gives that entry a fresh timestamp.
@@ -307,9 +307,10 @@ impl Leader {
     /// Whether the leader has left work for the next event loop iteration. This is the case if blocked clients remain to be woken after
     /// this iteration's wakeup budget ran out, or if a split or merge can take another step.
     pub(crate) fn has_deferred_work(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
-        let wakes =
-            self.concurrency.blocked_clients().has_ready_keys() && executor.pool().turn.is_wakeup_budget_spent();
-        (wakes && self.is_serving(replica)) || (self.reshaper.is_busy() && self.reshaper.has_more_work())
+        let wakes = self.concurrency.blocked_clients().has_ready_keys()
+            && executor.node_resources().turn.is_wakeup_budget_spent();
+        (wakes && self.is_serving(replica))
+            || (self.reshaper.is_splitting_or_merging() && self.reshaper.has_more_work())
     }
 
     pub(crate) fn waits_for_memory(&self) -> bool {
@@ -329,8 +330,8 @@ impl Leader {
         suspends_sweeps: bool,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        context.replica.raft_mut().set_log_cache_bytes_max(context.executor.pool().log_cache.share_bytes());
-        let in_doubt = self.participant.report_overdue(context.now.mono, context.scheduler);
+        context.replica.raft_mut().set_log_cache_bytes_max(context.executor.node_resources().log_cache.share_bytes());
+        let in_doubt = self.participant.request_overdue_txn_recovery(context.now.mono, context.scheduler);
         self.concurrency.handle_timeout(
             context.now.mono,
             context.executor.settings().limits.election_timeout,
@@ -347,11 +348,11 @@ impl Leader {
             && let Some(is_sweeping) =
                 self.sweeper.sweep_expired_keys(&mut self.proposals, &mut self.concurrency, context)?
         {
-            self.proposals.make_room_for_cleanup(context.replica);
+            self.proposals.propose_entry_if_half_full(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
             // The expiry sweep skips records that a background write has locked. Eviction must not count such records as deleted.
             if !self.concurrency.is_locked_by_background_write() {
-                self.eviction.record_sweep(context.now.mono, is_sweeping);
+                self.eviction.record_expiry_sweep(context.now.mono, is_sweeping);
             }
             self.access_stats_sync.start_next_scan(context);
             if has_more || is_sweeping {
@@ -373,11 +374,11 @@ impl Leader {
         read: JobOutput,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        self.concurrency.blocked_clients_mut().prefetches().mark_finished(token);
-        self.eviction.prefetch_ended(token);
-        self.sweeper.prefetch_ended(token);
-        self.reshaper.prefetch_ended(token);
-        let is_long_write = self.long_writes.first_token() == Some(token);
+        self.concurrency.blocked_clients_mut().prefetch_state_mut().mark_finished(token);
+        self.eviction.mark_prefetch_finished(token);
+        self.sweeper.handle_prefetch_finished(token);
+        self.reshaper.handle_prefetch_finished(token);
+        let is_long_write = self.long_writes.oldest_write_token() == Some(token);
         match read {
             JobOutput::KeyStats(tally) => self.proposals.sizes_mut().add_snapshot_counts(token, *tally),
             JobOutput::EvictionSample(sampled) => self.eviction.store_scan_result(context.now.mono, token, *sampled),
@@ -386,10 +387,10 @@ impl Leader {
             }
             JobOutput::IndexChecked(checked) => {
                 if let Some(checker) = &mut self.index_checker {
-                    checker.store_step_result(token, *checked);
+                    checker.store_check_job_result(token, *checked);
                 }
             }
-            JobOutput::Uses(known, next) => self.access_stats_sync.send(token, (known, next), context),
+            JobOutput::Uses(known, next) => self.access_stats_sync.send_scanned_stats(token, (known, next), context),
             JobOutput::Refused(why) if is_long_write => self.step_background_write(Step::Return(why), context)?,
             JobOutput::Written(written) if is_long_write => {
                 self.step_background_write(Step::Validate(written), context)?
@@ -405,7 +406,7 @@ impl Leader {
 
     /// Advances the background write at the head of the queue, starting with `step`, until the write ends or must wait.
     fn step_background_write(&mut self, step: Step, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
-        let Some(token) = self.long_writes.first_token() else { return Ok(()) };
+        let Some(token) = self.long_writes.oldest_write_token() else { return Ok(()) };
         match step {
             Step::Wait => {}
             Step::Validate(written) => {
@@ -422,12 +423,12 @@ impl Leader {
             }
             Step::Commit(written) => {
                 // Rewind the expiry sweep: the write may have set expiry times in the past.
-                self.sweeper.rewind(written.stamp.ms());
+                self.sweeper.rewind_expiry_cursor(written.stamp.ms());
                 self.long_writes.commit(*written, &mut self.proposals, &mut self.concurrency, context)?;
             }
             Step::Refuse(done) => {
                 let task = self.long_writes.remove_and_unlock(token, &mut self.concurrency, context.scheduler);
-                self.proposals.answer_first_item(task, (done, false), context);
+                self.proposals.answer_first_batch_item(task, (done, false), context);
             }
             Step::Return(why) => {
                 let task = self.long_writes.remove_and_unlock(token, &mut self.concurrency, context.scheduler);

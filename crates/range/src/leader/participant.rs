@@ -94,7 +94,7 @@ impl ParticipantState {
 
     /// Takes over from `before` the highest transaction id that this leader has voted on for each coordinator. These ids must last for the
     /// whole term, even when a split or merge rebuilds the leader's state.
-    pub(super) fn keep_vote_floors(&mut self, before: ParticipantState) {
+    pub(super) fn inherit_highest_voted_txn_ids(&mut self, before: ParticipantState) {
         self.vote_floors = before.vote_floors;
     }
 
@@ -170,7 +170,7 @@ impl ParticipantState {
     }
 
     /// Removes and returns a transaction's record, if its state matches `is_committed`.
-    fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
+    fn take_record(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
         self.with_forwarded.retain(|with_forwarded| *with_forwarded != id);
         self.records.remove(&id).map(|(record, _)| record)
@@ -181,14 +181,14 @@ impl ParticipantState {
         prepared.map(|(id, (record, overdue_at))| PreparedPart { id: *id, part: &record.part, overdue_at: *overdue_at })
     }
 
-    fn is_above_vote_floor(&self, id: Id) -> bool {
+    fn is_newer_than_voted_txns(&self, id: Id) -> bool {
         self.vote_floors.get(&id.node).map_or(self.vote_floors.len() < TRACKED_COORDINATORS_MAX, |floor| *floor < id)
     }
 
     /// Records that this leader has voted on transaction `id`. Returns true if it had not yet voted on this transaction, or on a later one
     /// from the same coordinator.
-    pub(super) fn raise_vote_floor(&mut self, id: Id) -> bool {
-        let is_first = self.is_above_vote_floor(id);
+    pub(super) fn raise_highest_voted_txn_id(&mut self, id: Id) -> bool {
+        let is_first = self.is_newer_than_voted_txns(id);
         if is_first {
             self.vote_floors.insert(id.node, id);
         }
@@ -196,7 +196,7 @@ impl ParticipantState {
     }
 
     /// Asks the node to recover the transactions that are overdue. Returns those in doubt: prepared, but not committed.
-    pub(super) fn report_overdue(&self, now: Time, scheduler: &mut Scheduler) -> Vec<Id> {
+    pub(super) fn request_overdue_txn_recovery(&self, now: Time, scheduler: &mut Scheduler) -> Vec<Id> {
         let mut in_doubt = Vec::new();
         for (&id, (Record { part, is_committed, .. }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
             in_doubt.extend((!is_committed).then_some(id));
@@ -228,7 +228,7 @@ impl ParticipantState {
 
     /// Sends transaction coordinators the responses that were held back until their log entries were applied.
     #[inline]
-    pub(super) fn send_applied_answers(
+    pub(super) fn send_answers_once_applied(
         &mut self,
         now: Time,
         replica: &Replica<impl Engine>,
@@ -247,7 +247,7 @@ impl ParticipantState {
 
     #[inline]
     pub(super) fn is_task_prepared(&self, task: &Task) -> bool {
-        task.dedup_origin().is_some_and(|origin| self.has_forwarded_request(origin, task.batch().first))
+        task.connection_to_deduplicate().is_some_and(|origin| self.has_forwarded_request(origin, task.batch().first))
     }
 
     /// Whether this range may have voted on transaction `id` and then deleted its record of the vote. Voting No now could contradict that
@@ -261,7 +261,7 @@ impl ParticipantState {
         proposals: &Proposals,
         replica: &Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
-        let is_first_vote = matches!(action, Action::Prepare(_)) && self.is_above_vote_floor(id);
+        let is_first_vote = matches!(action, Action::Prepare(_)) && self.is_newer_than_voted_txns(id);
         if from != id.node || is_first_vote || self.has_record(id) {
             return Ok(false);
         }
@@ -296,7 +296,7 @@ impl ParticipantState {
         proposals: &mut Proposals,
         replica: &Replica<impl Engine>,
     ) {
-        proposals.log_timestamp(now, replica);
+        proposals.ensure_timestamp_is_logged(now, replica);
         let answer = Box::new(Answer::new(subject, verdict));
         let held =
             DeferredAnswer { stamp: proposals.next_command_timestamp(now, replica), since: now.mono, to, answer };
@@ -306,7 +306,7 @@ impl ParticipantState {
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     pub(super) fn handle_recovery_probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
         if !planted!(replica, PrepareBehindFence) {
-            self.raise_vote_floor(id);
+            self.raise_highest_voted_txn_id(id);
         }
         Response::AfterCommit(if self.has_record(id) { Verdict::YES } else { Verdict::CONFLICT })
     }
@@ -341,28 +341,34 @@ impl ParticipantState {
     ) -> Response {
         let Some(record) = self.get(id) else { return self.handle_recovery_probe(id, context.replica) };
         if !record.is_confirmed
-            && let Some(record) = self.take(id, false)
+            && let Some(record) = self.take_record(id, false)
         {
             if proposals.open_entry_bytes() + record.encoded_len()
                 > BATCHED_LOG_ENTRY_BYTES_MAX.min(context.executor.settings().limits.entry_bytes_max)
             {
                 proposals.propose_open_entry(context.replica);
             }
-            self.log_record(context.now, id, Some(Record { is_confirmed: true, ..record }), proposals, context.replica);
+            self.log_transaction_record(
+                context.now,
+                id,
+                Some(Record { is_confirmed: true, ..record }),
+                proposals,
+                context.replica,
+            );
         }
         Response::AfterCommit(Verdict::Confirmed(()))
     }
 
-    pub(super) fn delete_record(
+    pub(super) fn delete_transaction_record(
         &mut self,
         now: Now,
         id: Id,
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
     ) -> Response {
-        if self.take(id, true).is_some() {
-            proposals.make_room_for_cleanup(replica);
-            self.log_record(now, id, None, proposals, replica);
+        if self.take_record(id, true).is_some() {
+            proposals.propose_entry_if_half_full(replica);
+            self.log_transaction_record(now, id, None, proposals, replica);
         }
         Response::Receipt(Verdict::Forgotten(()))
     }
@@ -376,12 +382,12 @@ impl ParticipantState {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
-        self.raise_vote_floor(id);
-        let Some(record) = self.take(id, false) else {
+        self.raise_highest_voted_txn_id(id);
+        let Some(record) = self.take_record(id, false) else {
             return Ok(Response::Receipt(Verdict::Finished(())));
         };
-        proposals.make_room_for_cleanup(context.replica);
-        concurrency.set_committing_batch(record.part.assumptions.is_batch.then_some(id));
+        proposals.propose_entry_if_half_full(context.replica);
+        concurrency.attribute_writes_to_batch(record.part.assumptions.is_batch.then_some(id));
         let bytes_max = context.executor.settings().limits.entry_bytes_max;
         let drops_changes =
             !commits || (planted!(context.replica, FinishOnlyBatches) && !record.part.assumptions.is_batch);
@@ -394,7 +400,7 @@ impl ParticipantState {
                 concurrency,
                 context.replica,
             )?;
-        concurrency.set_committing_batch(None);
+        concurrency.attribute_writes_to_batch(None);
         if !is_written {
             tracing::warn!(
                 "range {}: the keys of transaction {id} stay locked, because a member is too long for a log entry; \
@@ -407,7 +413,7 @@ impl ParticipantState {
         let part = record.part;
         concurrency.release_prepared(id);
         if commits {
-            proposals.attribute_writes(&part.writers, context.replica);
+            proposals.attribute_writes_to_clients(&part.writers, context.replica);
             forwarded_requests::store_dedup_records(context.now, &part.forwarded_requests, proposals, context.replica)?;
             let view = proposals.view(IoMode::Blocking, context.replica);
             let op = transaction_record::atomicity_checksum_op(context.replica.id(), id, &part.participants, &view)?;
@@ -415,7 +421,7 @@ impl ParticipantState {
         }
         let left = Part { participants: part.participants, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(context.replica, ForgetAtFinish);
-        self.log_record(
+        self.log_transaction_record(
             context.now,
             id,
             keeps_record.then_some(Record { part: left, is_committed: true, is_confirmed: false }),
@@ -440,7 +446,7 @@ impl ParticipantState {
     }
 
     /// Logs a transaction's record, or its deletion.
-    pub(super) fn log_record(
+    pub(super) fn log_transaction_record(
         &mut self,
         now: Now,
         id: Id,

@@ -13,8 +13,10 @@ pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &m
     match bug {
         Planted::SweepLiving | Planted::SweepMembers => {
             let of_strings = bug == Planted::SweepLiving;
-            let wrong =
-                effects.iter().filter_map(|op| orphan_live_records(range, stamp, op, of_strings)).collect::<Vec<_>>();
+            let wrong = effects
+                .iter()
+                .filter_map(|op| schedule_gc_of_live_records(range, stamp, op, of_strings))
+                .collect::<Vec<_>>();
             effects.extend(wrong);
         }
         Planted::LoseMembers | Planted::ForgetDetachedPages => {
@@ -61,7 +63,7 @@ fn collection_table_of(key: &[u8]) -> Option<u8> {
 }
 
 /// An injected bug: a write that schedules the live chunks of a string, or members of a collection, for garbage collection.
-fn orphan_live_records(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
+fn schedule_gc_of_live_records(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
     let WriteOp::Put { key, value } = op else { return None };
     let head = decode_key_head(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
     let living = head.sub_records().filter(|_| head.generation != Some(head.version))?;

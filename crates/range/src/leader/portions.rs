@@ -45,18 +45,18 @@ use crate::replica::validator::TIMESTAMP_MAX;
 
 /// Returns a builder of the garbage collection records for large values that a transaction logs ahead of its Prepare. These records free
 /// the values if the transaction never commits. They are due at the transaction's own timestamp, with no grace period.
-fn orphan_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanCleanup {
+fn staged_value_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanCleanup {
     OrphanCleanup { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
 /// Returns the operations that cancel the garbage collection of the large values in `changes`. A transaction logs such values in advance,
 /// and marks them as garbage in case it never commits. The caller must log these operations together with `changes`.
-pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
+pub(super) fn cancel_staged_value_gc_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
         .iter()
         .filter_map(|wire| referenced_new_value_prefix(&wire.to_change()?, Stamp::from_u64(part.assumptions.stamp)));
-    names.map(|name| orphan_cleanup(range, &part.assumptions).cancel_op(&name)).collect()
+    names.map(|name| staged_value_cleanup(range, &part.assumptions).to_cancelling_write_op(&name)).collect()
 }
 
 /// Checks whether this range has out-of-space restrictions that the transaction did not know of when it ran. If so, returns all
@@ -107,7 +107,7 @@ pub(super) fn commit_bytes_upper_bound(
         return Ok(None);
     };
     let (view, mut effects) =
-        (proposals.view(IoMode::Blocking, replica), cancel_cleanup_ops(replica.id(), part, &part.changes));
+        (proposals.view(IoMode::Blocking, replica), cancel_staged_value_gc_ops(replica.id(), part, &part.changes));
     // Leave room for updating the range's size and key counts. Even a count that would now drop to zero may need a value at commit time.
     let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
@@ -143,8 +143,10 @@ pub(super) fn stage_chunk(
     if let Some(quota_state) = stricter_quota_state(assumptions, portion.has_begun, context.executor) {
         return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
     }
-    let filed: Vec<_> =
-        names.iter().map(|name| orphan_cleanup(context.replica.id(), assumptions).schedule_op(name)).collect();
+    let filed: Vec<_> = names
+        .iter()
+        .map(|name| staged_value_cleanup(context.replica.id(), assumptions).to_scheduling_write_op(name))
+        .collect();
     let bytes = changes.iter().map(encoded_change_bytes).chain(filed.iter().map(entry::encoded_len)).sum::<usize>();
     if bytes > context.executor.settings().limits.entry_bytes_max {
         return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
@@ -157,7 +159,7 @@ pub(super) fn stage_chunk(
     }
     mark!(PortionStaged);
     filed.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
-    sweeper.rewind(Stamp::from_u64(assumptions.stamp).ms());
+    sweeper.rewind_expiry_cursor(Stamp::from_u64(assumptions.stamp).ms());
     concurrency.record_logged_chunk(context.now.mono, lock_id);
     Ok(Response::AfterCommit(Verdict::Staged(logged + 1)))
 }
@@ -214,15 +216,15 @@ pub(super) fn log_committed_changes(
             reread_previous_heads(&mut changes, &proposals.view(IoMode::Blocking, replica))?;
         }
         let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
-        proposals.set_prepared_versions(Some(versions.clone()));
+        proposals.set_reserved_feed_versions(Some(versions.clone()));
         let appended = proposals.append(now, &mut outcome, IoMode::Blocking, concurrency, replica);
-        proposals.set_prepared_versions(None);
+        proposals.set_reserved_feed_versions(None);
         match (appended?, outcome.reply == Reply::OK) {
             (None, _) => _ = proposals.propose_open_entry(replica),
             (Some(_), false) if portion.len() == 1 => return Ok(false),
             (Some(_), false) => count_max = portion.len() / 2,
             (Some(_), true) => {
-                for op in cancel_cleanup_ops(replica.id(), part, portion) {
+                for op in cancel_staged_value_gc_ops(replica.id(), part, portion) {
                     if proposals.open_entry_bytes() + entry::encoded_len(&op) > bytes_max {
                         proposals.propose_open_entry(replica);
                     }

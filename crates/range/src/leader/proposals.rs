@@ -159,7 +159,7 @@ impl Proposals {
 
     /// Makes the leader propose the log entry being built even if it has no writes, so that its timestamp becomes durable. Otherwise, a key
     /// that a client has seen as expired could reappear under a leader with a slower clock.
-    pub(crate) fn log_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) {
+    pub(crate) fn ensure_timestamp_is_logged(&mut self, now: Now, replica: &Replica<impl Engine>) {
         self.ensure_open_entry(now, replica).carries_time = true;
     }
 
@@ -174,7 +174,7 @@ impl Proposals {
     }
 
     /// Opens an entry whose first timestamp is above `stamp`. The previous entry must already be proposed.
-    pub(super) fn open_entry_after(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
+    pub(super) fn begin_entry_after_timestamp(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
         assert!(!self.has_entry_to_propose(), "the open entry was sealed");
         let used = replica.state().last_timestamp().max(stamp);
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
@@ -212,21 +212,21 @@ impl Proposals {
 
     /// Makes the next writes number their change feed records with `versions`, which their transaction reserved when it was prepared.
     /// `None` restores the normal numbering.
-    pub(super) fn set_prepared_versions(&mut self, versions: Option<FeedVersions>) {
+    pub(super) fn set_reserved_feed_versions(&mut self, versions: Option<FeedVersions>) {
         self.prepared_versions = versions;
     }
 
     /// Tells client tracking which connection changed each key in `writers`. One transaction can write on behalf of several connections,
     /// and all its changes would otherwise be attributed to a single author.
-    pub(super) fn attribute_writes(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
+    pub(super) fn attribute_writes_to_clients(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last_index().next();
         for Writer { origin, key } in writers {
-            replica.state_mut().client_tracking_mut().replace_writer((index, key.clone()), self.writer, *origin);
+            replica.state_mut().client_tracking_mut().replace_change_author((index, key.clone()), self.writer, *origin);
         }
     }
 
     /// Records who makes the following writes, so that client tracking knows which connection has changed a key.
-    pub(super) fn set_writer(&mut self, writer: Option<ChangeAuthor>) {
+    pub(super) fn set_change_author(&mut self, writer: Option<ChangeAuthor>) {
         self.writer = writer;
     }
 
@@ -303,7 +303,7 @@ impl Proposals {
 
     /// Adds the changes of a validated background write to a new log entry. `done_at` is the timestamp at which another thread evaluated
     /// the write. The caller must have proposed the previous entry.
-    pub(super) fn append_evaluated(
+    pub(super) fn append_background_write(
         &mut self,
         now: Now,
         outcome: &mut Outcome,
@@ -333,7 +333,7 @@ impl Proposals {
     /// Links the newest Pub/Sub messages to command `at` of `task`, so that its client receives them after the command's reply. Call this
     /// only once the command has a result, or a blocked command would hold the messages back.
     #[inline]
-    pub(super) fn tag_messages_with_cause(&mut self, task: &Task, at: usize) {
+    pub(super) fn link_pubsub_to_command(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
             let first = open.messages.len() - std::mem::take(&mut open.untagged);
             task.request.sign(at, &mut open.messages[first..]);
@@ -428,7 +428,7 @@ impl Proposals {
     }
 
     /// Marks the open entry's operations from position `first` on as evictions, so that backups can tell them from deletions.
-    pub(super) fn mark_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
+    pub(super) fn mark_ops_as_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
         let open = self.ensure_open_entry(now, replica);
         open.evictions.push(first..open.ops.len() as u64);
         let op =
@@ -506,13 +506,13 @@ impl Proposals {
     /// Reloads the key prefixes that have change feeds.
     pub(super) fn reload_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
         let view = &self.view(IoMode::Blocking, replica);
-        self.feeds = Feeds::read(&LocalFeeds { view, range: unsplit::range_of_feeds(replica) })?;
+        self.feeds = Feeds::read(&LocalFeeds { view, range: unsplit::change_feed_range_id(replica) })?;
         Ok(())
     }
 
     /// Ends the current log entry and proposes it. Returns its position, if it had to be logged.
     pub(crate) fn propose_open_entry(&mut self, replica: &mut Replica<impl Engine>) -> Option<Position> {
-        if !replica.is_leader_in_term(self.term) {
+        if !replica.can_propose_in_term(self.term) {
             return None;
         }
         self.adopt_raft_internal_entries(replica);
@@ -526,8 +526,8 @@ impl Proposals {
 
     /// Proposes the log entry being built if `seals` is true, and otherwise lets later commands join the entry. Call this at the end of an
     /// event loop iteration, with the decision of the node's group commit.
-    pub(crate) fn propose_or_keep_open(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
-        if !seals && self.has_entry_to_propose() && replica.is_leader_in_term(self.term) {
+    pub(crate) fn maybe_propose_open_entry(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
+        if !seals && self.has_entry_to_propose() && replica.can_propose_in_term(self.term) {
             // Account now for entries that Raft appended by itself, as they may commit before our entry is proposed.
             self.adopt_raft_internal_entries(replica);
             self.keep_entry_open();
@@ -537,7 +537,7 @@ impl Proposals {
     }
 
     /// Proposes the open entry if it is over half full. This leaves room for cleanup writes, which skip the entry size check.
-    pub(super) fn make_room_for_cleanup(&mut self, replica: &mut Replica<impl Engine>) {
+    pub(super) fn propose_entry_if_half_full(&mut self, replica: &mut Replica<impl Engine>) {
         if self.open_entry_bytes() > self.entry_bytes_max / 2 {
             self.propose_open_entry(replica);
         }
@@ -546,7 +546,7 @@ impl Proposals {
     /// Updates the leader's log position for entries that Raft has appended by itself. No command reads what those entries write, so they
     /// are left out of the in-memory overlay of unapplied writes.
     fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
-        while let Some(index) = replica.adopt_raft_internal_entry() {
+        while let Some(index) = replica.adopt_next_config_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
                 // Raft took the log index meant for the open entry, so the open entry gets the next index.
                 mark!(OwnEntryBeforeOpen);
@@ -585,7 +585,7 @@ impl Proposals {
             return context.scheduler.send_results(result.task, result.done);
         }
         // Reply only once a log entry proposed after the commands ran has committed. That proves this node was still the leader.
-        self.log_timestamp(context.now, context.replica);
+        self.ensure_timestamp_is_logged(context.now, context.replica);
         let bytes = result.done.iter().map(Done::bytes).sum();
         if !self.replies.is_small(bytes) {
             result.task.charge = Some(self.replies.charge(bytes).into());
@@ -595,7 +595,7 @@ impl Proposals {
 
     /// Replies to only the first command or MULTI block of `task`. If that command changed data (`has_changed`), also logs a deduplication
     /// record, so that a retry does not run it again.
-    pub(super) fn answer_first_item(
+    pub(super) fn answer_first_batch_item(
         &mut self,
         task: Task,
         (done, has_changed): (Done, bool),
@@ -618,7 +618,7 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) {
         // Reads get here if they raise a keyspace event. Store no record for them, as the client's node would never ask to delete it.
-        if let Some(origin) = task.dedup_origin().filter(|_| task.batch().writes()) {
+        if let Some(origin) = task.connection_to_deduplicate().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.append_internal_op(now, WriteOp::Put { key, value }, replica);
         }
@@ -686,8 +686,9 @@ mod tests {
             seed: 0,
         };
         let (mut replica, mut outcome) = (Replica::open(&parts, now).unwrap(), Outcome::unchanged(Reply::OK));
-        let has_changed =
-            proposals.append_evaluated(now, &mut outcome, Stamp::from_ms(5000), concurrency, &mut replica).unwrap();
+        let has_changed = proposals
+            .append_background_write(now, &mut outcome, Stamp::from_ms(5000), concurrency, &mut replica)
+            .unwrap();
         assert_eq!((outcome.reply, has_changed), (Reply::OK, false));
         assert!(
             proposals.next_command_timestamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_entry_to_propose()

@@ -123,7 +123,7 @@ pub(super) fn serve_forwarded_reads(
     let (since, applied) = (Stamp::from_u64(since), replica.state().applied().stamp);
     let (items, elements): (Vec<_>, Vec<_>) =
         commands.into_iter().map_while(|read| parse_forwarded_read(now, read)).unzip();
-    if items.is_empty() || since > applied || !executor.has_metadata_version(ownership.metadata_version()) {
+    if items.is_empty() || since > applied || !executor.has_metadata_version_at_least(ownership.metadata_version()) {
         return Ok(Response::Now(Verdict::Replies(Replies::default())));
     }
     let batch = Batch { first: 0, items, stopwatch: Default::default() };
@@ -131,9 +131,10 @@ pub(super) fn serve_forwarded_reads(
     executor.begin_batch(&batch, replica);
     let changed = concurrency.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);
     let conflicting = ConflictingKeys { locked: ownership.locked_keys(), changed, is_outdated: Cell::new(false) };
-    let (mut replies, mut data, read_before) = (Replies::default(), Vec::new(), executor.pool().turn.read_bytes());
+    let (mut replies, mut data, read_before) =
+        (Replies::default(), Vec::new(), executor.node_resources().turn.read_bytes());
     for (item, wants_elements) in batch.items.iter().zip(elements) {
-        let spent = executor.pool().turn.read_bytes() - read_before;
+        let spent = executor.node_resources().turn.read_bytes() - read_before;
         if data.len() > REPLIES_BYTES_MAX || spent > executor.settings().limits.read_bytes_max {
             replies.counts.push(OUTDATED);
             continue;

@@ -100,7 +100,7 @@ impl PendingResults {
         let mut ready = 0;
         while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
             // Publish first. Otherwise a client could get its reply and publish a message that overtakes the earlier ones.
-            scheduler.publish(sealed.messages);
+            scheduler.publish_to_subscribers(sealed.messages);
             ready += sealed.results;
         }
         if ready > 0 {
@@ -113,7 +113,7 @@ impl PendingResults {
     pub(super) fn handle_step_down(mut self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
         for ProposedEntry { position, results, .. } in self.sealed {
             for result in self.results.drain(..results) {
-                if result.task.is_local() {
+                if result.task.is_from_local_client() {
                     unresolved.0.push((position, result));
                 } else {
                     scheduler.refuse(result.task, Refused::Lost);
@@ -166,7 +166,7 @@ impl InDoubtResults {
                 Some(true) if !planted!(replica, RetryCommitted) => {
                     mark!(ResolvedCommitted);
                     for (at, done) in result.done.iter().enumerate() {
-                        scheduler.publish(result.task.request.copies(at, done));
+                        scheduler.publish_to_subscribers(result.task.request.copies(at, done));
                     }
                     scheduler.send_results(result.task, result.done);
                 }

@@ -62,7 +62,7 @@ impl DatabaseSizes {
         let delta = KeyStatsDelta::from_write_ops(effects, view)?;
         if let Some(stored) = &self.stored {
             for (db, grown) in &delta.changes {
-                effects.extend(stored.resize_op(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
+                effects.extend(stored.size_update_op(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
             }
         }
         Ok(delta)
@@ -129,8 +129,10 @@ impl Leader {
             && let Some(unapplied) = self.proposals.unapplied_key_stats(context.replica)?
         {
             let (state, token) = (context.replica.state(), context.scheduler.next_token());
-            let (wanted, count) =
-                KeyStats::span_count_job(state.engine().freeze(Caching::Pass), state.range_and_spans().span.clone());
+            let (wanted, count) = KeyStats::count_keys_in_span_job(
+                state.engine().freeze(Caching::Pass),
+                state.range_and_spans().span.clone(),
+            );
             context.scheduler.spawn_job(range, token, || {
                 Ok(count()?.map_or(JobOutput::Nothing, |tally| JobOutput::KeyStats(tally.into())))
             });

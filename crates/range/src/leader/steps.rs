@@ -57,7 +57,7 @@ pub(super) fn answer_output(to: NodeId, subject: Subject, verdict: Verdict) -> O
     Output::Answer(to, Box::new(Answer::new(subject, verdict)))
 }
 
-pub(super) fn refusal(why: Option<RefusalReason>, keys: impl IntoIterator<Item = Bytes>) -> Response {
+pub(super) fn refusal_response(why: Option<RefusalReason>, keys: impl IntoIterator<Item = Bytes>) -> Response {
     Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(KEYS_LISTED_IN_REFUSAL_MAX).collect() }))
 }
 
@@ -92,15 +92,15 @@ impl Leader {
             Action::Revoke(()) => participant.try_abort_prepared(id, proposals, concurrency, context)?,
             Action::Confirm(()) => participant.mark_irrevocable(id, proposals, context),
             Action::Finish(commits) => self.finish_txn_and_wake_clients((from, subject), commits, context)?,
-            Action::Forget(()) => participant.delete_record(now, id, proposals, context.replica),
+            Action::Forget(()) => participant.delete_transaction_record(now, id, proposals, context.replica),
             _ if term < proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => {
                 validation::handle_validate_step(now, id, &part, participant, proposals, concurrency, context.replica)?
             }
             Action::Prepare(part) => {
-                proposals.set_writer(Some(author_of(subject)));
+                proposals.set_change_author(Some(author_of(subject)));
                 let response = self.prepare_transaction(id, Part { feed_version: 0, ..*part }, context)?;
-                self.proposals.set_writer(None);
+                self.proposals.set_change_author(None);
                 response
             }
             Action::Read(reads) => reads::serve_forwarded_reads(reads, proposals, concurrency, context)?,
@@ -119,7 +119,7 @@ impl Leader {
             Action::FeedWait(wait) if concurrency.can_accept_lock_request(id) => {
                 feeds::wait_for_feed(subject, &wait, proposals, concurrency, context)?
             }
-            Action::FeedEnd(prefix) => feeds::last_feed_version(now, &prefix, proposals, context.replica)?,
+            Action::FeedEnd(prefix) => feeds::renew_feed_and_report_version(now, &prefix, proposals, context.replica)?,
             Action::Pass(stamp) => {
                 proposals.advance_clock_if_behind(now, stamp, context.replica);
                 Response::Nothing
@@ -151,9 +151,9 @@ impl Leader {
         if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
             chained = deferred_finishes::chained_wakeup_keys(part, &self.concurrency);
             // The expiry times that the transaction sets may have passed since its commands ran.
-            self.sweeper.rewind(Stamp::from_u64(part.assumptions.stamp).ms());
+            self.sweeper.rewind_expiry_cursor(Stamp::from_u64(part.assumptions.stamp).ms());
         }
-        self.proposals.set_writer(Some(author_of(subject)));
+        self.proposals.set_change_author(Some(author_of(subject)));
         let response = self.participant.commit_or_abort(
             subject.id,
             commits,
@@ -161,7 +161,7 @@ impl Leader {
             &mut self.concurrency,
             context,
         )?;
-        self.proposals.set_writer(None);
+        self.proposals.set_change_author(None);
         self.wake_blocked(context)?;
         if chained.is_empty() || matches!(response, Response::Nothing) {
             return Ok(response);
@@ -172,18 +172,23 @@ impl Leader {
 
     /// Protects an overloaded node by returning a refusal for a transaction message that would lead to writes. If `is_stalled` is set, also
     /// refuses transactions that would hold locks in other ranges while waiting for this one.
-    pub(crate) fn shed_transaction_step(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
+    pub(crate) fn refuse_txn_step_for_overload(
+        &mut self,
+        from: NodeId,
+        step: &Step,
+        is_stalled: bool,
+    ) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
             Action::Probe(()) if is_stalled => return Some(answer_output(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
-                self.participant.raise_vote_floor(id)
+                self.participant.raise_highest_voted_txn_id(id)
             }
             // Under mere overload, accept a Prepare that holds an in-memory lock: it was admitted when it took the lock. Remember a
             // refusal, so that a retry cannot get a Yes vote.
             Action::Prepare(part) => {
-                part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
+                part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_highest_voted_txn_id(id)
             }
             Action::Lock(locks) => {
                 (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.can_accept_lock_request(id)
@@ -220,7 +225,7 @@ impl Leader {
         Context { now, replica, executor, .. }: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
-        if participant.has_record(id) || !participant.raise_vote_floor(id) {
+        if participant.has_record(id) || !participant.raise_highest_voted_txn_id(id) {
             // Answer a repeated or late Prepare only after the pending log entries commit: one of them may abort the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.handle_recovery_probe(id, replica));
@@ -229,18 +234,19 @@ impl Leader {
         let has_all_chunks = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
         let checked =
             validation::validate_reads_and_unlock(now, id, &part, &locks.reads, proposals, concurrency, replica);
-        if let Err(refusal) = validation::check_watched(now, &part, proposals, concurrency, replica)? {
+        if let Err(refusal) = validation::check_watched_keys(now, &part, proposals, concurrency, replica)? {
             return Ok(refusal);
         }
         let own = Participant { range: replica.id(), term: proposals.term() };
         if !part.participants.contains(&own)
-            || !checked.is_some_and(|was_locked| has_all_chunks && concurrency.may_lock(&locks, was_locked))
+            || !checked
+                .is_some_and(|was_locked| has_all_chunks && concurrency.may_lock_without_waiting(&locks, was_locked))
             || reshaper.refuses_prepare(&locks)
             || validation::may_have_read_expired_key(now, &part.assumptions, proposals, replica)
         {
             return Ok(validation::conflict_vote(&part, &locks, participant, proposals, concurrency));
         }
-        if let Some(refusal) = forwarded_requests.check_forwarded_requests(id, &part, concurrency, replica) {
+        if let Some(refusal) = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency, replica) {
             return Ok(refusal);
         }
         if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, executor)
@@ -251,7 +257,7 @@ impl Leader {
         if versions::has_stale_versions(&part, proposals) {
             return Ok(Response::Now(RefusalReason::Overtaken(()).into()));
         }
-        feeds::renew_feeds(now, &part, proposals, concurrency, replica)?;
+        feeds::create_or_renew_change_feeds(now, &part, proposals, concurrency, replica)?;
         let Some((effect_bytes, feed_records)) =
             portions::commit_bytes_upper_bound(&part, &locks.writes, proposals, replica)?
         else {
@@ -279,7 +285,7 @@ impl Leader {
         concurrency.lock_prepared(id, locks);
         forwarded_requests.mark_batch_prepared(Id { number: record.part.lock_number, ..id }, id);
         versions::assign_transaction_versions(now, &mut record.part, feed_records, proposals, replica);
-        participant.log_record(now, id, Some(record), proposals, replica);
+        participant.log_transaction_record(now, id, Some(record), proposals, replica);
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
         Ok(if planted!(replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
     }

@@ -28,7 +28,7 @@ const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Expiry sweeps run at the short `SWEEP_BULK_INTERVAL` only if at most this many log entries are uncommitted, so that deletions do not
 /// outrun replication.
-const BULK_UNCOMMITTED_ENTRIES_MAX: usize = 4;
+const BULK_SWEEP_UNCOMMITTED_MAX: usize = 4;
 
 /// The expiry sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
@@ -81,13 +81,13 @@ impl Sweeper {
 
     /// Makes the next expiry sweep start at `from_ms` or earlier, so that it does not miss newly written expiry times as early as
     /// `from_ms`.
-    pub(super) fn rewind(&mut self, from_ms: u64) {
+    pub(super) fn rewind_expiry_cursor(&mut self, from_ms: u64) {
         if from_ms <= self.from.ms {
             self.from = from_ms.into();
         }
     }
 
-    pub(super) fn prefetch_ended(&mut self, token: Token) {
+    pub(super) fn handle_prefetch_finished(&mut self, token: Token) {
         self.prefetches.mark_finished(token);
         self.feed_prefetches.mark_finished(token);
     }
@@ -136,11 +136,11 @@ impl Sweeper {
                 self.prefetches.reset_attempts();
                 self.from = resume;
                 if sweep.more
-                    && proposals.uncommitted_counts(context.replica).sealed_entries <= BULK_UNCOMMITTED_ENTRIES_MAX
+                    && proposals.uncommitted_counts(context.replica).sealed_entries <= BULK_SWEEP_UNCOMMITTED_MAX
                 {
                     self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
                 }
-                let pool = context.executor.pool();
+                let pool = context.executor.node_resources();
                 pool.removed_key_counts().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
                 return Ok(Some(sweep.more));
             }
@@ -151,7 +151,7 @@ impl Sweeper {
              raise value_bytes_max to what it was",
             context.replica.id()
         );
-        proposals.log_timestamp(context.now, context.replica);
+        proposals.ensure_timestamp_is_logged(context.now, context.replica);
         self.prefetches.reset_attempts();
         self.from = resume.max((from.ms + 1).into());
         Ok(None)
@@ -167,8 +167,8 @@ impl Sweeper {
             return Ok(false);
         }
         let (now_ms, local) =
-            (context.replica.corrected_wall_clock_ms(context.now), unsplit::range_of_feeds(context.replica));
-        let sweep = move |view: &dyn View| feeds::sweep(view, local, now_ms, FEED_RECORDS_PER_SWEEP_MAX);
+            (context.replica.corrected_wall_clock_ms(context.now), unsplit::change_feed_range_id(context.replica));
+        let sweep = move |view: &dyn View| feeds::feed_cleanup_ops(view, local, now_ms, FEED_RECORDS_PER_SWEEP_MAX);
         let ops = match sweep(&proposals.view(self.feed_prefetches.next_io_mode(), context.replica)) {
             Err(ViewError::NotInMemory) => {
                 self.feed_prefetches.start(context.replica, context.scheduler, move |view| sweep(view).map(drop));

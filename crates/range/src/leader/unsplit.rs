@@ -24,7 +24,7 @@ use crate::replica::Replica;
 
 /// Gives a new leader's `proposals` the range's key span, if it has one, and returns an empty history of key changes for validating reads.
 /// If the key space is not split, the history records changes only as long as a background write needs them.
-pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
+pub(super) fn track_owned_key_span(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
     let Some(ownership) = replica.state().ownership() else { return KeyChangeHistory::recording_only_when_pinned() };
     let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
     if planted!(replica, ServeOldSpan)
@@ -38,7 +38,7 @@ pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl 
 }
 
 /// The id under which the range stores its change feeds.
-pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
+pub(super) fn change_feed_range_id(replica: &Replica<impl Engine>) -> RangeId {
     if replica.state().span().is_some() { replica.id() } else { GLOBAL_CHANGE_FEEDS_RANGE }
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn update_full_databases(leader: Option<&Leader>, replica: &Replica<i
 fn range_data_size(eviction: &Eviction, proposals: &Proposals) -> DataSize {
     DataSize {
         bytes: proposals.sizes().bytes().unwrap_or_default(),
-        exhausted: eviction.exhausted_databases().collect(),
+        exhausted: eviction.databases_unable_to_evict().collect(),
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn cluster_data_size(
         return range_data_size(eviction, proposals);
     }
     let logged = proposals.sizes().bytes().unwrap_or_default();
-    let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
+    let (mut size, applied) = (executor.node_resources().size.get(), replica.state().stored_size().0);
     // The cluster's total is updated once per event loop iteration, so it may lack this range's latest applied writes.
     for (db, sum) in size.bytes.iter_mut().enumerate() {
         *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
@@ -89,8 +89,8 @@ pub(super) fn has_latest_quotas(
     match proposals.ownership() {
         Some(ownership) => {
             // This range may have missed a metadata change while the range was down.
-            let version = ownership.metadata_version().max(context.executor.pool().latest_metadata_version());
-            Ok(context.executor.has_metadata_version(version) && !concurrency.awaits_metadata_change())
+            let version = ownership.metadata_version().max(context.executor.node_resources().latest_metadata_version());
+            Ok(context.executor.has_metadata_version_at_least(version) && !concurrency.awaits_metadata_change())
         }
         None => {
             context.executor.settings().state.shared.has_quotas_of(&proposals.view(IoMode::Blocking, context.replica))

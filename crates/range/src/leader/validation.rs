@@ -13,7 +13,7 @@ use dstore_wire::{Now, planted};
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
-use super::steps::{CONFLICT_RESPONSE, Response, refusal};
+use super::steps::{CONFLICT_RESPONSE, Response, refusal_response};
 use super::{feeds, watch};
 use crate::concurrency::{Blocker, ConcurrencyManager, Validation};
 use crate::eval::unlimited_meter;
@@ -84,9 +84,10 @@ pub(super) fn conflict_vote(
     concurrency: &ConcurrencyManager,
 ) -> Response {
     if proposals.expect_ownership().is_metadata_changing()
-        && let Some(Blocker::InDoubt(change)) = concurrency.blocker(&Locks::shared(required_metadata_keys(part)))
+        && let Some(Blocker::InDoubt(change)) =
+            concurrency.long_lived_blocker(&Locks::shared(required_metadata_keys(part)))
     {
-        return refusal(participant.in_doubt_refusal(change), []);
+        return refusal_response(participant.in_doubt_refusal(change), []);
     }
     if !part.assumptions.is_batch && !part.assumptions.is_pipeline {
         return CONFLICT_RESPONSE;
@@ -97,7 +98,7 @@ pub(super) fn conflict_vote(
         true => ownership.locked_keys().has(key),
         false => concurrency.is_contended(key, locks),
     };
-    refusal(None, locks.reads.keys().filter(|key| changed.contains(key) || is_locked(key)).cloned())
+    refusal_response(None, locks.reads.keys().filter(|key| changed.contains(key) || is_locked(key)).cloned())
 }
 
 /// Whether a key that the transaction read as present has expired by this range's clock. If so, the range may already have reported the key
@@ -113,7 +114,7 @@ pub(super) fn may_have_read_expired_key(
 
 /// Checks that the keys which a transaction watches in this range are unchanged. Returns the key versions that the transaction has asked
 /// for, or the response that rejects the transaction.
-pub(super) fn check_watched(
+pub(super) fn check_watched_keys(
     now: Now,
     part: &Part,
     proposals: &mut Proposals,
@@ -130,7 +131,7 @@ pub(super) fn check_watched(
             replica,
             |all| {
                 match version {
-                    Some(version) => all.version_since_watch(*db as u8, name, *version),
+                    Some(version) => all.version_for_watch_check(*db as u8, name, *version),
                     // Use the key's version from when the transaction ran: the key has not changed since, and the reply does not wait for
                     // unapplied entries.
                     None => crate::eval::KeyVersions { seen: Stamp::from_u64(part.since), ..all }
@@ -161,7 +162,7 @@ pub(super) fn handle_validate_step(
 ) -> Result<Response, ViewError> {
     let locks = Locks::shared((&part.locks.reads).into());
     let checked = validate_reads_and_unlock(now, id, part, &locks.reads, proposals, concurrency, replica);
-    let versions = match check_watched(now, part, proposals, concurrency, replica)? {
+    let versions = match check_watched_keys(now, part, proposals, concurrency, replica)? {
         Ok(versions) => versions,
         Err(refusal) => return Ok(refusal),
     };
@@ -171,7 +172,7 @@ pub(super) fn handle_validate_step(
     {
         return Ok(conflict_vote(part, &locks, participant, proposals, concurrency));
     }
-    feeds::renew_feeds(now, part, proposals, concurrency, replica)?;
+    feeds::create_or_renew_change_feeds(now, part, proposals, concurrency, replica)?;
     if part.assumptions.needs_time {
         proposals.advance_clock_past(now, Stamp::from_u64(part.assumptions.stamp), replica);
     } else if replica.has_valid_lease(now, proposals.term()) {

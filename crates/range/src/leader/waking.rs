@@ -30,16 +30,16 @@ impl Leader {
     ) {
         if let Some((task, nothing)) = self.concurrency.blocked_clients_mut().take(token, context.scheduler) {
             let done = Done::Reply(error.unwrap_or(nothing));
-            self.proposals.answer_first_item(task, (done, false), context);
+            self.proposals.answer_first_batch_item(task, (done, false), context);
         }
     }
 
     /// Whether the leader can serve blocked clients now. Returns false if Raft knows that this node no longer leads, or if this event loop
     /// iteration has used up its budget for waking clients.
     pub(super) fn can_wake_clients(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
-        self.concurrency.blocked_clients().can_wake()
+        self.concurrency.blocked_clients().has_clients_to_wake()
             && self.is_serving(replica)
-            && !executor.pool().turn.is_wakeup_budget_spent()
+            && !executor.node_resources().turn.is_wakeup_budget_spent()
     }
 
     /// Retries, in order, the commands of blocked clients whose keys were written, and adds their writes to the current log entry without
@@ -53,7 +53,7 @@ impl Leader {
                 behind = Some(place);
                 let served = match self.concurrency.blocked_clients().cached_empty_result(token) {
                     Some(found) => WakeOutcome::Found(found),
-                    None if context.executor.pool().turn.is_wakeup_budget_spent() => WakeOutcome::NotYet,
+                    None if context.executor.node_resources().turn.is_wakeup_budget_spent() => WakeOutcome::NotYet,
                     None if self.concurrency.blocked_clients().remote_wait(token).is_some() => {
                         locking::wake_client_at_coordinator(token, &mut self.proposals, &mut self.concurrency, context)?
                     }
@@ -88,12 +88,13 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<WakeOutcome, ViewError> {
         let task = context.scheduler.parked_tasks(WaitReason::Key)[&token].task.clone();
-        let (item, io) = (&task.batch().items[0], self.concurrency.blocked_clients_mut().prefetches().next_io_mode());
-        let before = context.executor.pool().turn.read_bytes();
+        let (item, io) =
+            (&task.batch().items[0], self.concurrency.blocked_clients_mut().prefetch_state_mut().next_io_mode());
+        let before = context.executor.node_resources().turn.read_bytes();
         let tried = self.try_run_work(&item.work, &task, io, context)?;
-        context.executor.pool().turn.charge_client_wakeups(before);
+        context.executor.node_resources().turn.charge_client_wakeups(before);
         if !matches!(tried, Attempt::NotInMemory) {
-            self.concurrency.blocked_clients_mut().prefetches().reset_attempts();
+            self.concurrency.blocked_clients_mut().prefetch_state_mut().reset_attempts();
         }
         Ok(match tried {
             Attempt::Done(done, _)
@@ -105,11 +106,11 @@ impl Leader {
             }
             Attempt::Done(done, has_changed) => {
                 mark!(ClientServedInLine);
-                self.proposals.tag_messages_with_cause(&task, 0);
+                self.proposals.link_pubsub_to_command(&task, 0);
                 if !planted!(context.replica, ServeAgain) {
                     self.concurrency.blocked_clients_mut().take(token, context.scheduler);
                 }
-                self.proposals.answer_first_item(task, (done, has_changed), context);
+                self.proposals.answer_first_batch_item(task, (done, has_changed), context);
                 WakeOutcome::Done
             }
             // The command is too costly for the event loop, so rerun it in the background. If it finds no data there, the client blocks
@@ -122,7 +123,11 @@ impl Leader {
             Attempt::NotInMemory => {
                 mark!(ColdLine);
                 let read = prefetch::batch_dry_run(context.now, &task, context.replica, context.executor);
-                self.concurrency.blocked_clients_mut().prefetches().start(context.replica, context.scheduler, read);
+                self.concurrency.blocked_clients_mut().prefetch_state_mut().start(
+                    context.replica,
+                    context.scheduler,
+                    read,
+                );
                 WakeOutcome::NotYet
             }
             Attempt::NotHere => {
@@ -164,6 +169,6 @@ pub(super) fn block_client(
     if let Some((task, nothing)) =
         concurrency.blocked_clients_mut().block(context.now.mono, task, nothing, context.scheduler)
     {
-        proposals.answer_first_item(task, (Done::Reply(nothing), false), context);
+        proposals.answer_first_batch_item(task, (Done::Reply(nothing), false), context);
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn with_key_versions<T>(
     let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { stamp };
     let view = &proposals.view(io, replica).restricted_to(proposals.ownership());
     let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| proposals.timestamp_below_next_version(replica));
-    read(KeyVersions { view, absent: Some(concurrency.absent_keys()), at, seen, meter })
+    read(KeyVersions { view, absent: Some(concurrency.absent_key_versions()), at, seen, meter })
 }
 
 /// Whether every watched key still has the version that WATCH saw.
@@ -39,14 +39,14 @@ pub(super) fn are_watched_keys_unchanged(
 ) -> Result<bool, ViewError> {
     for Watched { db, key, version } in watched {
         let current = with_key_versions(now, reading, proposals, concurrency, replica, |versions| {
-            versions.version_since_watch(*db, key, *version)
+            versions.version_for_watch_check(*db, key, *version)
         })?;
         if current != *version {
             mark!(WatchedKeyChanged);
             if is_absent(current) {
                 mark!(WatchedKeyExpired);
                 // The key may have expired. Write the time to the Raft log, so that the key stays expired.
-                proposals.log_timestamp(now, replica);
+                proposals.ensure_timestamp_is_logged(now, replica);
             }
             return Ok(false);
         }

@@ -29,7 +29,7 @@ const ABSENT_VERSION_BIT: u64 = 1 << 63;
 /// is unchanged.
 pub(crate) const UNKNOWN_VERSION: u64 = ABSENT_VERSION_BIT;
 /// The number of low bits in an absent key's version that count key creations and deletions. The bits above them hold the Raft term.
-const CHURN_COUNT_BITS: u32 = 40;
+const CREATE_DELETE_COUNT_BITS: u32 = 40;
 
 /// Whether a version stands for an absent key.
 pub(crate) fn is_absent(version: u64) -> bool {
@@ -75,7 +75,7 @@ impl AbsentKeyVersions {
         AbsentKeyVersions { creations, ..self }
     }
 
-    fn churn_count(&self) -> u64 {
+    fn create_delete_count(&self) -> u64 {
         self.turnover.count.load(Relaxed)
     }
 
@@ -86,7 +86,7 @@ impl AbsentKeyVersions {
             self.logged.pop_front();
         }
         if self.logged.back().is_none_or(|(stamp, _)| *stamp < entry) {
-            self.logged.push_back((entry, self.churn_count()));
+            self.logged.push_back((entry, self.create_delete_count()));
         }
     }
 
@@ -100,14 +100,14 @@ impl AbsentKeyVersions {
             let head = record.and_then(|record| Head::decode(record).ok());
             return head.into_iter().for_each(|head| creations.record_creation(data_key, head.version.max(entry)));
         }
-        let count = self.churn_count() + 1;
+        let count = self.create_delete_count() + 1;
         self.turnover.count.store(count, Relaxed);
         self.turnover.last.slot(data_key).store(count, Relaxed);
     }
 
     /// Records the creation of a key that a later command of the same cross-range batch deleted again, so that WATCH still detects the
     /// change.
-    pub(crate) fn record_transient_key(&mut self, data_key: &[u8]) {
+    pub(crate) fn record_created_then_deleted(&mut self, data_key: &[u8]) {
         if let Some((creations, (entry, _))) = self.creations.as_ref().zip(self.logged.back()) {
             creations.record_creation(data_key, entry.as_u64());
         }
@@ -116,7 +116,8 @@ impl AbsentKeyVersions {
     /// Returns a copy for a background read of the applied data. The copy treats all key creations and deletions after this call as not yet
     /// applied.
     pub(crate) fn snapshot(&self) -> AbsentKeyVersions {
-        let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.churn_count())]).collect();
+        let logged =
+            self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.create_delete_count())]).collect();
         AbsentKeyVersions { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
     }
 
@@ -137,7 +138,8 @@ impl AbsentKeyVersions {
         }
         let last = self.turnover.last.slot(data_key).load(Relaxed);
         let before = self.logged.iter().find(|(stamp, _)| *stamp > seen).map_or(last, |(_, count)| *count);
-        ABSENT_VERSION_BIT | (self.term.0 << CHURN_COUNT_BITS).wrapping_add(last.min(before).saturating_sub(self.base))
+        ABSENT_VERSION_BIT
+            | (self.term.0 << CREATE_DELETE_COUNT_BITS).wrapping_add(last.min(before).saturating_sub(self.base))
     }
 }
 

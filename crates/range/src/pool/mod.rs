@@ -23,7 +23,7 @@ use self::removals::RemovedKeyCounts;
 use crate::scratch::{MemoryScratch, ScratchStorage};
 
 /// One event loop iteration may read this many times `portion_bytes_max`, which is the byte limit for a single read on the event loop.
-const READ_LIMITS_PER_LOOP_ITERATION: u64 = 4;
+const LOOP_READ_BUDGET_FACTOR: u64 = 4;
 
 /// The number of slots in a [`KeyHashSlots`]. The table takes 512 KiB, and keeps collisions rare at 100,000 key creations per second.
 const KEY_HASH_TABLE_SLOTS: usize = 1 << 16;
@@ -70,10 +70,8 @@ impl NodeResources {
     /// Creates the resources that a node's ranges share. `replies` is the memory budget for replies, which the node's client connections
     /// also use.
     pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodeResources {
-        let turn = TurnBudget {
-            bytes_max: READ_LIMITS_PER_LOOP_ITERATION * limits.portion_bytes_max,
-            ..TurnBudget::default()
-        };
+        let turn =
+            TurnBudget { bytes_max: LOOP_READ_BUDGET_FACTOR * limits.portion_bytes_max, ..TurnBudget::default() };
         let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
         NodeResources {
             replies,
@@ -116,7 +114,7 @@ impl NodeResources {
     }
 
     /// Renews the budget for client work. Call it once in each event loop iteration, before
-    /// [`Range::begin_turn`](crate::Range::begin_turn).
+    /// [`Range::begin_loop_iteration`](crate::Range::begin_loop_iteration).
     pub fn reset_turn_budget(&self) {
         self.turn.read_bytes.store(0, Relaxed);
         self.turn.waking_bytes.store(0, Relaxed);
@@ -172,7 +170,7 @@ pub(crate) struct LogCacheBudget {
 
 impl LogCacheBudget {
     /// Registers a leader for an equal share of the log cache, until the returned handle is dropped.
-    pub(crate) fn take_share(&self) -> Arc<()> {
+    pub(crate) fn register_leader(&self) -> Arc<()> {
         self.shares.clone()
     }
 
@@ -213,7 +211,7 @@ mod tests {
         one.reset_turn_budget();
         assert!(!other.turn.is_spent());
 
-        let (_kept, ended) = (one.log_cache.take_share(), other.log_cache.take_share());
+        let (_kept, ended) = (one.log_cache.register_leader(), other.log_cache.register_leader());
         assert_eq!(one.log_cache.share_bytes(), 50);
         drop(ended);
         assert_eq!(one.log_cache.share_bytes(), 100);

@@ -163,11 +163,12 @@ impl<E: Engine> Range<E> {
                 self.replica.raft_mut().hesitate(strays);
             }
             C::DropLease => self.replica.invalidate_raft_lease(),
-            C::PeerLost(peer) => self.peer_lost(now.mono, peer),
+            C::PeerLost(peer) => self.handle_peer_lost(now.mono, peer),
             C::LearnCommit(entry) => needs_turn = self.replica.raft_mut().learn_commit(entry),
             C::UseMetadataChange(id, part) => {
                 let version = part.assumptions.stamp;
-                *self.executor.pool().unapplied_metadata_change() = UnappliedMetadataChange { id, part: *part };
+                *self.executor.node_resources().unapplied_metadata_change() =
+                    UnappliedMetadataChange { id, part: *part };
                 self.executor.load_metadata(version, &self.replica)?;
             }
             C::ReleaseLog(index) => needs_turn = self.replica.set_truncatable_index(now.mono, index),
@@ -175,17 +176,18 @@ impl<E: Engine> Range<E> {
                 self.replica.handle_engine_flushed(now.mono, persisted, is_archived)
             }
             C::SetClockEstimate(verdict) => {
-                needs_turn = self.replica.clock_estimate().is_unchecked() && !verdict.is_unchecked();
+                needs_turn =
+                    self.replica.clock_estimate().awaits_peer_comparison() && !verdict.awaits_peer_comparison();
                 self.replica.set_clock_estimate(verdict);
             }
             C::SetGrowth(growth) => self.executor.settings_mut().state.growth = growth,
             C::SetLimits(limits) => self.set_command_limits(&limits),
-            C::ReportChanges(wanted) => self.set_change_reporting(wanted),
+            C::ReportChanges(wanted) => self.set_changed_key_reporting(wanted),
             C::RecordWriters(entry, writers) => self
                 .replica
                 .state_mut()
                 .client_tracking_mut()
-                .record_reported_writers(entry, writers.into_iter().collect()),
+                .record_reported_change_authors(entry, writers.into_iter().collect()),
             C::MergeAccessStats(uses) => self.executor.merge_access_stats(now, &uses, &self.replica),
             C::PublishLease(leases) => self.set_lease_registry(&leases),
             C::ResetCounts => *self.replica.counts_mut() = RangeCounts::default(),

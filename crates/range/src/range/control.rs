@@ -23,7 +23,7 @@ use crate::error::{NodeError, TransferLeaderError};
 use crate::eval::view::IoMode;
 use crate::executor::hot_keys::to_key_metric;
 use crate::format::level;
-use crate::format::level::{decode_level, encode_level};
+use crate::format::level::{decode_level, level_write_op};
 use crate::format::shape::LocalDescriptor;
 use crate::leader::Leader;
 use crate::leader::check::ConsistencyCheckStatus;
@@ -74,7 +74,7 @@ impl<E: Engine> Range<E> {
 
     /// Returns the Raft messages to send if the range has no other work, or `None` otherwise. After a heartbeat or a heartbeat response,
     /// this fast path saves the node from polling the range.
-    pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
+    pub fn take_raft_messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
         // A serving leader counts as idle even if client commands are waiting: its timers handle those.
         let is_idle = self.serving_term().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
@@ -132,13 +132,13 @@ impl<E: Engine> Range<E> {
     }
 
     /// Tells Raft that the snapshot described by `meta` is ready for the follower `to`. Returns false if the snapshot is no longer needed.
-    pub fn snapshot_produced(&mut self, to: NodeId, meta: SnapshotMeta) -> bool {
+    pub fn handle_snapshot_produced(&mut self, to: NodeId, meta: SnapshotMeta) -> bool {
         self.replica.raft_mut().snapshot_produced(to, meta)
     }
 
     /// Whether a snapshot is being received into this range.
     pub fn is_receiving_snapshot(&self) -> bool {
-        self.replica.is_receiving_snapshot()
+        self.replica.has_snapshot_to_install()
     }
 
     /// Starts receiving the snapshot `id`. The snapshot contains the data of the key spans `sent`, and installing it replaces all local
@@ -180,7 +180,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Returns the position and timestamp of the last log entry that this replica has applied.
-    pub fn applied(&self) -> AppliedState {
+    pub fn applied_state(&self) -> AppliedState {
         self.replica.state().applied()
     }
 
@@ -269,7 +269,7 @@ impl<E: Engine> Range<E> {
 
     /// Sets whether the range reports the keys that applied entries change, for client tracking. The range sends these reports as
     /// [`Told::Applied`](dstore_wire::Told::Applied).
-    pub(super) fn set_change_reporting(&mut self, wanted: bool) {
+    pub(super) fn set_changed_key_reporting(&mut self, wanted: bool) {
         if !self.replica.is_system() {
             self.replica.state_mut().client_tracking_mut().set_change_reporting(wanted);
         }
@@ -301,9 +301,9 @@ impl<E: Engine> Range<E> {
         let key = local::level_key(self.id());
         let written = self.get(&key)?.map_or(0, |stored| decode_level(&stored));
         if cluster > written {
-            self.put_local_record(now, encode_level(key, cluster));
+            self.put_local_record(now, level_write_op(key, cluster));
         }
-        self.executor.settings_mut().state.features = level::features(cluster.max(written));
+        self.executor.settings_mut().state.features = level::features_at_level(cluster.max(written));
         self.executor.set_feature_level(cluster.max(written));
         Ok(())
     }
@@ -359,7 +359,7 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub(super) fn store_suspect_replicas(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
-        if cluster_level < level::SUSPECT_REPLICAS
+        if cluster_level < level::SUSPECT_REPLICAS_LEVEL
             || self.consistency_check().is_none()
             || self.serving_term().is_none()
         {

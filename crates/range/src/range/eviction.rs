@@ -14,13 +14,13 @@ use crate::scheduler::WaitReason;
 impl<E: Engine> Range<E> {
     /// Returns the size of each database in this range as of the last applied entry, or `None` if the key space is not split.
     #[inline]
-    pub fn stored_size(&self) -> Option<&PerDatabase> {
+    pub fn applied_database_sizes(&self) -> Option<&PerDatabase> {
         self.span().map(|_| &self.replica.state().stored_size().0)
     }
 
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub(super) fn database_bytes(&self) -> Option<PerDatabase> {
-        self.stored_size().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
+        self.applied_database_sizes().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
     }
 
     /// The number of keys with an expiry in each database; none until the range has counted them.
@@ -45,7 +45,7 @@ impl<E: Engine> Range<E> {
     /// Whether the oldest write request that is waiting for eviction or indexing to catch up may now run. It may run once the backlog has
     /// cleared, or after waiting for `THROTTLE_WAIT_MAX`.
     #[inline]
-    pub(super) fn may_resume_throttled(&self, now: Now) -> bool {
+    pub(super) fn may_resume_throttled_write(&self, now: Now) -> bool {
         let first = self.scheduler.parked_tasks(WaitReason::Backlog).first_key_value().zip(self.leader.as_ref());
         first.is_some_and(|((_, waiter), leader)| {
             now.mono.since(waiter.since) >= THROTTLE_WAIT_MAX

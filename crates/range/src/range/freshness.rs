@@ -23,18 +23,18 @@ impl<E: Engine> Range<E> {
     /// Whether the replica has applied its log up to both `index` and the commit index, and its last applied entry is from the current
     /// term.
     pub fn has_caught_up(&self, index: LogIndex) -> bool {
-        let (applied, raft) = (self.applied().position, self.replica.raft());
+        let (applied, raft) = (self.applied_state().position, self.replica.raft());
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
     /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has applied. Every range takes part in an
     /// ACL change, so this range knows the latest one unless it is frozen for a merge or was down. Changes that are only prepared here do
     /// not matter, because no client has received OK for them yet.
-    pub fn is_acl_current_in(&self, metadata: &Range<E>) -> bool {
+    pub fn has_no_newer_acl_than(&self, metadata: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
             !own.descriptor().is_frozen_for_merge()
                 && metadata.span().is_some()
-                && metadata.executor.has_metadata_version(own.metadata_version())
+                && metadata.executor.has_metadata_version_at_least(own.metadata_version())
         })
     }
 }

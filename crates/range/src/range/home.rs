@@ -48,7 +48,7 @@ impl<E: Engine> Range<E> {
     /// Returns a read-only view of the replica's applied data. Returns `None` if the replica has no key span or is receiving a snapshot.
     pub fn applied_view(&self, now: Now) -> Option<AppliedView<'_, E>> {
         let state = self.replica.state();
-        let ownership = state.ownership().filter(|_| !self.replica.is_receiving_snapshot())?;
+        let ownership = state.ownership().filter(|_| !self.replica.has_snapshot_to_install())?;
         let is_ahead = self.id() == METADATA_RANGE && ownership.metadata_version() < self.executor.metadata_version();
         Some(AppliedView {
             engine: state.engine(),
@@ -57,7 +57,9 @@ impl<E: Engine> Range<E> {
             settings: self.executor.settings(),
             metadata_version: self.executor.metadata_version(),
             unfinished_metadata: is_ahead.then(|| {
-                DecidedTransactions::from_unfinished_metadata(&self.executor.pool().unapplied_metadata_change())
+                DecidedTransactions::from_unfinished_metadata(
+                    &self.executor.node_resources().unapplied_metadata_change(),
+                )
             }),
             date_ms: self.replica.corrected_wall_clock_ms(now),
             #[cfg(feature = "planted")]
@@ -112,7 +114,11 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub fn reclaim_woken_client(&mut self, now: Now, woken: Member) -> Result<(), NodeError> {
-        if self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().reclaim_request(&woken)) {
+        if self
+            .leader
+            .as_mut()
+            .is_some_and(|leader| leader.forwarded_requests_mut().take_back_unexecuted_request(&woken))
+        {
             return self.handle_request(now, woken.request);
         }
         let hint = Hint { has_waited: true, ..Hint::default() };

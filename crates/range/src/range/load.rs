@@ -14,7 +14,7 @@ use dstore_wire::placement::Policy;
 use super::Range;
 use super::split_key::{self, SplitKeyChooser};
 use crate::eval::view::OverlayView;
-use crate::executor::load_epoch;
+use crate::executor::generation_and_term;
 use crate::format::feeds::{LocalFeeds, prefix_span};
 use crate::job::{JobOutput, Token};
 
@@ -33,8 +33,8 @@ pub(super) struct SplitKeySearch {
 impl<E: Engine> Range<E> {
     /// Returns the reads per second and the writes per second that this replica has served recently. Both rates restart from zero after a
     /// split, a merge or an election.
-    pub fn request_rates(&self, now: Now) -> (u64, u64) {
-        self.executor.load_meter().read_write_rates(now.mono, load_epoch(&self.replica))
+    pub fn reads_and_writes_per_second(&self, now: Now) -> (u64, u64) {
+        self.executor.load_meter().read_write_rates(now.mono, generation_and_term(&self.replica))
     }
 
     /// On the leader: starts a background search for a split key that halves the range's bytes, or its requests if `by_load` is set. Does
@@ -48,7 +48,7 @@ impl<E: Engine> Range<E> {
         let (state, load, is_wanted) = (self.replica.state(), self.executor.load_meter(), Arc::downgrade(&wanted));
         let (data, bytes) = (state.engine().freeze(Caching::Pass), state.stored_size().bytes());
         let requests =
-            Vec::from_iter(load.recent_request_bounds(now.mono).filter(|(first, _)| span.contains(first)).cloned());
+            Vec::from_iter(load.recent_request_key_bounds(now.mono).filter(|(first, _)| span.contains(first)).cloned());
         let mut groups: Vec<_> = load.recent_multi_key_bounds(now.mono).map(split_key::unsplittable_span).collect();
         let learned = Vec::from_iter(policy.learned_spans(now.wall_ms()));
         groups.extend(learned.iter().cloned());

@@ -132,11 +132,11 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn begin_turn(&mut self, now: Now) -> Result<(), NodeError> {
+    pub fn begin_loop_iteration(&mut self, now: Now) -> Result<(), NodeError> {
         // Resumes at least one batch, so that other ranges cannot starve this one.
-        while let Some(waiter) = self.scheduler.pop_if(WaitReason::NextTurn, |_| true) {
+        while let Some(waiter) = self.scheduler.pop_oldest_parked_if(WaitReason::NextTurn, |_| true) {
             self.resume_parked_task(now, waiter, WaitReason::NextTurn)?;
-            if self.executor.pool().turn.is_spent() {
+            if self.executor.node_resources().turn.is_spent() {
                 break;
             }
         }
@@ -151,12 +151,12 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     #[inline(never)]
     pub fn end_turn(&mut self, now: Now, seals: bool) -> Result<bool, NodeError> {
-        self.resume_writes(now)?;
+        self.resume_unblocked_batches(now)?;
         if let Range { replica, leader: Some(leader), executor, scheduler, .. } = self {
             let context = &mut Context { now, replica, executor, scheduler };
             leader.wake_blocked(context)?;
             leader.evict(context)?;
-            leader.proposals_mut().propose_or_keep_open(seals, replica);
+            leader.proposals_mut().maybe_propose_open_entry(seals, replica);
         }
         self.report_key_writers();
         let mut has_more = self.process_ready(now)?;
@@ -166,7 +166,7 @@ impl<E: Engine> Range<E> {
         long_reads.start_queued(now, leader.as_deref().map(Leader::absent_keys), replica, executor, scheduler);
         unsplit::update_full_databases(leader.as_deref(), replica, executor);
         if let Some(leader) = leader {
-            has_more |= leader.end_turn(&mut Context { now, replica, executor, scheduler })?;
+            has_more |= leader.end_loop_iteration(&mut Context { now, replica, executor, scheduler })?;
         }
         replica.drop_applied_commit_waits();
         executor.maybe_send_access_stats(now, replica, scheduler);
@@ -175,11 +175,11 @@ impl<E: Engine> Range<E> {
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
-        has_more |= replica.state().has_unlocked_keys() && !scheduler.parked_tasks(WaitReason::Lock).is_empty();
+        has_more |= replica.state().may_have_released_locks() && !scheduler.parked_tasks(WaitReason::Lock).is_empty();
         // A background write may have proposed an entry, which this event loop iteration must persist and send.
         has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
-        Ok(has_more || self.may_resume_throttled(now))
+        Ok(has_more || self.may_resume_throttled_write(now))
     }
 
     /// Takes the next action that the node must perform for this range.
@@ -204,7 +204,7 @@ impl<E: Engine> Range<E> {
     /// ReadIndex request.
     fn process_ready(&mut self, now: Now) -> Result<bool, NodeError> {
         let (mut has_news, had_leader) = (false, self.leader.is_some());
-        self.replica.before_ready(now);
+        self.replica.before_raft_ready(now);
         while let Some(ready) = self.replica.raft_mut().ready(now.mono) {
             let Ready { leadership, messages, persist, committed, reads, reads_dropped, snapshots_wanted } = ready;
             has_news |= leadership.is_some() || !reads.is_empty() || !reads_dropped.is_empty();
@@ -240,7 +240,7 @@ impl<E: Engine> Range<E> {
         }
         // Check even if Raft had no output: the term's first entry may have been applied late, between event loop iterations.
         self.maybe_start_serving(now.mono)?;
-        self.replica.after_ready(now.mono);
+        self.replica.after_raft_ready(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)
     }
 
@@ -263,9 +263,9 @@ impl<E: Engine> Range<E> {
     /// Creates the leader's state once the first entry of this node's term is applied, and the node's clock is checked for skew.
     fn maybe_start_serving(&mut self, now: Time) -> Result<(), NodeError> {
         if self.leader.is_none()
-            && (!self.replica.clock_estimate().is_unchecked()
+            && (!self.replica.clock_estimate().awaits_peer_comparison()
                 || dstore_wire::planted!(self.replica, ServeByUncheckedClock))
-            && let Some(term) = self.replica.established_term()
+            && let Some(term) = self.replica.caught_up_leader_term()
         {
             self.leader = Some(Box::new(Leader::new(now, term, &self.replica, &self.executor)?));
             self.replica.emit_event(Event::Serving);
@@ -310,7 +310,7 @@ fn serving_leader_mut<'a>(
 /// Reports the keys that applied entries have changed, if client tracking is on.
 #[inline]
 fn report_changed_keys(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
-    if replica.state_mut().client_tracking_mut().is_on() {
+    if replica.state_mut().client_tracking_mut().is_collecting_changed_keys() {
         let (leads, applied) = (replica.raft().role() == Role::Leader, replica.state().applied().position.index);
         let unapplied = Some(replica.raft().commit()).filter(|commit| applied < *commit);
         let changes = replica.state_mut().client_tracking_mut().take_applied_changes(leads, unapplied, applied);

@@ -105,8 +105,11 @@ impl<E: Engine> Range<E> {
             return Ok(());
         };
         let is_stalled = leader.detect_apply_stall(now.mono, replica, executor);
-        let is_congested = is_congested || leader.index_lags_for_prepare(&step);
-        match (is_congested || is_stalled).then(|| leader.shed_transaction_step(from, &step, is_stalled)).flatten() {
+        let is_congested = is_congested || leader.prepare_writes_lagging_index(&step);
+        match (is_congested || is_stalled)
+            .then(|| leader.refuse_txn_step_for_overload(from, &step, is_stalled))
+            .flatten()
+        {
             Some(refusal) => scheduler.push_output(refusal),
             None => leader.handle_transaction_step((from, step), &mut Context { now, replica, executor, scheduler })?,
         }
@@ -127,7 +130,7 @@ impl<E: Engine> Range<E> {
     pub(super) fn may_run_commands(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
         let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
-        let version = latest.metadata_version().max(self.executor.pool().latest_metadata_version());
+        let version = latest.metadata_version().max(self.executor.node_resources().latest_metadata_version());
         Ok(!applied.descriptor().is_frozen_for_merge() && self.executor.load_metadata(version, &self.replica)?)
     }
 
@@ -153,8 +156,8 @@ impl<E: Engine> Range<E> {
     /// Whether a client's commands must wait for the next event loop iteration, because this iteration's budget is spent or earlier
     /// commands are queued. If `waited` shows that they were just postponed this way, they are not postponed again.
     fn must_defer_batch(&self, waited: Option<WaitReason>) -> bool {
-        let is_spent =
-            self.executor.pool().turn.is_spent() || !self.scheduler.parked_tasks(WaitReason::NextTurn).is_empty();
+        let is_spent = self.executor.node_resources().turn.is_spent()
+            || !self.scheduler.parked_tasks(WaitReason::NextTurn).is_empty();
         is_spent && waited != Some(WaitReason::NextTurn)
     }
 
@@ -177,11 +180,11 @@ impl<E: Engine> Range<E> {
             self.long_reads.push(now.mono, task, executor, scheduler);
             return Ok(());
         }
-        self.read_on_loop(now, task, waited, is_one_search)
+        self.read_on_event_loop(now, task, waited, is_one_search)
     }
 
     #[inline]
-    fn read_on_loop(
+    fn read_on_event_loop(
         &mut self,
         now: Now,
         mut task: Task,
@@ -189,7 +192,7 @@ impl<E: Engine> Range<E> {
         is_one_search: bool,
     ) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
-        let spent_before = executor.pool().turn.read_bytes();
+        let spent_before = executor.node_resources().turn.read_bytes();
         executor.begin_batch(task.batch(), replica);
         let (mut done, mut events, mut bytes) = (Vec::with_capacity(task.batch().items.len()), Vec::new(), 0);
         for Item { work, .. } in &task.batch().items {
@@ -209,7 +212,7 @@ impl<E: Engine> Range<E> {
                     if is_one_search {
                         self.long_reads
                             .search_costs
-                            .record_cost(work, executor.pool().turn.read_bytes() - spent_before);
+                            .record_cost(work, executor.node_resources().turn.read_bytes() - spent_before);
                     }
                     if let Some(new) = executor.take_read_events() {
                         events.push((done.len(), new));
@@ -329,13 +332,13 @@ impl<E: Engine> Range<E> {
     }
 
     /// Resumes, in order, the parked batches whose wait for locks, eviction or indexing has ended.
-    pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
+    pub(super) fn resume_unblocked_batches(&mut self, now: Now) -> Result<(), NodeError> {
         let has_released =
-            self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released_flag());
+            self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_locks_released_flag());
         if self.replica.state_mut().take_keys_unlocked_flag() || has_released {
             // Retries each batch only once: it may meet another lock and be parked again.
             for _ in 0..self.scheduler.parked_tasks(WaitReason::Lock).len() {
-                let Some(waiter) = self.scheduler.pop_if(WaitReason::Lock, |_| true) else { break };
+                let Some(waiter) = self.scheduler.pop_oldest_parked_if(WaitReason::Lock, |_| true) else { break };
                 self.resume_parked_task(now, waiter, WaitReason::Lock)?;
             }
         }
@@ -345,14 +348,14 @@ impl<E: Engine> Range<E> {
             leader.grant_locks(context);
         }
         while self.lock_wait_deadline().is_some_and(|at| at <= now.mono)
-            && let Some(waiter) = self.scheduler.pop_if(WaitReason::Lock, |_| true)
+            && let Some(waiter) = self.scheduler.pop_oldest_parked_if(WaitReason::Lock, |_| true)
         {
             mark!(BatchLeavesLock);
             self.record_wait_latency(now, &waiter, WaitReason::Lock);
             self.scheduler.refuse(waiter.task, Refused::Locked);
         }
-        while self.may_resume_throttled(now)
-            && let Some(waiter) = self.scheduler.pop_if(WaitReason::Backlog, |_| true)
+        while self.may_resume_throttled_write(now)
+            && let Some(waiter) = self.scheduler.pop_oldest_parked_if(WaitReason::Backlog, |_| true)
         {
             self.resume_parked_task(now, waiter, WaitReason::Backlog)?;
         }
@@ -389,7 +392,7 @@ impl<E: Engine> Range<E> {
                 let needs_time = long_reads.handle_job_result(token, Some(answer), replica, executor, scheduler);
                 match serving_leader_mut(leader, replica) {
                     _ if !needs_time => {}
-                    Some(leader) => leader.proposals_mut().log_timestamp(now, replica),
+                    Some(leader) => leader.proposals_mut().ensure_timestamp_is_logged(now, replica),
                     None => long_reads.cancel(token, Refused::NotLeader, scheduler),
                 }
             }
@@ -429,10 +432,10 @@ impl<E: Engine> Range<E> {
             return self.resume_parked_task(now, waiter, WaitReason::Disk);
         };
         let PrefetchedReply { done, events, read, frozen_at } = *prefetched;
-        if !read.is_current(self.replica.state().engine(), frozen_at) {
+        if !read.is_unchanged_since(self.replica.state().engine(), frozen_at) {
             mark!(ColdAnswerOutdated);
             self.resume_parked_task(now, waiter, WaitReason::Disk)?;
-        } else if self.executor.pool().replies.admits(|| done.bytes()) {
+        } else if self.executor.node_resources().replies.admits(|| done.bytes()) {
             mark!(ColdReadAnswered);
             self.scheduler.publish_events(&waiter.task, 0, events);
             self.scheduler.send_results(waiter.task, vec![done]);
@@ -481,9 +484,9 @@ impl<E: Engine> Range<E> {
     }
 
     /// The connection to another node is lost.
-    pub(super) fn peer_lost(&mut self, now: Time, peer: NodeId) {
+    pub(super) fn handle_peer_lost(&mut self, now: Time, peer: NodeId) {
         self.replica.raft_mut().peer_lost(now, peer);
-        self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
+        self.leader.iter_mut().for_each(|leader| leader.handle_peer_lost(peer));
         // Cancel the peer's blocked requests: elements popped for them would be lost. A live peer resends them with their original arrival
         // times.
         for token in self.scheduler.find_parked_tokens(WaitReason::Key, |origin| origin.node == peer) {

@@ -26,7 +26,7 @@ impl<E: Engine> Range<E> {
 
     /// Whether the replica has data. Otherwise it waits for a snapshot.
     pub fn has_data(&self) -> bool {
-        self.applied().position.index > LogIndex(0)
+        self.applied_state().position.index > LogIndex(0)
     }
 
     /// On the leader: takes the next step of the split or merge in `plan`, if the plan and the state of the other range allow it. `left` is
@@ -59,11 +59,11 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub fn apply_boundary_change(&mut self) -> Result<bool, NodeError> {
-        let before = self.applied().position.index;
-        self.replica.state_mut().allow_boundary_change(true);
+        let before = self.applied_state().position.index;
+        self.replica.state_mut().set_span_change_allowed(true);
         self.apply()?;
-        self.replica.state_mut().allow_boundary_change(false);
-        Ok(self.applied().position.index > before)
+        self.replica.state_mut().set_span_change_allowed(false);
+        Ok(self.applied_state().position.index > before)
     }
 
     /// Copies the clock skew estimate and the key creation times from `parent` to this range, which a split has just created. If this node

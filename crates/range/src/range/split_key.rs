@@ -24,7 +24,7 @@ const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 /// Minimum number of sampled requests for a split by load.
 const LOAD_SPLIT_SAMPLES_MIN: usize = 32;
 /// A split by load helps only if at most 1 in N requests would span both halves: a cross-range request costs several times as much.
-const CROSS_RANGE_REQUESTS_ONE_IN: usize = 20;
+const CROSS_RANGE_SHARE_DIVISOR: usize = 20;
 
 /// The rank of a candidate split key, compared field by field. Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,7 +127,7 @@ pub(super) fn split_key_by_load(requests: &[(Bytes, Bytes)], groups: Vec<Range<B
     };
     let (older, newer) = keys.split_at(keys.len() / 2);
     let crossing = requests.iter().filter(|(first, last)| *first < split_key && split_key <= *last).count();
-    let helps = divides(older) && divides(newer) && crossing * CROSS_RANGE_REQUESTS_ONE_IN <= keys.len();
+    let helps = divides(older) && divides(newer) && crossing * CROSS_RANGE_SHARE_DIVISOR <= keys.len();
     if keys.len() >= LOAD_SPLIT_SAMPLES_MIN && helps { split_key } else { Bytes::new() }
 }
 

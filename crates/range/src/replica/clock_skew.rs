@@ -58,7 +58,7 @@ impl ClockEstimate {
 
     /// Whether this node has yet to compare its clock with another voter's. Until it has, the range must not start serving: a wrong
     /// timestamp would spread to all ranges, and could not be undone because timestamps never decrease.
-    pub fn is_unchecked(&self) -> bool {
+    pub fn awaits_peer_comparison(&self) -> bool {
         self.is_pending
     }
 

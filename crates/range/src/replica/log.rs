@@ -73,7 +73,7 @@ impl RangeLog {
         self.async_reads = Some(RefCell::default());
     }
 
-    /// Takes the log reads that Raft has requested. Run each with [`RangeLog::read_job`], and pass its result to
+    /// Takes the log reads that Raft has requested. Run each with [`RangeLog::blocking_read_closure`], and pass its result to
     /// [`RangeLog::finish_read`].
     pub(crate) fn take_read_requests(&self) -> Vec<ReadRequest> {
         let Some(async_reads) = &self.async_reads else { return Vec::new() };
@@ -84,7 +84,7 @@ impl RangeLog {
     }
 
     /// Returns a closure that reads the log entries in `wanted`. The closure may block on the disk, so it is meant for a background thread.
-    pub(crate) fn read_job(
+    pub(crate) fn blocking_read_closure(
         &self,
         wanted: ReadRequest,
     ) -> impl FnOnce() -> Result<Vec<storage::Entry>, LogError> + use<> {
@@ -308,7 +308,7 @@ mod tests {
         assert_eq!(wanted.iter().map(|wanted| wanted.from.0).collect::<Vec<_>>(), [2]);
         assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow));
         assert!(log.take_read_requests().is_empty(), "it is under way");
-        log.finish_read(wanted[0].from, log.read_job(wanted[0])()).unwrap();
+        log.finish_read(wanted[0].from, log.blocking_read_closure(wanted[0])()).unwrap();
         assert_eq!(ask(&log, 2, 4), Ok(vec![2, 3, 4]));
         assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow), "what was given is not kept");
     }
@@ -318,12 +318,12 @@ mod tests {
         let (log, range_log) = six_entry_log();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
         let wanted = range_log.take_read_requests()[0];
-        let old = range_log.read_job(wanted)();
+        let old = range_log.blocking_read_closure(wanted)();
         append(&log, &[3, 3, 3, 3], 3);
         range_log.finish_read(wanted.from, old).unwrap();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
         let wanted = range_log.take_read_requests()[0];
-        range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
+        range_log.finish_read(wanted.from, range_log.blocking_read_closure(wanted)()).unwrap();
         let found = range_log.entries(raft::LogIndex(2), raft::LogIndex(4), 1 << 20).unwrap();
         assert_eq!(found.iter().map(|entry| entry.term.0).collect::<Vec<_>>(), [1, 3, 3]);
     }
@@ -335,7 +335,7 @@ mod tests {
         let wanted = range_log.take_read_requests()[0];
         let op = LogOp::TruncatePrefix { range: RANGE, index: storage::LogIndex(3) };
         log.submit(vec![op], Box::new(|result| result.unwrap())).unwrap();
-        range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
+        range_log.finish_read(wanted.from, range_log.blocking_read_closure(wanted)()).unwrap();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotHeld));
     }
 
@@ -346,7 +346,7 @@ mod tests {
         let wanted = range_log.take_read_requests()[0];
         let rots = |seed| log.rot(seed) && log.damage().is_some_and(|error| error.to_string().contains("entry 3 "));
         assert!((0..1000).any(rots));
-        let error = range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap_err();
+        let error = range_log.finish_read(wanted.from, range_log.blocking_read_closure(wanted)()).unwrap_err();
         assert!(error.to_string().contains("entry 3 "), "{error}");
     }
 
@@ -357,7 +357,7 @@ mod tests {
         for from in 1..=6 {
             assert_eq!(ask(&range_log, from, 6), Err(raft::ReadLogError::NotNow));
             let wanted = range_log.take_read_requests()[0];
-            range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
+            range_log.finish_read(wanted.from, range_log.blocking_read_closure(wanted)()).unwrap();
         }
         assert_eq!(range_log.async_reads.unwrap().borrow().read.len(), CACHED_ASYNC_LOG_READS_MAX);
     }

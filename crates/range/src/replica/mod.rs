@@ -136,7 +136,7 @@ impl<E: Engine> Replica<E> {
             writes: LogWrites::default(),
             retention: LogRetention::default(),
             installation: SnapshotInstallState::None,
-            departed: tombstone::departed_at(engine, range)?,
+            departed: tombstone::read_moved_away_entry(engine, range)?,
             members,
             commits: CommitLatency::default(),
             lease_reads: limits.lease_reads,
@@ -233,13 +233,13 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Whether this node can propose entries in `term`: it is the leader in that term, and is not transferring its leadership.
-    pub(crate) fn is_leader_in_term(&self, term: Term) -> bool {
+    pub(crate) fn can_propose_in_term(&self, term: Term) -> bool {
         self.raft.role() == Role::Leader && !self.raft.is_transferring() && self.raft.term() == term
     }
 
     /// Returns the current term if this node is the leader and has applied the term's first entry. The applied state then contains every
     /// entry that earlier leaders committed.
-    pub(crate) fn established_term(&self) -> Option<Term> {
+    pub(crate) fn caught_up_leader_term(&self) -> Option<Term> {
         let Position { index, term } = self.opening.filter(|_| self.raft.role() == Role::Leader)?;
         (term == self.raft.term() && index <= self.state.applied().position.index).then_some(term)
     }
@@ -248,7 +248,7 @@ impl<E: Engine> Replica<E> {
     /// lease at `now`, and have applied every committed entry.
     pub(crate) fn has_valid_lease(&mut self, now: Now, term: Term) -> bool {
         self.drop_lease_on_clock_step(now);
-        self.is_leader_in_term(term)
+        self.can_propose_in_term(term)
             && self.lease_reads
             && self.state.applied().position.index == self.raft.commit()
             && self.raft.holds_lease(now.mono)
@@ -293,7 +293,7 @@ impl<E: Engine> Replica<E> {
     fn drop_lease_on_clock_step(&mut self, now: Now) {
         // ReadIndex mode tolerates clock drift, so it ignores jumps. Otherwise they would keep ending the lease, which the node needs to
         // confirm that its ACL users are current.
-        if self.pauses.detect_step(now) && self.lease_reads {
+        if self.pauses.detect_wall_clock_jump(now) && self.lease_reads {
             self.invalidate_raft_lease();
         }
     }
@@ -350,7 +350,7 @@ impl<E: Engine> Replica<E> {
 
     /// Keeps the leader's state machine in step with the log when Raft itself appends a membership change. Queues the next such entry in
     /// the state machine and returns its index, or returns `None` if there is none.
-    pub(crate) fn adopt_raft_internal_entry(&mut self) -> Option<LogIndex> {
+    pub(crate) fn adopt_next_config_entry(&mut self) -> Option<LogIndex> {
         let index = Some(self.state.last_index().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
         self.state.append_raft_entry(Position { index, term }, Some(members));
@@ -359,7 +359,7 @@ impl<E: Engine> Replica<E> {
 
     /// Records when log entries are proposed and committed, to measure commit latency. Also gives up the leader lease if a jump of the wall
     /// clock suggests that the machine was paused. Call this before processing Raft's `Ready` output.
-    pub(crate) fn before_ready(&mut self, now: Now) {
+    pub(crate) fn before_raft_ready(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
             self.commits.record_committed(now.mono, self.raft.commit());
             self.commits.record_proposed(now.mono, self.raft.last_index());
@@ -371,9 +371,10 @@ impl<E: Engine> Replica<E> {
 
     /// Starts the log reads that Raft needs for lagging followers or for replay at startup, and any pending checksum. Also drops a snapshot
     /// that Raft did not accept. Call this after processing Raft's `Ready` output.
-    pub(crate) fn after_ready(&mut self, now: Time) {
+    pub(crate) fn after_raft_ready(&mut self, now: Time) {
         for wanted in self.raft.storage().take_read_requests() {
-            let reading = RangeJob::read_log_entries(self.id(), wanted.from, self.raft.storage().read_job(wanted));
+            let reading =
+                RangeJob::read_log_entries(self.id(), wanted.from, self.raft.storage().blocking_read_closure(wanted));
             self.outputs.push_back(Output::Read(reading));
         }
         if planted!(self, DurableWhenSubmitted) {
@@ -432,7 +433,7 @@ impl<E: Engine> Replica<E> {
         } else if entry.kind == EntryKind::Config
             && let Some(members) = Configuration::decode(&entry.data).ok().filter(|members| !members.is_joint())
         {
-            self.members.record_membership(members, self.state.is_replayed(at.index));
+            self.members.record_membership(members, self.state.is_replayed_entry(at.index));
             self.emit_event(Event::Members);
         }
         Ok(())
@@ -455,7 +456,7 @@ impl<E: Engine> Replica<E> {
 
     /// Truncates the log after an engine flush, which has made the data durable up to `persisted`.
     pub(crate) fn handle_engine_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
-        self.retention.set_archived(is_archived);
+        self.retention.set_log_archiving_active(is_archived);
         self.retention.record_engine_flush(persisted);
         self.trim_log(now);
     }
@@ -470,7 +471,7 @@ impl<E: Engine> Replica<E> {
     fn trim_log(&mut self, now: Time) -> bool {
         let durable = self.raft.durable_index();
         let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted_index() };
-        let index = persisted.min(durable).min(self.retention.released_index());
+        let index = persisted.min(durable).min(self.retention.last_unneeded_log_index());
         let is_due = index > LogIndex::ZERO && index > self.raft.status().base.index;
         if is_due {
             mark!(LogCut);

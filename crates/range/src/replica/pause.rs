@@ -24,7 +24,7 @@ impl PauseDetector {
     }
 
     /// Whether the wall clock has jumped relative to the monotonic clock since the previous call.
-    pub(crate) fn detect_step(&mut self, now: Now) -> bool {
+    pub(crate) fn detect_wall_clock_jump(&mut self, now: Now) -> bool {
         let before = std::mem::replace(self, PauseDetector::new(now));
         self.offset_us.abs_diff(before.offset_us) > CLOCK_STEP_US_MIN
     }

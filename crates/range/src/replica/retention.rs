@@ -16,10 +16,10 @@ use dstore_storage::LogIndex;
 
 /// The maximum age of the Raft log entries that a replica keeps, counted in flushes of the storage engine. The replica truncates older
 /// entries even without a leader's permission.
-pub const RETAINED_FLUSHES_MAX: usize = 52;
+pub const LOG_RETENTION_FLUSHES_MAX: usize = 52;
 
 /// A replica that was silent for this long counts as absent, so less log is kept for it.
-const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(10);
+const PEER_ABSENT_AFTER: Duration = Duration::from_secs(10);
 
 /// How long the leader keeps log entries for an unresponsive member, counted in flushes of the storage engine. The delay gives the member
 /// time to restart.
@@ -50,12 +50,12 @@ pub(crate) struct LogRetention {
 impl LogRetention {
     pub(crate) fn record_engine_flush(&mut self, index: LogIndex) {
         self.flushed.push_back(index.max(self.durable_index_flushes_ago(1)));
-        if self.flushed.len() > RETAINED_FLUSHES_MAX {
+        if self.flushed.len() > LOG_RETENTION_FLUSHES_MAX {
             self.flushed.pop_front();
         }
     }
 
-    pub(crate) fn set_archived(&mut self, is_archived: bool) {
+    pub(crate) fn set_log_archiving_active(&mut self, is_archived: bool) {
         self.is_archived = is_archived;
     }
 
@@ -64,7 +64,7 @@ impl LogRetention {
     pub(crate) fn truncatable_index(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {
-                _ if now.since(peer.heard_at) > REPLICA_SILENCE_MAX => (peer.matched, FLUSHES_KEPT_FOR_ABSENT_PEER),
+                _ if now.since(peer.heard_at) > PEER_ABSENT_AFTER => (peer.matched, FLUSHES_KEPT_FOR_ABSENT_PEER),
                 ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_KEPT_FOR_SNAPSHOT),
                 _ => (peer.matched, FLUSHES_KEPT_FOR_LAGGING_PEER),
             };
@@ -83,8 +83,8 @@ impl LogRetention {
     }
 
     /// The highest log index that this replica no longer has to keep for other members or for a backup.
-    pub(crate) fn released_index(&self) -> LogIndex {
-        let released = self.unneeded.max(self.durable_index_flushes_ago(RETAINED_FLUSHES_MAX));
+    pub(crate) fn last_unneeded_log_index(&self) -> LogIndex {
+        let released = self.unneeded.max(self.durable_index_flushes_ago(LOG_RETENTION_FLUSHES_MAX));
         if self.is_archived { released.min(self.durable_index_flushes_ago(FLUSHES_KEPT_FOR_BACKUP)) } else { released }
     }
 
@@ -115,20 +115,20 @@ mod tests {
         let mut retention = LogRetention::default();
         (1..=9).for_each(|index| retention.record_engine_flush(LogIndex(index)));
         retention.set_truncatable_index(LogIndex(9));
-        retention.set_archived(true);
-        assert_eq!(retention.released_index(), LogIndex(7));
-        retention.set_archived(false);
-        assert_eq!(retention.released_index(), LogIndex(9));
+        retention.set_log_archiving_active(true);
+        assert_eq!(retention.last_unneeded_log_index(), LogIndex(7));
+        retention.set_log_archiving_active(false);
+        assert_eq!(retention.last_unneeded_log_index(), LogIndex(9));
     }
 
     #[test]
     fn the_flush_history_is_bounded() {
         let mut retention = LogRetention::default();
         (1..1000).for_each(|index| retention.record_engine_flush(LogIndex(index)));
-        assert_eq!(retention.flushed.len(), RETAINED_FLUSHES_MAX);
+        assert_eq!(retention.flushed.len(), LOG_RETENTION_FLUSHES_MAX);
         assert_eq!(
-            retention.durable_index_flushes_ago(RETAINED_FLUSHES_MAX),
-            LogIndex(1000 - RETAINED_FLUSHES_MAX as u64)
+            retention.durable_index_flushes_ago(LOG_RETENTION_FLUSHES_MAX),
+            LogIndex(1000 - LOG_RETENTION_FLUSHES_MAX as u64)
         );
     }
 }

@@ -41,7 +41,7 @@ pub(crate) enum SnapshotInstallState {
 
 impl<E: Engine> Replica<E> {
     /// Whether a fully received snapshot is waiting for Raft to accept it, or is being installed.
-    pub(crate) fn is_receiving_snapshot(&self) -> bool {
+    pub(crate) fn has_snapshot_to_install(&self) -> bool {
         !matches!(self.installation, SnapshotInstallState::None)
     }
 
@@ -58,7 +58,7 @@ impl<E: Engine> Replica<E> {
         message: Message,
         install: Install,
     ) {
-        if self.is_receiving_snapshot() || self.should_ignore_message(&message) {
+        if self.has_snapshot_to_install() || self.should_ignore_message(&message) {
             return;
         }
         let range = self.id();

@@ -8,7 +8,7 @@
 //! - `applied <= committed <= last`, and `unapplied` holds exactly the entries from `applied + 1` to `last`, in order.
 //! - Timestamps never decrease along the log.
 //! - An entry that writes a new range descriptor is applied alone. If it changes the range's boundaries (a split or merge), it first waits
-//!   for [`StateMachine::allow_boundary_change`].
+//!   for [`StateMachine::set_span_change_allowed`].
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -132,13 +132,13 @@ impl<E: Engine> StateMachine<E> {
             tracking: ChangeTracker::default(),
             has_new_settings: true,
         };
-        state.read_ownership()?;
+        state.load_span_locks_and_sizes()?;
         Ok(state)
     }
 
     /// Loads the range's key boundaries, transaction locks and database sizes from the storage engine. Does nothing if the key space is not
     /// split into ranges.
-    fn read_ownership(&mut self) -> Result<(), NodeError> {
+    fn load_span_locks_and_sizes(&mut self) -> Result<(), NodeError> {
         let Some(ownership) = Ownership::read(self.range(), &self.engine)? else { return Ok(()) };
         self.stored_size = StoredSize::read(self.range(), &OverlayView::of_snapshot(self.range(), &self.engine))?;
         self.creations = Some(Arc::new(CreationTimes::new(self.applied.stamp)));
@@ -201,7 +201,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Sets whether the state machine may apply the next split or merge in the log. Each split or merge needs a new permission.
-    pub(crate) fn allow_boundary_change(&mut self, is_open: bool) {
+    pub(crate) fn set_span_change_allowed(&mut self, is_open: bool) {
         self.may_change_span = is_open;
     }
 
@@ -210,7 +210,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Whether recently applied log entries may have released transaction locks, so that the reads waiting for locks should be retried.
-    pub(crate) fn has_unlocked_keys(&self) -> bool {
+    pub(crate) fn may_have_released_locks(&self) -> bool {
         self.has_new_ownership
     }
 
@@ -258,7 +258,7 @@ impl<E: Engine> StateMachine<E> {
         &mut self.tracking
     }
 
-    pub(super) fn is_replayed(&self, index: LogIndex) -> bool {
+    pub(super) fn is_replayed_entry(&self, index: LogIndex) -> bool {
         index <= self.replays_until
     }
 
@@ -309,7 +309,7 @@ impl<E: Engine> StateMachine<E> {
         if self.last_index() > self.committed {
             mark!(StepDownDropsEntries);
         }
-        self.tracking.forget_writers();
+        self.tracking.forget_change_authors();
         self.pending_split = None;
         self.unapplied.retain(|entry| entry.position.index <= self.committed);
         self.last_stamp = self.unapplied.back().map_or(self.applied.stamp, |entry| entry.last_stamp);
@@ -332,7 +332,8 @@ impl<E: Engine> StateMachine<E> {
             let ops = || self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);
             let split_changes =
                 self.pending_split.as_ref().map(|division| division.compute_delta(ops(), &self.engine)).transpose()?;
-            let entries = self.unapplied.iter().take(if self.tracking.is_on() { batch.entries } else { 0 });
+            let entries =
+                self.unapplied.iter().take(if self.tracking.is_collecting_changed_keys() { batch.entries } else { 0 });
             let touched: Vec<_> = entries
                 .map(|it| self.tracking.changes_of_entry(it.position, &it.ops, self.ownership().map(|it| &**it)))
                 .collect();
@@ -368,7 +369,7 @@ impl<E: Engine> StateMachine<E> {
     /// Installs the range descriptor from the entry that was just applied.
     fn install_descriptor(&mut self, shape: LocalDescriptor) -> Result<(), NodeError> {
         self.pending_descriptor = None;
-        let Some(ownership) = &mut self.ownership else { return self.read_ownership() };
+        let Some(ownership) = &mut self.ownership else { return self.load_span_locks_and_sizes() };
         (self.owner.span, self.has_new_ownership) = (shape.span.clone(), true);
         Arc::make_mut(ownership).set_descriptor(shape);
         Ok(())
@@ -404,9 +405,9 @@ impl<E: Engine> StateMachine<E> {
                 match op {
                     WriteOp::DeleteRange { .. } => batch.has_range_deletion = true,
                     WriteOp::Put { key, .. } => {
-                        batch.changes_settings |= is_setting_or_index(key) || local::is_level(key)
+                        batch.changes_settings |= is_setting_or_index_definition(key) || local::is_level(key)
                     }
-                    WriteOp::Delete { key } => batch.changes_settings |= is_setting_or_index(key),
+                    WriteOp::Delete { key } => batch.changes_settings |= is_setting_or_index_definition(key),
                 }
             }
             batch.applied = AppliedState { position: entry.position, stamp: entry.last_stamp };
@@ -471,6 +472,6 @@ impl UnappliedEntry {
 
 /// Whether `key` stores a cluster setting or the definition of a search index.
 #[inline]
-fn is_setting_or_index(key: &[u8]) -> bool {
+fn is_setting_or_index_definition(key: &[u8]) -> bool {
     key.first() == Some(&tag::LIBRARY) && (library::is_setting(key) || library::catalog::name(key).is_some())
 }

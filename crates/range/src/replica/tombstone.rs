@@ -49,7 +49,7 @@ impl Tombstone {
     }
 
     /// The log position at which the range moved off this node; none if the range was merged.
-    pub fn departed_at(self) -> Option<EntryId> {
+    pub fn moved_away_at_entry(self) -> Option<EntryId> {
         if let Tombstone::Departed(entry) = self { Some(entry) } else { None }
     }
 }
@@ -59,8 +59,8 @@ impl Tombstone {
 /// # Errors
 ///
 /// The data cannot be read.
-pub fn departed_at(data: &dyn Reader, range: RangeId) -> Result<Option<EntryId>, EngineError> {
-    Ok(Tombstone::read(data, range)?.and_then(Tombstone::departed_at))
+pub fn read_moved_away_entry(data: &dyn Reader, range: RangeId) -> Result<Option<EntryId>, EngineError> {
+    Ok(Tombstone::read(data, range)?.and_then(Tombstone::moved_away_at_entry))
 }
 
 /// Whether a replica with this tombstone must ignore a message.

@@ -34,7 +34,7 @@ impl ChangeAuthor {
 }
 
 /// The maximum number of log entries for which a follower remembers which client wrote each key.
-const ENTRIES_WITH_KNOWN_WRITERS_MAX: usize = 64;
+const ENTRIES_WITH_KNOWN_AUTHORS_MAX: usize = 64;
 
 /// Collects a range's changed keys and their writers, for CLIENT TRACKING.
 #[derive(Debug, Default)]
@@ -65,13 +65,13 @@ impl ChangeTracker {
 
     /// Forgets which clients wrote the keys of the unapplied log entries. Called when this node loses leadership, because the next leader
     /// may put different entries at the uncommitted indexes.
-    pub(crate) fn forget_writers(&mut self) {
+    pub(crate) fn forget_change_authors(&mut self) {
         self.writers.clear();
         self.told = LogIndex::ZERO;
     }
 
     /// Whether the replica is collecting changed keys for CLIENT TRACKING.
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_collecting_changed_keys(&self) -> bool {
         self.changes.is_some()
     }
 
@@ -88,7 +88,12 @@ impl ChangeTracker {
 
     /// Records that the client `writer` wrote a key, but only if the author recorded so far equals `known`. `change` holds the log index of
     /// the write, and the key.
-    pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<ChangeAuthor>, writer: Origin) {
+    pub(crate) fn replace_change_author(
+        &mut self,
+        change: (LogIndex, Bytes),
+        known: Option<ChangeAuthor>,
+        writer: Origin,
+    ) {
         self.writers
             .get_mut(&change)
             .filter(|it| **it == known)
@@ -106,9 +111,9 @@ impl ChangeTracker {
     }
 
     /// Stores the leader's report of which client wrote each key of a log entry.
-    pub(crate) fn record_reported_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
+    pub(crate) fn record_reported_change_authors(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
         self.heard.insert((entry.index, entry.term), writers);
-        if self.heard.len() > ENTRIES_WITH_KNOWN_WRITERS_MAX {
+        if self.heard.len() > ENTRIES_WITH_KNOWN_AUTHORS_MAX {
             self.heard.pop_last();
         }
     }
@@ -240,8 +245,8 @@ mod tests {
         assert_eq!([1, 2].map(|index| writer(&tracking, index)), [None, Some(origin(2))]);
 
         let heard = BTreeMap::from([(key::encode(0, b"k"), origin(3))]);
-        tracking.record_reported_writers(Position { index: LogIndex(5), term: Term(1) }, heard.clone());
-        tracking.record_reported_writers(Position { index: LogIndex(6), term: Term(2) }, heard);
+        tracking.record_reported_change_authors(Position { index: LogIndex(5), term: Term(1) }, heard.clone());
+        tracking.record_reported_change_authors(Position { index: LogIndex(6), term: Term(2) }, heard);
         assert_eq!([5, 6].map(|index| writer(&tracking, index)), [Some(origin(3)), None], "another leader's entry");
     }
 }

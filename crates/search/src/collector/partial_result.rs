@@ -74,7 +74,7 @@ pub struct VectorSearchStats {
 }
 
 impl VectorSearchStats {
-    pub(crate) fn of(search: VectorSearchKind, rows: u64) -> VectorSearchStats {
+    pub(crate) fn from_kind_and_row_count(search: VectorSearchKind, rows: u64) -> VectorSearchStats {
         VectorSearchStats { search: search as i32, lists: 0, rows }
     }
 

@@ -25,7 +25,7 @@ impl<R: Ord, T> TopK<R, T> {
     }
 
     /// The largest sort key in the heap. A new row is kept only if its sort key is smaller. `None` until the heap is full.
-    pub(crate) fn threshold(&self) -> Option<&R> {
+    pub(crate) fn worst_rank_if_full(&self) -> Option<&R> {
         self.heap.peek().filter(|_| self.heap.len() == self.rows_max).map(|worst| &worst.rank)
     }
 

@@ -158,8 +158,9 @@ impl Printer<'_> {
 
     fn format_vector_clause(&self, clause: &VectorClause) -> String {
         let (parameter, field) = (excerpt(&clause.parameter), excerpt(&self.index.schema.fields[clause.field].name));
-        let yields =
-            clause.yields.map(|name| format!(", yields distance as `{}`", excerpt(&self.query.distance_names()[name])));
+        let yields = clause
+            .yields
+            .map(|name| format!(", yields distance as `{}`", excerpt(&self.query.distance_aliases()[name])));
         format!("`${parameter}` in vector index associated with field @{field}{}", yields.unwrap_or_default())
     }
 }

@@ -9,8 +9,8 @@ use dstore_resp::{ProtocolVersion, Reply};
 use prost::Message as _;
 
 use crate::budget::{Budget, ScopedBudget};
-use crate::builder::is_oversized;
-use crate::documents::{Document, Documents, IndexingBacklog, remote_listing};
+use crate::builder::is_too_large_to_index;
+use crate::documents::{Document, Documents, IndexingBacklog, fetch_remote_shard_items};
 use crate::error::{Error, damaged_segment_error, refuse};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
@@ -112,17 +112,17 @@ impl IndexStats {
                 let failed = segment.rows_with_marker_term(TermKind::Failed, field, documents)?;
                 if let Some(last) = failed.max() {
                     let mut add = |document: Document<'_>| {
-                        stats.record_document_outcome(index, document, failed.len() as i64, documents)
+                        stats.count_indexing_outcome(index, document, failed.len() as i64, documents)
                     };
                     documents.load(segment.column(KEYS_TABLE, documents)?.get(last)?, &mut add)?;
                 }
             }
         }
-        documents.visit(&mut |document| stats.record_document_outcome(index, document, 1, documents))?;
+        documents.visit(&mut |document| stats.count_indexing_outcome(index, document, 1, documents))?;
         let IndexingBacklog { changed, unscanned } = documents.backlog();
         stats.changed = changed as u64;
         stats.unscanned = unscanned as u64;
-        for other in remote_listing(documents)? {
+        for other in fetch_remote_shard_items(documents)? {
             stats.merge(IndexStats::decode(other).map_err(|_| damaged_segment_error())?);
         }
         Ok(stats)
@@ -130,11 +130,11 @@ impl IndexStats {
 
     /// Adds the statistics of another range. Each figure from `other` is capped first, so that no sum overflows.
     fn merge(&mut self, other: IndexStats) {
-        const STATISTIC_MAX: u64 = 1 << 44;
-        self.count += other.count.clamp(0, STATISTIC_MAX as i64);
-        self.bytes += other.bytes.min(STATISTIC_MAX);
-        self.changed += other.changed.min(STATISTIC_MAX);
-        self.unscanned += other.unscanned.min(STATISTIC_MAX);
+        const COUNTER_VALUE_MAX: u64 = 1 << 44;
+        self.count += other.count.clamp(0, COUNTER_VALUE_MAX as i64);
+        self.bytes += other.bytes.min(COUNTER_VALUE_MAX);
+        self.changed += other.changed.min(COUNTER_VALUE_MAX);
+        self.unscanned += other.unscanned.min(COUNTER_VALUE_MAX);
         self.failures.add(other.failures);
         self.oversized.add(other.oversized);
         for (own, other) in self.field_failures.iter_mut().zip(other.field_failures) {
@@ -143,7 +143,7 @@ impl IndexStats {
     }
 
     /// Classifies `document` as indexed, filtered out or failed, and counts that outcome `count` times.
-    fn record_document_outcome(
+    fn count_indexing_outcome(
         &mut self,
         index: &IndexDefinition,
         document: Document<'_>,
@@ -153,7 +153,7 @@ impl IndexStats {
         match FieldValues::extract_within_limits(index, document, &ScopedBudget::new(budget))? {
             IndexingOutcome::Indexed(field_values) => {
                 self.count += count;
-                if is_oversized(index, &field_values) {
+                if is_too_large_to_index(index, &field_values) {
                     self.oversized.add(IndexingFailures::new(count, document.key, ""));
                 }
             }
@@ -198,7 +198,7 @@ pub fn info(
         ("MAXTEXTFIELDS", options.max_text_fields),
     ]);
     let mut entries = vec![
-        ("index_name", name_reply(index.name())),
+        ("index_name", simple_or_bulk_string_reply(index.name())),
         ("index_options", Reply::Array(index_options)),
         ("index_definition", definition_reply(index)),
         ("attributes", Reply::Array(schema.fields.iter().map(|field| attribute_reply(field, protocol)).collect())),
@@ -245,25 +245,29 @@ fn enabled_flag_replies(flags: impl IntoIterator<Item = (&'static str, bool)>) -
 }
 
 /// A name as a simple string, as in Redis; as a bulk string if it contains CR or LF.
-fn name_reply(text: &Bytes) -> Reply {
+fn simple_or_bulk_string_reply(text: &Bytes) -> Reply {
     if text.contains(&b'\n') || text.contains(&b'\r') { Reply::Bulk(text.clone()) } else { Reply::Status(text.clone()) }
 }
 
 fn field_name_entries(field: &Field) -> impl Iterator<Item = InfoEntry> {
-    [("identifier", name_reply(&field.locator.identifier)), ("attribute", name_reply(&field.name))].into_iter()
+    [
+        ("identifier", simple_or_bulk_string_reply(&field.locator.identifier)),
+        ("attribute", simple_or_bulk_string_reply(&field.name)),
+    ]
+    .into_iter()
 }
 
 fn definition_reply(index: &IndexDefinition) -> Reply {
     let options = &index.options;
     let entries = [
         Some(("key_type", Reply::Simple(if index.document_type() == DocumentType::Hash { "HASH" } else { "JSON" }))),
-        Some(("prefixes", Reply::Array(index.prefixes().iter().map(name_reply).collect()))),
-        options.filter.as_ref().map(|(text, _)| ("filter", name_reply(text))),
+        Some(("prefixes", Reply::Array(index.prefixes().iter().map(simple_or_bulk_string_reply).collect()))),
+        options.filter.as_ref().map(|(text, _)| ("filter", simple_or_bulk_string_reply(text))),
         (options.language != Language::default()).then(|| ("default_language", Reply::Simple(options.language.name()))),
-        options.language_field.as_ref().map(|field| ("language_field", name_reply(&field.identifier))),
+        options.language_field.as_ref().map(|field| ("language_field", simple_or_bulk_string_reply(&field.identifier))),
         Some(("default_score", Reply::Double(options.score.into()))),
-        options.score_field.as_ref().map(|field| ("score_field", name_reply(&field.identifier))),
-        options.payload_field.as_ref().map(|field| ("payload_field", name_reply(&field.identifier))),
+        options.score_field.as_ref().map(|field| ("score_field", simple_or_bulk_string_reply(&field.identifier))),
+        options.payload_field.as_ref().map(|field| ("payload_field", simple_or_bulk_string_reply(&field.identifier))),
     ];
     map_reply(entries.into_iter().flatten())
 }
@@ -273,7 +277,9 @@ fn attribute_reply(field: &Field, protocol: ProtocolVersion) -> Reply {
         field_name_entries(field).chain([("type", Reply::Simple(field.kind.name()))]).collect();
     match &field.kind {
         FieldKind::Text(text) => entries.push(("WEIGHT", Reply::Double(text.weight))),
-        FieldKind::Tag(tag) => entries.push(("SEPARATOR", name_reply(&Bytes::from_iter(tag.separator)))),
+        FieldKind::Tag(tag) => {
+            entries.push(("SEPARATOR", simple_or_bulk_string_reply(&Bytes::from_iter(tag.separator))))
+        }
         FieldKind::Numeric | FieldKind::Geo => {}
         FieldKind::Shape(coordinates) => entries.push(("coord_system", Reply::Simple(coordinates.name()))),
         FieldKind::Vector(vector) => {
@@ -323,11 +329,13 @@ pub(crate) fn collect_distinct_tags(
     args: &[Bytes],
     documents: &dyn Documents,
 ) -> Result<BTreeSet<Bytes>, Error> {
-    let Some(field) = args.first().and_then(|name| index.schema.position(name)) else { return refuse("No such field") };
+    let Some(field) = args.first().and_then(|name| index.schema.field_position(name)) else {
+        return refuse("No such field");
+    };
     if !matches!(index.schema.fields[field].kind, FieldKind::Tag(_)) {
         return refuse("Not a tag field");
     }
-    let mut tags = BTreeSet::from_iter(remote_listing(documents)?);
+    let mut tags = BTreeSet::from_iter(fetch_remote_shard_items(documents)?);
     let mut add = |tag: &[u8]| {
         documents.spend(200)?;
         if !tags.contains(tag) {

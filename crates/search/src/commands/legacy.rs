@@ -41,7 +41,7 @@ impl AddArguments {
         let score = args.next_value().map_err(|bad| bad.for_option("FT.ADD"))?;
         match parse_float(score) {
             Some(number) if number as f32 == options.score && options.score_field.is_none() => {}
-            Some(0.0..=1.0) => addition.set_option_field("SCORE", options.score_field.as_ref(), score)?,
+            Some(0.0..=1.0) => addition.store_option_as_hash_field("SCORE", options.score_field.as_ref(), score)?,
             Some(_) => return refuse("Score must be between 0 and 1"),
             None => return refuse("Could not parse document score"),
         }
@@ -53,13 +53,13 @@ impl AddArguments {
                 "REPLACE" => addition.replaces = true,
                 "PARTIAL" => addition.is_partial = true,
                 "NOCREATE" => addition.must_exist = true,
-                "PAYLOAD" => addition.set_option_field(&option, options.payload_field.as_ref(), value()?)?,
+                "PAYLOAD" => addition.store_option_as_hash_field(&option, options.payload_field.as_ref(), value()?)?,
                 "LANGUAGE" => {
                     let name = value()?;
                     if Language::parse(name, "Unsupported language")? != options.language
                         || options.language_field.is_some()
                     {
-                        addition.set_option_field(&option, options.language_field.as_ref(), name)?;
+                        addition.store_option_as_hash_field(&option, options.language_field.as_ref(), name)?;
                     }
                 }
                 "IF" => return refuse("IF is not supported: use WATCH or a script"),
@@ -73,7 +73,12 @@ impl AddArguments {
         Ok(addition)
     }
 
-    fn set_option_field(&mut self, option: &str, field: Option<&FieldLocator>, value: &Bytes) -> Result<(), Error> {
+    fn store_option_as_hash_field(
+        &mut self,
+        option: &str,
+        field: Option<&FieldLocator>,
+        value: &Bytes,
+    ) -> Result<(), Error> {
         let Some(field) = field else { return refuse(format!("This {option} needs an index with {option}_FIELD")) };
         self.fields.push([field.identifier.clone(), value.clone()]);
         Ok(())

@@ -9,7 +9,7 @@ use crate::collector::partial_result::PartialResult;
 use crate::commands::{aggregate, hybrid, info, profile, search, spelling};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::execute::{indexed_keys, list_matches};
+use crate::execute::{indexed_keys, list_shard_matching_keys};
 use crate::index::IndexDefinition;
 
 /// Runs a search command on the `documents` of one key range, and returns a partial result for the coordinating node to merge. The command
@@ -36,7 +36,7 @@ pub fn execute_shard_request(
         CommandId::FtHybrid => hybrid::shard_top_keys(index, args, has_global_stats, documents)?,
         CommandId::FtAggregate => {
             let (query, with_scores) = aggregate::parse_aggregate_query(index, args, documents)?;
-            list_matches(index, &query, with_scores, documents)?
+            list_shard_matching_keys(index, &query, with_scores, documents)?
         }
         CommandId::FtSpellCheck => {
             spelling::report_similar_term_counts(index, args, documents).map(|()| PartialResult::default())?

@@ -28,7 +28,7 @@ pub fn spell_check(
     dictionaries: &Dictionaries<'_>,
 ) -> Result<Reply, Error> {
     let mut custom = CustomTerms::new(dictionaries);
-    let (query, checked) = fuzzy_query(index, args, |args| custom.parse_terms_clause(args), documents)?;
+    let (query, checked) = parse_as_fuzzy_query(index, args, |args| custom.parse_terms_clause(args), documents)?;
     let (terms, total) = query_doc_frequencies(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];
     let is_word =
@@ -76,13 +76,13 @@ pub(crate) fn report_similar_term_counts(
         let (_operation, _dictionary) = (args.next(), args.next());
         Ok(())
     };
-    let (query, _) = fuzzy_query(index, args, skip_terms, documents)?;
+    let (query, _) = parse_as_fuzzy_query(index, args, skip_terms, documents)?;
     query_doc_frequencies(index, &query, documents).map(drop)
 }
 
 /// Parses the arguments of FT.SPELLCHECK into a query in which the exact TEXT terms are replaced by fuzzy patterns. Returns the query and
 /// the positions of these terms in `Query::probes`. Calls `take_terms` to parse each TERMS clause.
-fn fuzzy_query(
+fn parse_as_fuzzy_query(
     index: &IndexDefinition,
     args: &[Bytes],
     mut take_terms: impl FnMut(&mut Arguments<'_>) -> Result<(), Error>,

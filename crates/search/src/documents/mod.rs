@@ -99,7 +99,7 @@ pub trait Documents: PageSource {
 
 /// Fetches the remote shards' results for a command that has no query, such as FT.TAGVALS. Depending on the command, the items are tags,
 /// keys or FT.INFO statistics.
-pub(crate) fn remote_listing(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
+pub(crate) fn fetch_remote_shard_items(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
     Ok(documents.exchange(&CorpusStatistics::default)?.unwrap_or_default().items)
 }
 

@@ -15,9 +15,10 @@ use crate::index::IndexDefinition;
 use crate::query::{Condition, Interval, Node, Query, VectorClause};
 use crate::schema::FieldMask;
 use crate::segment::format::{
-    POSTINGS_TABLE, PostingPayload, TERMS_TABLE, TermKind, decode_numbers, decode_points, term_value, value_table,
+    POSTINGS_TABLE, PostingPayload, TERMS_TABLE, TermKind, decode_numbers, decode_points, term_value,
+    value_table_number,
 };
-use crate::segment::postings::{PostingsCursor, add_term_rows};
+use crate::segment::postings::{PostingsCursor, collect_rows_with_term};
 use crate::segment::{PageSource, Segment};
 use crate::tokenizer::PatternKind;
 
@@ -40,7 +41,7 @@ pub(super) struct StoredTerm {
 }
 
 /// Looks up a query's terms in a segment, and expands its patterns. The result's memory is charged to `scope`.
-pub(super) fn find_terms(
+pub(super) fn find_query_terms_in_segment(
     segment: &Segment,
     query: &Query,
     terms: &mut TermTable<'_>,
@@ -69,7 +70,7 @@ pub(super) fn find_terms(
         for ordinal in ordinals {
             let Some(id) = terms.query_term_id(tag_field, term_value(texts.get(ordinal)?))? else { continue };
             let mut rows = RoaringBitmap::new();
-            add_term_rows(&mut entries, ordinal, &mut rows)?;
+            collect_rows_with_term(&mut entries, ordinal, &mut rows)?;
             scope.hold(4 * size_of::<StoredTerm>() + rows.serialized_size())?;
             found.push(StoredTerm { id, ordinal, rows });
         }
@@ -118,7 +119,7 @@ impl CandidateFinder<'_> {
                 })
             }
             Condition::Numeric { field, interval } => {
-                Candidates::exact(self.rows_in_interval(*field, interval, among)?)
+                Candidates::exact(self.rows_in_numeric_interval(*field, interval, among)?)
             }
             Condition::Geo { field, circle } => {
                 let [south, north] =
@@ -126,7 +127,7 @@ impl CandidateFinder<'_> {
                 let terms = self.segment.column(TERMS_TABLE, self.pages)?.rows_between_prefixes(&south, &north)?;
                 let test = |items: &[u8]| decode_points(items).any(|point| circle.contains(point));
                 let in_term = |term: &[u8]| term.get(south.len()..).is_some_and(test);
-                Candidates::exact(self.filter_by_range(*field, terms, among, in_term, test)?)
+                Candidates::exact(self.filter_numeric_or_geo_rows(*field, terms, among, in_term, test)?)
             }
             Condition::Near { clause, radius } => {
                 Candidates { rows: self.rows_within_radius(clause, *radius, among)?, are_exact: false }
@@ -138,7 +139,7 @@ impl CandidateFinder<'_> {
                 Candidates::exact(among - self.filter_by_column(*field, among, 10, |_| true)?)
             }
             Condition::And(children, _) => {
-                let all = self.intersection(children, among)?;
+                let all = self.rows_matching_all_children(children, among)?;
                 match slop_constraint_of(node, self.query) {
                     Some(limit) if !all.rows.is_empty() => self.filter_by_slop(children, limit, all.rows)?,
                     _ => all,
@@ -162,7 +163,7 @@ impl CandidateFinder<'_> {
 
     /// Returns the rows of `among` that may match all `children` of an AND node. Conditions whose cost grows with the number of rows run
     /// last, after the others have narrowed the rows down.
-    fn intersection(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
+    fn rows_matching_all_children(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
         let mut children = Vec::from_iter(children);
         children.sort_by_key(|child| match child.condition {
             Condition::TermSet(_) => 0,
@@ -248,14 +249,14 @@ impl CandidateFinder<'_> {
         let listed =
             take_ivf_candidates(&mut [(self.segment, &mut rows)], (clause, &estimator), goal, self.pages, &scope)?;
         rows.extend(listed.iter().map(|candidate| candidate.id));
-        self.pages.note(VectorSearchStats::of(VectorSearchKind::Range, rows.len()));
+        self.pages.note(VectorSearchStats::from_kind_and_row_count(VectorSearchKind::Range, rows.len()));
         let may_be_near = |codes: &[u8]| {
             estimator.nearest_distance_bounds(codes).is_some_and(|it| clause.origin.is_within_radius(it.low, radius))
         };
         self.filter_by_column(clause.field, &rows, estimator.cost_per_code(), may_be_near)
     }
 
-    fn rows_in_interval(
+    fn rows_in_numeric_interval(
         &self,
         field: usize,
         interval: &Interval,
@@ -265,7 +266,7 @@ impl CandidateFinder<'_> {
         let [first, last] = [low, high].map(|bound| TermKind::Number.encode_numeric_term(field, bound.number));
         let terms = self.segment.column(TERMS_TABLE, self.pages)?.rows_between_prefixes(&first, &last)?;
         let in_term = |term: &[u8]| (low.inclusive || *term != *first) && (high.inclusive || *term != *last);
-        self.filter_by_range(field, terms, among, in_term, |items| {
+        self.filter_numeric_or_geo_rows(field, terms, among, in_term, |items| {
             decode_numbers(items).any(|number| interval.contains(number))
         })
     }
@@ -273,7 +274,7 @@ impl CandidateFinder<'_> {
     /// Returns the rows of `among` that pass a numeric or geo filter. If there are few rows, it tests each row's stored values with
     /// `in_items`. Otherwise it tests each indexed value whose term ordinal is in `terms` with `in_term`, and reads the postings of those
     /// that pass.
-    fn filter_by_range(
+    fn filter_numeric_or_geo_rows(
         &self,
         field: usize,
         terms: Range<u32>,
@@ -290,7 +291,7 @@ impl CandidateFinder<'_> {
         let mut rows = RoaringBitmap::new();
         for term in terms {
             if in_term(texts.get(term)?) {
-                add_term_rows(&mut entries, term, &mut rows)?;
+                collect_rows_with_term(&mut entries, term, &mut rows)?;
             }
         }
         Ok(rows & among)
@@ -305,7 +306,7 @@ impl CandidateFinder<'_> {
         test: impl Fn(&[u8]) -> bool,
     ) -> Result<RoaringBitmap, Error> {
         self.pages.spend(work * among.len() as usize)?;
-        let mut items = self.segment.column(value_table(field), self.pages)?;
+        let mut items = self.segment.column(value_table_number(field), self.pages)?;
         filter_rows(among, |row| Ok(items.get(row)?.get(1..).is_some_and(&test)))
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::candidates::{StoredTerm, find_terms};
+use super::candidates::{StoredTerm, find_query_terms_in_segment};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{CorpusStatistics, PartialResult};
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, Documents};
 use crate::error::Error;
-use crate::execute::matcher::{Distances, HitTree, Matcher, TermDetail};
+use crate::execute::matcher::{HitTree, Matcher, TermDetail, VectorDistances};
 use crate::execute::score::{self, CorpusTotals, Scoring, ScoringInputs};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome, fields_to_read};
@@ -20,7 +20,7 @@ use crate::segment::format::Norms;
 /// What is kept about a matching document until it can be scored: the inputs of the scoring formula, and the document's vector distances.
 pub(super) struct UnscoredMatch {
     pub(super) scoring_inputs: ScoringInputs,
-    pub(super) distances: Distances,
+    pub(super) distances: VectorDistances,
 }
 
 impl UnscoredMatch {
@@ -33,7 +33,7 @@ impl UnscoredMatch {
             frequency_max: 0,
             proximity_penalty: 1,
         };
-        UnscoredMatch { scoring_inputs, distances: Distances::new() }
+        UnscoredMatch { scoring_inputs, distances: VectorDistances::new() }
     }
 
     pub(super) fn bytes_len(&self) -> usize {
@@ -71,7 +71,7 @@ impl<'a> DocumentMatcher<'a> {
         segment: &Segment,
         scope: &dyn Budget,
     ) -> Result<Vec<StoredTerm>, Error> {
-        let found = find_terms(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
+        let found = find_query_terms_in_segment(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
         if self.detail > TermDetail::Verdict {
             let listed = segment.searchable_rows(self.documents)?;
             self.totals.documents += listed.len();
@@ -130,10 +130,11 @@ impl<'a> DocumentMatcher<'a> {
         if self.query.options.in_keys.as_ref().is_some_and(|keys| !keys.contains(document.key)) {
             return Ok(None);
         }
-        let norms = Norms { length, frequency_max: self.matcher.terms.frequency_max(), score: field_values.score };
+        let norms =
+            Norms { length, frequency_max: self.matcher.terms.highest_term_frequency(), score: field_values.score };
         self.matcher
             .match_current_document(&field_values, &scope)?
-            .map(|matched| self.unscored_match(matched, norms, field_values.payload))
+            .map(|matched| self.build_unscored_match(matched, norms, field_values.payload))
             .transpose()
     }
 
@@ -152,9 +153,9 @@ impl<'a> DocumentMatcher<'a> {
 
     /// Collects the scoring inputs for the matcher's current document, which has matched.
     #[inline]
-    pub(super) fn unscored_match(
+    pub(super) fn build_unscored_match(
         &self,
-        (hit, distances): (HitTree, Distances),
+        (hit, distances): (HitTree, VectorDistances),
         norms: Norms,
         payload: Option<&[u8]>,
     ) -> Result<UnscoredMatch, Error> {

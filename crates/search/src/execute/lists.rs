@@ -23,7 +23,7 @@ use crate::segment::{IvfGroup, Segment};
 const BRUTE_FORCE_BASE_ROWS: u64 = 2_000;
 const BRUTE_FORCE_ROWS_PER_NEIGHBOUR: u64 = 8;
 /// The assumed length of an IVF list, in blocks of 16 vectors. It is used to estimate the cost of a vector search.
-const TYPICAL_LIST_BLOCKS: usize = 7;
+const TYPICAL_BLOCKS_PER_IVF_LIST: usize = 7;
 /// The assumed size of the CPU cache. If the IVF lists together are larger than this, the estimated cost of scanning them is multiplied by
 /// `CPU_CACHE_MISS_COST_FACTOR`.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
@@ -31,9 +31,9 @@ const CPU_CACHE_MISS_COST_FACTOR: usize = 3;
 /// To improve recall, an IVF scan allows this many more standard deviations of error in its distance estimates if the segments also store
 /// 2-bit quantized vectors. The extra candidates are cheap, because the 2-bit vectors rule out most of them before their documents are
 /// loaded.
-const REFINEMENT_MARGIN_STDDEVS: f32 = 0.8;
+const EXTRA_IVF_MARGIN_STDDEVS: f32 = 0.8;
 /// The CPU cost, in budget units per byte, of estimating a distance from a 2-bit quantized vector. This computation uses no SIMD.
-const REFINEMENT_BYTE_COST: usize = 2;
+const TWO_BIT_ESTIMATE_BYTE_COST: usize = 2;
 
 /// Searches the segments' IVF indexes for candidate vectors. Does nothing if brute force is the better plan.
 ///
@@ -99,21 +99,26 @@ fn scan_ivf_indexes(
         // coarser.
         let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
-        blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_LIST_BLOCKS * lists);
+        blocks =
+            effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_BLOCKS_PER_IVF_LIST * lists);
     }
     // Charge the expected CPU cost up front, so that an expensive search moves to a background thread before it blocks the event loop.
     let block_bytes = block_bytes(numbers.len());
-    let slowness =
-        if lists * TYPICAL_LIST_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { CPU_CACHE_MISS_COST_FACTOR } else { 1 };
+    let slowness = if lists * TYPICAL_BLOCKS_PER_IVF_LIST * block_bytes > PROCESSOR_CACHE_BYTES {
+        CPU_CACHE_MISS_COST_FACTOR
+    } else {
+        1
+    };
     let mut prepaid = slowness * IvfScan::cost_of_scanning(blocks * block_bytes);
     documents.spend(
         prepaid + slowness * IvfScan::cost_of_scanning(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len(),
     )?;
     let (mut scan, scope, mut held_bytes) =
         (IvfScan::new(&numbers, clause.origin.metric(), goal), ScopedBudget::new(documents), 0);
-    let refines = matches!(goal, SearchGoal::Nearest { .. }) && groups.iter().all(|(_, group)| group.has_refinements());
+    let refines = matches!(goal, SearchGoal::Nearest { .. })
+        && groups.iter().all(|(_, group)| group.has_second_quantization_bits());
     if refines {
-        scan.widen_confidence_margin(REFINEMENT_MARGIN_STDDEVS);
+        scan.widen_confidence_margin(EXTRA_IVF_MARGIN_STDDEVS);
     }
     let centroids = groups.iter().map(|(_, group)| group.read_centroids_and_index()).collect::<Result<Vec<_>, _>>()?;
     let mut quantizer = CoarseQuantizer::default();
@@ -143,7 +148,7 @@ fn scan_ivf_indexes(
         return Ok(scan.into_candidates());
     }
     scan.into_refined_candidates(|list| {
-        documents.spend(REFINEMENT_BYTE_COST * refinement_bytes(numbers.len()))?;
+        documents.spend(TWO_BIT_ESTIMATE_BYTE_COST * refinement_bytes(numbers.len()))?;
         groups[list.source as usize].1.read_refinements(list.number)
     })
 }

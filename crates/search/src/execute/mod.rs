@@ -34,13 +34,13 @@ use self::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::PartialResult;
 use crate::documents::fields::FieldsToLoad;
-use crate::documents::{Document, DocumentVisitor, Documents, remote_listing};
+use crate::documents::{Document, DocumentVisitor, Documents, fetch_remote_shard_items};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
 use crate::query::{Query, Scorer};
 use crate::segment::Column;
-use crate::segment::format::{KEYS_TABLE, SortValue, sort_table};
+use crate::segment::format::{KEYS_TABLE, SortValue, sort_table_number};
 
 /// The memory limit for buffering matches, which cannot be scored until all documents have been counted. It allows about 15,000 matches.
 const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
@@ -50,7 +50,7 @@ const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Match<'a> {
     pub(crate) document: Document<'a>,
     pub(crate) score: f64,
-    /// The vector distances, in the order of `Query::distance_names`.
+    /// The vector distances, in the order of `Query::distance_aliases`.
     pub(crate) distances: &'a [Option<f64>],
     hit: &'a HitTree,
     terms: &'a TermTable<'a>,
@@ -166,7 +166,7 @@ pub(crate) fn for_each_matched_key(
 
 /// Returns the sorted keys of all matches, as one shard's partial result. If `with_scores` is true, it also reports the shard's scoring
 /// statistics through `Documents::exchange`.
-pub(crate) fn list_matches(
+pub(crate) fn list_shard_matching_keys(
     index: &IndexDefinition,
     query: &Query,
     with_scores: bool,
@@ -219,7 +219,7 @@ pub(crate) fn query_doc_frequencies<'a>(
 ///
 /// If the budget runs out.
 pub fn indexed_keys(index: &IndexDefinition, documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
-    let mut keys = remote_listing(documents)?;
+    let mut keys = fetch_remote_shard_items(documents)?;
     let mut keep = |key: &[u8]| {
         documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     };
@@ -257,10 +257,12 @@ impl<'a> Searcher<'a> {
     /// the whole index. The searcher's memory is charged to `scope`.
     fn new(mut document_matcher: DocumentMatcher<'a>, scope: &dyn Budget) -> Result<Searcher<'a>, Error> {
         let mut selections = Vec::new();
-        for segment in
-            if direct_lookup_keys(&document_matcher).is_some() { &[] } else { document_matcher.documents.segments()? }
-        {
-            selections.extend(SegmentCandidates::find_and_record_stats(segment, &mut document_matcher, scope)?);
+        for segment in if inkeys_to_load_directly(&document_matcher).is_some() {
+            &[]
+        } else {
+            document_matcher.documents.segments()?
+        } {
+            selections.extend(SegmentCandidates::find_and_add_corpus_stats(segment, &mut document_matcher, scope)?);
         }
         let (kept, remote) = match &document_matcher.query.nearest {
             Some(nearest) => {
@@ -300,35 +302,37 @@ impl<'a> Searcher<'a> {
                 delivery.emit(document.key, Some(document), &found, document_matcher)
             })?,
         }
-        delivery.emit_remote_before(None, document_matcher)?;
-        delivery.emit_rows_before(None, document_matcher)
+        delivery.emit_remote_matches_before(None, document_matcher)?;
+        delivery.emit_segment_matches_before(None, document_matcher)
     }
 }
 
 /// Returns the keys listed in INKEYS if the search can load just these documents and skip the segments. Returns `None` without INKEYS, or
 /// if scoring needs statistics over all documents.
-fn direct_lookup_keys<'a>(document_matcher: &DocumentMatcher<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
+fn inkeys_to_load_directly<'a>(
+    document_matcher: &DocumentMatcher<'a>,
+) -> Option<&'a std::collections::BTreeSet<Bytes>> {
     document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == TermDetail::Verdict)
 }
 
 /// Fetches the remote shards' results with [`DocumentMatcher::exchange_corpus_stats`]. Skips that if the keys of INKEYS are loaded
 /// directly instead.
 fn fetch_remote_results(document_matcher: &mut DocumentMatcher<'_>) -> Result<PartialResult, Error> {
-    if direct_lookup_keys(document_matcher).is_some() {
+    if inkeys_to_load_directly(document_matcher).is_some() {
         Ok(PartialResult::default())
     } else {
         document_matcher.exchange_corpus_stats()
     }
 }
 
-/// Calls `each` for every unindexed document that matches the query. If the search loads its INKEYS directly (see `direct_lookup_keys`),
+/// Calls `each` for every unindexed document that matches the query. If the search loads its INKEYS directly (see `inkeys_to_load_directly`),
 /// those documents are checked instead. `is_first` also adds the documents to the scoring statistics, so set it at most once per search.
 fn for_each_unindexed_match<'a>(
     document_matcher: &mut DocumentMatcher<'a>,
     is_first: bool,
     mut each: impl FnMut(&mut DocumentMatcher<'a>, Document<'_>, UnscoredMatch) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (documents, named) = (document_matcher.documents, direct_lookup_keys(document_matcher));
+    let (documents, named) = (document_matcher.documents, inkeys_to_load_directly(document_matcher));
     let mut visit = |document: Document<'_>| {
         document_matcher
             .match_document(document, is_first)?
@@ -385,7 +389,8 @@ impl<'a> MatchEmitter<'a, '_> {
     ) -> Result<(), Error> {
         let CollectOptions { scores, in_order, sort_field, .. } = self.wanted;
         let column = |table| selection.segment.column(table, selection.documents);
-        let (mut keys, mut sort_values) = (column(KEYS_TABLE)?, sort_field.map(sort_table).map(column).transpose()?);
+        let (mut keys, mut sort_values) =
+            (column(KEYS_TABLE)?, sort_field.map(sort_table_number).map(column).transpose()?);
         let (mut reader, mut rows) =
             (RowMatcher::new(selection, scores || in_order, document_matcher)?, selection.candidates.rows.iter());
         if in_order && let Some(row) = rows.next() {
@@ -395,7 +400,7 @@ impl<'a> MatchEmitter<'a, '_> {
         }
         for row in rows {
             let Some(found) = reader.match_row(row, document_matcher)? else { continue };
-            let mut matched = matched_key(keys.get(row)?, &found, scores, document_matcher);
+            let mut matched = build_matched_key(keys.get(row)?, &found, scores, document_matcher);
             if let Some(values) = &mut sort_values {
                 matched.sort_value = SortValue::decode(values.get(row)?);
             }
@@ -411,11 +416,11 @@ impl<'a> MatchEmitter<'a, '_> {
         found: &UnscoredMatch,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        self.emit_remote_before(Some(key), document_matcher)?;
+        self.emit_remote_matches_before(Some(key), document_matcher)?;
         self.emit_next(key, document, found, document_matcher)
     }
 
-    fn emit_remote_before(
+    fn emit_remote_matches_before(
         &mut self,
         end: Option<&[u8]>,
         document_matcher: &mut DocumentMatcher<'_>,
@@ -440,12 +445,12 @@ impl<'a> MatchEmitter<'a, '_> {
         found: &UnscoredMatch,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        self.emit_rows_before(Some(key), document_matcher)?;
+        self.emit_segment_matches_before(Some(key), document_matcher)?;
         document_matcher.documents.spend(30 + found.bytes_len())?;
-        (self.each)(MatchedKey { document, ..matched_key(key, found, self.wanted.scores, document_matcher) })
+        (self.each)(MatchedKey { document, ..build_matched_key(key, found, self.wanted.scores, document_matcher) })
     }
 
-    fn emit_rows_before(
+    fn emit_segment_matches_before(
         &mut self,
         end: Option<&[u8]>,
         document_matcher: &mut DocumentMatcher<'_>,
@@ -454,7 +459,7 @@ impl<'a> MatchEmitter<'a, '_> {
             let Reverse((key, row, at)) = &mut *lowest;
             let (reader, keys, rows) = &mut self.streams[*at];
             if let Some(found) = reader.match_row(*row, document_matcher)? {
-                (self.each)(matched_key(key, &found, self.wanted.scores, document_matcher))?;
+                (self.each)(build_matched_key(key, &found, self.wanted.scores, document_matcher))?;
             }
             match rows.next() {
                 Some(next) => {
@@ -469,7 +474,7 @@ impl<'a> MatchEmitter<'a, '_> {
 }
 
 #[inline]
-fn matched_key<'a>(
+fn build_matched_key<'a>(
     key: &'a [u8],
     found: &'a UnscoredMatch,
     with_score: bool,

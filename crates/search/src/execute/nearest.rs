@@ -13,7 +13,7 @@ use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::query::{Condition, KnnClause};
 use crate::schema::DocumentType;
-use crate::segment::format::{KEYS_TABLE, value_table};
+use crate::segment::format::{KEYS_TABLE, value_table_number};
 
 /// The nearest matches so far.
 pub(super) struct KnnCollector<'a> {
@@ -57,14 +57,14 @@ impl<'a> KnnCollector<'a> {
             find_knn_candidates((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
         {
             let column = |table| selections[at].segment.column(table, documents);
-            if let Some(&(bar, _)) = self.best.threshold() {
+            if let Some(&(bar, _)) = self.best.worst_rank_if_full() {
                 if bar < low {
                     break;
                 }
                 let is_beyond = |items: &[u8]| {
                     distance_bounds(items, &estimator).is_none_or(|bounds| bar < sortable_bits(bounds.low))
                 };
-                if is_from_list && tries_codes && is_beyond(column(value_table(clause.field))?.get(row)?) {
+                if is_from_list && tries_codes && is_beyond(column(value_table_number(clause.field))?.get(row)?) {
                     continue;
                 }
             }
@@ -119,11 +119,11 @@ fn find_knn_candidates(
     let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), TopK::new(count));
     scope.spend(estimator.cost_per_code() * compared as usize)?;
     for (at, (segment, rows)) in segments.iter().enumerate() {
-        let mut items = segment.column(value_table(clause.field), documents)?;
+        let mut items = segment.column(value_table_number(clause.field), documents)?;
         for row in &**rows {
             let Some(bounds) = distance_bounds(items.get(row)?, estimator) else { continue };
             let low = sortable_bits(bounds.low);
-            if highs.threshold().is_none_or(|high| low <= *high) {
+            if highs.worst_rank_if_full().is_none_or(|high| low <= *high) {
                 highs.offer(sortable_bits(bounds.high), (), 0, scope)?;
                 scope.hold(2 * size_of::<KnnCandidate>())?;
                 knn_candidates.push(KnnCandidate { low, at, row, is_from_list: false });
@@ -131,7 +131,7 @@ fn find_knn_candidates(
         }
     }
     let is_filtered = !matches!(document_matcher.query.root.condition, Condition::Everything);
-    documents.note(VectorSearchStats::of(
+    documents.note(VectorSearchStats::from_kind_and_row_count(
         if is_filtered { VectorSearchKind::FilteredKnn } else { VectorSearchKind::Knn },
         compared + listed.len() as u64,
     ));

@@ -15,7 +15,7 @@ use crate::index::field_values::{FieldValue, FieldValues};
 use crate::query::{Condition, Scorer};
 use crate::schema::FieldKind;
 use crate::segment::format::{
-    KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload, decode_numbers, decode_points, value_table,
+    KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload, decode_numbers, decode_points, value_table_number,
 };
 use crate::segment::postings::PostingsCursor;
 use crate::segment::{Column, Segment};
@@ -32,7 +32,7 @@ pub(super) struct SegmentCandidates<'a> {
 impl<'a> SegmentCandidates<'a> {
     /// Finds the rows of a segment that may match the query, and adds the segment's documents to the scoring statistics. Returns `None` if
     /// no row can match. The result's memory is charged to the budget `kept`.
-    pub(super) fn find_and_record_stats(
+    pub(super) fn find_and_add_corpus_stats(
         segment: &'a Segment,
         document_matcher: &mut DocumentMatcher<'a>,
         kept: &dyn Budget,
@@ -112,7 +112,7 @@ impl<'a> RowMatcher<'a> {
             heap: BinaryHeap::new(),
             items: fields
                 .into_iter()
-                .map(|field| Ok((field, column(value_table(field))?)))
+                .map(|field| Ok((field, column(value_table_number(field))?)))
                 .collect::<Result<_, Error>>()?,
             norms: column(NORMS_TABLE)?,
             field_values: FieldValues::empty(document_matcher.index),
@@ -188,6 +188,6 @@ impl PostingReader<'_> {
         else {
             return Ok(None);
         };
-        document_matcher.unscored_match(matched, Norms::decode(self.norms.get(row)?), None).map(Some)
+        document_matcher.build_unscored_match(matched, Norms::decode(self.norms.get(row)?), None).map(Some)
     }
 }

@@ -87,7 +87,7 @@ impl Scoring<'_> {
     }
 
     #[inline]
-    fn average_length(&self) -> f64 {
+    fn average_document_length(&self) -> f64 {
         self.totals.length as f64 / self.totals.documents as f64
     }
 
@@ -100,8 +100,8 @@ impl Scoring<'_> {
     /// BM25STD's length normalization: `k1 * (1 - b + b * length / average length)`.
     #[inline]
     pub(crate) fn length_norm(&self, length: u32) -> f64 {
-        let average = self.average_length();
-        length_norm_of(if average > 0.0 { f64::from(length) / average } else { 1.0 })
+        let average = self.average_document_length();
+        bm25_length_norm(if average > 0.0 { f64::from(length) / average } else { 1.0 })
     }
 
     fn score_hit_tree(&self, hit: &HitTree, length: u32) -> f64 {
@@ -131,7 +131,7 @@ impl Scoring<'_> {
             Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh => {
                 bm25(idf, frequency, self.length_norm(length))
             }
-            Scorer::Bm25 => idf * frequency / (frequency + length_norm_of(self.average_length())),
+            Scorer::Bm25 => idf * frequency / (frequency + bm25_length_norm(self.average_document_length())),
             Scorer::TfIdf | Scorer::TfIdfDocNorm => idf * frequency,
             Scorer::DisMax | Scorer::DocScore | Scorer::Hamming => frequency,
         }
@@ -139,7 +139,7 @@ impl Scoring<'_> {
 }
 
 #[inline]
-fn length_norm_of(size: f64) -> f64 {
+fn bm25_length_norm(size: f64) -> f64 {
     f64::from(BM25_K1) * (1.0 - BM25_B + BM25_B * size)
 }
 

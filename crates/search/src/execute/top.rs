@@ -77,11 +77,11 @@ pub(super) fn prune_to_top_k(
     for ScoreBound { row, static_score, sum, .. } in score_bounds {
         let bound = f64::from(static_score.abs()) * sum * margin;
         let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
-        if best.threshold().is_some_and(|((bar, _), _)| *bar < highest) {
+        if best.worst_rank_if_full().is_some_and(|((bar, _), _)| *bar < highest) {
             continue;
         }
         let length = keys.as_mut().map_or(Ok(0), |keys| keys.get(row).map(<[u8]>::len))?;
-        if best.threshold().is_none_or(|(bar, _)| (highest, length) < *bar)
+        if best.worst_rank_if_full().is_none_or(|(bar, _)| (highest, length) < *bar)
             && let Some(found) = reader.match_row(row, document_matcher)?
         {
             best.offer(

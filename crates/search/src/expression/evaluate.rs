@@ -48,15 +48,11 @@ impl Evaluator<'_, '_> {
     fn evaluate_operator_chain(&self, first: &Node, rest: &[(Operator, Node)]) -> Result<Value, Error> {
         let scope = ScopedBudget::new(self.budget);
         scope.spend(5 * rest.len())?;
-        let mut left = self.value_of(first)?.charged_to(&scope)?;
+        let mut left = self.value_of(first)?.charge_to_budget(&scope)?;
         for (operator, right) in rest {
             left = match (operator, left.is_true()) {
                 (Operator::And, decided @ false) | (Operator::Or, decided @ true) => decided.into(),
-                _ => apply_operator(
-                    *operator,
-                    left.without_printed_form(),
-                    self.value_of(right)?.without_printed_form(),
-                )?,
+                _ => apply_operator(*operator, left.underlying_value(), self.value_of(right)?.underlying_value())?,
             };
         }
         Ok(left)
@@ -71,7 +67,7 @@ impl Evaluator<'_, '_> {
                 let scope = ScopedBudget::new(self.budget);
                 let mut values = Vec::new();
                 for argument in arguments {
-                    values.push(self.value_of(argument)?.charged_to(&scope)?);
+                    values.push(self.value_of(argument)?.charge_to_budget(&scope)?);
                 }
                 compute(&Call { name: function.name, values: &values, budget: &scope })?
             }

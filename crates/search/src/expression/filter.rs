@@ -19,8 +19,8 @@ impl Filter {
     pub(crate) fn add_required_fields(&self, schema: &Schema, fields: &mut FieldsToLoad) {
         for name in self.0.properties.iter().filter(|name| *name != KEY_PROPERTY) {
             match schema.field(name) {
-                Some(field) => field.locator.add_to(fields),
-                None => FieldLocator::new(DocumentType::Hash, name).add_unparsed_to(fields),
+                Some(field) => field.locator.add_to_load_list(fields),
+                None => FieldLocator::new(DocumentType::Hash, name).add_to_load_list_unparsed(fields),
             }
         }
     }
@@ -34,10 +34,10 @@ impl Filter {
             scope.spend(50 + name.len())?;
             let value = match schema.field(name) {
                 _ if name == KEY_PROPERTY => Some(Value::from_text(document.key)),
-                Some(field) => Value::load(&field.locator, document, 1, budget)?,
-                None => Value::load(&FieldLocator::new(DocumentType::Hash, name), document, 1, budget)?,
+                Some(field) => Value::from_document_field(&field.locator, document, 1, budget)?,
+                None => Value::from_document_field(&FieldLocator::new(DocumentType::Hash, name), document, 1, budget)?,
             };
-            values.push(value.map(|value| value.charged_to(&scope)).transpose()?);
+            values.push(value.map(|value| value.charge_to_budget(&scope)).transpose()?);
         }
         match self.0.evaluate(&|position| values[position].as_ref(), budget) {
             Ok(value) => Ok(value.is_true()),

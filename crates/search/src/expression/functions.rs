@@ -112,7 +112,7 @@ impl Call<'_> {
     }
 
     pub(super) fn integer_argument(&self, at: usize) -> Result<i64, Error> {
-        if let Value::Number(number) = self.values[at].without_printed_form() {
+        if let Value::Number(number) = self.values[at].underlying_value() {
             Ok(*number as i64)
         } else {
             Err(self.wrong_type(at, "number"))

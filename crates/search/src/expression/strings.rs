@@ -55,7 +55,7 @@ pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
         match pattern.next() {
             None => return refuse("Bad format string!"),
             Some(b'%') => text.push(b'%'),
-            Some(specifier) => match values.next().map(Value::without_printed_form) {
+            Some(specifier) => match values.next().map(Value::underlying_value) {
                 None => return refuse("Not enough arguments for format"),
                 Some(_) if *specifier != b's' => return refuse("Unknown format specifier passed"),
                 Some(Value::Null) => text.extend_from_slice(b"(null)"),
@@ -75,7 +75,7 @@ pub(super) fn split(call: &Call<'_>) -> Result<Value, Error> {
     for piece in text.split(is_separator) {
         let is_kept = |byte| !is_stripped(byte);
         if let Some((first, last)) = piece.iter().position(is_kept).zip(piece.iter().rposition(is_kept)) {
-            pieces.push(Value::from_text(&piece[first..=last]).charged_to(call.budget)?);
+            pieces.push(Value::from_text(&piece[first..=last]).charge_to_budget(call.budget)?);
         }
     }
     Ok(Value::List(pieces))

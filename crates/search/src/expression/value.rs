@@ -30,7 +30,7 @@ pub(crate) enum Value {
 
 impl Value {
     /// Reads the value that `locator` names in a document: a field of a hash, or the first value that a JSON path selects.
-    pub(crate) fn load(
+    pub(crate) fn from_document_field(
         locator: &FieldLocator,
         document: Document<'_>,
         dialect: u8,
@@ -62,12 +62,12 @@ impl Value {
     }
 
     /// Returns the value to compute with: the inner value of a `Printed`, or else `self`.
-    pub(crate) fn without_printed_form(&self) -> &Value {
+    pub(crate) fn underlying_value(&self) -> &Value {
         if let Value::Printed(value, _) = self { value } else { self }
     }
 
     pub(crate) fn as_text(&self) -> Option<&Bytes> {
-        if let Value::Text(text) = self.without_printed_form() { Some(text) } else { None }
+        if let Value::Text(text) = self.underlying_value() { Some(text) } else { None }
     }
 
     /// Converts a number or a numeric string to `f64`. The empty string is 0, as in Redis.
@@ -119,7 +119,7 @@ impl Value {
     }
 
     /// Charges `budget` for the CPU cost of building the value and for the memory that it occupies. Returns the value unchanged.
-    pub(crate) fn charged_to(self, budget: &dyn Budget) -> Result<Value, Error> {
+    pub(crate) fn charge_to_budget(self, budget: &dyn Budget) -> Result<Value, Error> {
         let bytes = self.bytes_len();
         budget.spend(bytes)?;
         budget.hold(bytes)?;
@@ -152,7 +152,7 @@ impl From<usize> for Value {
 
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
-        match (self.without_printed_form(), other.without_printed_form()) {
+        match (self.underlying_value(), other.underlying_value()) {
             (Value::Number(one), Value::Number(other)) => sortable_bits(*one).cmp(&sortable_bits(*other)),
             (Value::Text(one), Value::Text(other)) => one.cmp(other),
             (Value::List(one), Value::List(other)) => one.cmp(other),

@@ -22,7 +22,7 @@ use crate::tokenizer::{Language, lowercase_in_place};
 pub const FIELD_VALUES_BYTES_MAX: usize = 128 << 20;
 /// The CPU limit, in budget units, for applying the index's FILTER to one document and extracting its field values. It corresponds to about
 /// one second.
-const EXTRACTION_WORK_MAX: usize = 1 << 30;
+const FIELD_EXTRACTION_COST_MAX: usize = 1 << 30;
 
 /// One value of a field. Its variant follows from the field's type.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +74,7 @@ pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> 
     let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
     let special = [&options.language_field, &options.score_field, &options.payload_field];
     for locator in own.chain(special.into_iter().flatten()) {
-        locator.add_to(&mut fields);
+        locator.add_to_load_list(&mut fields);
     }
     if let Some((_, filter)) = &options.filter {
         filter.add_required_fields(schema, &mut fields);
@@ -96,12 +96,12 @@ impl<'a> FieldValues<'a> {
         } else if document.exceeds_limits {
             return Ok(IndexingOutcome::ExceedsLimits);
         }
-        let capped = CappedBudget::new(budget, EXTRACTION_WORK_MAX, FIELD_VALUES_BYTES_MAX);
-        let admission = FieldValues::filter_and_extract(index, document, &capped);
+        let capped = CappedBudget::new(budget, FIELD_EXTRACTION_COST_MAX, FIELD_VALUES_BYTES_MAX);
+        let admission = FieldValues::extract_if_filter_matches(index, document, &capped);
         if capped.is_exceeded() { Ok(IndexingOutcome::ExceedsLimits) } else { admission }
     }
 
-    fn filter_and_extract(
+    fn extract_if_filter_matches(
         index: &IndexDefinition,
         document: Document<'a>,
         budget: &dyn Budget,
@@ -130,7 +130,7 @@ impl<'a> FieldValues<'a> {
                 Err(reason) => return Ok(IndexingOutcome::Failed { field: fields.len(), reason }),
             }
         }
-        let epoch = index.skips.latest_cutoff_at(document.version);
+        let epoch = index.skips.skip_cutoff_for_version(document.version);
         let mut field_values =
             FieldValues { fields, epoch, language: options.language, score: options.score, payload: None };
         if let Some(field) = &options.language_field {

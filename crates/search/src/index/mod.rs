@@ -25,11 +25,11 @@ use sha2::{Digest as _, Sha256};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
-use crate::index::skips::{IndexDefinitionPath, InitialScanSkips};
+use crate::index::skips::{DefinitionPartId, InitialScanSkips};
 use crate::numbers::parse_float;
 use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
 use crate::segment::digest_of;
-use crate::segment::format::SEGMENT_FORMAT;
+use crate::segment::format::SEGMENT_FORMAT_VERSION;
 use crate::tokenizer::{Language, StopWords, into_lowercase};
 
 /// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
@@ -53,7 +53,7 @@ pub struct IndexDefinition {
     pub(crate) skips: InitialScanSkips,
     /// What the last command added with SKIPINITIALSCAN: the index itself, fields or synonyms. They wait here until
     /// `set_initial_scan_cutoff` supplies the first document version that they apply to, and moves them to `skips`.
-    pending_skips: Option<Vec<IndexDefinitionPath>>,
+    pending_skips: Option<Vec<DefinitionPartId>>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
@@ -171,7 +171,7 @@ impl IndexDefinition {
             options,
             synonyms: BTreeMap::new(),
             skips: InitialScanSkips::default(),
-            pending_skips: (!skips_at.is_empty()).then(|| vec![IndexDefinitionPath::new()]),
+            pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPartId::new()]),
         })
     }
 
@@ -331,7 +331,7 @@ impl IndexDefinition {
 
     /// A hash of everything that the index's segments depend on: the definition, and this build's segment format.
     pub fn fingerprint(&self) -> [u8; 16] {
-        digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode()))
+        digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT_VERSION]).chain_update(self.encode()))
     }
 
     /// Deserializes a definition that [`IndexDefinition::encode`] wrote.

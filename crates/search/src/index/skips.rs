@@ -7,31 +7,31 @@ use bytes::Bytes;
 
 /// Identifies the part of an index definition that was added with SKIPINITIALSCAN: `[]` for the whole index, `[name]` for a field, or
 /// `[word, group]` for a synonym.
-pub(crate) type IndexDefinitionPath = Vec<Bytes>;
+pub(crate) type DefinitionPartId = Vec<Bytes>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InitialScanSkips {
     /// For each index, field or synonym that was added with SKIPINITIALSCAN: the lowest document version that it applies
     /// to.
-    since: BTreeMap<IndexDefinitionPath, u64>,
-    /// The versions at which commands with SKIPINITIALSCAN ran. These are the values of `since`, sorted so that `latest_cutoff_at` can
+    since: BTreeMap<DefinitionPartId, u64>,
+    /// The versions at which commands with SKIPINITIALSCAN ran. These are the values of `since`, sorted so that `skip_cutoff_for_version` can
     /// search them.
     versions: BTreeSet<u64>,
 }
 
 impl InitialScanSkips {
-    pub(crate) fn add(&mut self, subject: IndexDefinitionPath, version: u64) {
+    pub(crate) fn add(&mut self, subject: DefinitionPartId, version: u64) {
         self.since.insert(subject, version);
         self.versions.insert(version);
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&IndexDefinitionPath, &u64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&DefinitionPartId, &u64)> {
         self.since.iter()
     }
 
     /// For a document written at `version`, returns the version of the last command with SKIPINITIALSCAN up to then, or 0 if there was
     /// none. Documents with the same result are indexed with the same fields and synonyms.
-    pub(crate) fn latest_cutoff_at(&self, version: u64) -> u64 {
+    pub(crate) fn skip_cutoff_for_version(&self, version: u64) -> u64 {
         self.versions.range(..=version).next_back().copied().unwrap_or(0)
     }
 

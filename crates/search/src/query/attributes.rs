@@ -13,9 +13,9 @@ use crate::schema::{Algorithm, FieldKind};
 
 /// The maximum number of vector distances that a query may return as result fields (with AS or YIELD_DISTANCE_AS). The limit exists because
 /// every match stores all of them.
-const NAMED_DISTANCES_MAX: usize = 64;
+const DISTANCE_ALIASES_MAX: usize = 64;
 /// The largest K that a KNN clause accepts, as in Redis. In practice, the search's memory budget allows far fewer neighbours.
-const NEIGHBOURS_MAX: usize = 1 << 58;
+const KNN_NEIGHBOURS_MAX: usize = 1 << 58;
 
 #[derive(Clone, Copy)]
 struct Attribute<'a> {
@@ -31,16 +31,16 @@ impl<'a> Parser<'a> {
             && (self.is_dialect_1() || self.lexer.peek_second() != Token::Punct(b'['))
         {
             self.lexer.advance();
-            self.lexer.expect(b'{')?;
+            self.lexer.expect_punctuation(b'{')?;
             while let Token::Atom(Atom::Parameter(name)) = self.lexer.token {
                 self.lexer.advance();
-                self.lexer.expect(b':')?;
-                attributes.push(Attribute { name, value: self.take_text()? });
-                if !self.lexer.accept(b';') {
+                self.lexer.expect_punctuation(b':')?;
+                attributes.push(Attribute { name, value: self.take_token_text()? });
+                if !self.lexer.accept_punctuation(b';') {
                     break;
                 }
             }
-            self.lexer.expect(b'}')?;
+            self.lexer.expect_punctuation(b'}')?;
         }
         Ok(attributes)
     }
@@ -82,29 +82,29 @@ impl<'a> Parser<'a> {
     /// Parses a KNN clause: `=>[KNN count @field $vector name value ...]`.
     pub(super) fn parse_knn_clause(&mut self, is_filtered: bool) -> Result<KnnClause, Error> {
         self.lexer.advance();
-        self.lexer.expect(b'[')?;
-        if !self.lexer.is_at("KNN") {
+        self.lexer.expect_punctuation(b'[')?;
+        if !self.lexer.is_at_keyword("KNN") {
             return Err(self.lexer.location().error("Syntax error: Expecting Vector Similarity command"));
         }
         self.lexer.advance();
         let count = self.parse_number_with(|text| usize::try_from(parse_integer(text)?).ok())?;
-        if count > NEIGHBOURS_MAX {
+        if count > KNN_NEIGHBOURS_MAX {
             return refuse(format!(
-                "Error parsing vector similarity query: query KNN K parameter is too large, must not exceed {NEIGHBOURS_MAX}"
+                "Error parsing vector similarity query: query KNN K parameter is too large, must not exceed {KNN_NEIGHBOURS_MAX}"
             ));
         }
         let field = self.parse_field_name()?;
         let mut clause = self.parse_vector_clause(field)?;
         let mut attributes = Vec::new();
-        while !self.lexer.accept(b']') {
-            attributes.push(Attribute { name: self.take_text()?, value: self.take_text()? });
+        while !self.lexer.accept_punctuation(b']') {
+            attributes.push(Attribute { name: self.take_token_text()?, value: self.take_token_text()? });
         }
         let search = if is_filtered { VectorSearchKind::FilteredKnn } else { VectorSearchKind::Knn };
         for attribute in attributes.into_iter().chain(self.parse_attributes()?) {
             self.apply_vector_attribute(&mut clause, search, attribute)?;
         }
         if clause.yields.is_none() {
-            self.register_distance_name(&mut clause, &[b"__", field.word, b"_score"].concat())?;
+            self.register_distance_alias(&mut clause, &[b"__", field.word, b"_score"].concat())?;
         }
         Ok(KnnClause { count, clause })
     }
@@ -123,7 +123,7 @@ impl<'a> Parser<'a> {
         let fail = |reason| refuse(format!("Error parsing vector similarity parameters: {reason}"));
         let positive = parse_integer(value).filter(|&number| number > 0).map(|number| number as usize);
         let is_valid = match uppercase_keyword(name).as_str() {
-            "AS" | "YIELD_DISTANCE_AS" => return self.register_distance_name(clause, value),
+            "AS" | "YIELD_DISTANCE_AS" => return self.register_distance_alias(clause, value),
             "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearchKind::Range => {
                 set_if_some(&mut clause.effort, positive)
             }
@@ -155,7 +155,7 @@ impl<'a> Parser<'a> {
         if is_valid { Ok(()) } else { fail("Invalid value was given") }
     }
 
-    fn register_distance_name(&mut self, clause: &mut VectorClause, name: &[u8]) -> Result<(), Error> {
+    fn register_distance_alias(&mut self, clause: &mut VectorClause, name: &[u8]) -> Result<(), Error> {
         let name = Bytes::from(unescaped(name));
         let shown = excerpt(&name);
         if let Some(earlier) = clause.yields.map(|at| excerpt(&self.distance_names[at])) {
@@ -167,8 +167,8 @@ impl<'a> Parser<'a> {
         if self.distance_names.contains(&name) {
             return refuse(format!("Property `{shown}` specified more than once"));
         }
-        if self.distance_names.len() == NAMED_DISTANCES_MAX {
-            return refuse(format!("A query is limited to {NAMED_DISTANCES_MAX} named distances"));
+        if self.distance_names.len() == DISTANCE_ALIASES_MAX {
+            return refuse(format!("A query is limited to {DISTANCE_ALIASES_MAX} named distances"));
         }
         clause.yields = Some(self.distance_names.len());
         self.distance_names.push(name);

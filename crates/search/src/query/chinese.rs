@@ -1,12 +1,12 @@
 //! Turns the Chinese words of a query into the character bigrams under which documents are indexed.
 
 use super::lexer::{Token, unescaped};
-use super::parser::{Operator, ParseResult, Parser, join_operands, phrase_of};
+use super::parser::{Operator, ParseResult, Parser, join_operands, phrase_node};
 use super::{Condition, Node};
 use crate::error::{Error, refuse};
 use crate::tokenizer::{Language, PatternKind, into_lowercase, is_han, word_ranges};
 
-fn han_count(word: &[u8]) -> usize {
+fn count_han_characters(word: &[u8]) -> usize {
     word.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(|&character| is_han(character)).count()
 }
 
@@ -19,7 +19,7 @@ impl Parser<'_> {
     fn tokenize_chinese<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
         // Charge for two query terms per bigram, since the query may use it twice.
         word_ranges(text, Language::Chinese)
-            .map(|word| self.charge_leaf(0).and(self.charge_leaf(0)).map(|()| &text[word]))
+            .map(|word| self.charge_budget_for_leaf(0).and(self.charge_budget_for_leaf(0)).map(|()| &text[word]))
             .collect()
     }
 
@@ -28,7 +28,7 @@ impl Parser<'_> {
     fn chinese_term_nodes(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
         let mut leaves = Vec::new();
         for word in words.iter().map(|word| into_lowercase(unescaped(word))) {
-            let kind = if han_count(&word) == 1 { PatternKind::Prefix } else { PatternKind::Exact };
+            let kind = if count_han_characters(&word) == 1 { PatternKind::Prefix } else { PatternKind::Exact };
             if self.options.no_stop_words || !self.index.options.stop_words.contains(&word) {
                 leaves.push(self.add_term_node(kind, word, expands));
             }
@@ -41,7 +41,7 @@ impl Parser<'_> {
     /// in the document.
     pub(super) fn unquoted_chinese_node(&mut self, text: &[u8]) -> ParseResult {
         let mut parts = Vec::new();
-        for run in self.tokenize_chinese(text)?.split_inclusive(|word| han_count(word) < 2) {
+        for run in self.tokenize_chinese(text)?.split_inclusive(|word| count_han_characters(word) < 2) {
             parts.extend(self.chinese_term_nodes(&run[..1], true));
             if let [_, inner @ .., last_pair, _] = run {
                 for pairs in inner.windows(2) {
@@ -55,11 +55,11 @@ impl Parser<'_> {
 
     pub(super) fn chinese_phrase_node(&mut self, text: &[u8]) -> Result<Node, Error> {
         let mut words = self.tokenize_chinese(text)?;
-        if matches!(words[..], [.., pair, _] if han_count(pair) == 2) {
+        if matches!(words[..], [.., pair, _] if count_han_characters(pair) == 2) {
             words.pop();
         }
         let leaves = self.chinese_term_nodes(&words, false);
-        Ok(if leaves.is_empty() { Condition::Nothing.into() } else { phrase_of(leaves) })
+        Ok(if leaves.is_empty() { Condition::Nothing.into() } else { phrase_node(leaves) })
     }
 
     /// Parses a quoted Chinese phrase in dialect 1, where the lexer yields the quotes and words as separate tokens.
@@ -67,16 +67,16 @@ impl Parser<'_> {
         self.lexer.advance();
         let mut texts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
-            texts.push(self.take_text()?);
+            texts.push(self.take_token_text()?);
         }
-        self.lexer.expect(b'"')?;
+        self.lexer.expect_punctuation(b'"')?;
         self.chinese_phrase_node(&texts.join(&b' '))
     }
 
     /// Builds the query node for a prefix, suffix, infix, wildcard or fuzzy pattern. Chinese text has no marked word boundaries, so a
     /// Chinese prefix or suffix matches anywhere in the text.
-    pub(super) fn pattern_node(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
-        if !self.is_chinese() || han_count(&text) == 0 {
+    pub(super) fn build_pattern_node(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
+        if !self.is_chinese() || count_han_characters(&text) == 0 {
             return Ok(self.add_term_node(kind, text, false));
         }
         if matches!(kind, PatternKind::Wildcard | PatternKind::Fuzzy(_)) || text.iter().any(u8::is_ascii) {

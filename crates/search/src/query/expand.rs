@@ -1,7 +1,7 @@
 //! Expands a parsed query: applies each `@field:` restriction to the terms below it, and makes each word also match its synonyms, its
 //! phonetic code and its stem.
 
-use super::parser::LEAF_COST;
+use super::parser::QUERY_LEAF_COST;
 use super::{Condition, Node, Query, TermSetQuery};
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
@@ -82,8 +82,8 @@ impl Expander<'_> {
         let stem = self.language.stem(&word);
         let stems = [Some(prefixed_term(STEM_TERM_PREFIX, &stem)), (*stem != word).then(|| stem.to_vec())];
         for term in synonyms.chain(phonetic_code).chain(stems.into_iter().flatten()) {
-            self.budget.spend(LEAF_COST + term.len())?;
-            self.budget.hold(LEAF_COST + term.len())?;
+            self.budget.spend(QUERY_LEAF_COST + term.len())?;
+            self.budget.hold(QUERY_LEAF_COST + term.len())?;
             patterns.push(Pattern::exact(term));
         }
         Ok(())

@@ -25,7 +25,7 @@ impl<'a> Parser<'a> {
     }
 
     fn require_field_position(&self, name: TokenLocation<'_>) -> Result<usize, Error> {
-        self.index.schema.position(&unescaped(name.word)).ok_or_else(|| name.error("Unknown field"))
+        self.index.schema.field_position(&unescaped(name.word)).ok_or_else(|| name.error("Unknown field"))
     }
 
     /// Looks up a field's position in the schema, and checks that its type is `kind`. In dialect 1, an unknown or
@@ -44,14 +44,14 @@ impl<'a> Parser<'a> {
         if let Token::Comparison(sign) = self.lexer.token {
             return self.parse_comparison(names[0], sign).map(Some);
         }
-        while self.lexer.accept(b'|') {
+        while self.lexer.accept_punctuation(b'|') {
             names.push(self.lexer.location());
-            self.take_text()?;
+            self.take_token_text()?;
         }
-        self.lexer.expect(b':')?;
+        self.lexer.expect_punctuation(b':')?;
         match names[..] {
-            [name] if self.lexer.accept(b'{') => self.parse_tag_list(name).map(Some),
-            [name] if self.lexer.accept(b'[') => self.parse_bracket_clause(name).map(Some),
+            [name] if self.lexer.accept_punctuation(b'{') => self.parse_tag_list(name).map(Some),
+            [name] if self.lexer.accept_punctuation(b'[') => self.parse_bracket_clause(name).map(Some),
             _ => {
                 // Parse the operand before reporting a wrong field type, because a syntax error takes precedence.
                 let mask = |name| {
@@ -69,9 +69,9 @@ impl<'a> Parser<'a> {
     /// Parses `ismissing(@name)`.
     pub(super) fn parse_ismissing(&mut self) -> Result<Node, Error> {
         self.lexer.advance();
-        self.lexer.expect(b'(')?;
+        self.lexer.expect_punctuation(b'(')?;
         let name = self.parse_field_name()?;
-        self.lexer.expect(b')')?;
+        self.lexer.expect_punctuation(b')')?;
         let field = self.require_field_position(name)?;
         if !self.index.schema.fields[field].indexes_missing {
             return refuse(format!(
@@ -84,10 +84,10 @@ impl<'a> Parser<'a> {
 
     fn parse_tag_list(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
         let mut patterns = vec![self.parse_tag()?];
-        while self.lexer.accept(b'|') {
+        while self.lexer.accept_punctuation(b'|') {
             patterns.push(self.parse_tag()?);
         }
-        self.lexer.expect(b'}')?;
+        self.lexer.expect_punctuation(b'}')?;
         let Some(position) = self.resolve_field_of_type(name, "TAG")? else { return Ok(Condition::Nothing.into()) };
         let field = &self.index.schema.fields[position];
         for pattern in &mut patterns {
@@ -104,18 +104,18 @@ impl<'a> Parser<'a> {
     /// Parses one tag of `{a | b}`. Consecutive words are joined with spaces into one tag.
     fn parse_tag(&mut self) -> Result<Pattern, Error> {
         let kind = if let Token::Pattern(kind, _) = self.lexer.token { kind } else { PatternKind::Exact };
-        let first = self.take_text()?;
+        let first = self.take_token_text()?;
         let mut text = if kind == PatternKind::Wildcard { first.to_vec() } else { unescaped(first) };
         while let (PatternKind::Exact, Token::Atom(_)) = (kind, self.lexer.token) {
             text.push(b' ');
-            text.extend(unescaped(self.take_text()?));
+            text.extend(unescaped(self.take_token_text()?));
         }
         Ok(Pattern { kind, text })
     }
 
     /// Parses a clause in square brackets: a numeric range, a geo radius, a shape relation or VECTOR_RANGE.
     fn parse_bracket_clause(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
-        let condition = if self.lexer.is_at("VECTOR_RANGE") && !self.is_dialect_1() {
+        let condition = if self.lexer.is_at_keyword("VECTOR_RANGE") && !self.is_dialect_1() {
             self.lexer.advance();
             let radius = self.parse_number()?;
             let clause = Box::new(self.parse_vector_clause(name)?);
@@ -126,7 +126,8 @@ impl<'a> Parser<'a> {
                 ));
             }
             Condition::Near { clause, radius }
-        } else if let Some((_, relation)) = Relation::BY_KEYWORD.into_iter().find(|(word, _)| self.lexer.is_at(word))
+        } else if let Some((_, relation)) =
+            Relation::BY_KEYWORD.into_iter().find(|(word, _)| self.lexer.is_at_keyword(word))
             && !self.is_dialect_1()
         {
             self.parse_shape_clause(name, relation)?
@@ -140,12 +141,12 @@ impl<'a> Parser<'a> {
                 let circle = Circle::new(
                     Point { longitude: low.number, latitude: high.number },
                     self.parse_number()?,
-                    self.take_text()?,
+                    self.take_token_text()?,
                 )?;
                 geo_condition(self.resolve_field_of_type(name, "GEO")?, circle)
             }
         };
-        self.lexer.expect(b']')?;
+        self.lexer.expect_punctuation(b']')?;
         Ok(condition.into())
     }
 
@@ -156,7 +157,7 @@ impl<'a> Parser<'a> {
         let FieldKind::Shape(coordinates) = self.index.schema.fields[field].kind else {
             return Err(name.error("Expected a GEOSHAPE field"));
         };
-        let clause = Box::new(ShapeClause::new(relation, self.take_text()?, coordinates, self.budget)?);
+        let clause = Box::new(ShapeClause::new(relation, self.take_token_text()?, coordinates, self.budget)?);
         Ok(Condition::Shape { field, clause })
     }
 
@@ -171,12 +172,12 @@ impl<'a> Parser<'a> {
     }
 
     fn parse_bound(&mut self, side: &str) -> Result<Bound, Error> {
-        let exclusive = self.lexer.accept(b'(');
-        let sign = if self.lexer.accept(b'-') { -1.0 } else { 1.0 };
+        let exclusive = self.lexer.accept_punctuation(b'(');
+        let sign = if self.lexer.accept_punctuation(b'-') { -1.0 } else { 1.0 };
         let Token::Atom(Atom::Number(_) | Atom::Parameter(_)) = self.lexer.token else {
             return Err(self.lexer.syntax_error());
         };
-        let bound = Bound::parse(self.take_text()?, side)?;
+        let bound = Bound::parse(self.take_token_text()?, side)?;
         Ok(Bound { number: sign * bound.number, inclusive: bound.inclusive && !exclusive })
     }
 
@@ -211,7 +212,7 @@ impl<'a> Parser<'a> {
         let FieldKind::Vector(options) = &self.index.schema.fields[field].kind else {
             return Err(name.error("Expected a VECTOR field"));
         };
-        let blob = self.take_text()?;
+        let blob = self.take_token_text()?;
         if blob.len() != options.blob_bytes() {
             return refuse(format!(
                 "Error parsing vector similarity query: query vector blob size ({}) does not match index's expected size ({}).",
@@ -235,9 +236,9 @@ impl<'a> Parser<'a> {
     }
 
     /// Intersects `root` with the conditions of FT.SEARCH's FILTER and GEOFILTER options.
-    pub(super) fn with_option_filters(&self, root: Node) -> Result<Node, Error> {
+    pub(super) fn intersect_with_filter_options(&self, root: Node) -> Result<Node, Error> {
         let schema = &self.index.schema;
-        let field = |name, kind| schema.position(name).filter(|&field| schema.fields[field].kind.name() == kind);
+        let field = |name, kind| schema.field_position(name).filter(|&field| schema.fields[field].kind.name() == kind);
         let intervals = self
             .options
             .numeric_filters
@@ -246,7 +247,7 @@ impl<'a> Parser<'a> {
         let circles = self.options.geo_filters.iter().map(|(name, circle)| geo_condition(field(name, "GEO"), *circle));
         let mut parts = Vec::new();
         for condition in intervals.chain(circles) {
-            self.charge_leaf(0)?;
+            self.charge_budget_for_leaf(0)?;
             parts.push(condition.into());
         }
         if parts.is_empty() {

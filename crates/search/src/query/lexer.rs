@@ -89,7 +89,7 @@ impl<'a> Lexer<'a> {
         ahead.token
     }
 
-    pub(super) fn accept(&mut self, sign: u8) -> bool {
+    pub(super) fn accept_punctuation(&mut self, sign: u8) -> bool {
         let is_next = self.token == Token::Punct(sign);
         if is_next {
             self.advance();
@@ -97,11 +97,11 @@ impl<'a> Lexer<'a> {
         is_next
     }
 
-    pub(super) fn expect(&mut self, sign: u8) -> Result<(), Error> {
-        if self.accept(sign) { Ok(()) } else { Err(self.syntax_error()) }
+    pub(super) fn expect_punctuation(&mut self, sign: u8) -> Result<(), Error> {
+        if self.accept_punctuation(sign) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
-    pub(super) fn is_at(&self, keyword: &str) -> bool {
+    pub(super) fn is_at_keyword(&self, keyword: &str) -> bool {
         matches!(self.token, Token::Atom(Atom::Word(word)) if word.eq_ignore_ascii_case(keyword.as_bytes()))
     }
 

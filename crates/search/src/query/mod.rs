@@ -47,14 +47,14 @@ impl Query {
         if text.len() > QUERY_BYTES_MAX {
             return refuse(format!("A query is limited to {QUERY_BYTES_MAX} bytes"));
         }
-        budget.spend(20 * text.len() + 10 * options.bytes_len())?;
+        budget.spend(20 * text.len() + 10 * options.clone_heap_bytes())?;
         let mut query = parser::Parser::new(index, text, options, budget).parse_query()?;
         expand::expand_query_terms(index, &mut query, budget)?;
         Ok(query)
     }
 
     /// The names of the result fields that hold vector distances, as set by AS or YIELD_DISTANCE_AS.
-    pub(crate) fn distance_names(&self) -> &[Bytes] {
+    pub(crate) fn distance_aliases(&self) -> &[Bytes] {
         &self.distance_names
     }
 }

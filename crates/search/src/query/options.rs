@@ -89,7 +89,7 @@ impl QueryOptions {
     }
 
     /// The approximate memory that a clone of the options allocates.
-    pub(super) fn bytes_len(&self) -> usize {
+    pub(super) fn clone_heap_bytes(&self) -> usize {
         size_of::<Bytes>()
             * (2 * self.parameters.len() + self.in_fields.len() + self.in_keys.as_ref().map_or(0, BTreeSet::len))
     }
@@ -135,7 +135,7 @@ impl QueryOptions {
     }
 
     /// Reads FILTER or GEOFILTER of FT.SEARCH, if one is next.
-    pub(crate) fn accept_filter(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
+    pub(crate) fn accept_filter_option(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
         if args.accept("FILTER") {
             let (Some(field), Some(low), Some(high)) = (args.next(), args.next(), args.next()) else {
                 return refuse("FILTER requires 3 arguments");

@@ -22,7 +22,7 @@ use crate::tokenizer::{Language, Pattern, PatternKind, into_lowercase, word_rang
 
 const FUZZY_EDITS_MAX: usize = 3;
 /// The cost of parsing and matching one query leaf. The budget is charged this many units of CPU work, and this many bytes of memory.
-pub(super) const LEAF_COST: usize = 500;
+pub(super) const QUERY_LEAF_COST: usize = 500;
 
 pub(super) type ParseResult = Result<Option<Node>, Error>;
 
@@ -65,7 +65,7 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn parse_query(mut self) -> Result<Query, Error> {
-        let root = if self.accept_star()? {
+        let root = if self.accept_match_all()? {
             Some(Condition::Everything.into())
         } else if self.lexer.token == Token::End {
             None
@@ -79,7 +79,7 @@ impl<'a> Parser<'a> {
             return Err(self.lexer.syntax_error());
         }
         let root = root.unwrap_or_else(|| if has_knn { Condition::Everything } else { Condition::Nothing }.into());
-        let root = self.with_option_filters(root)?;
+        let root = self.intersect_with_filter_options(root)?;
         Ok(Query {
             root,
             nearest,
@@ -94,9 +94,9 @@ impl<'a> Parser<'a> {
     }
 
     /// Charges the budget for a query leaf with `bytes` bytes of text.
-    pub(super) fn charge_leaf(&self, bytes: usize) -> Result<(), Error> {
-        self.budget.spend(LEAF_COST + 4 * bytes)?;
-        self.budget.hold(LEAF_COST + 3 * bytes)
+    pub(super) fn charge_budget_for_leaf(&self, bytes: usize) -> Result<(), Error> {
+        self.budget.spend(QUERY_LEAF_COST + 4 * bytes)?;
+        self.budget.hold(QUERY_LEAF_COST + 3 * bytes)
     }
 
     pub(super) fn parameter(&self, name: &[u8]) -> Result<&'a Bytes, Error> {
@@ -108,7 +108,7 @@ impl<'a> Parser<'a> {
 
     /// Consumes a literal, pattern or `$parameter` token, and returns its text or the parameter's value. Any other
     /// token is a syntax error.
-    pub(super) fn take_text(&mut self) -> Result<&'a [u8], Error> {
+    pub(super) fn take_token_text(&mut self) -> Result<&'a [u8], Error> {
         let (Token::Atom(atom) | Token::Pattern(_, atom)) = self.lexer.token else {
             return Err(self.lexer.syntax_error());
         };
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
             Atom::Word(text) | Atom::Number(text) | Atom::Quoted(text) => text,
             Atom::Parameter(name) => self.parameter(name)?,
         };
-        self.charge_leaf(text.len())?;
+        self.charge_budget_for_leaf(text.len())?;
         self.lexer.advance();
         Ok(text)
     }
@@ -135,16 +135,16 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes the match-all query `*` if it is next. From dialect 2 on, it may be in parentheses.
-    fn accept_star(&mut self) -> Result<bool, Error> {
+    fn accept_match_all(&mut self) -> Result<bool, Error> {
         let mut ahead = self.lexer.clone();
         let mut parentheses = 0;
-        while !self.is_dialect_1() && ahead.accept(b'(') {
+        while !self.is_dialect_1() && ahead.accept_punctuation(b'(') {
             parentheses += 1;
         }
-        if !ahead.accept(b'*') {
+        if !ahead.accept_punctuation(b'*') {
             return Ok(false);
         }
-        (0..parentheses).try_for_each(|_| ahead.expect(b')'))?;
+        (0..parentheses).try_for_each(|_| ahead.expect_punctuation(b')'))?;
         self.lexer = ahead;
         Ok(true)
     }
@@ -157,7 +157,7 @@ impl<'a> Parser<'a> {
         let mut parts = Vec::new();
         loop {
             parts.extend(if self.is_dialect_1() { self.parse_operand() } else { self.parse_intersection(b"") }?);
-            if !self.lexer.accept(b'|') {
+            if !self.lexer.accept_punctuation(b'|') {
                 return join_operands(Operator::Or, parts);
             }
         }
@@ -179,7 +179,7 @@ impl<'a> Parser<'a> {
 
     fn parse_operand(&mut self) -> ParseResult {
         check_depth(self.depth)?;
-        self.charge_leaf(0)?;
+        self.charge_budget_for_leaf(0)?;
         self.depth += 1;
         let parsed = match self.lexer.token {
             Token::Punct(b'(') => self.parse_parenthesized(),
@@ -195,7 +195,7 @@ impl<'a> Parser<'a> {
     fn parse_parenthesized(&mut self) -> ParseResult {
         self.lexer.advance();
         let inner = self.parse_expression()?;
-        self.lexer.expect(b')')?;
+        self.lexer.expect_punctuation(b')')?;
         Ok(inner)
     }
 
@@ -221,12 +221,15 @@ impl<'a> Parser<'a> {
             Token::Punct(b'"') => self.parse_dialect_1_phrase(),
             Token::Atom(Atom::Quoted(_)) => self.parse_phrase().map(Some),
             Token::Pattern(kind, _) => {
-                let text = self.take_text()?;
-                self.pattern_node(kind, if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) })
-                    .map(Some)
+                let text = self.take_token_text()?;
+                self.build_pattern_node(
+                    kind,
+                    if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) },
+                )
+                .map(Some)
             }
             Token::Atom(_) if self.is_dialect_1() => self.parse_consecutive_words(),
-            _ if self.lexer.is_at("ismissing") && self.lexer.peek_second() == Token::Punct(b'(') => {
+            _ if self.lexer.is_at_keyword("ismissing") && self.lexer.peek_second() == Token::Punct(b'(') => {
                 self.parse_ismissing().map(Some)
             }
             _ => self.parse_word(true),
@@ -235,7 +238,7 @@ impl<'a> Parser<'a> {
 
     fn parse_word(&mut self, may_expand: bool) -> ParseResult {
         let is_parameter = matches!(self.lexer.token, Token::Atom(Atom::Parameter(_)));
-        let text = self.take_text()?;
+        let text = self.take_token_text()?;
         if self.is_chinese() && !text.is_ascii() {
             return self.unquoted_chinese_node(text);
         }
@@ -266,16 +269,16 @@ impl<'a> Parser<'a> {
     }
 
     fn parse_fuzzy(&mut self) -> Result<Node, Error> {
-        let edits = (0..FUZZY_EDITS_MAX).take_while(|_| self.lexer.accept(b'%')).count();
+        let edits = (0..FUZZY_EDITS_MAX).take_while(|_| self.lexer.accept_punctuation(b'%')).count();
         let Token::Atom(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
-        let text = unescaped(self.take_text()?);
-        (0..edits).try_for_each(|_| self.lexer.expect(b'%'))?;
-        self.pattern_node(PatternKind::Fuzzy(edits), text)
+        let text = unescaped(self.take_token_text()?);
+        (0..edits).try_for_each(|_| self.lexer.expect_punctuation(b'%'))?;
+        self.build_pattern_node(PatternKind::Fuzzy(edits), text)
     }
 
     /// Parses a quoted phrase in dialect 2 or later. Its text is tokenized like a document.
     fn parse_phrase(&mut self) -> Result<Node, Error> {
-        let text = self.take_text()?;
+        let text = self.take_token_text()?;
         if text.is_empty() {
             return Ok(self.add_term_node(PatternKind::Exact, Vec::new(), false));
         }
@@ -284,10 +287,10 @@ impl<'a> Parser<'a> {
         }
         let mut parts = Vec::new();
         for word in word_ranges(text, Language::default()) {
-            self.charge_leaf(0)?;
+            self.charge_budget_for_leaf(0)?;
             parts.push(self.add_term_node(PatternKind::Exact, unescaped(&text[word]), false));
         }
-        Ok(if parts.is_empty() { Condition::Nothing.into() } else { phrase_of(parts) })
+        Ok(if parts.is_empty() { Condition::Nothing.into() } else { phrase_node(parts) })
     }
 
     /// Parses a quoted phrase in dialect 1, where the lexer yields the quotes and words as separate tokens.
@@ -304,12 +307,12 @@ impl<'a> Parser<'a> {
         if parts.is_empty() {
             return Err(self.lexer.syntax_error());
         }
-        self.lexer.expect(b'"')?;
-        Ok(if parts.len() == 1 { parts.pop() } else { Some(phrase_of(parts)) })
+        self.lexer.expect_punctuation(b'"')?;
+        Ok(if parts.len() == 1 { parts.pop() } else { Some(phrase_node(parts)) })
     }
 }
 
-pub(super) fn phrase_of(words: Vec<Node>) -> Node {
+pub(super) fn phrase_node(words: Vec<Node>) -> Node {
     Condition::And(words, Proximity { is_phrase: true, ..Proximity::default() }).into()
 }
 

@@ -145,7 +145,7 @@ pub(crate) struct VectorClause {
     pub(crate) origin: QueryVector,
     /// The name of the PARAMS entry that holds the query vector.
     pub(crate) parameter: Bytes,
-    /// If the query returns this clause's distance under a name, this is the index of that name in `Query::distance_names`.
+    /// If the query returns this clause's distance under a name, this is the index of that name in `Query::distance_aliases`.
     pub(crate) yields: Option<usize>,
     /// EF_RUNTIME or SEARCH_WINDOW_SIZE: a higher value makes KNN probe more IVF lists.
     pub(crate) effort: usize,

@@ -48,12 +48,12 @@ impl Definition {
 }
 
 /// Builds a keyword with a length-prefixed argument list, such as `PREFIX 2 a b`.
-pub(super) fn counted_arguments(word: impl Into<Bytes>, values: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
+pub(super) fn keyword_with_count_and_values(word: impl Into<Bytes>, values: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
     [word.into(), values.len().to_string().into()].into_iter().chain(values)
 }
 
 /// The trailing FT.CREATE options of a field with these RDB flags.
-pub(super) fn field_options(flags: u64) -> impl Iterator<Item = Bytes> {
+pub(super) fn field_keywords_from_flags(flags: u64) -> impl Iterator<Item = Bytes> {
     let options = field::FLAG_KEYWORDS.into_iter().filter(move |(flag, _)| flags & flag != 0);
     options.flat_map(|(_, words)| words.split(' ')).map(Bytes::from)
 }

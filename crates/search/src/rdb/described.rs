@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::definition::{Definition, counted_arguments, field_options};
+use super::definition::{Definition, field_keywords_from_flags, keyword_with_count_and_values};
 use super::numbers::field;
 
 /// The commands that create an index, from Redis's replies to FT.INFO and FT.SYNDUMP in RESP2. `None` if the replies have an unknown form.
@@ -21,7 +21,7 @@ pub fn commands_from_ft_info(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<B
     for (name, value) in reply_pairs(entry("index_definition")?)? {
         match name.strip_prefix(b"default_").unwrap_or(&name) {
             b"key_type" => definition.options.extend(["ON".into(), reply_text(value)?]),
-            b"prefixes" => definition.options.extend(counted_arguments("PREFIX", reply_texts(value)?)),
+            b"prefixes" => definition.options.extend(keyword_with_count_and_values("PREFIX", reply_texts(value)?)),
             option @ (b"filter" | b"language" | b"language_field" | b"score" | b"score_field" | b"payload_field") => {
                 definition.options.extend([option.to_ascii_uppercase().into(), reply_text(value)?]);
             }
@@ -31,7 +31,7 @@ pub fn commands_from_ft_info(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<B
         }
     }
     if let Some(stop_words) = entry("stopwords_list") {
-        definition.options.extend(counted_arguments("STOPWORDS", reply_texts(stop_words)?));
+        definition.options.extend(keyword_with_count_and_values("STOPWORDS", reply_texts(stop_words)?));
     }
     for (word, groups) in reply_pairs(synonyms)? {
         for group in reply_texts(groups)? {
@@ -68,9 +68,9 @@ fn field_args_from_attribute(reply: &Reply) -> Option<Vec<Bytes>> {
         }
     }
     if let Some(algorithm) = algorithm {
-        words.extend(counted_arguments(algorithm, parameters));
+        words.extend(keyword_with_count_and_values(algorithm, parameters));
     }
-    words.extend(field_options(flags));
+    words.extend(field_keywords_from_flags(flags));
     Some(words)
 }
 

@@ -26,4 +26,4 @@ mod write;
 
 pub use self::described::commands_from_ft_info;
 pub use self::read::commands_from_rdb;
-pub use self::write::{check_savable, save_dictionaries, save_indexes};
+pub use self::write::{check_rdb_can_store_index, save_dictionaries, save_indexes};

@@ -1,7 +1,7 @@
 //! The constants of Redis's RDB encoding of indexes. In a list of names, a name's position is its encoded value.
 
-pub(super) const INDEXES_VERSION: u16 = 23;
-pub(super) const DICTIONARIES_VERSION: u16 = 1;
+pub(super) const INDEX_ENCODING_VERSION: u16 = 23;
+pub(super) const DICTIONARY_ENCODING_VERSION: u16 = 1;
 pub(super) const AUX_BEFORE_KEYS: u64 = 1;
 pub(super) const AUX_AFTER_KEYS: u64 = 2;
 

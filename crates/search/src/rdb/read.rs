@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};
 
-use super::definition::{Definition, counted_arguments, field_options};
+use super::definition::{Definition, field_keywords_from_flags, keyword_with_count_and_values};
 use super::numbers::{self, field, index};
 
 /// Decodes the search module's RDB data into the commands that recreate its indexes, synonyms, aliases or dictionaries.
@@ -12,11 +12,11 @@ use super::numbers::{self, field, index};
 pub fn commands_from_rdb(parts: ModuleParts<'_>) -> Option<Vec<Vec<Bytes>>> {
     let mut reader = Reader(parts);
     let commands = match (reader.0.name(), reader.0.version(), reader.read_integer()?) {
-        (ModuleName::INDEXES, numbers::INDEXES_VERSION, numbers::AUX_BEFORE_KEYS) => {
+        (ModuleName::INDEXES, numbers::INDEX_ENCODING_VERSION, numbers::AUX_BEFORE_KEYS) => {
             reader.read_list(Reader::read_index_commands)?
         }
-        (ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION, numbers::AUX_BEFORE_KEYS) => Vec::new(),
-        (ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION, numbers::AUX_AFTER_KEYS) => {
+        (ModuleName::DICTIONARIES, numbers::DICTIONARY_ENCODING_VERSION, numbers::AUX_BEFORE_KEYS) => Vec::new(),
+        (ModuleName::DICTIONARIES, numbers::DICTIONARY_ENCODING_VERSION, numbers::AUX_AFTER_KEYS) => {
             reader.read_list(Reader::read_dictionary_commands)?
         }
         _ => return None,
@@ -88,7 +88,7 @@ impl Reader<'_> {
             definition.options.extend(is_set.then(|| word.into()));
         }
         if has(index::HAS_CUSTOM_STOP_WORDS) {
-            definition.options.extend(counted_arguments("STOPWORDS", self.read_list(Reader::read_bytes)?));
+            definition.options.extend(keyword_with_count_and_values("STOPWORDS", self.read_list(Reader::read_bytes)?));
         }
         if has(index::HAS_SYNONYMS) {
             for _ in 0..self.read_integer()? {
@@ -110,7 +110,7 @@ impl Reader<'_> {
 
     fn read_schema_rule_args(&mut self) -> Option<Vec<Bytes>> {
         let mut words = vec!["ON".into(), self.read_c_string()?];
-        words.extend(counted_arguments("PREFIX", self.read_list(Reader::read_c_string)?));
+        words.extend(keyword_with_count_and_values("PREFIX", self.read_list(Reader::read_c_string)?));
         for option in ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"] {
             if self.read_bool()? {
                 words.extend([option.into(), self.read_c_string()?]);
@@ -153,7 +153,7 @@ impl Reader<'_> {
             "VECTOR" => words.extend(self.read_vector_args()?),
             _ => {}
         }
-        words.extend(field_options(flags));
+        words.extend(field_keywords_from_flags(flags));
         Some(words)
     }
 
@@ -178,6 +178,6 @@ impl Reader<'_> {
         for option in tuning.split(' ') {
             words.extend([option.into(), self.read_integer_as_text()?]);
         }
-        Some(counted_arguments(algorithm, words).collect())
+        Some(keyword_with_count_and_values(algorithm, words).collect())
     }
 }

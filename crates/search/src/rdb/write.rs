@@ -26,8 +26,8 @@ const NARROW_MASK_TEXT_FIELDS_MAX: u32 = 32;
 /// # Errors
 ///
 /// If the index uses a feature that Redis Stack 7.4 lacks.
-pub fn check_savable(index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), Error> {
-    Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION)).write_index(index, aliases)
+pub fn check_rdb_can_store_index(index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), Error> {
+    Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEX_ENCODING_VERSION)).write_index(index, aliases)
 }
 
 /// Encodes index definitions and their aliases for an RDB file. The caller must write the result before the file's keys.
@@ -36,7 +36,7 @@ pub fn check_savable(index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), E
 ///
 /// If an index uses a feature that Redis Stack 7.4 lacks.
 pub fn save_indexes(indexes: &[(IndexDefinition, Vec<Bytes>)]) -> Result<ModuleWriter, Error> {
-    let mut writer = Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION));
+    let mut writer = Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEX_ENCODING_VERSION));
     writer.write_integers([numbers::AUX_BEFORE_KEYS, indexes.len() as u64]);
     for (index, aliases) in indexes {
         writer.write_index(index, aliases)?;
@@ -50,7 +50,7 @@ pub fn save_indexes(indexes: &[(IndexDefinition, Vec<Bytes>)]) -> Result<ModuleW
 ///
 /// If a name or a term has a zero byte.
 pub fn save_dictionaries(dictionaries: &[(Bytes, Dictionary)]) -> Result<ModuleWriter, Error> {
-    let mut writer = Writer(ModuleWriter::new(ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION));
+    let mut writer = Writer(ModuleWriter::new(ModuleName::DICTIONARIES, numbers::DICTIONARY_ENCODING_VERSION));
     writer.write_integers([numbers::AUX_AFTER_KEYS, dictionaries.len() as u64]);
     for (name, dictionary) in dictionaries {
         writer.write_c_string(name)?;
@@ -63,12 +63,15 @@ pub fn save_dictionaries(dictionaries: &[(Bytes, Dictionary)]) -> Result<ModuleW
     Ok(writer.0)
 }
 
-fn unsupported<T>(what: &str) -> Result<T, Error> {
+fn refuse_unsupported_feature<T>(what: &str) -> Result<T, Error> {
     refuse(format!("the format has no place for {what}"))
 }
 
 fn enum_code_of(name: &str, names: &str) -> Result<u64, Error> {
-    names.split(' ').position(|known| known == name).map_or_else(|| unsupported(name), |position| Ok(position as u64))
+    names
+        .split(' ')
+        .position(|known| known == name)
+        .map_or_else(|| refuse_unsupported_feature(name), |position| Ok(position as u64))
 }
 
 fn combine_flags<const N: usize>(flags: [(u64, bool); N]) -> u64 {
@@ -124,7 +127,7 @@ impl Writer {
 
     fn write_c_string(&mut self, text: &[u8]) -> Result<(), Error> {
         if text.contains(&0) {
-            return unsupported("a zero byte in a name or word");
+            return refuse_unsupported_feature("a zero byte in a name or word");
         }
         self.0.string(&[text, b"\0"].concat());
         Ok(())
@@ -188,7 +191,9 @@ impl Writer {
                 self.0.integer(if field.indexed { field.mask.trailing_zeros().into() } else { NO_TEXT_FIELD_ID });
                 self.0.double(text.weight);
             }
-            FieldKind::Tag(tag) if tag.separator == Some(0) => return unsupported("a zero byte as a separator"),
+            FieldKind::Tag(tag) if tag.separator == Some(0) => {
+                return refuse_unsupported_feature("a zero byte as a separator");
+            }
             FieldKind::Tag(tag) => {
                 self.0.integer(if tag.case_sensitive {
                     numbers::CASE_SENSITIVE_TAG_FLAGS
@@ -213,7 +218,7 @@ impl Writer {
         let common = [element, vector.dimensions as u64, metric, is_multiple.into(), VECTOR_INDEX_INITIAL_CAPACITY];
         let tuned = |option| match vector.tuning.iter().find(|(name, _)| *name == option) {
             Some((_, Reply::Integer(value))) => Ok(value.cast_unsigned()),
-            _ => unsupported(&format!("this value of {option}")),
+            _ => refuse_unsupported_feature(&format!("this value of {option}")),
         };
         self.0.integer(vector.blob_bytes() as u64);
         match vector.algorithm {
@@ -227,7 +232,7 @@ impl Writer {
                 self.write_integers(common);
                 self.write_integers([tuned("M")?, tuned("ef_construction")?, vector.effort as u64]);
             }
-            Algorithm::Vamana => return unsupported(vector.algorithm.name()),
+            Algorithm::Vamana => return refuse_unsupported_feature(vector.algorithm.name()),
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ impl ScalarType {
         }
     }
 
-    pub(crate) fn bytes_len(self) -> usize {
+    pub(crate) fn element_bytes(self) -> usize {
         match self {
             ScalarType::Float64 => 8,
             ScalarType::Float32 => 4,
@@ -184,7 +184,7 @@ impl QueryVector {
     }
 
     pub(crate) fn dimensions(&self) -> usize {
-        self.blob.len() / self.element.bytes_len()
+        self.blob.len() / self.element.element_bytes()
     }
 
     /// Whether no element is NaN or infinite.

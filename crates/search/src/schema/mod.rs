@@ -53,13 +53,13 @@ impl FieldLocator {
         FieldLocator { identifier: identifier.clone(), path }
     }
 
-    pub(crate) fn add_to(&self, fields: &mut FieldsToLoad) {
+    pub(crate) fn add_to_load_list(&self, fields: &mut FieldsToLoad) {
         fields.add(&self.identifier, self.path.clone().map(|path| FieldPath { path, is_only_shown: false }));
     }
 
     /// Adds this field, which is not in the schema, to the fields to load from a document. Its JSON arrays and objects are loaded without
     /// being parsed. A JSON path that does not begin with `$` selects nothing.
-    pub(crate) fn add_unparsed_to(&self, fields: &mut FieldsToLoad) {
+    pub(crate) fn add_to_load_list_unparsed(&self, fields: &mut FieldsToLoad) {
         let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
         fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
     }
@@ -117,12 +117,12 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
-    pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn field_position(&self, name: &[u8]) -> Option<usize> {
         self.positions.get(name).copied()
     }
 
     pub(crate) fn field(&self, name: &[u8]) -> Option<&Field> {
-        self.position(name).map(|position| &self.fields[position])
+        self.field_position(name).map(|position| &self.fields[position])
     }
 
     /// The mask of the indexed TEXT fields for which `test` returns true.

@@ -13,7 +13,7 @@ pub const DIMENSIONS_MAX: usize = 32_768;
 
 /// Redis's defaults for EF_RUNTIME and EPSILON.
 const DEFAULT_EF_RUNTIME: usize = 10;
-const DEFAULT_EPSILON: f64 = 0.01;
+const DEFAULT_RANGE_SEARCH_EPSILON: f64 = 0.01;
 
 const COMPRESSIONS: [&str; 7] = ["NO_COMPRESSION", "LVQ8", "LVQ4", "LVQ4x4", "LVQ4x8", "LeanVec4x8", "LeanVec8x8"];
 
@@ -78,7 +78,7 @@ pub(crate) struct VectorOptions {
 
 impl VectorOptions {
     pub(crate) fn blob_bytes(&self) -> usize {
-        self.dimensions * self.element.bytes_len()
+        self.dimensions * self.element.element_bytes()
     }
 
     pub(super) fn parse(args: &mut Arguments<'_>) -> Result<VectorOptions, Error> {
@@ -96,7 +96,7 @@ impl VectorOptions {
         }
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let mut tuning = algorithm.default_tuning();
-        let (mut effort, mut epsilon) = (DEFAULT_EF_RUNTIME, DEFAULT_EPSILON);
+        let (mut effort, mut epsilon) = (DEFAULT_EF_RUNTIME, DEFAULT_RANGE_SEARCH_EPSILON);
         for read in (0..count).step_by(2) {
             let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
             let option = uppercase_keyword(word);

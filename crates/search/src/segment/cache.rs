@@ -83,7 +83,11 @@ impl SegmentCache {
 
     /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is
     /// not cached, or the bundle would be too large.
-    pub(super) fn bundle_pages(&self, digest: ContentHash, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
+    pub(super) fn combine_pages_into_one_entry(
+        &self,
+        digest: ContentHash,
+        numbers: Range<u32>,
+    ) -> Option<Arc<PageBundle>> {
         let (mut items, key) = (self.lock_entries()?, (digest, CacheKey::PageBundle(numbers.start)));
         if let Some((bundle, _)) = items.get(&key) {
             return bundle.clone().downcast().ok();
@@ -128,12 +132,12 @@ mod tests {
         let page = |number: u32| vec![number as u8; 1000];
         let load = |number| _ = cache.get_or_load((digest, CacheKey::Page(number)), || Ok((page(number), 1000)));
         [0, 1, 2, 4].into_iter().for_each(load);
-        assert_eq!(cache.bundle_pages(digest, 2..5), None);
+        assert_eq!(cache.combine_pages_into_one_entry(digest, 2..5), None);
         load(3);
         let before = cache.used_bytes();
-        assert_eq!(cache.bundle_pages(digest, 0..5), None, "it is too large");
+        assert_eq!(cache.combine_pages_into_one_entry(digest, 0..5), None, "it is too large");
         for _ in 0..2 {
-            assert_eq!(*cache.bundle_pages(digest, 2..5).unwrap(), [2, 3, 4].map(page));
+            assert_eq!(*cache.combine_pages_into_one_entry(digest, 2..5).unwrap(), [2, 3, 4].map(page));
             assert!((5000..=before).contains(&cache.used_bytes()));
         }
     }

@@ -24,18 +24,18 @@ use crate::error::{Error, damaged_segment_error};
 use crate::geo::Point;
 
 /// The format version. Increment it when the layout or any rule that turns documents into terms changes. Indexes are then rebuilt.
-pub(crate) const SEGMENT_FORMAT: u8 = 2;
+pub(crate) const SEGMENT_FORMAT_VERSION: u8 = 2;
 
 pub(crate) const TERMS_TABLE: usize = 0;
 pub(crate) const POSTINGS_TABLE: usize = 1;
 pub(crate) const KEYS_TABLE: usize = 2;
 pub(crate) const NORMS_TABLE: usize = 3;
 
-pub(crate) const fn sort_table(field: usize) -> usize {
+pub(crate) const fn sort_table_number(field: usize) -> usize {
     4 + 2 * field
 }
 
-pub(crate) const fn value_table(field: usize) -> usize {
+pub(crate) const fn value_table_number(field: usize) -> usize {
     5 + 2 * field
 }
 

@@ -45,7 +45,7 @@ impl IvfRebuild {
     }
 
     /// Adds the size of a live row's 8-bit quantized vectors to `codes_bytes`. `items` is the row's entry in the field's value column.
-    pub(super) fn add_row_code_bytes(&mut self, items: &[u8]) {
+    pub(super) fn add_quantized_size_of_row(&mut self, items: &[u8]) {
         self.codes_bytes += items.len().saturating_sub(1);
     }
 
@@ -65,14 +65,14 @@ impl IvfRebuild {
         let regions =
             self.regions.take().map_or_else(|| self.train_region_centroids(rows.clone(), columns, step_bytes), Ok)?;
         let regions = Vec::from_iter(self.regions.insert(regions).iter().map(Vec::as_slice));
-        let bytes_max = self.ivf_field.group_bytes_max(step_bytes);
+        let bytes_max = self.ivf_field.bytes_per_clustering_max(step_bytes);
         let mut group = IvfGroupWriter::new(self.ivf_field, self.codes_bytes.min(bytes_max));
         for LiveRow { input, row, new_row } in rows.skip(self.rows_read) {
             if group.buffered_bytes() > bytes_max {
                 return Ok(group);
             }
             let items = columns[input].get(row)?;
-            let first = self.ivf_field.split_into_codes(items).next();
+            let first = self.ivf_field.quantized_vectors_of_row(items).next();
             if first.is_some_and(|code| regions.is_empty() || nearest_centroid(code, &regions) == self.region) {
                 group.push(new_row, items);
             }
@@ -89,14 +89,15 @@ impl IvfRebuild {
         columns: &mut [Column<'_>],
         step_bytes: usize,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        let count = self.codes_bytes.div_ceil(self.ivf_field.group_bytes_max(step_bytes)).min(CLUSTERING_REGIONS_MAX);
+        let count =
+            self.codes_bytes.div_ceil(self.ivf_field.bytes_per_clustering_max(step_bytes)).min(CLUSTERING_REGIONS_MAX);
         if count == 1 {
             return Ok(Vec::new());
         }
         let bytes = code_bytes(self.ivf_field.dimensions);
         let (wanted, mut sample) = ((step_bytes / bytes).clamp(count, count * TRAINING_SAMPLE_ROWS_MAX), Vec::new());
         for LiveRow { input, row, .. } in rows.clone().step_by(rows.count().div_ceil(wanted)) {
-            let first = self.ivf_field.split_into_codes(columns[input].get(row)?).next();
+            let first = self.ivf_field.quantized_vectors_of_row(columns[input].get(row)?).next();
             sample.extend_from_slice(first.filter(|code| quantization_error(code).is_finite()).unwrap_or_default());
         }
         let codes = Vec::from_iter(sample.chunks(bytes));

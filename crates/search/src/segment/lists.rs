@@ -7,8 +7,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use dstore_vectors::{
-    Cluster, ListWriter, Metric, build_centroid_index, cluster_codes, code_bytes, list_ids, quantization_error,
-    refinement_bytes,
+    Cluster, ListWriter, Metric, build_centroid_index, cluster_codes, code_bytes, quantization_error, refinement_bytes,
+    vector_ids_in_list,
 };
 use roaring::RoaringBitmap;
 
@@ -25,12 +25,12 @@ const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
 const IVF_LISTS_MIN: usize = 4;
 /// The maximum number of vectors that are clustered together in memory. Their total quantized size is limited too, to
-/// `BATCHES_PER_CLUSTERING_MAX` times the bytes of one indexing step (`step_bytes`).
+/// `INDEXING_BATCHES_PER_KMEANS_MAX` times the bytes of one indexing step (`step_bytes`).
 const VECTORS_PER_CLUSTERING_MAX: usize = 1 << 17;
-const BATCHES_PER_CLUSTERING_MAX: usize = 8;
+const INDEXING_BATCHES_PER_KMEANS_MAX: usize = 8;
 /// A segment with few vectors in a field gets no IVF index for it, and is searched by brute force. The threshold for the vectors' quantized
 /// size is the bytes of one indexing step (`step_bytes`) divided by this number.
-const BRUTE_FORCE_BATCH_SIZE_DIVISOR: usize = 32;
+const IVF_SIZE_THRESHOLD_DIVISOR: usize = 32;
 
 /// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
 #[derive(Clone, Copy, Debug)]
@@ -43,17 +43,17 @@ pub struct IvfField {
 impl IvfField {
     /// Whether a field whose quantized vectors total `codes_bytes` is too small to benefit from an IVF index.
     pub(crate) fn is_too_small_for_ivf(codes_bytes: usize, step_bytes: usize) -> bool {
-        codes_bytes <= step_bytes / BRUTE_FORCE_BATCH_SIZE_DIVISOR
+        codes_bytes <= step_bytes / IVF_SIZE_THRESHOLD_DIVISOR
     }
 
-    pub(super) fn group_bytes_max(self, step_bytes: usize) -> usize {
+    pub(super) fn bytes_per_clustering_max(self, step_bytes: usize) -> usize {
         step_bytes
-            .saturating_mul(BATCHES_PER_CLUSTERING_MAX)
+            .saturating_mul(INDEXING_BATCHES_PER_KMEANS_MAX)
             .clamp(1, VECTORS_PER_CLUSTERING_MAX * code_bytes(self.dimensions))
     }
 
     /// Splits a document's entry in this field's value column into its 8-bit quantized vectors.
-    pub(super) fn split_into_codes(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn quantized_vectors_of_row(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
         items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.dimensions))
     }
 }
@@ -109,7 +109,7 @@ impl IvfGroupWriter {
 
     /// Buffers the quantized vectors of the document in `row`. `items` is that document's entry in the field's value column.
     pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
-        for code in self.ivf_field.split_into_codes(items) {
+        for code in self.ivf_field.quantized_vectors_of_row(items) {
             self.codes.extend_from_slice(code);
             self.rows.push(row);
         }
@@ -132,7 +132,7 @@ impl IvfGroupWriter {
             let (mut writer, mut list) = (ListWriter::new(&centroid, metric), Vec::new());
             let mut own = Vec::with_capacity(members.len() * refinement_bytes(dimensions));
             for member in members {
-                writer.push_with_refinement(rows[member as usize], codes[member as usize], &mut list, &mut own);
+                writer.push_with_two_bit_code(rows[member as usize], codes[member as usize], &mut list, &mut own);
             }
             lists.push(file.append_with_page_size(&list, LIST_PAGE_BYTES));
             refinements.push(own);
@@ -182,12 +182,15 @@ impl<'a> IvfGroup<'a> {
         let (IvfGroup { file, .. }, extents) = (self, &self.stored.lists[..]);
         // The lists' pages are cached as one entry, except the first and the last page, which also hold other data.
         let pages = extents.first().zip(extents.last()).map_or(0..0, |(first, last)| first.page + 1..last.page);
-        let bundle =
-            if pages.len() > 1 { file.pages.cache().bundle_pages(file.file.digest()?, pages.clone()) } else { None };
+        let bundle = if pages.len() > 1 {
+            file.pages.cache().combine_pages_into_one_entry(file.file.digest()?, pages.clone())
+        } else {
+            None
+        };
         Ok(IvfListReader { file, extents, first_page: pages.start, bundle })
     }
 
-    pub(crate) fn has_refinements(self) -> bool {
+    pub(crate) fn has_second_quantization_bits(self) -> bool {
         self.stored.refinements.len() == self.list_count()
     }
 
@@ -206,8 +209,8 @@ impl<'a> IvfGroup<'a> {
         let (mut rows, dimensions) = (self.unquantized_rows()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;
         for number in 0..(self.read_centroids_and_index()?.0.len() / code_bytes(dimensions)) as u32 {
-            let ids = Vec::from_iter(list_ids(&lists.get(number)?, dimensions));
-            if self.has_refinements()
+            let ids = Vec::from_iter(vector_ids_in_list(&lists.get(number)?, dimensions));
+            if self.has_second_quantization_bits()
                 && self.read_refinements(number)?.len() != ids.len() * refinement_bytes(dimensions)
             {
                 return Err(damaged_segment_error());
@@ -293,7 +296,8 @@ mod tests {
                 .map(|rows| rows.len())
         };
         let exact = nearest(&documents);
-        documents = documents.with_segment(&index, |key| key[0] % 2 == 0).with_segment(&index, |_| true);
+        documents =
+            documents.clone_with_new_segment(&index, |key| key[0] % 2 == 0).clone_with_new_segment(&index, |_| true);
         Arc::make_mut(&mut documents.segments[0].footer).groups[0].refinements[0].len -= 1;
         assert_eq!(rows(&documents), None);
         Arc::make_mut(&mut documents.segments[0].footer).groups[0].refinements.clear();

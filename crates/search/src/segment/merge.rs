@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::file::{Page, PageSource};
-use super::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, value_table};
+use super::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, value_table_number};
 use super::ivf_rebuild::{IvfRebuild, LiveRow};
 use super::lists::IvfField;
 use super::postings::PostingsCursor;
@@ -65,7 +65,9 @@ impl SegmentMerger {
             .map(|table| open_input_columns(&self.inputs, table, pages));
         let (mut tables, mut least) = (tables.collect::<Result<Vec<_>, _>>()?, Vec::new());
         while self.writer.bytes_written() < until {
-            if next_merged_value(&mut tables[0], |input| self.row_maps[input].len() as u32, &mut least)?.is_none() {
+            if smallest_next_column_value(&mut tables[0], |input| self.row_maps[input].len() as u32, &mut least)?
+                .is_none()
+            {
                 return Ok(true);
             }
             for &input in &least {
@@ -79,9 +81,9 @@ impl SegmentMerger {
                 }
                 for rebuild in &mut self.ivf_rebuilds {
                     let columns = tables
-                        .get_mut(value_table(rebuild.ivf_field.field) - KEYS_TABLE)
+                        .get_mut(value_table_number(rebuild.ivf_field.field) - KEYS_TABLE)
                         .ok_or_else(damaged_segment_error)?;
-                    rebuild.add_row_code_bytes(columns[input].get(row)?);
+                    rebuild.add_quantized_size_of_row(columns[input].get(row)?);
                 }
                 self.row_maps[input].push(self.rows);
                 self.rows += 1;
@@ -98,20 +100,20 @@ impl SegmentMerger {
         let mut cursors = Vec::from_iter(entries.iter().map(PostingsCursor::new));
         let (mut least, mut heads) = (Vec::new(), Vec::new());
         while self.writer.bytes_written() < until {
-            let Some(term) = next_merged_value(&mut terms, |input| self.terms_read[input], &mut least)? else {
+            let Some(term) = smallest_next_column_value(&mut terms, |input| self.terms_read[input], &mut least)? else {
                 return Ok(true);
             };
             heads.clear();
             for &input in &least {
                 cursors[input].open_term(&mut entries[input], self.terms_read[input])?;
-                heads.push((next_merged_row(&mut cursors[input], &self.row_maps[input])?, input));
+                heads.push((advance_to_live_row(&mut cursors[input], &self.row_maps[input])?, input));
                 self.terms_read[input] += 1;
             }
             while let Some((new_row, input)) = heads.iter_mut().min_by_key(|(new_row, _)| *new_row)
                 && *new_row != DELETED_ROW
             {
                 self.writer.add_posting(*new_row, cursors[*input].payload());
-                *new_row = next_merged_row(&mut cursors[*input], &self.row_maps[*input])?;
+                *new_row = advance_to_live_row(&mut cursors[*input], &self.row_maps[*input])?;
             }
             self.writer.end_term(term);
         }
@@ -129,7 +131,7 @@ impl SegmentMerger {
         });
         for rebuild in self.ivf_rebuilds.iter_mut().filter(|rebuild| !rebuild.is_done(step_bytes)) {
             if self.writer.bytes_written() < until {
-                let mut columns = open_input_columns(&self.inputs, value_table(rebuild.ivf_field.field), pages)?;
+                let mut columns = open_input_columns(&self.inputs, value_table_number(rebuild.ivf_field.field), pages)?;
                 self.writer.add_ivf_group(rebuild.next_codes_to_cluster(rows.clone(), &mut columns, step_bytes)?);
             }
             if !rebuild.is_done(step_bytes) {
@@ -161,7 +163,7 @@ fn open_input_columns<'a>(
 
 /// One step of a k-way merge: returns the smallest of the columns' next values, and sets `having` to the indices of the
 /// columns that hold it.
-fn next_merged_value<'c>(
+fn smallest_next_column_value<'c>(
     columns: &'c mut [Column<'_>],
     next_row: impl Fn(usize) -> u32,
     having: &mut Vec<usize>,
@@ -181,7 +183,7 @@ fn next_merged_value<'c>(
 
 /// Advances a cursor to its next live row, and returns that row's number in the merged segment; [`DELETED_ROW`] at the end.
 #[inline]
-fn next_merged_row(cursor: &mut PostingsCursor<'_>, row_maps: &[u32]) -> Result<u32, Error> {
+fn advance_to_live_row(cursor: &mut PostingsCursor<'_>, row_maps: &[u32]) -> Result<u32, Error> {
     while let Some(row) = cursor.advance_to_row(0)? {
         let new_row = *row_maps.get(row as usize).ok_or_else(damaged_segment_error)?;
         if new_row != DELETED_ROW {

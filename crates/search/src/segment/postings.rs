@@ -135,7 +135,11 @@ impl PostingsWriter {
 }
 
 /// Adds the rows that contain a term to `rows`. `entries` is the postings table, and `term` the term's ordinal.
-pub(crate) fn add_term_rows(entries: &mut Column<'_>, term: u32, rows: &mut RoaringBitmap) -> Result<(), Error> {
+pub(crate) fn collect_rows_with_term(
+    entries: &mut Column<'_>,
+    term: u32,
+    rows: &mut RoaringBitmap,
+) -> Result<(), Error> {
     let file = entries.file;
     match entries.get(term)? {
         [INLINE_POSTINGS_TAG, block @ ..] => {

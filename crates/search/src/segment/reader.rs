@@ -15,15 +15,15 @@ use super::cache::CacheKey;
 use super::file::{FileReader, FileWriter, Page, PageSource, digest_of};
 use super::format::{
     Footer, KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, StoredSegment, TERMS_TABLE, TermKind, term_value,
-    value_table,
+    value_table_number,
 };
 use super::lists::IvfGroup;
-use super::postings::{PostingsCursor, add_term_rows, encode_bitmap, read_bitmap};
+use super::postings::{PostingsCursor, collect_rows_with_term, encode_bitmap, read_bitmap};
 use super::table::Column;
 use crate::error::{Error, damaged_segment_error};
 
 /// The estimated ratio of a decoded footer's memory to its stored size, for cache accounting.
-const FOOTER_MEMORY_FACTOR: usize = 4;
+const FOOTER_MEMORY_PER_STORED_BYTE: usize = 4;
 
 /// An open segment. Each method that takes [`PageSource`] fails if a page cannot be read, the budget runs out, or the segment is damaged.
 #[derive(Clone, Debug)]
@@ -49,7 +49,10 @@ impl Segment {
         let file = FileReader { pages, section, file: &stored.tables };
         let footer = file.get_or_load(CacheKey::Footer, || {
             let chunk = file.read(stored.tables.footer)?;
-            Ok((Footer::decode(&chunk[..]).map_err(|_| damaged_segment_error())?, FOOTER_MEMORY_FACTOR * chunk.len()))
+            Ok((
+                Footer::decode(&chunk[..]).map_err(|_| damaged_segment_error())?,
+                FOOTER_MEMORY_PER_STORED_BYTE * chunk.len(),
+            ))
         })?;
         let Some(mask) = &stored.mask else { return Ok(Segment::without_deletions(stored, section, footer)) };
         let file = FileReader { file: mask, ..file };
@@ -109,7 +112,7 @@ impl Segment {
     fn check_ivf_coverage(&self, pages: &dyn PageSource) -> Result<(), Error> {
         for field in self.footer.groups.chunk_by(|a, b| a.field == b.field).map(|groups| groups[0].field as usize) {
             let (mut others, mut items) =
-                (RoaringBitmap::clone(&self.visible), self.column(value_table(field), pages)?);
+                (RoaringBitmap::clone(&self.visible), self.column(value_table_number(field), pages)?);
             for group in self.ivf_groups(field, pages) {
                 others -= group.verify_and_collect_rows()?;
             }
@@ -172,7 +175,7 @@ impl Segment {
 
     fn live_rows_of_term(&self, entries: &mut Column<'_>, term: u32) -> Result<RoaringBitmap, Error> {
         let mut rows = RoaringBitmap::new();
-        add_term_rows(entries, term, &mut rows)?;
+        collect_rows_with_term(entries, term, &mut rows)?;
         Ok(rows & &*self.visible)
     }
 
@@ -212,7 +215,7 @@ impl Segment {
     }
 
     /// Marks all documents whose keys are `key` or greater as deleted.
-    pub fn mark_deleted_from_key(&mut self, key: &[u8], pages: &dyn PageSource) -> Result<(), Error> {
+    pub fn mark_keys_deleted_at_or_after(&mut self, key: &[u8], pages: &dyn PageSource) -> Result<(), Error> {
         self.mark_rows_deleted(
             &bitmap_from_range(self.column(KEYS_TABLE, pages)?.lower_bound(key)?..self.stored.rows),
             pages,
@@ -244,7 +247,7 @@ impl Segment {
     }
 
     /// The keys of the live documents that were too large to index. The segment stores only their keys.
-    pub fn oversized_keys(&self, pages: &dyn PageSource) -> Result<Vec<Vec<u8>>, Error> {
+    pub fn keys_of_oversized_documents(&self, pages: &dyn PageSource) -> Result<Vec<Vec<u8>>, Error> {
         let mut keys = self.column(KEYS_TABLE, pages)?;
         self.rows_with_marker_term(TermKind::Oversized, 0, pages)?
             .into_iter()
@@ -255,7 +258,7 @@ impl Segment {
     /// Marks rows as deleted if their postings are missing or stale, because the document is too large to index or because its key or a
     /// field has expired by `time_ms`. Passes each such key to `each`, so that the caller can match the document itself against the query.
     /// Returns the next expiry time and a key that expires then.
-    pub fn hide_oversized_and_expired(
+    pub fn hide_oversized_and_expired_rows(
         &mut self,
         time_ms: u64,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,

@@ -13,7 +13,7 @@ use crate::error::{Error, damaged_segment_error};
 
 /// The target size of a table's chunk: it is closed once it reaches this size.
 const CHUNK_BYTES: usize = 8 << 10;
-const VARIABLE_WIDTH: u16 = u16::MAX;
+const VARIABLE_WIDTH_MARKER: u16 = u16::MAX;
 
 /// Locates the chunks of a table, like the block index of an SSTable. Each field has one element per chunk.
 #[derive(Clone, prost::Message)]
@@ -64,10 +64,10 @@ impl TableWriter {
 
     fn end_chunk(&mut self, file: &mut FileWriter) {
         let (rows, width) = (self.starts.len(), self.strings.len() / self.starts.len());
-        let is_even = width < VARIABLE_WIDTH.into()
+        let is_even = width < VARIABLE_WIDTH_MARKER.into()
             && rows * width == self.strings.len()
             && self.starts.iter().enumerate().all(|(row, &start)| usize::from(start) == row * width);
-        let mut chunk = if is_even { width as u16 } else { VARIABLE_WIDTH }.to_le_bytes().to_vec();
+        let mut chunk = if is_even { width as u16 } else { VARIABLE_WIDTH_MARKER }.to_le_bytes().to_vec();
         chunk.extend(self.starts.drain(..).filter(|_| !is_even).flat_map(u16::to_le_bytes));
         chunk.append(&mut self.strings);
         self.table.ends.push(self.table.row_count() + rows as u32);
@@ -112,7 +112,7 @@ impl<'a> Column<'a> {
     fn get_from_loaded_chunk(&self, row: u32) -> Option<&[u8]> {
         let ((width, rest), at) = (self.chunk.split_first_chunk()?, row.checked_sub(self.rows.start)? as usize);
         let number = |bytes: &[u8; 2]| usize::from(u16::from_le_bytes(*bytes));
-        if *width != VARIABLE_WIDTH.to_le_bytes() {
+        if *width != VARIABLE_WIDTH_MARKER.to_le_bytes() {
             return rest.get(at * number(width)..)?.get(..number(width));
         }
         let (starts, strings) = rest.split_at_checked(2 * self.rows.len())?;

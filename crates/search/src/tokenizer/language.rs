@@ -9,7 +9,7 @@ use crate::error::{Error, refuse};
 
 /// The maximum length of a word that gets a stem or a phonetic code. Real words are shorter. The limit bounds the time spent in the
 /// stemming and phonetic libraries, which a command's CPU budget cannot track.
-const WORD_BYTES_MAX: usize = 128;
+const STEMMABLE_WORD_BYTES_MAX: usize = 128;
 
 /// A language that Redis supports. The Cargo features of the `frostem` dependency select the available stemmers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Language {
     pub(crate) fn stem(self, word: &[u8]) -> Cow<'_, [u8]> {
         let Language::Stemmed(algorithm) = self else { return word.into() };
         match str::from_utf8(word) {
-            Ok(text) if word.len() <= WORD_BYTES_MAX => match Stemmer::new(algorithm).stem(text) {
+            Ok(text) if word.len() <= STEMMABLE_WORD_BYTES_MAX => match Stemmer::new(algorithm).stem(text) {
                 Cow::Borrowed(stem) => stem.as_bytes().into(),
                 Cow::Owned(stem) => stem.into_bytes().into(),
             },
@@ -70,7 +70,7 @@ impl Language {
 
 /// The primary Double Metaphone code of a word. `None` if the code is empty or the word is too long.
 pub(crate) fn phonetic_code(word: &[u8]) -> Option<Vec<u8>> {
-    if word.len() > WORD_BYTES_MAX {
+    if word.len() > STEMMABLE_WORD_BYTES_MAX {
         return None;
     }
     // The Double Metaphone library slices its input at byte offsets, so non-ASCII bytes are replaced first.

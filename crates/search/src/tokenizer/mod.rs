@@ -68,7 +68,7 @@ fn split_at_separators(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
 }
 
 /// Replaces `out` with a word of a document in lower case, without escapes and control characters.
-pub(crate) fn normalize(word: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn lowercase_and_unescape_word(word: &[u8], out: &mut Vec<u8>) {
     out.clear();
     let mut is_escape = false;
     for &byte in word {

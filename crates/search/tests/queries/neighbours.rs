@@ -48,8 +48,8 @@ impl Space {
             let values = [name.clone().into(), (vector[0] as i64).to_string().into(), blob(element, &vector)];
             fixture.documents.set_hash(name.as_bytes(), words("n x v").into_iter().zip(values).collect());
         }
-        let some = fixture.documents.with_segment(&fixture.index, |key| key.ends_with(b"7"));
-        fixture.documents = some.with_segment(&fixture.index, |_| true);
+        let some = fixture.documents.clone_with_new_segment(&fixture.index, |key| key.ends_with(b"7"));
+        fixture.documents = some.clone_with_new_segment(&fixture.index, |_| true);
         Space { fixture, element }
     }
 
@@ -218,7 +218,7 @@ fn a_document_with_many_vectors_is_one_neighbour() {
     for number in 0..150 {
         fixture.set_json(&number.to_string(), &format!(r#"{{"n":1,"v":{:?}}}"#, vec![point(number); 12]));
     }
-    fixture.documents = fixture.documents.with_segment(&fixture.index, |_| true);
+    fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
     let space = Space { fixture, element: "FLOAT32" };
     assert!(space.lists("@n:[1 1]=>[KNN 10 @v $v HYBRID_POLICY BATCHES]") > 0);
     assert!(space.recall("@n:[1 1]", "") >= 0.93);

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use dstore_rdb::ModuleParts;
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits};
-use dstore_search::{Error, IndexDefinition, check_savable, commands_from_ft_info, commands_from_rdb, save_indexes};
+use dstore_search::{
+    Error, IndexDefinition, check_rdb_can_store_index, commands_from_ft_info, commands_from_rdb, save_indexes,
+};
 
 use crate::support::words;
 
@@ -93,7 +95,8 @@ fn what_redis_stack_lacks_is_not_saved() {
         "a\0b TAG",
     ] {
         assert!(
-            check_savable(&IndexDefinition::create(b"i", &words(&format!("SCHEMA {field}"))).unwrap(), &[]).is_err(),
+            check_rdb_can_store_index(&IndexDefinition::create(b"i", &words(&format!("SCHEMA {field}"))).unwrap(), &[])
+                .is_err(),
             "{field}"
         );
     }

@@ -63,8 +63,11 @@ impl Fixture {
             && !shown.contains("Segments")
         {
             let third = |rest| move |key: &[u8]| key.last().is_some_and(|byte| byte % 3 == rest);
-            let mixed = self.documents.with_segment(&self.index, third(0)).with_segment(&self.index, third(1));
-            for documents in [mixed, self.documents.with_segment(&self.index, |_| true)] {
+            let mixed = self
+                .documents
+                .clone_with_new_segment(&self.index, third(0))
+                .clone_with_new_segment(&self.index, third(1));
+            for documents in [mixed, self.documents.clone_with_new_segment(&self.index, |_| true)] {
                 assert_eq!(
                     format!("{:?}", run(&documents)),
                     format!("{reply:?}"),

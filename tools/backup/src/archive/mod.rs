@@ -20,7 +20,7 @@ mod read;
 mod upload;
 mod write;
 
-pub(crate) use self::points::MultiRangeWriter;
+pub(crate) use self::points::MultiRangeArchiveWriter;
 pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;
 

@@ -36,11 +36,11 @@ use dstore_storage::snapshot::Records;
 use super::file::{LogFile, LogFileEnd, RESTORE_POINTS_DIR, restore_points_directory};
 use super::read::is_abandoned;
 use super::{ArchiveWriter, frame};
-use crate::compression::FILE_BYTES_MAX;
+use crate::compression::COMPRESSED_FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::manifest::{Manifest, RangeBackup};
-use crate::point::{LogIndexes, RestorePoint, advance_log_indexes};
+use crate::point::{LastLogIndexByRange, RestorePoint, advance_log_indexes};
 use crate::store::Store;
 use crate::transactions::{TransactionResolution, TransactionTracker};
 
@@ -63,27 +63,30 @@ fn earliest_restore_point_ms(file: &LogFile) -> u64 {
 /// The writer of a multi-range archive: appends the entries of all ranges, and the restore points between them, to one
 /// sequence of frames.
 #[derive(Debug)]
-pub(crate) struct MultiRangeWriter {
+pub(crate) struct MultiRangeArchiveWriter {
     pub(crate) archive: ArchiveWriter,
     /// The encoded records that are buffered until the next frame is written to the archive.
     records: Vec<u8>,
 }
 
-impl MultiRangeWriter {
+impl MultiRangeArchiveWriter {
     /// Starts a multi-range archive at the log positions of a backup.
-    pub(crate) fn begin(files: Arc<dyn StorageBackend>, backup: &Manifest) -> Result<MultiRangeWriter, StoreError> {
-        MultiRangeWriter::begin_at(files, &backup.cluster, &backup.restore_point())
+    pub(crate) fn begin(
+        files: Arc<dyn StorageBackend>,
+        backup: &Manifest,
+    ) -> Result<MultiRangeArchiveWriter, StoreError> {
+        MultiRangeArchiveWriter::begin_at_restore_point(files, &backup.cluster, &backup.restore_point())
     }
 
     /// Starts a log archive for a cluster with several ranges, and writes `point` as its first frame. That restore point must be consistent
     /// across all ranges.
-    pub(crate) fn begin_at(
+    pub(crate) fn begin_at_restore_point(
         files: Arc<dyn StorageBackend>,
         cluster: &str,
         point: &RestorePoint,
-    ) -> Result<MultiRangeWriter, StoreError> {
+    ) -> Result<MultiRangeArchiveWriter, StoreError> {
         let archive = ArchiveWriter::new_multi_range(files, cluster, next_frame_number(0, point.at_ms));
-        let mut sequence = MultiRangeWriter { archive, records: Vec::new() };
+        let mut sequence = MultiRangeArchiveWriter { archive, records: Vec::new() };
         sequence.add_restore_point(point)?;
         Ok(sequence)
     }
@@ -118,7 +121,7 @@ impl MultiRangeWriter {
 }
 
 /// A decoded block of the multi-range archive: log entries, optionally followed by a restore point.
-struct Frame {
+struct MultiRangeFrame {
     number: u64,
     /// The frame's log entries, as ((range id, log index), payload).
     entries: Vec<((u64, u64), Bytes)>,
@@ -147,7 +150,7 @@ struct ReplaySegment {
 }
 
 /// Whether a restore can reach a later restore point by also replaying one archiver's consecutive log files.
-enum PlanExtension {
+enum ReplayContinuation {
     Nothing,
     ReplaySegment(ReplaySegment),
     /// The files contain restore points beyond the plan's end, but the log entries needed to reach those points are missing.
@@ -162,18 +165,18 @@ impl ReplayPlan {
     }
 
     /// The time of the replay plan's last complete (transactionally consistent) restore point. `None` if no such point follows the backup.
-    pub fn last_complete_point_ms(&self) -> Option<u64> {
-        self.last_complete_point().map(|point| point.at_ms)
+    pub fn last_complete_restore_point_ms(&self) -> Option<u64> {
+        self.last_complete_restore_point().map(|point| point.at_ms)
     }
 
-    pub(crate) fn last_complete_point(&self) -> Option<&RestorePoint> {
+    pub(crate) fn last_complete_restore_point(&self) -> Option<&RestorePoint> {
         self.segments.iter().map(|segment| &segment.end).rfind(|end| end.is_complete())
     }
 
     /// Advances the log positions in `position` to this plan's last complete restore point, so that the next replay begins there. The
     /// manifest then no longer lists the backup's data chunks, and is usable only as a replay cursor.
     pub(crate) fn advance_manifest_positions(&self, position: &mut Manifest) {
-        let Some(point) = self.last_complete_point() else { return };
+        let Some(point) = self.last_complete_restore_point() else { return };
         let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
         let range = |(&range, &index)| RangeBackup {
             range,
@@ -236,9 +239,9 @@ impl Store {
             // Each run holds one archiver's consecutive files. A run that has nothing to replay now never will, so drop it.
             for run in std::mem::take(&mut runs) {
                 match self.find_replay_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
-                    PlanExtension::Nothing => continue,
-                    PlanExtension::ReplaySegment(segment) => segments.push((runs.len(), segment)),
-                    PlanExtension::AfterGap => route.gap = Some(run[0].listed.name.clone()),
+                    ReplayContinuation::Nothing => continue,
+                    ReplayContinuation::ReplaySegment(segment) => segments.push((runs.len(), segment)),
+                    ReplayContinuation::AfterGap => route.gap = Some(run[0].listed.name.clone()),
                 }
                 runs.push(run);
             }
@@ -250,7 +253,9 @@ impl Store {
         let now_ms = reached.at_ms.max(backup.snapshot_time_ms());
         partial_ends.sort_by_key(|last| last.end.at_ms);
         while let Some(last) = partial_ends.pop().filter(|last| last.end.at_ms > now_ms) {
-            if let PlanExtension::ReplaySegment(segment) = self.trim_replay_segment_start(last, (&reached, now_ms))? {
+            if let ReplayContinuation::ReplaySegment(segment) =
+                self.trim_replay_segment_start(last, (&reached, now_ms))?
+            {
                 route.segments.push(segment);
                 break;
             }
@@ -267,11 +272,11 @@ impl Store {
         (state, now_ms): (&RestorePoint, u64),
         until_ms: u64,
         partial_ends: &mut Vec<ReplaySegment>,
-    ) -> Result<PlanExtension, StoreError> {
+    ) -> Result<ReplayContinuation, StoreError> {
         if run.last().and_then(|file| file.end).is_some_and(|end| end.covered_ms <= state.at_ms) {
-            return Ok(PlanExtension::Nothing);
+            return Ok(ReplayContinuation::Nothing);
         } else if earliest_restore_point_ms(&run[0]) > now_ms {
-            return Ok(PlanExtension::AfterGap);
+            return Ok(ReplayContinuation::AfterGap);
         }
         let up_to = |(last, to, end): (usize, u64, RestorePoint)| ReplaySegment {
             files: run[..=last].to_vec(),
@@ -287,7 +292,7 @@ impl Store {
             partial_ends.push(partial);
         }
         last.filter(|last| last.end.at_ms > state.at_ms)
-            .map_or(Ok(PlanExtension::Nothing), |last| self.trim_replay_segment_start(last, (state, now_ms)))
+            .map_or(Ok(ReplayContinuation::Nothing), |last| self.trim_replay_segment_start(last, (state, now_ms)))
     }
 
     /// Drops the leading files and frames that a restore no longer needs from a stretch of archived log. `state` holds the log positions
@@ -296,20 +301,20 @@ impl Store {
         &self,
         ReplaySegment { files, to, end, .. }: ReplaySegment,
         (state, now_ms): (&RestorePoint, u64),
-    ) -> Result<PlanExtension, StoreError> {
+    ) -> Result<ReplayContinuation, StoreError> {
         if end.diverges_from(state) {
             return Ok(if end.supersedes_after_recovery(state) && end.at_ms > now_ms {
-                PlanExtension::AfterGap
+                ReplayContinuation::AfterGap
             } else {
-                PlanExtension::Nothing
+                ReplayContinuation::Nothing
             });
         }
         Ok(match self.find_replay_start(&files, (state, now_ms.min(end.at_ms)))? {
             Some((first, from)) => {
-                PlanExtension::ReplaySegment(ReplaySegment { files: files[first..].to_vec(), from, to, end })
+                ReplayContinuation::ReplaySegment(ReplaySegment { files: files[first..].to_vec(), from, to, end })
             }
-            None if end.at_ms > now_ms => PlanExtension::AfterGap,
-            None => PlanExtension::Nothing,
+            None if end.at_ms > now_ms => ReplayContinuation::AfterGap,
+            None => ReplayContinuation::Nothing,
         })
     }
 
@@ -340,7 +345,7 @@ impl Store {
     ) -> Result<Option<(usize, u64, RestorePoint)>, StoreError> {
         for (at, file) in run.iter().enumerate().rev() {
             let mut found = None;
-            self.for_each_multi_range_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |frame| {
+            self.for_each_multi_range_frame(file, &self.read_log_file(file, COMPRESSED_FILE_BYTES_MAX)?, |frame| {
                 found = frame.point.filter(&fits).map(|point| (at, frame.number, point)).or(found.take());
                 Ok::<_, StoreError>(ControlFlow::Continue(()))
             })?;
@@ -383,7 +388,7 @@ impl Store {
     /// # Errors
     ///
     /// A file cannot be read, or entries are missing.
-    pub fn resolve_transactions(
+    pub fn plan_transaction_resolution(
         &self,
         (backup, route): (&Manifest, &ReplayPlan),
     ) -> Result<Option<TransactionResolution>, StoreError> {
@@ -416,7 +421,7 @@ impl Store {
         start: &RestorePoint,
         route: &ReplayPlan,
         take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
-    ) -> Result<LogIndexes, E> {
+    ) -> Result<LastLogIndexByRange, E> {
         self.replay_segments(start, &route.segments[route.segments.len().saturating_sub(1)..], take)
     }
 
@@ -425,7 +430,7 @@ impl Store {
         start: &RestorePoint,
         segments: &[ReplaySegment],
         mut take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
-    ) -> Result<LogIndexes, E> {
+    ) -> Result<LastLogIndexByRange, E> {
         let mut reached = start.indexes.clone();
         let starts = std::iter::once(start).chain(segments.iter().map(|segment| &segment.end));
         for (ReplaySegment { files, from, to, end }, start) in segments.iter().zip(starts) {
@@ -474,7 +479,7 @@ impl Store {
             let oldest_ms = own.map(Manifest::snapshot_time_ms).min().unwrap_or(u64::MAX);
             for run in contiguous_file_runs(&files).iter().filter(|run| run[0].after > next_frame_number(0, oldest_ms))
             {
-                self.check_file_starts_archive_run(&run[0])?;
+                self.check_is_first_file_of_writer(&run[0])?;
             }
             count += files.len();
         }
@@ -492,11 +497,15 @@ impl Store {
 
     /// Checks that `file` is the first file that its writer created, and otherwise reports the preceding file as missing. Only a writer's
     /// first file begins with a restore point whose time equals the time in the file's name.
-    fn check_file_starts_archive_run(&self, file: &LogFile) -> Result<(), StoreError> {
-        self.for_each_multi_range_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |frame| match frame.point {
-            Some(point) if point.at_ms == earliest_restore_point_ms(file) => Ok(ControlFlow::Break(())),
-            _ => Err(self.damaged_file_error(&file.listed.name, "the file before it is missing".to_owned())),
-        })
+    fn check_is_first_file_of_writer(&self, file: &LogFile) -> Result<(), StoreError> {
+        self.for_each_multi_range_frame(
+            file,
+            &self.read_log_file(file, COMPRESSED_FILE_BYTES_MAX)?,
+            |frame| match frame.point {
+                Some(point) if point.at_ms == earliest_restore_point_ms(file) => Ok(ControlFlow::Break(())),
+                _ => Err(self.damaged_file_error(&file.listed.name, "the file before it is missing".to_owned())),
+            },
+        )
     }
 
     /// Deletes the archived log files of multi-range clusters that no restore from `backups` would need.
@@ -543,13 +552,13 @@ impl Store {
         &self,
         file: &LogFile,
         mut content: &[u8],
-        mut take: impl FnMut(Frame) -> Result<ControlFlow<()>, E>,
+        mut take: impl FnMut(MultiRangeFrame) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
         let damaged = |why: String| E::from(self.damaged_file_error(&file.listed.name, why));
         let mut end = LogFileEnd { last: file.after, covered_ms: 0 };
         while let Some((at_ms, records)) = frame::decode_next(&mut content).map_err(damaged)? {
             end = LogFileEnd { last: next_frame_number(end.last, at_ms), covered_ms: at_ms };
-            if take(Frame::decode(end, &records.into()).map_err(damaged)?)?.is_break() {
+            if take(MultiRangeFrame::decode(end, &records.into()).map_err(damaged)?)?.is_break() {
                 return Ok(());
             }
         }
@@ -563,9 +572,9 @@ impl Store {
     }
 }
 
-impl Frame {
-    fn decode(LogFileEnd { last: number, covered_ms }: LogFileEnd, records: &Bytes) -> Result<Frame, String> {
-        let mut frame = Frame { number, entries: Vec::new(), point: None };
+impl MultiRangeFrame {
+    fn decode(LogFileEnd { last: number, covered_ms }: LogFileEnd, records: &Bytes) -> Result<MultiRangeFrame, String> {
+        let mut frame = MultiRangeFrame { number, entries: Vec::new(), point: None };
         for (key, value) in Records::parse(records)? {
             match key.as_chunks::<8>() {
                 _ if frame.point.as_ref().is_some_and(|point| point.is_complete() || key != RESTORE_POINT_KEY) => {

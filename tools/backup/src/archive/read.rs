@@ -11,7 +11,7 @@ use dstore_storage::snapshot::Records;
 
 use super::file::{LOG_DIR, LogFile, LogFileEnd, range_log_directory};
 use super::frame;
-use crate::compression::FILE_BYTES_MAX;
+use crate::compression::COMPRESSED_FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::manifest::{Manifest, RangeBackup};
@@ -114,7 +114,7 @@ impl Store {
         }
         let of = |backup: &Manifest| {
             if backup.uses_restore_points() {
-                return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_point_ms().unwrap_or(0));
+                return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_restore_point_ms().unwrap_or(0));
             }
             let found = |range: &RangeBackup| until[&(range_log_directory(&backup.cluster, range.range), range.index)];
             Ok(backup.ranges.iter().map(found).min().unwrap_or(0))
@@ -125,7 +125,7 @@ impl Store {
     /// The last log positions, one per range, that the archive after a backup reaches without a gap. `None` if nothing is archived.
     pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<RestorePoint>, StoreError> {
         let Some(range) = backup.ranges.first().filter(|_| !backup.uses_restore_points()) else {
-            return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_point().cloned());
+            return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_restore_point().cloned());
         };
         let files = self.log_files_after_backup((backup, range))?;
         let LogFileEnd { last, covered_ms } = gapless_log_extent(&files, &self.log_file_ends(&files)?, range.index).end;
@@ -150,19 +150,20 @@ impl Store {
             if file.after >= last || end.last <= stamped.max(file.after) {
                 continue;
             }
-            _ = self.for_each_log_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |_, entries| {
-                let later =
-                    entries.filter(|(index, payload)| (stamped + 1..=last).contains(index) && !payload.is_empty());
-                if let Some((index, payload)) = later.last() {
-                    let entry = Entry::decode(&Bytes::copy_from_slice(payload));
-                    stamp = entry
-                        .map_err(|why| self.damaged_file_error(&file.listed.name, why.to_string()))?
-                        .last_stamp
-                        .as_u64();
-                    stamped = index;
-                }
-                Ok::<_, StoreError>(ControlFlow::Continue(()))
-            })?;
+            _ =
+                self.for_each_log_frame(file, &self.read_log_file(file, COMPRESSED_FILE_BYTES_MAX)?, |_, entries| {
+                    let later =
+                        entries.filter(|(index, payload)| (stamped + 1..=last).contains(index) && !payload.is_empty());
+                    if let Some((index, payload)) = later.last() {
+                        let entry = Entry::decode(&Bytes::copy_from_slice(payload));
+                        stamp = entry
+                            .map_err(|why| self.damaged_file_error(&file.listed.name, why.to_string()))?
+                            .last_stamp
+                            .as_u64();
+                        stamped = index;
+                    }
+                    Ok::<_, StoreError>(ControlFlow::Continue(()))
+                })?;
         }
         Ok((last, stamp))
     }
@@ -179,7 +180,7 @@ impl Store {
     fn log_file_ends(&self, files: &[LogFile]) -> Result<Vec<LogFileEnd>, StoreError> {
         let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| LogFileEnd { last, covered_ms: 0 })) {
             Some(end) => Ok(end),
-            None => self.scan_log_file_end(file, &self.read_log_file(file, FILE_BYTES_MAX)?),
+            None => self.scan_log_file_end(file, &self.read_log_file(file, COMPRESSED_FILE_BYTES_MAX)?),
         };
         files.iter().map(end).collect()
     }
@@ -223,7 +224,8 @@ impl Store {
             for file in LogFile::list(self.backend(), &directory)? {
                 if file.is_obsolete_for_backup_at(index)
                     || is_abandoned(&file)
-                        && self.scan_log_file_end(&file, &self.read_log_file(&file, FILE_BYTES_MAX)?)?.last < index
+                        && self.scan_log_file_end(&file, &self.read_log_file(&file, COMPRESSED_FILE_BYTES_MAX)?)?.last
+                            < index
                 {
                     self.check_lock()?;
                     self.backend().remove(&file.listed.name)?;
@@ -266,7 +268,12 @@ impl Store {
         files: &[LogFile],
         take: impl FnMut(&LogFile, Vec<u8>) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        read_files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.read_log_file(file, bytes_max), take)
+        read_files_in_order(
+            files,
+            COMPRESSED_FILE_BYTES_MAX,
+            |file, bytes_max| self.read_log_file(file, bytes_max),
+            take,
+        )
     }
 
     /// Verifies each frame (a batch of log entries) in an archive file, and passes the frame's time and entries to `take`. Returns the log

@@ -14,7 +14,7 @@ use reqsign_core::time::Timestamp;
 /// Temporary credentials are renewed this long before they expire.
 const RENEW_BEFORE_EXPIRY: Duration = Duration::from_secs(300);
 /// Minimum time between attempts to renew credentials that expire soon.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// `reqsign` signs only with credentials that stay valid for at least this time.
 const VALIDITY_FOR_SIGNING_MIN: Duration = Duration::from_secs(10);
 
@@ -29,7 +29,7 @@ pub(super) struct CredentialCache {
 impl CredentialCache {
     /// Returns the credentials for signing a request, and calls `find` when they need renewal. If `find` fails, the cached credentials are
     /// used until they expire.
-    pub(super) fn get(
+    pub(super) fn get_or_renew(
         &mut self,
         now: Timestamp,
         find: impl FnOnce() -> anyhow::Result<Credential>,
@@ -37,7 +37,7 @@ impl CredentialCache {
         let usable = self.current.clone().filter(|current| current.is_valid_at(now + VALIDITY_FOR_SIGNING_MIN));
         if let Some(usable) = &usable
             && !self.is_refused
-            && (usable.is_valid_at(now + RENEW_BEFORE_EXPIRY) || now < self.renewed_at + RENEWAL_INTERVAL)
+            && (usable.is_valid_at(now + RENEW_BEFORE_EXPIRY) || now < self.renewed_at + RENEWAL_RETRY_INTERVAL)
         {
             return Ok(usable.clone());
         }
@@ -70,7 +70,7 @@ mod tests {
             session_token: None,
             expires_in: expires.map(at),
         });
-        credentials.get(at(second), || found.context("down")).ok().map(|found| found.access_key_id)
+        credentials.get_or_renew(at(second), || found.context("down")).ok().map(|found| found.access_key_id)
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl Endpoint {
         let profile = block_on(SharedConfig::new().load(context)).context("~/.aws/config or ~/.aws/credentials")?;
         let (bucket, region) = (percent_encode(bucket), profile.region().unwrap_or("us-east-1").to_owned());
         let service = context.env_var("AWS_ENDPOINT_URL_S3").or_else(|| context.env_var("AWS_ENDPOINT_URL"));
-        let service = service.or_else(|| services_endpoint_url(context, &profile));
+        let service = service.or_else(|| s3_url_from_services_section(context, &profile));
         let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
         let url = match service.as_deref().or(profile.endpoint_url()) {
             Some(service) => {
@@ -51,7 +51,7 @@ impl Endpoint {
 
 /// Reads the S3 `endpoint_url` from the `[services NAME]` section that the AWS profile refers to. The `reqsign` crate cannot do this,
 /// because it reads only the STS endpoint from that section.
-fn services_endpoint_url(context: &Context, profile: &Profile) -> Option<String> {
+fn s3_url_from_services_section(context: &Context, profile: &Profile) -> Option<String> {
     let header = format!("[services {}]", profile.get("services")?);
     let path = context.env_var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());
     let text = block_on(context.file_read_as_string(&context.expand_home_dir(&path)?)).ok()?;

@@ -10,7 +10,7 @@ use ureq::http::{Request, Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Proxy, RequestExt, Timeout};
 
-use crate::compression::check_size;
+use crate::compression::check_file_size_limit;
 
 /// Maximum number of concurrent background requests, and of idle connections to a host.
 pub(super) const CONCURRENT_REQUESTS_MAX: usize = 8;
@@ -59,7 +59,7 @@ fn proxy_for(uri: &Uri) -> Option<Proxy> {
     ["ALL_PROXY", "all_proxy", "HTTP_PROXY", "http_proxy"].into_iter().find_map(named)
 }
 
-fn io_error(error: ureq::Error) -> io::Error {
+fn http_error_to_io_error(error: ureq::Error) -> io::Error {
     match error {
         ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect) => error.into_io(),
         ureq::Error::Timeout(_) => io::Error::new(ErrorKind::TimedOut, error),
@@ -100,14 +100,17 @@ impl HttpClient {
     pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<HttpResponse> {
         let proxy = if self.uses_proxy { proxy_for(request.uri()) } else { None };
         let request = request.with_agent(&self.agent).configure().proxy(proxy).timeout_global(Some(self.timeout));
-        let (head, body) = request.run().map_err(io_error)?.into_parts();
+        let (head, body) = request.run().map_err(http_error_to_io_error)?.into_parts();
         let is_success = head.status.is_success();
         // Even with a success status, the body may be an error document that is larger than the expected file.
         let bytes_max = if is_success { bytes_max.max(SMALL_RESPONSE_BYTES_MAX) } else { SMALL_RESPONSE_BYTES_MAX };
-        let check = |bytes| if is_success { check_size(bytes, bytes_max) } else { Ok(()) };
+        let check = |bytes| if is_success { check_file_size_limit(bytes, bytes_max) } else { Ok(()) };
         check(body.content_length().unwrap_or(0))?;
         let mut bytes = Vec::new();
-        body.into_reader().take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| io_error(error.into()))?;
+        body.into_reader()
+            .take(bytes_max + 1)
+            .read_to_end(&mut bytes)
+            .map_err(|error| http_error_to_io_error(error.into()))?;
         check(bytes.len() as u64)?;
         Ok(Response::from_parts(head, bytes))
     }

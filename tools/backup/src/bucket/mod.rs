@@ -79,7 +79,7 @@ impl Bucket {
         &self,
         request: impl FnOnce(&S3Client) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<(), StoreError> {
-        self.running.wait_until_below(CONCURRENT_REQUESTS_MAX)?;
+        self.running.wait_until_fewer_in_flight(CONCURRENT_REQUESTS_MAX)?;
         lock(&self.running.state).count += 1;
         let (remote, running) = (self.remote.clone(), self.running.clone());
         thread::spawn(move || {
@@ -96,7 +96,7 @@ impl Bucket {
 
 impl InFlightRequests {
     /// Waits until fewer than `count` requests are in flight. Fails if any request has failed.
-    fn wait_until_below(&self, count: usize) -> Result<(), StoreError> {
+    fn wait_until_fewer_in_flight(&self, count: usize) -> Result<(), StoreError> {
         let state = self.changed.wait_while(lock(&self.state), |state| state.count >= count);
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
         match state.failure.take() {
@@ -138,7 +138,7 @@ impl StorageBackend for Bucket {
 
     fn sync(&self, _: &BTreeSet<String>) -> Result<(), StoreError> {
         lock(&self.known).clear();
-        self.running.wait_until_below(1)
+        self.running.wait_until_fewer_in_flight(1)
     }
 
     fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
@@ -245,7 +245,7 @@ impl StoreLock for BucketLease {
 impl Drop for BucketLease {
     fn drop(&mut self) {
         // Keep the lease until all S3 requests finish, as they may be deleting files.
-        let _ = self.running.wait_until_below(1);
+        let _ = self.running.wait_until_fewer_in_flight(1);
         self.stop_sender = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join(); // it does not panic

@@ -77,12 +77,12 @@ impl CredentialProviderChain {
     fn profile_credentials(&self, name: &str, depth: usize) -> ProviderResult {
         ensure!(depth < PROFILE_CHAIN_DEPTH_MAX, "source_profile leads in a circle");
         let profile = block_on(SharedConfig::new().with_profile(name).load(&self.context))?;
-        let Some(role) = profile.get("role_arn") else { return self.direct_profile_credentials(&profile) };
+        let Some(role) = profile.get("role_arn") else { return self.credentials_without_role(&profile) };
         if let Some(file) = profile.get("web_identity_token_file") {
             return self.assume_role_with_web_identity(role, file, profile.get("role_session_name"));
         }
         let source = match (profile.get("source_profile"), profile.get("credential_source")) {
-            (Some(source), _) if source == name => self.direct_profile_credentials(&profile),
+            (Some(source), _) if source == name => self.credentials_without_role(&profile),
             (Some(source), _) => self.profile_credentials(source, depth + 1),
             (None, Some("Environment")) => self.env_credentials(),
             (None, Some("EcsContainer")) => self.ecs_credentials(),
@@ -90,13 +90,13 @@ impl CredentialProviderChain {
             (None, Some(other)) => bail!("credential_source {other} is unknown"),
             // Use the profile's own keys: some login tools store a role's keys next to `role_arn`.
             (None, None) => {
-                return self.direct_profile_credentials(&profile)?.context("role_arn needs a source_profile").map(Some);
+                return self.credentials_without_role(&profile)?.context("role_arn needs a source_profile").map(Some);
             }
         };
         self.assume_role(role, &profile, &source?.context("the source of its role has no credentials")?)
     }
 
-    fn direct_profile_credentials(&self, profile: &Profile) -> ProviderResult {
+    fn credentials_without_role(&self, profile: &Profile) -> ProviderResult {
         let name = profile.name();
         if profile.get("aws_access_key_id").is_some_and(|id| !id.is_empty()) {
             query_provider(&self.context, &ProfileCredentialProvider::new().with_profile(name))

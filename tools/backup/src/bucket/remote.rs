@@ -37,7 +37,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3);
 const CREDENTIAL_ERROR_CODES: [&str; 5] =
     ["ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "SignatureDoesNotMatch", "TokenRefreshRequired"];
 /// Transient errors that have a status of 4xx.
-const TRANSIENT_CODES: [&str; 5] =
+const TRANSIENT_S3_ERROR_CODES: [&str; 5] =
     ["BadDigest", "IncompleteBody", "OperationAborted", "RequestTimeout", "XAmzContentSHA256Mismatch"];
 
 /// The error of one attempt at an S3 request, and whether a retry may succeed.
@@ -217,7 +217,8 @@ impl S3Client {
             request = request.header("content-md5", base64_encode(&Md5::digest(body)));
         }
         let (mut head, body) = request.method(method).body(body)?.into_parts();
-        let credential = lock(&self.credentials).get(Timestamp::now(), || self.providers.load_credentials())?;
+        let credential =
+            lock(&self.credentials).get_or_renew(Timestamp::now(), || self.providers.load_credentials())?;
         let signer = RequestSigner::new("s3", &self.endpoint.region);
         block_on(signer.sign_request(&self.context, &mut head, Some(&credential), None))?;
         Ok(Request::from_parts(head, body))
@@ -234,7 +235,7 @@ impl S3Client {
             lock(&self.credentials).mark_credentials_refused();
         }
         let is_transient = matches!(status, 200..300 | 408 | 429 | 500 | 502..)
-            || TRANSIENT_CODES.contains(&&code[..])
+            || TRANSIENT_S3_ERROR_CODES.contains(&&code[..])
             || is_about_key && was_reached;
         let advice = match answer.headers().get("x-amz-bucket-region").and_then(|region| region.to_str().ok()) {
             Some(region) if region != self.endpoint.region => {

@@ -20,7 +20,7 @@ const XML_NODES_MAX: u32 = 200_000;
 const LISTING_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of pages in one S3 listing. The limit allows for empty pages, which S3 may return if a bucket has many delete
 /// markers.
-const PAGES_MAX: usize = 20_000;
+const LISTING_PAGES_MAX: usize = 20_000;
 /// The code and the message of an S3 error are each truncated to this length.
 const ERROR_TEXT_CHARS_MAX: usize = 500;
 
@@ -127,7 +127,7 @@ impl Listing {
         let first = page.files.iter().find(|file| !file.is_directory);
         let repeats = first.is_some_and(|file| !self.firsts.insert(sha256(file.name.as_bytes())))
             || page.next.as_ref().is_some_and(|token| !self.tokens.insert(sha256(token.as_bytes())));
-        if repeats || self.tokens.len() > PAGES_MAX {
+        if repeats || self.tokens.len() > LISTING_PAGES_MAX {
             return Err("the service's listing does not end");
         }
         self.bytes += page.files.iter().map(|file| size_of::<DirEntry>() + file.name.len()).sum::<usize>();
@@ -172,7 +172,7 @@ mod tests {
         let refused = (0..).find(|token: &usize| {
             listing.add(ListObjectsPage { files: Vec::new(), next: Some(token.to_string()) }).is_err()
         });
-        assert_eq!(refused, Some(PAGES_MAX));
+        assert_eq!(refused, Some(LISTING_PAGES_MAX));
         let mut full = Listing { bytes: LISTING_BYTES_MAX, ..Listing::default() };
         assert!(full.add(page("<Contents><Key>p/log/a</Key></Contents>").unwrap()).is_err());
     }

@@ -11,7 +11,8 @@ use anyhow::{bail, ensure};
 use dstore_import::Client;
 
 use super::{
-    ArchiverControl, IDLE_FRAME_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, WrongCluster, node_time_ms,
+    ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, WrongCluster,
+    node_time_ms,
 };
 use crate::archive::ArchiveWriter;
 use crate::connection::is_permanent_error;
@@ -22,21 +23,21 @@ use crate::log_source::{
 };
 use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
-use crate::take::{BackupProgress, BackupSession, CATCH_UP_TIMEOUT, request_restore_point};
+use crate::take::{BackupProgress, BackupSession, NODE_CATCH_UP_TIMEOUT, request_restore_point};
 
 /// Asking the cluster for a restore point may block writers. To limit that cost, the archiver then pauses for this multiple of the
-/// request's duration, up to `RESTORE_POINT_PAUSE_MAX`.
-const PAUSE_TO_RESTORE_POINT_RATIO: u32 = 10;
-const RESTORE_POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// request's duration, up to `RESTORE_POINT_INTERVAL_MAX`.
+const RESTORE_POINT_INTERVAL_FACTOR: u32 = 10;
+const RESTORE_POINT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// If the cluster cannot give consistent log positions for all ranges for this long, the archiver writes partial restore points, in which
 /// some ranges may lag. The delay allows for an election, or for a switch to another node.
-const PARTIAL_POINT_DELAY: Duration = Duration::from_secs(2);
+const PARTIAL_RESTORE_POINT_DELAY: Duration = Duration::from_secs(2);
 /// While some range has no leader, the archiver requests a complete restore point (consistent log positions of all ranges) at this
 /// interval. After a failed request it switches to another node, which may reach more ranges.
 const RESTORE_POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest time in which a range can fail and go through disaster recovery. If all ranges were available more recently than this, the
 /// archiver need not check whether a recovery has truncated a log that looks idle.
-const RANGE_RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
+const DISASTER_RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the archiver looks for new nodes.
 const NODE_DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// Tolerated clock skew: a restore point may have entries from a leader whose clock is this far ahead.
@@ -100,9 +101,9 @@ impl MultiRangeArchiverState {
     }
 
     /// Records that a request for a complete restore point has failed. Returns true once such requests have been failing for
-    /// `PARTIAL_POINT_DELAY`. The archiver then writes partial restore points, in which some ranges may lag.
+    /// `PARTIAL_RESTORE_POINT_DELAY`. The archiver then writes partial restore points, in which some ranges may lag.
     fn record_restore_point_failure(&mut self, asked: Instant) -> bool {
-        let is_lasting = self.failing_since.get_or_insert(asked).elapsed() >= PARTIAL_POINT_DELAY;
+        let is_lasting = self.failing_since.get_or_insert(asked).elapsed() >= PARTIAL_RESTORE_POINT_DELAY;
         if is_lasting {
             self.retry_at = Instant::now() + RESTORE_POINT_RETRY_INTERVAL;
         }
@@ -110,19 +111,19 @@ impl MultiRangeArchiverState {
     }
 
     /// Whether the archiver should write a restore point for the time `at_ms`. It should if there are new log entries, if an upload is due,
-    /// or if `IDLE_FRAME_INTERVAL_MS` has passed since the last restore point.
+    /// or if `IDLE_HEARTBEAT_INTERVAL_MS` has passed since the last restore point.
     fn is_restore_point_due(&self, at_ms: u64) -> bool {
         let archive = &self.logs.sequence.archive;
         archive.is_flush_due()
             || self.logs.has_entries_since_last_point()
-            || at_ms >= archive.appended_until_ms() + IDLE_FRAME_INTERVAL_MS
+            || at_ms >= archive.appended_until_ms() + IDLE_HEARTBEAT_INTERVAL_MS
     }
 }
 
 impl BackupSession<'_> {
     /// Archives the logs of all ranges through one node until a stop is requested. Returns the time up to which all
     /// writes are archived.
-    pub(super) fn follow_all_ranges(
+    pub(super) fn archive_logs_of_all_ranges(
         &mut self,
         (client, cluster): (&mut Client, &str),
         points: &mut MultiRangeArchiverState,
@@ -159,8 +160,8 @@ impl BackupSession<'_> {
             };
             points.failing_since = None;
             let pause =
-                (asked.elapsed() * PAUSE_TO_RESTORE_POINT_RATIO).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_PAUSE_MAX);
-            let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RANGE_RECOVERY_TIME_MIN);
+                (asked.elapsed() * RESTORE_POINT_INTERVAL_FACTOR).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_INTERVAL_MAX);
+            let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= DISASTER_RECOVERY_TIME_MIN);
             points.verify_resume_position(client)?;
             self.archive_restore_point(client, (&point, after_pause || ends), points, control)?;
             // Nothing is left to verify: any range that is still unchecked was merged into another.
@@ -185,22 +186,22 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<()> {
         let spool = &self.cluster.spool;
-        let saved = &|end| spool.entries_after(end);
+        let saved = &|end| spool.read_entries_after(end);
         let make_room =
             &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?);
         points.logs.archive_to_restore_point(
             point,
             is_forced,
-            &mut NodeLogSource { client, saved, timeout: CATCH_UP_TIMEOUT, make_room },
+            &mut NodeLogSource { client, saved, timeout: NODE_CATCH_UP_TIMEOUT, make_room },
         )?;
-        let was_partial = points.logs.lagging_range_times_ms().is_some();
+        let was_partial = points.logs.lagging_ranges_archived_ms().is_some();
         if is_forced || was_partial || points.is_restore_point_due(point.at_ms) {
             points.logs.add_complete_restore_point(point.at_ms)?;
         }
         if was_partial {
             (self.show)(&BackupProgress::CaughtUp);
         }
-        self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control)
+        self.flush_and_limit_upload_backlog(&mut points.logs.sequence.archive, control)
     }
 
     /// Archives each range's log up to its commit index, for use when the cluster cannot give consistent positions for all ranges. Returns
@@ -214,7 +215,7 @@ impl BackupSession<'_> {
         points.verify_resume_position(client)?;
         let now_ms = node_time_ms(client)?;
         let spool = &self.cluster.spool;
-        let saved = &|end| spool.entries_after(end);
+        let saved = &|end| spool.read_entries_after(end);
         let make_room =
             &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?);
         let lag = points.logs.archive_all_committed(&mut NodeLogSource {
@@ -232,19 +233,21 @@ impl BackupSession<'_> {
             "{LOG_GONE_ERROR_CODE} the log of a range does not continue the archive"
         );
         let (has_lag_changed, is_first) =
-            (points.logs.has_lag_changed(&lag), points.logs.lagging_range_times_ms().is_none());
+            (points.logs.have_lagging_ranges_changed(&lag), points.logs.lagging_ranges_archived_ms().is_none());
         if has_lag_changed || points.is_restore_point_due(now_ms) {
             points.logs.add_partial_restore_point(now_ms, &lag)?;
         }
-        if let Some(behind) =
-            points.logs.lagging_range_times_ms().filter(|behind| is_first || (has_lag_changed && !behind.is_empty()))
+        if let Some(behind) = points
+            .logs
+            .lagging_ranges_archived_ms()
+            .filter(|behind| is_first || (has_lag_changed && !behind.is_empty()))
         {
             (self.show)(&BackupProgress::Behind(behind));
         }
-        self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control).map(|()| true)
+        self.flush_and_limit_upload_backlog(&mut points.logs.sequence.archive, control).map(|()| true)
     }
 
-    fn flush_and_limit_backlog(
+    fn flush_and_limit_upload_backlog(
         &mut self,
         archive: &mut ArchiveWriter,
         control: &mut ArchiverControl<'_>,

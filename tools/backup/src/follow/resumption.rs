@@ -17,11 +17,11 @@ use crate::gaps::Gaps;
 use crate::manifest::Manifest;
 use crate::reporter::BackupStatusReporter;
 use crate::store::Store;
-use crate::take::{BackupProgress, BackupSession, PROGRESS_TIMEOUT, SourceCluster};
+use crate::take::{BACKUP_STALL_TIMEOUT, BackupProgress, BackupSession, SourceCluster};
 
 /// If backups were taken after the log archive ends, the archiver tries to resume from at most this many of the newest. The nodes are
 /// unlikely to still have the log entries that follow older backups.
-const LATER_BACKUP_CANDIDATES_MAX: usize = 3;
+const RESUME_BACKUP_CANDIDATES_MAX: usize = 3;
 
 /// The position at which a restarted archiver continues the archive of a backup.
 pub struct ArchiveResumePosition {
@@ -44,12 +44,12 @@ impl ArchiveResumePosition {
         cluster: &SourceCluster<'_>,
         show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<Vec<String>> {
-        let (_, id, _) = BackupSession::new(cluster, show).retry(PROGRESS_TIMEOUT, BackupSession::connect)?;
+        let (_, id, _) = BackupSession::new(cluster, show).retry(BACKUP_STALL_TIMEOUT, BackupSession::connect)?;
         let mut names = Vec::new();
         for found in store.backups_of_cluster(&id)?.rev() {
             let (name, backup) = found?;
             let is_archived = backup.begins_archive || store.archive_end(&backup)?.is_some();
-            if is_archived || names.len() < LATER_BACKUP_CANDIDATES_MAX {
+            if is_archived || names.len() < RESUME_BACKUP_CANDIDATES_MAX {
                 names.insert(0, name);
             }
             if is_archived {
@@ -66,7 +66,7 @@ impl ArchiveResumePosition {
     ///
     /// The store cannot be read or written.
     pub fn find_for_backup(store: &Store, name: &str, is_last: bool) -> anyhow::Result<ArchiveResumePosition> {
-        let backup = store.manifest(name)?;
+        let backup = store.read_manifest(name)?;
         // Ignore errors: damage to older archive files must not stop new archiving.
         let mut gaps = store.find_archive_gaps(backup.cluster_id()).ok();
         if let Some(Gaps { permanent, trailing, .. }) = &mut gaps {
@@ -100,7 +100,7 @@ impl ArchiveResumePosition {
         show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<ArchiverOutcome> {
         if let ArchiverState::Ranges(points) = &self.tail
-            && let Some(behind) = points.logs.lagging_range_times_ms()
+            && let Some(behind) = points.logs.lagging_ranges_archived_ms()
         {
             show(&BackupProgress::Behind(behind));
         }

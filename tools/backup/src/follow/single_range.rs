@@ -11,7 +11,7 @@ use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, IDLE_FRAME_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, node_time_ms};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, node_time_ms};
 use crate::archive::ArchiveWriter;
 use crate::connection::has_error_code;
 use crate::files::StorageBackend;
@@ -22,7 +22,7 @@ use crate::log_source::{
 use crate::manifest::Manifest;
 use crate::point::range_created_by;
 use crate::store::Store;
-use crate::take::{BackupSession, CATCH_UP_TIMEOUT, SHARDED_ERROR_CODE};
+use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT, SHARDED_ERROR_CODE};
 
 /// Archives the Raft log of a cluster that has only one range.
 pub(super) struct SingleRangeArchiver {
@@ -72,7 +72,7 @@ impl SingleRangeArchiver {
     ) -> anyhow::Result<()> {
         if !self.is_confirmed {
             let ms = Stamp::from_u64(self.stamp).ms();
-            match check_log_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_TIMEOUT) {
+            match check_log_not_rewritten(client, subcommand, (end, ms..=ms), NODE_CATCH_UP_TIMEOUT) {
                 Err(error) if error.is::<NotYetApplied>() => {
                     bail!("{LOG_GONE_ERROR_CODE} its log is shorter than the archive")
                 }
@@ -107,13 +107,13 @@ impl SingleRangeArchiver {
 
 impl BackupSession<'_> {
     /// Archives the log from one node until a stop is requested. Returns the time up to which all writes are archived.
-    pub(super) fn follow_single_range(
+    pub(super) fn archive_single_range_log(
         &mut self,
         client: &mut Client,
         log: &mut SingleRangeArchiver,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
-        let followed = self.follow_unsplit_range(client, log, control);
+        let followed = self.archive_log_while_unsplit(client, log, control);
         if followed.as_ref().is_err_and(|error| has_error_code(error, SHARDED_ERROR_CODE))
             && let Err(error) = self.archive_until_first_split(client, log, control)
             && !is_error_reply(&error)
@@ -123,7 +123,7 @@ impl BackupSession<'_> {
         followed
     }
 
-    fn follow_unsplit_range(
+    fn archive_log_while_unsplit(
         &mut self,
         client: &mut Client,
         log: &mut SingleRangeArchiver,
@@ -146,9 +146,9 @@ impl BackupSession<'_> {
                     break;
                 }
                 let end = log.archived_log_end();
-                let piece = match self.cluster.spool.entries_after(end).filter(|(last, _)| last.term == log.term) {
+                let piece = match self.cluster.spool.read_entries_after(end).filter(|(last, _)| last.term == log.term) {
                     Some((_, saved)) => check_no_recovery_since_term(client, log.range, log.term).map(|()| saved)?,
-                    None => fetch_log_entries(client, "LOG", end, CATCH_UP_TIMEOUT)?.1,
+                    None => fetch_log_entries(client, "LOG", end, NODE_CATCH_UP_TIMEOUT)?.1,
                 };
                 log.append_entries(&piece, (stamp, now_ms))?;
             }
@@ -156,7 +156,7 @@ impl BackupSession<'_> {
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_flush_due(), now_ms.saturating_sub(archive.appended_until_ms()));
             // Even without new entries, record that the archive is complete up to `now_ms`.
-            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_INTERVAL_MS) {
+            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_HEARTBEAT_INTERVAL_MS) {
                 archive.append(archive.last_index(), now_ms, &[])?;
             }
             if is_due {
@@ -182,7 +182,7 @@ impl BackupSession<'_> {
             self.wait_for_uploads(&log.archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
             let end = ArchivedLogEnd { term: 0, ..log.archived_log_end() };
             log.verify_resume_position(client, "ENTRIES", end)?;
-            let (term, piece) = fetch_log_entries(client, "ENTRIES", end, CATCH_UP_TIMEOUT)?;
+            let (term, piece) = fetch_log_entries(client, "ENTRIES", end, NODE_CATCH_UP_TIMEOUT)?;
             ensure!(!piece.is_empty(), "it sent no entry");
             ensure!(
                 term / TERMS_SKIPPED_ON_RECOVERY == log.term / TERMS_SKIPPED_ON_RECOVERY,

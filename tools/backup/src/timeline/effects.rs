@@ -1,4 +1,4 @@
-//! [`EffectReader`] turns the storage operations in log entries into changes of Redis keys, each with its cause and
+//! [`KeyEffectDecoder`] turns the storage operations in log entries into changes of Redis keys, each with its cause and
 //! timestamp.
 //!
 //! The writes of a cross-range transaction get the transaction's timestamp, which is the same in all ranges.
@@ -61,11 +61,11 @@ struct PreparedWrites {
 /// Decodes log entries into their effects on keys, and tracks prepared transactions. The caller must start at a log position at which no
 /// transaction has prepared writes, such as the position of a backup.
 #[derive(Default)]
-pub(super) struct EffectReader {
+pub(super) struct KeyEffectDecoder {
     prepared: BTreeMap<RangeId, BTreeMap<[u64; 3], PreparedWrites>>,
 }
 
-impl EffectReader {
+impl KeyEffectDecoder {
     /// Decodes a range's next log entry into its effects on keys, each with a timestamp. An effect of a cross-range transaction gets the
     /// transaction's timestamp; any other effect gets the entry's last timestamp.
     pub(super) fn decode_entry_effects<'a>(
@@ -178,7 +178,8 @@ mod tests {
         }
         let prepare = WriteOp::Put { key: local::transaction_key(range, [1; 3]), value: record.encode_to_vec().into() };
         let entry = |stamp, ops| Entry { stamp: Stamp::from_u64(stamp), last_stamp: Stamp::from_u64(stamp + 1), ops };
-        let (mut reader, finish) = (EffectReader::default(), entry(4, names.map(|key| WriteOp::Delete { key }).into()));
+        let (mut reader, finish) =
+            (KeyEffectDecoder::default(), entry(4, names.map(|key| WriteOp::Delete { key }).into()));
         reader.decode_entry_effects(range, &entry(2, vec![prepare])).unwrap();
         assert_eq!(
             Vec::from_iter(

@@ -10,7 +10,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 
 use super::bursts::{BurstDetector, DeletionBurst};
-use super::effects::{EffectReader, KeyEffect, RemovalCause};
+use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::key_counts::KeyCounts;
 use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::store::Store;
@@ -66,7 +66,7 @@ pub struct EventsInPeriod {
 /// The state of a search of the log archive for mass deletions and gaps.
 #[derive(Default)]
 struct EventSearch {
-    effects: EffectReader,
+    effects: KeyEffectDecoder,
     key_counts: KeyCounts,
     /// The number of keys that each flush has removed, by timestamp and database. A flush has the same timestamp in all
     /// ranges.
@@ -98,12 +98,12 @@ impl Store {
                         BurstDetector::new(filter.keys_min, backup.snapshot_time_ms()),
                     );
                     search.add_bursts(ended.finish(), filter.period);
-                    search.effects = EffectReader::default();
+                    search.effects = KeyEffectDecoder::default();
                     search.key_counts = KeyCounts::new(backup);
                 }
                 ArchiveItem::Entry(range, entry) => {
                     show(entry.stamp.ms());
-                    search.scan_archive(self, (range, &entry), filter, &mut detector)?;
+                    search.scan_log_entry(self, (range, &entry), filter, &mut detector)?;
                 }
                 ArchiveItem::Gap(gap) => match search.gaps.last_mut().filter(|last| last.to_ms == gap.from_ms) {
                     Some(last) => last.to_ms = gap.to_ms,
@@ -126,7 +126,7 @@ impl Store {
 }
 
 impl EventSearch {
-    fn scan_archive(
+    fn scan_log_entry(
         &mut self,
         store: &Store,
         (range, entry): (RangeId, &Entry),
@@ -149,7 +149,7 @@ impl EventSearch {
                     if db.is_none_or(is_wanted) && filter.period.contains(stamp.ms()) && !flushed.contains(&db) =>
                 {
                     flushed.push(db);
-                    let keys = self.key_counts.get(store, range, db.or(filter.db))?;
+                    let keys = self.key_counts.load_key_count(store, range, db.or(filter.db))?;
                     self.add_flush(stamp, db, keys);
                 }
                 KeyEffect::Removed { .. }

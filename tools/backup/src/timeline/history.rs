@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, key};
 
-use super::effects::{EffectReader, KeyEffect, RemovalCause};
+use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::manifest::Manifest;
 use crate::store::Store;
@@ -71,11 +71,11 @@ impl Store {
         period: Period,
         take: &mut dyn FnMut(KeyHistoryItem),
     ) -> anyhow::Result<Period> {
-        let (data_key, mut effects, mut state) = (key::encode(db, name), EffectReader::default(), None);
+        let (data_key, mut effects, mut state) = (key::encode(db, name), KeyEffectDecoder::default(), None);
         walk_archive(self, period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
-                    effects = EffectReader::default();
+                    effects = KeyEffectDecoder::default();
                     state = self.key_state_in_backup(backup, &data_key)?;
                     if period.contains(backup.snapshot_time_ms()) {
                         take(KeyHistoryItem::Backup(backup.snapshot_time_ms(), state.clone()));

@@ -26,7 +26,7 @@ impl KeyCounts {
     }
 
     /// The number of keys of a range in one database, or in all.
-    pub(super) fn get(&mut self, store: &Store, range: RangeId, db: Option<u8>) -> Result<u64, StoreError> {
+    pub(super) fn load_key_count(&mut self, store: &Store, range: RangeId, db: Option<u8>) -> Result<u64, StoreError> {
         let counts = self.counts.entry(range).or_default();
         if let Some(stored) = self.unread.remove(&range) {
             let span = local::count_span(range);

@@ -9,7 +9,7 @@ use dstore_range::Entry;
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{RangeId, WriteOp};
 
-use super::effects::{EffectReader, KeyEffect, RemovalCause};
+use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::walk::Period;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
@@ -62,11 +62,11 @@ impl ChangeReader {
     ///
     /// The archive cannot be read, or `take` has failed.
     pub fn read_new_changes(&mut self, store: &Store, take: &mut ChangeSink<'_>) -> anyhow::Result<()> {
-        for name in store.backup_names()? {
+        for name in store.list_backup_names()? {
             if name <= self.last_name {
                 continue;
             }
-            let backup = match store.manifest(&name) {
+            let backup = match store.read_manifest(&name) {
                 // Skip a damaged backup instead of failing: `dstore undo` may not need it.
                 Err(StoreError::Damaged { .. }) => continue,
                 backup => backup?,
@@ -75,19 +75,19 @@ impl ChangeReader {
             if backup.cluster_id() != self.cluster {
                 continue;
             } else if backup.snapshot_time_ms() >= self.start.ms() {
-                self.read_log(store, take)?;
+                self.read_changes_from_archive(store, take)?;
                 let gap = Period { from_ms: self.end_ms.max(self.start.ms()), to_ms: backup.snapshot_time_ms() };
                 self.gaps.extend((gap.from_ms < gap.to_ms).then_some(gap));
             }
             self.end_ms = self.end_ms.max(backup.snapshot_time_ms());
             self.position = Some(backup);
         }
-        self.read_log(store, take)
+        self.read_changes_from_archive(store, take)
     }
 
-    fn read_log(&mut self, store: &Store, take: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+    fn read_changes_from_archive(&mut self, store: &Store, take: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let Some(position) = &mut self.position else { return Ok(()) };
-        let (start, mut effects) = (self.start, EffectReader::default());
+        let (start, mut effects) = (self.start, KeyEffectDecoder::default());
         let mut take = |range, entry: Entry| {
             emit_client_changes(&effects.decode_entry_effects(range, &entry)?, &entry, start, take)
         };

@@ -49,8 +49,8 @@ pub(super) fn walk_archive(
 ) -> anyhow::Result<Period> {
     // Manifests are large, so only one is kept at a time.
     let mut backups = Vec::new();
-    for name in store.backup_names()? {
-        backups.push((store.manifest(&name)?.snapshot_time_ms(), name));
+    for name in store.list_backup_names()? {
+        backups.push((store.read_manifest(&name)?.snapshot_time_ms(), name));
     }
     backups.sort();
     let first = backups.partition_point(|(state_ms, _)| *state_ms <= period.from_ms).saturating_sub(1);
@@ -65,7 +65,7 @@ pub(super) fn walk_archive(
         if *state_ms > period.to_ms {
             return Ok(Period { from_ms, ..period });
         }
-        let backup = store.manifest(name)?;
+        let backup = store.read_manifest(name)?;
         let own_archive = Some((backup.cluster.clone(), backup.format));
         if archive != own_archive || *state_ms > end_ms {
             take(ArchiveItem::Backup(&backup))?;
@@ -88,9 +88,9 @@ fn replay_after_backup(
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     if backup.uses_restore_points() {
-        let route = store.plan_replay_to_point_after(backup, until_ms)?;
+        let route = store.plan_replay_past_time(backup, until_ms)?;
         store.replay((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
-        return Ok(route.last_complete_point_ms().unwrap_or(0));
+        return Ok(route.last_complete_restore_point_ms().unwrap_or(0));
     }
     let range = backup.ranges.first().context("the backup has no range")?;
     let mut last_ms = 0;

@@ -18,17 +18,17 @@ use crate::access::Credentials;
 use crate::debounce::ProblemDebouncer;
 use crate::discovery;
 use crate::gaps::ArchiveGaps;
-use crate::info::{LEARNER, Member, NodeInfo, NodeQueryResult, RangeInfo, VOTER};
+use crate::info::{LEARNER_ROLE_NAME, Member, NodeInfo, NodeQueryResult, RangeInfo, VOTER_ROLE_NAME};
 use crate::placement::PlacementSummary;
-use crate::quorum::{QuorumStatus, describe_unreachable};
-use crate::stalls::{LaggingReplica, STUCK_STATE_PREFIX, StallDetector};
+use crate::quorum::{QuorumStatus, describe_unreachable_voters};
+use crate::stalls::{LaggingReplica, STUCK_REPLICA_TEXT_PREFIX, StallDetector};
 use crate::upgrade::UpgradeProgress;
 
 /// A node still counts as healthy if it has up to this many committed log entries left to apply.
 const HEALTHY_LAG_ENTRIES_MAX: u64 = 1000;
 
 /// How long the tool keeps polling the cluster's status, every `POLL_INTERVAL`, to see whether its problems are only transient.
-const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+const STABLE_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay before rechecking a verdict that rests on what nodes report about their peers, since nodes take time to notice a failure. It
@@ -109,7 +109,7 @@ impl NodeStatus {
     /// problem. A stuck replica counts as persistent, because detecting it has already taken several polls.
     pub fn is_state_stable(&self, lasting: &ProblemDebouncer) -> bool {
         self.info.is_none()
-            || self.state.starts_with(STUCK_STATE_PREFIX)
+            || self.state.starts_with(STUCK_REPLICA_TEXT_PREFIX)
             || self.problem().is_none_or(|problem| lasting.is_persistent(&problem))
     }
 }
@@ -144,7 +144,7 @@ impl ClusterStatus {
         for LaggingReplica { node, range, .. } in &stuck {
             let place = range.map(|range| format!(" in range {range}")).unwrap_or_default();
             if let Some(status) = self.nodes.iter_mut().find(|status| status.node == *node && status.state == "ok") {
-                status.state = format!("{STUCK_STATE_PREFIX}{place}");
+                status.state = format!("{STUCK_REPLICA_TEXT_PREFIX}{place}");
             }
         }
         let (well, all) = (self.nodes.iter().filter(|node| node.state == "ok").count(), self.nodes.len());
@@ -205,7 +205,7 @@ impl ClusterStatus {
             // With several ranges, nodes may disagree only because rebalancing moved a leader between their replies.
             let may_pass = status.verdict == HealthVerdict::NoQuorum
                 || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
-            if !may_pass || status.is_verdict_stable(&lasting) || begun.elapsed() >= POLL_TIMEOUT {
+            if !may_pass || status.is_verdict_stable(&lasting) || begun.elapsed() >= STABLE_STATUS_TIMEOUT {
                 return Ok(status);
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -222,7 +222,7 @@ impl ClusterStatus {
         addresses: &[String],
         credentials: &Credentials,
     ) -> anyhow::Result<ClusterStatus> {
-        match discovery::first_reachable(addresses, credentials) {
+        match discovery::first_reachable_address(addresses, credentials) {
             Some(first) => ClusterStatus::query_nodes(&[first], credentials),
             None => ClusterStatus::query_nodes(addresses, credentials),
         }
@@ -251,9 +251,9 @@ impl ClusterStatus {
 
     /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. The system range has the same voters, but nodes
     /// do not report its state. It is therefore marked as down too, unless a majority of those voters has replied.
-    fn record_metadata_outage(&mut self, is_split: bool) {
+    fn mark_metadata_range_down(&mut self, is_split: bool) {
         self.down.insert(if is_split { METADATA_RANGE.0 } else { USER_RANGE.0 });
-        let voters = || self.nodes.iter().filter(|node| node.part == VOTER);
+        let voters = || self.nodes.iter().filter(|node| node.part == VOTER_ROLE_NAME);
         if 2 * voters().filter(|node| node.info.is_some()).count() <= voters().count() {
             self.down.insert(SYSTEM_RANGE.0);
         }
@@ -281,7 +281,7 @@ impl ClusterStatus {
     /// is true if it has a learner and has not met that aim.
     pub fn may_promote_learner_soon(&self) -> bool {
         let count = |part| self.nodes.iter().filter(|node| node.part == part).count();
-        count(LEARNER) > 0 && (count(VOTER) < 3 || count(VOTER).is_multiple_of(2))
+        count(LEARNER_ROLE_NAME) > 0 && (count(VOTER_ROLE_NAME) < 3 || count(VOTER_ROLE_NAME).is_multiple_of(2))
     }
 
     /// The progress of the rolling upgrade, if one has begun and has not been finalized.
@@ -336,7 +336,7 @@ impl ClusterStatus {
 /// Evaluates a cluster's health from its nodes' INFO replies. The cluster is only as healthy as its worst range, and each node as its worst
 /// replica.
 pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
-    let replicas = Replicas::from_replies(asked);
+    let replicas = ReplicasByRangeAndNode::from_replies(asked);
     // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
         Some(metadata) => with_replica_raft_state(asked, Some(metadata)),
@@ -356,12 +356,12 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }
     if status.verdict == HealthVerdict::NoQuorum {
-        status.record_metadata_outage(replicas.of_range(METADATA_RANGE.0).next().is_some());
+        status.mark_metadata_range_down(replicas.of_range(METADATA_RANGE.0).next().is_some());
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
     if !placed.is_empty()
         && status.verdict == HealthVerdict::Healthy
-        && status.nodes.iter().any(|node| node.part != VOTER)
+        && status.nodes.iter().any(|node| node.part != VOTER_ROLE_NAME)
     {
         status.summary += " in the system range";
     }
@@ -370,8 +370,9 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let ids = if placed.is_empty() { replicas.range_ids() } else { placed.keys().copied().collect() };
     for range in ids {
         let (voters, learners) = replicas.voters_and_learners(range, placed.get(&range).copied());
-        for node in status.nodes.iter_mut().filter(|node| node.part == LEARNER && voters.contains(&node.node)) {
-            VOTER.clone_into(&mut node.overall_part);
+        for node in status.nodes.iter_mut().filter(|node| node.part == LEARNER_ROLE_NAME && voters.contains(&node.node))
+        {
+            VOTER_ROLE_NAME.clone_into(&mut node.overall_part);
         }
         let is_member = |asked: &&NodeQueryResult| {
             voters.is_empty() || voters.contains(&asked.node) || learners.contains(&asked.node)
@@ -414,17 +415,17 @@ pub fn newest_placement(asked: &[NodeQueryResult]) -> Option<&PlacementOverview>
 }
 
 /// The replicas of all nodes that answer, by range and node.
-struct Replicas<'a>(BTreeMap<u64, BTreeMap<&'a str, &'a RangeInfo>>);
+struct ReplicasByRangeAndNode<'a>(BTreeMap<u64, BTreeMap<&'a str, &'a RangeInfo>>);
 
-impl<'a> Replicas<'a> {
-    fn from_replies(asked: &'a [NodeQueryResult]) -> Replicas<'a> {
+impl<'a> ReplicasByRangeAndNode<'a> {
+    fn from_replies(asked: &'a [NodeQueryResult]) -> ReplicasByRangeAndNode<'a> {
         let mut all: BTreeMap<u64, BTreeMap<_, _>> = BTreeMap::new();
         for info in asked.iter().flat_map(|asked| &asked.answer) {
             for replica in &info.ranges {
                 all.entry(replica.range).or_default().insert(&*info.node, replica);
             }
         }
-        Replicas(all)
+        ReplicasByRangeAndNode(all)
     }
 
     fn range_ids(&self) -> Vec<u64> {
@@ -517,11 +518,11 @@ fn evaluate_range_health(
         }
         QuorumStatus::Reported((_, leader)) => (
             HealthVerdict::Degraded,
-            format!("degraded: {}; the others say that node {leader} leads", describe_unreachable(&voters)),
+            format!("degraded: {}; the others say that node {leader} leads", describe_unreachable_voters(&voters)),
         ),
         QuorumStatus::Unknown => (
             HealthVerdict::Unknown,
-            format!("unknown: {}; a majority runs, and may serve", describe_unreachable(&voters)),
+            format!("unknown: {}; a majority runs, and may serve", describe_unreachable_voters(&voters)),
         ),
         QuorumStatus::Lost if all == 0 => {
             (HealthVerdict::NoQuorum, "no quorum: the range's nodes have not joined, or are unknown".to_owned())
@@ -593,7 +594,7 @@ impl<'a> MembershipView<'a> {
 
     fn is_voter(&self, node: &str) -> bool {
         if self.voters.is_empty() {
-            self.member_role(node) == VOTER
+            self.member_role(node) == VOTER_ROLE_NAME
         } else {
             self.voters.iter().any(|voter| voter == node)
         }
@@ -603,7 +604,7 @@ impl<'a> MembershipView<'a> {
         match self.member(node) {
             Some(member) => &member.part,
             // A new single-node cluster has no member list yet; its node is the only voter.
-            None if self.best.is_some_and(|best| best.members.is_empty()) => VOTER,
+            None if self.best.is_some_and(|best| best.members.is_empty()) => VOTER_ROLE_NAME,
             None => "none",
         }
     }
@@ -619,7 +620,7 @@ impl<'a> MembershipView<'a> {
             Err(why) => format!("does not answer: {why}"),
             Ok(_) if is(|member| member.leaving) => "leaving".to_owned(),
             Ok(_) if is(|member| member.snapshot) => "catching up by snapshot".to_owned(),
-            Ok(_) if part != VOTER && part != LEARNER => "joining".to_owned(),
+            Ok(_) if part != VOTER_ROLE_NAME && part != LEARNER_ROLE_NAME => "joining".to_owned(),
             Ok(info) if info.leader.is_none() => "knows no leader".to_owned(),
             Ok(info) if leader.is_some_and(|(term, node)| info.leader.as_ref() != Some(node) || info.term != *term) => {
                 "follows another leader".to_owned()

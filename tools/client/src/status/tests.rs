@@ -139,15 +139,15 @@ fn learners_stand_by_and_do_not_count_for_a_majority() {
 fn a_node_that_votes_in_any_range_is_shown_as_a_voter() {
     let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
     let third = asked[2].node.clone();
-    LEARNER.clone_into(&mut asked[0].answer.as_mut().unwrap().members[2].part);
-    assert_eq!(evaluate_health(&asked).nodes[2].overall_part, LEARNER);
+    LEARNER_ROLE_NAME.clone_into(&mut asked[0].answer.as_mut().unwrap().members[2].part);
+    assert_eq!(evaluate_health(&asked).nodes[2].overall_part, LEARNER_ROLE_NAME);
     let (role, leader, voters) = ("leader".to_owned(), Some(third.clone()), vec![third]);
     asked[2].answer.as_mut().unwrap().ranges =
         vec![RangeInfo { range: 3, role, leader, voters, ..RangeInfo::default() }];
     let status = evaluate_health(&asked);
     assert!(status.format_report().contains("h3:7101  voter"), "{}", status.format_report());
     let json = &serde_json::to_value(&status).unwrap()["nodes"][2];
-    assert_eq!((&json["part"], &json["overall_part"]), (&LEARNER.into(), &VOTER.into()));
+    assert_eq!((&json["part"], &json["overall_part"]), (&LEARNER_ROLE_NAME.into(), &VOTER_ROLE_NAME.into()));
 }
 
 #[test]

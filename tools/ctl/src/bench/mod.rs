@@ -21,8 +21,8 @@ use dstore_resp::encode_request;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use self::stats::{Stats, summary};
-use self::workloads::{BulkKeyJob, KeySet, Workload, WorkloadRun};
+use self::stats::{Stats, format_results_table};
+use self::workloads::{BenchmarkKeys, PreloadOrDeleteJob, Workload, WorkloadRun};
 use crate::cluster::command::DEFAULT_NODES;
 
 /// The pipeline depth for preloading and deleting keys.
@@ -75,8 +75,10 @@ impl Bench {
             flag::register(signal, stop_flag.clone())?;
         }
         let target = self.find_reachable_servers()?;
-        let keys =
-            KeySet { prefix: format!("dstore-bench:{:08x}:", random::nonzero_u64()? >> 32), count: self.keys as usize };
+        let keys = BenchmarkKeys {
+            prefix: format!("dstore-bench:{:08x}:", random::nonzero_u64()? >> 32),
+            count: self.keys as usize,
+        };
         say(&format!(
             "{} connections to {}; the keys begin with {} and are removed at the end\n",
             self.connections,
@@ -90,10 +92,10 @@ impl Bench {
             result.map(|stats| results.extend(stats.map(|stats| (kind.name(), stats))))
         });
         // Delete the benchmark's keys even after an error or Ctrl-C.
-        let removed = self.run_bulk_key_job(&target, || Ok(BulkKeyJob::new_delete(&keys)));
+        let removed = self.run_bulk_key_job(&target, || Ok(PreloadOrDeleteJob::new_delete(&keys)));
         outcome?;
         removed.with_context(|| format!("keys that begin with {} may be left", keys.prefix))?;
-        say(&summary(&results));
+        say(&format_results_table(&results));
         let is_clean = results.iter().all(|(_, stats)| stats.errors.is_empty());
         Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -103,7 +105,7 @@ impl Bench {
         &self,
         kind: Workload,
         target: &Target,
-        keys: &KeySet,
+        keys: &BenchmarkKeys,
         stop_flag: &Arc<AtomicBool>,
     ) -> anyhow::Result<Option<Stats>> {
         if stop_flag.load(Ordering::Relaxed) {
@@ -111,7 +113,7 @@ impl Bench {
         }
         let value_bytes = self.value_bytes.map_or(kind.default_value_bytes(), |bytes| bytes as usize);
         say(&format!("\n{}: {}; values of {value_bytes} bytes\n", kind.name(), kind.describe()));
-        self.run_bulk_key_job(target, || BulkKeyJob::new_preload(kind, keys, value_bytes, stop_flag.clone()))?;
+        self.run_bulk_key_job(target, || PreloadOrDeleteJob::new_preload(kind, keys, value_bytes, stop_flag.clone()))?;
         if stop_flag.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -121,7 +123,11 @@ impl Bench {
     }
 
     /// Runs a job that preloads or deletes keys, and repeats the job if a connection broke.
-    fn run_bulk_key_job(&self, target: &Target, new: impl Fn() -> anyhow::Result<BulkKeyJob>) -> anyhow::Result<()> {
+    fn run_bulk_key_job(
+        &self,
+        target: &Target,
+        new: impl Fn() -> anyhow::Result<PreloadOrDeleteJob>,
+    ) -> anyhow::Result<()> {
         for _ in 0..BULK_KEY_JOB_ATTEMPTS_MAX {
             let mut job = new()?;
             run_load(target, self.connections.into(), BULK_KEY_JOB_PIPELINE_DEPTH, &mut job)?;
@@ -172,6 +178,6 @@ impl Bench {
         if let Some(command) = login.auth_command() {
             encode_request(&command, &mut greeting);
         }
-        Ok(Target { addresses, tls: tls.map(|tls| tls.config()), greeting })
+        Ok(Target { addresses, tls: tls.map(|tls| tls.reload_config_if_changed()), greeting })
     }
 }

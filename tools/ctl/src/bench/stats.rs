@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dstore_config::terminal::{aligned, say};
-use dstore_load::{Histogram, NULL_REPLY};
+use dstore_load::{Histogram, NULL_REPLY_DESCRIPTION};
 use indicatif::HumanCount;
 
 /// The interval between progress lines.
@@ -35,7 +35,7 @@ impl Stats {
     }
 
     fn record_errors(&mut self, error: &str, times: usize) {
-        let error = if error == NULL_REPLY { "a key was not there" } else { error };
+        let error = if error == NULL_REPLY_DESCRIPTION { "a key was not there" } else { error };
         let error = error.split(" (os error").next().unwrap_or(error);
         let error: String = error.chars().take(ERROR_CHARS_MAX).collect();
         let is_known = self.errors.contains_key(&error) || self.errors.len() < DISTINCT_ERRORS_MAX;
@@ -69,7 +69,7 @@ impl LiveStats {
         LiveStats { begun: now, since: now, second: Stats::default(), whole: Stats::default() }
     }
 
-    pub(super) fn on_replies(&mut self, took: Duration, requests: usize) {
+    pub(super) fn record_reply_latency(&mut self, took: Duration, requests: usize) {
         self.second.latencies.add(took, requests as u64);
     }
 
@@ -111,7 +111,7 @@ fn format_progress_line(cells: [String; 7]) -> String {
 }
 
 /// Formats the final table, with one row for each workload, followed by the errors.
-pub(super) fn summary(results: &[(&str, Stats)]) -> String {
+pub(super) fn format_results_table(results: &[(&str, Stats)]) -> String {
     if results.is_empty() {
         return String::new();
     }
@@ -139,7 +139,7 @@ mod tests {
         for at in 0..1000 {
             stats.record_errors(&format!("ERR {at} {}", "x".repeat(1000)), 2);
         }
-        stats.record_errors(NULL_REPLY, 1);
+        stats.record_errors(NULL_REPLY_DESCRIPTION, 1);
         stats.record_errors("ERR 0 ", 1);
         assert_eq!(stats.errors.len(), DISTINCT_ERRORS_MAX + 1);
         assert_eq!(stats.errors["other errors"], 2 * 980 + 2);
@@ -150,13 +150,13 @@ mod tests {
     fn the_whole_has_every_second() {
         let now = Instant::now();
         let mut live = LiveStats::new(now);
-        live.on_replies(Duration::from_millis(1), 300);
+        live.record_reply_latency(Duration::from_millis(1), 300);
         live.print_if_due(now + Duration::from_secs(1));
-        live.on_replies(Duration::from_millis(9), 100);
+        live.record_reply_latency(Duration::from_millis(9), 100);
         live.record_errors("ERR no", 3);
         let stats = live.into_total_stats(now + Duration::from_secs(2));
         assert_eq!(stats.table_cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));
-        let text = summary(&[("mix", stats)]);
+        let text = format_results_table(&[("mix", stats)]);
         assert!(text.ends_with("mix: 3 times: ERR no\n"), "{text}");
     }
 }

@@ -19,9 +19,9 @@ use super::stats::{LiveStats, Stats};
 /// The number of keys in one UNLINK command.
 const UNLINK_BATCH_KEYS: usize = 100;
 /// How long to wait for outstanding replies after a workload ends.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const PENDING_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Preloading or deleting keys is abandoned after this time without a reply.
-const BULK_KEY_JOB_TIMEOUT: Duration = Duration::from_secs(15);
+const PRELOAD_OR_DELETE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -76,7 +76,7 @@ impl Workload {
 
     /// The number of keys that this workload uses, counted from key 0. The mixed workload has larger values, so it uses
     /// a tenth of the keys.
-    fn key_count(self, keys: &KeySet) -> usize {
+    fn key_count(self, keys: &BenchmarkKeys) -> usize {
         match self {
             Workload::Cache | Workload::Write => keys.count,
             Workload::Mix => keys.count.div_ceil(10),
@@ -86,13 +86,13 @@ impl Workload {
 
 /// The numbered keys that all workloads share.
 #[derive(Clone, Debug)]
-pub(crate) struct KeySet {
+pub(crate) struct BenchmarkKeys {
     /// The common prefix of all key names.
     pub(super) prefix: String,
     pub(super) count: usize,
 }
 
-impl KeySet {
+impl BenchmarkKeys {
     fn key_name(&self, number: usize) -> String {
         format!("{}{number:08}", self.prefix)
     }
@@ -106,7 +106,7 @@ fn random_value(random: &mut ChaCha8Rng, bytes: usize) -> Vec<u8> {
 /// A running workload: generates its requests, and records their latencies.
 pub(crate) struct WorkloadRun {
     kind: Workload,
-    keys: KeySet,
+    keys: BenchmarkKeys,
     zipf: Zipf,
     value: Vec<u8>,
     random: ChaCha8Rng,
@@ -118,7 +118,7 @@ pub(crate) struct WorkloadRun {
 impl WorkloadRun {
     pub(super) fn new(
         kind: Workload,
-        keys: &KeySet,
+        keys: &BenchmarkKeys,
         value_bytes: usize,
         during: Duration,
         stop_flag: Arc<AtomicBool>,
@@ -169,7 +169,7 @@ impl LoadGenerator for WorkloadRun {
     }
 
     fn on_replies(&mut self, took: Duration, requests: usize) {
-        self.live.on_replies(took, requests);
+        self.live.record_reply_latency(took, requests);
     }
 
     fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
@@ -189,13 +189,13 @@ impl LoadGenerator for WorkloadRun {
         if self.stop_flag.load(Ordering::Relaxed) {
             self.until = self.until.min(now);
         }
-        now < self.until + DRAIN_TIMEOUT
+        now < self.until + PENDING_REPLIES_TIMEOUT
     }
 }
 
 /// A job that preloads or deletes all of the benchmark's keys.
-pub(crate) struct BulkKeyJob {
-    keys: KeySet,
+pub(crate) struct PreloadOrDeleteJob {
+    keys: BenchmarkKeys,
     /// The value to write; none to remove the keys.
     value: Option<Vec<u8>>,
     count: usize,
@@ -209,28 +209,28 @@ pub(crate) struct BulkKeyJob {
     has_lost_connection: bool,
 }
 
-impl BulkKeyJob {
+impl PreloadOrDeleteJob {
     /// Creates a job that preloads the keys of a workload.
     pub(super) fn new_preload(
         kind: Workload,
-        keys: &KeySet,
+        keys: &BenchmarkKeys,
         value_bytes: usize,
         stop_flag: Arc<AtomicBool>,
-    ) -> anyhow::Result<BulkKeyJob> {
+    ) -> anyhow::Result<PreloadOrDeleteJob> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
         let value = Some(random_value(&mut random, value_bytes));
-        Ok(BulkKeyJob {
+        Ok(PreloadOrDeleteJob {
             value,
             count: kind.key_count(keys),
             stop_flag: Some(stop_flag),
-            ..BulkKeyJob::new_delete(keys)
+            ..PreloadOrDeleteJob::new_delete(keys)
         })
     }
 
     /// Creates a job that deletes all of the benchmark's keys.
-    pub(super) fn new_delete(keys: &KeySet) -> BulkKeyJob {
+    pub(super) fn new_delete(keys: &BenchmarkKeys) -> PreloadOrDeleteJob {
         let (keys, count) = (keys.clone(), keys.count);
-        BulkKeyJob {
+        PreloadOrDeleteJob {
             keys,
             value: None,
             count,
@@ -257,7 +257,7 @@ impl BulkKeyJob {
     }
 
     fn has_timed_out(&self) -> bool {
-        self.last_reply_at.elapsed() > BULK_KEY_JOB_TIMEOUT
+        self.last_reply_at.elapsed() > PRELOAD_OR_DELETE_TIMEOUT
     }
 
     /// Appends one SET or UNLINK to `output`, and returns the number of the next key to process.
@@ -275,7 +275,7 @@ impl BulkKeyJob {
     }
 }
 
-impl LoadGenerator for BulkKeyJob {
+impl LoadGenerator for PreloadOrDeleteJob {
     fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         let mut asked = 0;
         while asked < most && self.next < self.count && !self.is_stopped() {
@@ -309,8 +309,8 @@ mod tests {
 
     #[test]
     fn a_stopped_fill_waits_for_its_replies_and_notices_lost_ones() {
-        let (keys, stop_flag) = (KeySet { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
-        let mut fill = BulkKeyJob::new_preload(Workload::Cache, &keys, 1, stop_flag.clone()).unwrap();
+        let (keys, stop_flag) = (BenchmarkKeys { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
+        let mut fill = PreloadOrDeleteJob::new_preload(Workload::Cache, &keys, 1, stop_flag.clone()).unwrap();
         assert_eq!(fill.next_requests(&mut Vec::new(), 2), 2);
         stop_flag.store(true, Ordering::Relaxed);
         assert_eq!(fill.next_requests(&mut Vec::new(), 2), 0);
@@ -323,8 +323,8 @@ mod tests {
     fn every_key_is_written_and_removed_once() {
         // The prefix is long enough not to occur in a random value by chance.
         const PREFIX: &str = "keys-of-this-test:";
-        let keys = KeySet { prefix: PREFIX.to_owned(), count: 1234 };
-        let count = |mut job: BulkKeyJob| {
+        let keys = BenchmarkKeys { prefix: PREFIX.to_owned(), count: 1234 };
+        let count = |mut job: PreloadOrDeleteJob| {
             let mut output = Vec::new();
             while job.next_requests(&mut output, 7) > 0 {}
             assert!(job.is_done());
@@ -335,8 +335,14 @@ mod tests {
             names.dedup();
             (names.len(), text.matches(PREFIX).count())
         };
-        assert_eq!(count(BulkKeyJob::new_delete(&keys)), (1234, 1234));
-        assert_eq!(count(BulkKeyJob::new_preload(Workload::Cache, &keys, 100, Arc::default()).unwrap()), (1234, 1234));
-        assert_eq!(count(BulkKeyJob::new_preload(Workload::Mix, &keys, 4096, Arc::default()).unwrap()), (124, 124));
+        assert_eq!(count(PreloadOrDeleteJob::new_delete(&keys)), (1234, 1234));
+        assert_eq!(
+            count(PreloadOrDeleteJob::new_preload(Workload::Cache, &keys, 100, Arc::default()).unwrap()),
+            (1234, 1234)
+        );
+        assert_eq!(
+            count(PreloadOrDeleteJob::new_preload(Workload::Mix, &keys, 4096, Arc::default()).unwrap()),
+            (124, 124)
+        );
     }
 }

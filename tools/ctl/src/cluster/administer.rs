@@ -76,7 +76,7 @@ const ELECTION_WAIT_RETRIES_MAX: usize = 50;
 
 /// How long a consistency check waits for the checked range to elect a leader. Other administrative requests wait twice as long, for a
 /// leader of the range that manages the cluster (the system range).
-const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+const LEADER_ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for the cluster to finalize an upgrade. Finalizing is quick, because each node only writes one small file.
 const UPGRADE_FINALIZE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -155,7 +155,8 @@ impl AdminClient {
             None => HandOver::default(),
             Some(NodeSelector { id, names }) => HandOver { to: *id, names: names.clone() },
         });
-        self.send_request(&Administer { hand_over, ..Administer::default() }).and_then(|answer| outcome_text(&answer))
+        self.send_request(&Administer { hand_over, ..Administer::default() })
+            .and_then(|answer| success_message_or_error(&answer))
     }
 
     /// Removes a node and waits until no range needs it any more. `report` is called with the progress.
@@ -187,7 +188,7 @@ impl AdminClient {
                 *next = request(pending.node, Vec::new());
             }
             if pending.done != last && !pending.done.is_empty() {
-                report(&drain.describe(&pending.done, pending.bytes_left, began.elapsed()));
+                report(&drain.format_progress_with_eta(&pending.done, pending.bytes_left, began.elapsed()));
                 last = pending.done;
             }
             Ok(())
@@ -195,7 +196,7 @@ impl AdminClient {
         if !answer.note.is_empty() {
             complain(&printable(&answer.note));
         }
-        outcome_text(&answer)
+        success_message_or_error(&answer)
     }
 
     /// Moves a replica, and waits until it has arrived. `report` is called with the progress.
@@ -214,7 +215,7 @@ impl AdminClient {
         let mut report = deduplicate_lines(report);
         let mut has_waited = false;
         let request = Administer { relocate: Some(wanted), ..Administer::default() };
-        let text = outcome_text(&self.poll_until_done(request, |pending, _| {
+        let text = success_message_or_error(&self.poll_until_done(request, |pending, _| {
             if !pending.done.is_empty() {
                 has_waited = true;
                 report(&pending.done);
@@ -233,7 +234,7 @@ impl AdminClient {
     pub(crate) fn list_pending_operations(&mut self) -> anyhow::Result<Operations> {
         let operations = Some(ListOperations { id: random::nonzero_u64()? });
         let answer = self.poll_until_done(Administer { operations, ..Administer::default() }, |_, _| Ok(()))?;
-        outcome_text(&answer).map(|_| answer.operations.unwrap_or_default())
+        success_message_or_error(&answer).map(|_| answer.operations.unwrap_or_default())
     }
 
     /// Cancels the split, the merge or the move of a range. Returns a description of the result.
@@ -243,7 +244,7 @@ impl AdminClient {
     /// No node answers, the system range has no leader, or there is nothing to cancel.
     pub(crate) fn cancel_range_operation(&mut self, range: u64) -> anyhow::Result<String> {
         let request = Administer { cancel: Some(Cancel { range, ..Cancel::default() }), ..Administer::default() };
-        outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
+        success_message_or_error(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
 
     /// Cancels the removal of a node whose replicas are still being moved away. Returns a description of the result.
@@ -254,7 +255,7 @@ impl AdminClient {
     pub(crate) fn cancel_removal(&mut self, node: &NodeSelector) -> anyhow::Result<String> {
         let node = Some(NodeNames { names: node.identifiers() });
         let cancel = Some(Cancel { node, id: random::nonzero_u64()?, ..Cancel::default() });
-        outcome_text(&self.poll_until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
+        success_message_or_error(&self.poll_until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
     }
 
     /// Recovers the ranges that no longer have a Raft quorum because the nodes in `lost` are gone. Unless `is_confirmed` is set, this is a
@@ -273,12 +274,15 @@ impl AdminClient {
         let nodes = lost.iter().map(|node| NodeNames { names: node.identifiers() }).collect();
         let recover = Some(Recover { id: random::nonzero_u64()?, nodes, give_up: give_up.to_vec(), is_confirmed });
         let mut report = deduplicate_lines(report);
-        outcome_text(&self.poll_until_done(Administer { recover, ..Administer::default() }, |pending, _| {
-            if !pending.done.is_empty() {
-                report(&pending.done);
-            }
-            Ok(())
-        })?)
+        success_message_or_error(&self.poll_until_done(
+            Administer { recover, ..Administer::default() },
+            |pending, _| {
+                if !pending.done.is_empty() {
+                    report(&pending.done);
+                }
+                Ok(())
+            },
+        )?)
     }
 
     /// Applies `change`, which may be empty, to the placement policy, and returns the resulting policy. `report` receives
@@ -294,7 +298,7 @@ impl AdminClient {
     ) -> anyhow::Result<Policy> {
         let answer =
             self.poll_until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
-        outcome_text(&answer)?.lines().skip(1).for_each(report);
+        success_message_or_error(&answer)?.lines().skip(1).for_each(report);
         let Some(policy) = answer.policy else { bail!("the node does not tell the policy") };
         Ok(policy)
     }
@@ -307,12 +311,15 @@ impl AdminClient {
     /// A node is down, runs an older version, or cannot write to its disk.
     pub(crate) fn finalize_upgrade(&mut self) -> anyhow::Result<String> {
         let (finalize, began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
-        outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |pending, _| {
-            if began.elapsed() >= UPGRADE_FINALIZE_TIMEOUT {
-                bail!("the upgrade is not final yet, see `dstore cluster upgrade`: {}", pending.done);
-            }
-            Ok(())
-        })?)
+        success_message_or_error(&self.poll_until_done(
+            Administer { finalize, ..Administer::default() },
+            |pending, _| {
+                if began.elapsed() >= UPGRADE_FINALIZE_TIMEOUT {
+                    bail!("the upgrade is not final yet, see `dstore cluster upgrade`: {}", pending.done);
+                }
+                Ok(())
+            },
+        )?)
     }
 
     /// Tells the cluster to finalize the upgrade automatically once all nodes have run the new version for `delay_ms`. `None` cancels the
@@ -323,7 +330,10 @@ impl AdminClient {
     /// No node answers, or no upgrade is waiting to be finalized.
     pub(crate) fn set_upgrade_finalize_delay(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
         let finalize = Some(Finalize { is_immediate: false, delay_ms, id: random::nonzero_u64()? });
-        outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)
+        success_message_or_error(
+            &self.poll_until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?,
+        )
+        .map(drop)
     }
 
     /// Creates a one-time token with which a node can join without knowing the cluster's secret.
@@ -336,7 +346,7 @@ impl AdminClient {
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let invite = Invite { token: Bytes::copy_from_slice(token.reveal()), valid_ms };
         let request = Administer { invite: Some(invite), ..Administer::default() };
-        outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?).map(|_| token)
+        success_message_or_error(&self.poll_until_done(request, |_, _| Ok(()))?).map(|_| token)
     }
 
     /// Revokes all unused join tokens. Returns a description of the result.
@@ -346,7 +356,7 @@ impl AdminClient {
     /// No node answers.
     pub(crate) fn revoke_join_tokens(&mut self) -> anyhow::Result<String> {
         let request = Administer { invite: Some(Invite::default()), ..Administer::default() };
-        outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
+        success_message_or_error(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
 
     /// Compares the replicas of each range and waits for the results. `report` is called with the progress.
@@ -365,7 +375,7 @@ impl AdminClient {
                 // Do not stop at an inconsistent search index: the indexes of later ranges may need a rebuild too.
                 wrong_indexes.push(answer.error.clone());
             } else {
-                outcomes.push(outcome_text(&answer)?);
+                outcomes.push(success_message_or_error(&answer)?);
             }
             lacks_some |= has_skipped_replicas(&answer);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
@@ -387,7 +397,7 @@ impl AdminClient {
         self.poll_until_done(request(0), |pending, next| {
             if !is_waiting_for_leader(&pending) {
                 led_at = Instant::now();
-            } else if led_at.elapsed() >= LEADER_TIMEOUT {
+            } else if led_at.elapsed() >= LEADER_ELECTION_WAIT_TIMEOUT {
                 bail!(
                     "{}: a comparison needs a majority of the range's replicas; see `dstore cluster status`",
                     pending.done
@@ -419,7 +429,7 @@ impl AdminClient {
                     silent = Some(0);
                     if answer.done != NOBODY_LEADS {
                         led_at = Instant::now();
-                    } else if led_at.elapsed() >= 2 * LEADER_TIMEOUT {
+                    } else if led_at.elapsed() >= 2 * LEADER_ELECTION_WAIT_TIMEOUT {
                         bail!("the system range has no leader; see `dstore cluster status`");
                     }
                     on_pending(answer, &mut request)?;
@@ -428,7 +438,7 @@ impl AdminClient {
                 // `ClusterConnection` has already retried the request.
                 (Err(error), _) if matches!(self.0, Transport::User(_)) => return Err(error),
                 (Err(_), Some(rounds)) if rounds < FAILED_POLLS_MAX => silent = Some(rounds + 1),
-                (Err(error), Some(_)) if !relay::continues_without_polling(&request) => {
+                (Err(error), Some(_)) if !relay::completes_without_client_polls(&request) => {
                     return Err(error.context("the command has not finished, because no node answers: run it again"));
                 }
                 (Err(error), Some(_)) => {
@@ -519,7 +529,7 @@ impl PeerClient {
     }
 }
 
-fn outcome_text(answer: &Administered) -> anyhow::Result<String> {
+fn success_message_or_error(answer: &Administered) -> anyhow::Result<String> {
     if answer.error.is_empty() { Ok(answer.done.clone()) } else { bail!("{}", answer.error) }
 }
 

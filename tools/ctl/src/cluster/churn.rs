@@ -36,7 +36,7 @@ impl RangeChurn {
         report: impl Fn(&str),
     ) -> anyhow::Result<RangeChurn> {
         let mut churn = RangeChurn(sharding);
-        while churn.0.ranges()?.len() < RANGES_MIN {
+        while churn.0.fetch_ranges()?.len() < RANGES_MIN {
             report(&churn.split_or_merge()?);
         }
         Ok(churn)
@@ -66,10 +66,10 @@ impl RangeChurn {
         if random_below(RANGE_CHANGES_PER_REPLICA_MOVE)? > 0 {
             return Ok(None);
         }
-        let ranges = self.0.ranges()?;
+        let ranges = self.0.fetch_ranges()?;
         let Some(range) = choose_random(&ranges)? else { return Ok(None) };
         let others = Vec::from_iter(
-            self.0.connection().client_addresses_by_node().into_keys().filter(|node| !range.replicas().contains(node)),
+            self.0.connection().fetch_client_addresses().into_keys().filter(|node| !range.replicas().contains(node)),
         );
         let (Some(from), Some(to)) = (choose_random(range.replicas())?, choose_random(&others)?) else {
             return Ok(None);
@@ -80,7 +80,7 @@ impl RangeChurn {
     }
 
     fn split_or_merge(&mut self) -> anyhow::Result<String> {
-        let split_keys: Vec<SplitKey> = self.0.ranges()?.iter().skip(1).map(Range::start_key).collect();
+        let split_keys: Vec<SplitKey> = self.0.fetch_ranges()?.iter().skip(1).map(Range::start_key).collect();
         let name = |split_key: &SplitKey| format_key(split_key.db, &escape(&split_key.key));
         // The more ranges there are, the likelier a merge.
         if split_keys.len() + 1 > RANGES_MIN + random_below(RANGES_MAX - RANGES_MIN)? {
@@ -97,7 +97,7 @@ impl RangeChurn {
 
     /// Picks a random existing key; the empty key if the cluster has no keys.
     fn random_key(&mut self) -> anyhow::Result<SplitKey> {
-        let client = self.0.connection().client()?;
+        let client = self.0.connection().ensure_connected()?;
         let keyspace = client.call_text(&["INFO", "keyspace"])?;
         let used = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
         let used: Vec<u8> = used.collect();

@@ -412,18 +412,22 @@ impl ClusterCommand {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let done = match self {
             ClusterCommand::Status(status) => return status.run(),
-            ClusterCommand::Invite(invite) if invite.withdraw => invite.access.admin_client()?.revoke_join_tokens()?,
+            ClusterCommand::Invite(invite) if invite.withdraw => {
+                invite.access.connect_admin_client()?.revoke_join_tokens()?
+            }
             ClusterCommand::Invite(invite) => {
                 let valid = Duration::from_secs(u64::from(invite.minutes) * 60);
-                invite.access.admin_client()?.create_join_token(valid)?.to_string()
+                invite.access.connect_admin_client()?.create_join_token(valid)?.to_string()
             }
-            ClusterCommand::Remove(remove) => {
-                remove.access.admin_client()?.remove_node(&remove.which, remove.removal_override(), print_progress)?
-            }
+            ClusterCommand::Remove(remove) => remove.access.connect_admin_client()?.remove_node(
+                &remove.which,
+                remove.removal_override(),
+                print_progress,
+            )?,
             ClusterCommand::TransferLeader(transfer) => {
-                transfer.access.admin_client()?.transfer_leader(transfer.to.as_ref())?
+                transfer.access.connect_admin_client()?.transfer_leader(transfer.to.as_ref())?
             }
-            ClusterCommand::Check(check) => check.access.admin_client()?.check_consistency(print_progress)?,
+            ClusterCommand::Check(check) => check.access.connect_admin_client()?.check_consistency(print_progress)?,
             ClusterCommand::Ranges(list) => list.fetch_and_format()?,
             ClusterCommand::Split(at) => connect_sharding_client(&at.connect)?.split(&at.split_key())?,
             ClusterCommand::Merge(at) => connect_sharding_client(&at.connect)?.merge_with_retries(&at.split_key())?,
@@ -431,27 +435,28 @@ impl ClusterCommand {
                 format!("{}\n{ENABLE_SHARDING_NOTICE}", connect_sharding_client(&connect)?.enable_sharding()?)
             }
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
-                access.admin_client()?.move_replica(range, &from, &to, print_progress)?
+                access.connect_admin_client()?.move_replica(range, &from, &to, print_progress)?
             }
             ClusterCommand::Operations(ShowOperations { access, json }) => {
-                let all = access.admin_client()?.list_pending_operations()?;
+                let all = access.connect_admin_client()?.list_pending_operations()?;
                 if json { format!("{:#}", operations::to_json(&all)) } else { operations::format_tables(&all) }
             }
             ClusterCommand::Cancel(CancelOperation { range, removal, access }) => match removal {
-                Some(node) => access.admin_client()?.cancel_removal(&node)?,
-                None => access.admin_client()?.cancel_range_operation(range.unwrap_or_default())?,
+                Some(node) => access.connect_admin_client()?.cancel_removal(&node)?,
+                None => access.connect_admin_client()?.cancel_range_operation(range.unwrap_or_default())?,
             },
             ClusterCommand::Recover(recover) => recover.run()?,
             ClusterCommand::Placement(SetPlacementPolicy { access, json, changes }) => {
                 let policy = access
-                    .admin_client()?
+                    .connect_admin_client()?
                     .change_placement_policy(&changes.into_policy_change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::to_json(&policy)) } else { policy::format_table(&policy) }
             }
             ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
-                let operator =
-                    (moves || access.cluster_secret_file.is_some()).then(|| access.admin_client()).transpose()?;
+                let operator = (moves || access.cluster_secret_file.is_some())
+                    .then(|| access.connect_admin_client())
+                    .transpose()?;
                 let report = |line: &str| say(&format!("{line}\n"));
                 RangeChurn::start_with_initial_splits(connect_sharding_client(&access.connect)?, report)?
                     .run(operator, report)
@@ -463,18 +468,18 @@ impl ClusterCommand {
 }
 
 impl AdminConnectArgs {
-    fn admin_client(&self) -> anyhow::Result<AdminClient> {
+    fn connect_admin_client(&self) -> anyhow::Result<AdminClient> {
         match (&self.cluster_secret_file, self.connect.peer_addresses()?) {
             (Some(secret), Some(peers)) => {
                 AdminClient::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
             }
-            _ => Ok(AdminClient::over_resp(ClusterConnection::connect(self.connect.target_tolerating_loading()?)?)),
+            _ => Ok(AdminClient::over_resp(ClusterConnection::connect(self.connect.target_ignoring_loading_error()?)?)),
         }
     }
 }
 
 fn connect_sharding_client(connect: &ConnectArgs) -> anyhow::Result<ShardingClient> {
-    ShardingClient::connect(connect.target_tolerating_loading()?)
+    ShardingClient::connect(connect.target_ignoring_loading_error()?)
 }
 
 impl RemoveNode {
@@ -489,7 +494,7 @@ impl RemoveNode {
 
 impl RecoverRanges {
     fn run(&self) -> anyhow::Result<String> {
-        let mut operator = self.access.admin_client()?;
+        let mut operator = self.access.connect_admin_client()?;
         let preview = operator.recover_ranges(&self.lost, &self.give_up, false, print_progress)?;
         say(if self.yes { "Recovering:\n" } else { "If you go on:\n" });
         for line in preview.lines() {
@@ -508,16 +513,16 @@ impl RecoverRanges {
 impl UpgradeCluster {
     fn run(&self) -> anyhow::Result<String> {
         if self.finalize {
-            return self.access.admin_client()?.finalize_upgrade();
+            return self.access.connect_admin_client()?.finalize_upgrade();
         }
         if let Some(delay) = self.finalize_after {
             // A shorter delay could elapse before the cluster has acknowledged this request.
             anyhow::ensure!(delay.0 >= 5000, "--finalize-after takes at least 5s: to finalize now, use --finalize");
-            self.access.admin_client()?.set_upgrade_finalize_delay(Some(delay.0))?;
+            self.access.connect_admin_client()?.set_upgrade_finalize_delay(Some(delay.0))?;
             return Ok(format!("the upgrade becomes final when all nodes have run the new version for {delay}"));
         }
         if self.keep_open {
-            self.access.admin_client()?.set_upgrade_finalize_delay(None)?;
+            self.access.connect_admin_client()?.set_upgrade_finalize_delay(None)?;
             return Ok("the upgrade stays open until `dstore cluster upgrade --finalize`".to_owned());
         }
         let (nodes, credentials) = self.access.connect.addresses_and_credentials()?;
@@ -536,12 +541,12 @@ impl SplitKeyArgs {
 impl ListRanges {
     fn fetch_and_format(&self) -> anyhow::Result<String> {
         let mut sharding = connect_sharding_client(&self.connect)?;
-        let mut all = sharding.ranges()?;
+        let mut all = sharding.fetch_ranges()?;
         all.retain(|range| self.db.is_none_or(|db| range.overlaps_db(db)));
         Ok(if self.json {
             serde_json::to_string_pretty(&all)?
         } else {
-            ranges::format_table(&all, &sharding.connection().client_addresses_by_node()).trim_end().to_owned()
+            ranges::format_table(&all, &sharding.connection().fetch_client_addresses()).trim_end().to_owned()
         })
     }
 }

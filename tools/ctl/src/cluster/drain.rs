@@ -15,7 +15,7 @@ pub(super) struct DrainProgress {
 impl DrainProgress {
     /// Appends the bytes moved and the estimated time left to the cluster's `report`. The estimate uses the mean rate
     /// so far, because progress jumps by a whole range at a time.
-    pub(super) fn describe(&mut self, report: &str, bytes_left: u64, elapsed: Duration) -> String {
+    pub(super) fn format_progress_with_eta(&mut self, report: &str, bytes_left: u64, elapsed: Duration) -> String {
         self.bytes = self.bytes.max(bytes_left);
         if bytes_left == 0 {
             return report.to_owned();
@@ -34,7 +34,7 @@ mod tests {
     #[test]
     fn the_time_left_is_known_once_something_has_moved() {
         let mut drain = DrainProgress::default();
-        let mut at = |s, left| drain.describe("it leaves", left, Duration::from_secs(s));
+        let mut at = |s, left| drain.format_progress_with_eta("it leaves", left, Duration::from_secs(s));
         assert_eq!(at(0, 300), "it leaves: 0 B of 300 B moved");
         assert_eq!(at(5, 400), "it leaves: 0 B of 400 B moved");
         assert_eq!(at(10, 300), "it leaves: 100 B of 400 B moved, about 30 seconds left");

@@ -23,7 +23,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum number of retries of a merge that the cluster has declined. Retries are few and spaced apart, because each attempt may block
 /// requests to both ranges.
-const MERGE_RETRIES: u32 = 5;
+const MERGE_RETRIES_MAX: u32 = 5;
 const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An existing or proposed range boundary: the first key of the right-hand range.
@@ -213,7 +213,7 @@ impl ShardingClient {
         &mut self.link
     }
 
-    fn call_subcommand(&mut self, args: &[&[u8]]) -> anyhow::Result<Reply> {
+    fn call_kv_sharding(&mut self, args: &[&[u8]]) -> anyhow::Result<Reply> {
         self.link.call_with_retries(&[&[&b"KV.SHARDING"[..]], args].concat(), args != [b"RANGES"])
     }
 
@@ -222,8 +222,8 @@ impl ShardingClient {
     /// # Errors
     ///
     /// No node answers, or the user is refused.
-    pub(crate) fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
-        let Reply::Array(rows) = self.call_subcommand(&[b"RANGES"])? else {
+    pub(crate) fn fetch_ranges(&mut self) -> anyhow::Result<Vec<Range>> {
+        let Reply::Array(rows) = self.call_kv_sharding(&[b"RANGES"])? else {
             bail!("the node's answer is no list of ranges")
         };
         rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
@@ -266,7 +266,7 @@ impl ShardingClient {
     /// No node answers, or the cluster keeps refusing. The message also lists the unreachable nodes.
     pub(crate) fn merge_with_retries(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
         let mut result = self.merge(split_key);
-        for _ in 0..MERGE_RETRIES {
+        for _ in 0..MERGE_RETRIES_MAX {
             if !result.as_ref().is_err_and(|error| format!("{error:#}").contains(MERGE_DECLINED)) {
                 break;
             }
@@ -295,7 +295,7 @@ impl ShardingClient {
             return error;
         }
         let mut silent = Vec::new();
-        for (node, address) in self.link.client_addresses_by_node() {
+        for (node, address) in self.link.fetch_client_addresses() {
             if !self.link.responds_to_ping(&address) {
                 silent.push(format!("node {node} at {address}"));
             }
@@ -304,7 +304,7 @@ impl ShardingClient {
     }
 
     fn has_range_starting_at(&mut self, split_key: &SplitKey) -> anyhow::Result<bool> {
-        Ok(self.ranges()?.iter().any(|range| range.start_key() == *split_key))
+        Ok(self.fetch_ranges()?.iter().any(|range| range.start_key() == *split_key))
     }
 
     /// Waits until the ranges on both sides of `split_key` have leaders and have finished their split or merge. A timeout is an error only
@@ -312,7 +312,7 @@ impl ShardingClient {
     fn wait_until_serving(&mut self, split_key: &SplitKey) -> anyhow::Result<()> {
         let until = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let ranges = self.ranges()?;
+            let ranges = self.fetch_ranges()?;
             let first = ranges.partition_point(|range| range.start_key() < *split_key).saturating_sub(1);
             let mut beside = ranges[first..].iter().take_while(|range| range.start_key() <= *split_key);
             let settled = [RangeState::Active, RangeState::Moving].map(RangeState::name);
@@ -330,7 +330,7 @@ impl ShardingClient {
         let (mut plan, mut pause) = (None::<String>, BACKOFF_MIN);
         loop {
             match self
-                .call_subcommand(&Vec::from_iter(args.iter().copied().chain(plan.as_ref().map(String::as_bytes))))?
+                .call_kv_sharding(&Vec::from_iter(args.iter().copied().chain(plan.as_ref().map(String::as_bytes))))?
             {
                 Reply::Bulk(done) => return Ok(String::from_utf8_lossy(&done).into_owned()),
                 Reply::Integer(number) => plan = (number != 0).then(|| number.to_string()),

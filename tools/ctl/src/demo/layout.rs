@@ -205,7 +205,7 @@ impl DemoClusterLayout {
     /// The certificates cannot be read.
     pub(super) fn credentials(&self) -> anyhow::Result<Credentials> {
         let tls_ca_cert_file = self.certificates.as_ref().map(|dir| dir.join("ca.crt"));
-        let tls = TlsArgs { tls_ca_cert_file, ..TlsArgs::default() }.client()?;
+        let tls = TlsArgs { tls_ca_cert_file, ..TlsArgs::default() }.build_client_if_configured()?;
         Ok(Credentials { tls, ..Credentials::default() })
     }
 

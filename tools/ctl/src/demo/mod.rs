@@ -107,7 +107,7 @@ impl Demo {
                     self.stopping = true;
                     return Ok(());
                 }
-                Ok(Event::Ended(place)) => bail!("{}", self.nodes[place].exit_report()),
+                Ok(Event::Ended(place)) => bail!("{}", self.nodes[place].reap_and_describe_exit()),
             }
         }
         Ok(())
@@ -140,7 +140,7 @@ impl Demo {
             match self.events.recv().context("all nodes' processes have ended")? {
                 Event::Stop => return Ok(()),
                 Event::Ended(place) => {
-                    let exit_report = self.nodes[place].exit_report();
+                    let exit_report = self.nodes[place].reap_and_describe_exit();
                     let again = format!("{} start --config {}", layout.program, layout.nodes[place].config.display());
                     say(&format!("{exit_report}; to start it again:\n  {again}\n\n"));
                 }

@@ -114,7 +114,7 @@ impl NodeProcess {
     }
 
     /// Reaps the process, and describes how it exited. After a failure, the text includes its last log line.
-    pub(super) fn exit_report(&mut self) -> String {
+    pub(super) fn reap_and_describe_exit(&mut self) -> String {
         self.reap();
         let status = self.status.unwrap_or_default();
         let how = match (status.signal(), status.code()) {

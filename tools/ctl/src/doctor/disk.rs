@@ -22,9 +22,9 @@ const FSYNC_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The measurement ends early after this many fsyncs, which are enough for the percentiles.
 const FSYNC_SAMPLES_MAX: u64 = 5000;
 /// The size of each test write, which resembles a small append to the Raft log.
-const TEST_WRITE_BYTES: usize = 4096;
+const FSYNC_PROBE_WRITE_BYTES: usize = 4096;
 /// The size of the test file, in blocks.
-const TEST_FILE_BLOCKS: u64 = 256;
+const FSYNC_PROBE_FILE_BLOCKS: u64 = 256;
 /// The lowest median fsync latency that a real disk can reach. A lower result means that fsync does not make writes durable.
 const PLAUSIBLE_FSYNC_MS_MIN: f64 = 0.005;
 /// A p99 fsync latency above this threshold causes a warning.
@@ -78,13 +78,13 @@ fn measure_fsync_latency(dir: &Path) -> io::Result<Histogram> {
     let mut file: File = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
     // Unlink the open file now, so that it disappears even if this process is killed.
     fs::remove_file(&path)?;
-    let block = [0x5a; TEST_WRITE_BYTES];
-    (0..TEST_FILE_BLOCKS).try_for_each(|_| file.write_all(&block))?;
+    let block = [0x5a; FSYNC_PROBE_WRITE_BYTES];
+    (0..FSYNC_PROBE_FILE_BLOCKS).try_for_each(|_| file.write_all(&block))?;
     file.sync_all()?;
     let mut syncs = Histogram::default();
     let begun = Instant::now();
     while begun.elapsed() < FSYNC_MEASUREMENT_DURATION && syncs.sample_count() < FSYNC_SAMPLES_MAX {
-        file.write_all_at(&block, syncs.sample_count() % TEST_FILE_BLOCKS * TEST_WRITE_BYTES as u64)?;
+        file.write_all_at(&block, syncs.sample_count() % FSYNC_PROBE_FILE_BLOCKS * FSYNC_PROBE_WRITE_BYTES as u64)?;
         let before = Instant::now();
         file.sync_data()?;
         syncs.add(before.elapsed(), 1);
@@ -121,7 +121,7 @@ pub(super) fn run_checks(config: &Config) -> Vec<CheckResult> {
     let dir = nearest_existing_dir(&config.data_dir);
     let mut results = Vec::new();
     if let Ok((total, free)) = space::measure(&dir) {
-        results.push(check_space(total, free, config.space.floor_of(total)));
+        results.push(check_free_disk_space(total, free, config.space.floor_of(total)));
     }
     results.extend(check_ballast(&config.data_dir.join(space::BALLAST)));
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -142,7 +142,7 @@ fn check_ballast(path: &Path) -> Option<CheckResult> {
     Some(CheckResult::warning("ballast", found, advice))
 }
 
-fn check_space(total: u64, free: u64, floor: u64) -> CheckResult {
+fn check_free_disk_space(total: u64, free: u64, floor: u64) -> CheckResult {
     let found = format!("{} of {} are free", HumanBytes(free), HumanBytes(total));
     if free < floor {
         let advice = format!(
@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn space_is_short_long_before_it_ends() {
         let gib = 1 << 30;
-        let verdict = |free| check_space(100 * gib, free, gib / 4).verdict;
+        let verdict = |free| check_free_disk_space(100 * gib, free, gib / 4).verdict;
         assert_eq!(
             [verdict(50 * gib), verdict(5 * gib), verdict(gib / 8)],
             [Severity::Good, Severity::Warning, Severity::Critical]

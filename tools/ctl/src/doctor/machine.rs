@@ -12,7 +12,7 @@ use indicatif::HumanBytes;
 use super::CheckResult;
 
 /// `dstore doctor` reports a jump of the wall clock if, during its run, the wall clock diverges this far from the monotonic clock.
-const CLOCK_STEP_MIN: Duration = Duration::from_millis(50);
+const REPORTED_CLOCK_STEP_MIN: Duration = Duration::from_millis(50);
 /// `dstore doctor` warns if `somaxconn` is below this value. A short listen backlog delays clients when many of them connect at the same
 /// time.
 const LISTEN_BACKLOG_MIN: u64 = 1024;
@@ -51,7 +51,7 @@ fn is_clock_synchronized() -> Option<bool> {
 
 fn check_clock(is_synchronised: Option<bool>, step: Duration) -> Option<CheckResult> {
     const CHECK_NAME: &str = "clock";
-    if step >= CLOCK_STEP_MIN {
+    if step >= REPORTED_CLOCK_STEP_MIN {
         let found = format!("was set by {} ms within the last seconds", step.as_millis());
         let advice = "keys expire by this clock: let chrony or systemd-timesyncd slew it instead of setting it";
         return Some(CheckResult::warning(CHECK_NAME, found, advice));

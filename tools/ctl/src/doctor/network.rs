@@ -87,12 +87,12 @@ fn probe_peer(address: &str, credentials: &Credentials) -> Result<PeerInfo, Stri
     let Some(error) = client.call(&["PING"]).err() else { return Err("another program answers".to_owned()) };
     let Some(address) = ports::meant(address, &error.to_string()) else { return Ok(PeerInfo::default()) };
     let version = NodeInfo::fetch(&address, credentials, REPLY_TIMEOUT).ok().map(|info| info.version);
-    Ok(PeerInfo { version, clock_skew: clock_skew(&address, credentials) })
+    Ok(PeerInfo { version, clock_skew: measure_clock_skew(&address, credentials) })
 }
 
 /// Measures with TIME how far the clock of the node at `address` differs from the local clock. The result is a lower bound, because it
 /// excludes any difference that the network round trip could explain.
-fn clock_skew(address: &str, credentials: &Credentials) -> Option<Duration> {
+fn measure_clock_skew(address: &str, credentials: &Credentials) -> Option<Duration> {
     let mut client = credentials.connect(address, REPLY_TIMEOUT).ok()?;
     credentials.log_in(&mut client).ok()?;
     let date = || SystemTime::now().duration_since(UNIX_EPOCH).ok();

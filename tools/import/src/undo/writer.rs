@@ -7,7 +7,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key, parse_number};
-use dstore_transfer::old_value::{ALWAYS_ACCEPTED_VALUE_BYTES, BackedUpValue, STRING_BYTES_MAX};
+use dstore_transfer::old_value::{ARGUMENT_LIMIT_BYTES_MIN, BackedUpValue, STRING_BYTES_MAX};
 use dstore_transfer::reply::{parse_array, parse_strings};
 
 use super::{BackedUpKeyMetadata, BackupReader, KeyOutcome, TEMPORARY_KEY_PREFIX, UndoOptions};
@@ -15,11 +15,11 @@ use crate::compare::{KeyDigest, read_cluster_digests};
 use crate::conditional::{self, ConditionalWriteOutcome};
 use crate::connection::Connection;
 use crate::preflight::cluster_time_ms;
-use crate::staging::{Destination, StagedWrite, refuse_if_oversized};
+use crate::staging::{RenameDestination, StagedWrite, refuse_if_oversized};
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// A value above this size is written by several commands, so that it does not block other clients.
-const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+const RESTORE_PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
 /// Restores keys to their earlier state over one connection.
 pub struct KeyReverter<'a> {
@@ -82,7 +82,7 @@ impl KeyUndoTask {
 
 impl<'a> KeyReverter<'a> {
     /// The number of names in a full page of [`KeyReverter::read_key_name_page`].
-    pub const PAGE_KEYS: usize = 512;
+    pub const KEY_NAMES_PER_PAGE: usize = 512;
 
     /// Connects to the cluster, and reads its limit on the size of values.
     ///
@@ -134,7 +134,7 @@ impl<'a> KeyReverter<'a> {
     }
 
     fn payload_bytes_max(&self) -> usize {
-        PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(ALWAYS_ACCEPTED_VALUE_BYTES) / 2)
+        RESTORE_PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(ARGUMENT_LIMIT_BYTES_MIN) / 2)
     }
 
     /// Compares the keys in the cluster with their earlier state, and sets the outcome of each key that needs no write. Compares versions
@@ -151,8 +151,10 @@ impl<'a> KeyReverter<'a> {
             task.is_same = task.old.map_or(Some(0), |old| old.version) == Some(version);
             if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
                 let value = BackedUpValue { past: self.past, key: &task.key, old };
-                asked
-                    .push((task.key.name.clone(), !value.supports_paged_reads() || !value.is_large(PAYLOAD_BYTES_MAX)));
+                asked.push((
+                    task.key.name.clone(),
+                    !value.supports_paged_reads() || !value.is_large(RESTORE_PAYLOAD_BYTES_MAX),
+                ));
                 compared.push((KeyDigest::new(value.digest(now_ms)?, old.deadline_ms), task));
             }
         }
@@ -204,7 +206,7 @@ impl<'a> KeyReverter<'a> {
             None => return Ok(Some(task.key.build_command("DEL", &[]))),
             Some(value) if value.is_large(self.payload_bytes_max()) => {
                 let rules = self.rules;
-                let to = Destination { key: &task.key, deadline_ms: value.old.deadline_ms, seen: task.version };
+                let to = RenameDestination { key: &task.key, deadline_ms: value.old.deadline_ms, seen: task.version };
                 StagedWrite::new(&mut self.cluster, &format!("{TEMPORARY_KEY_PREFIX}{}:", rules.id), to, &|| {
                     rules.check_interrupt()
                 })
@@ -232,14 +234,14 @@ impl<'a> KeyReverter<'a> {
         Ok(None)
     }
 
-    /// Returns up to `PAGE_KEYS` key names of a database, from `start` (inclusive) to `end` (exclusive). An empty `end` means no upper
+    /// Returns up to `KEY_NAMES_PER_PAGE` key names of a database, from `start` (inclusive) to `end` (exclusive). An empty `end` means no upper
     /// bound.
     ///
     /// # Errors
     ///
     /// The cluster denies KV.RANGE, or cannot be reached for minutes.
     pub fn read_key_name_page(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
-        let limit = Self::PAGE_KEYS.to_string();
+        let limit = Self::KEY_NAMES_PER_PAGE.to_string();
         self.cluster.run_with_retries(database, |client| {
             parse_strings(&client.call(&[b"KV.RANGE", start, end, b"LIMIT", limit.as_bytes(), b"KEYSONLY"])?)
         })
@@ -269,7 +271,7 @@ impl<'a> KeyReverter<'a> {
     /// # Errors
     ///
     /// The cluster is full, or cannot be reached for minutes.
-    pub fn create_missing_definition(
+    pub fn ensure_search_definition(
         &mut self,
         probe: &[Bytes],
         commands: &[Vec<Bytes>],

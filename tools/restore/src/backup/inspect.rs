@@ -32,13 +32,13 @@ fn describe_gap(gap: &Gap) -> String {
 
 /// Prints one line for each backup.
 pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
-    let names = store.backup_names()?;
+    let names = store.list_backup_names()?;
     if names.is_empty() {
         say("there are no backups yet\n");
     }
     let mut manifests = Vec::new();
     // Defer the error for a damaged manifest, so that the backups before it are still listed.
-    let read = names.iter().try_for_each(|name| store.manifest(name).map(|manifest| manifests.push(manifest)));
+    let read = names.iter().try_for_each(|name| store.read_manifest(name).map(|manifest| manifests.push(manifest)));
     let (archived, gaps) = match find_archive_gaps(store, &manifests) {
         Ok(gaps) => (store.archived_until_ms(&manifests), gaps),
         Err(error) => (Err(error), Vec::new()),
@@ -48,7 +48,7 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
         // Backups whose log archives end at the same time share one note in the output.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
         let partial =
-            (is_last && manifest.uses_restore_points()).then(|| describe_unaligned_log_ends(store, manifest)).flatten();
+            (is_last && manifest.uses_restore_points()).then(|| describe_uneven_archive_end(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
@@ -73,7 +73,7 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
 
 /// Builds a note for the user if the logs archived after `backup` do not end at a moment that is consistent across ranges. The note gives
 /// the archive's end time and the ranges that lag. Returns `None` if the end is consistent or cannot be read.
-fn describe_unaligned_log_ends(store: &Store, backup: &Manifest) -> Option<String> {
+fn describe_uneven_archive_end(store: &Store, backup: &Manifest) -> Option<String> {
     let route = store.plan_replay_until_gap(backup, u64::MAX).ok()?;
     let RestorePoint { at_ms, behind, .. } = route.last_restore_point()?;
     Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lagging_ranges(behind.as_ref()?)))
@@ -93,7 +93,7 @@ pub(super) fn describe_lagging_ranges(behind: &BTreeMap<u64, u64>) -> String {
 /// Checks all backup and log files for corruption. A gap in the log archive is printed, but is not an error.
 pub(super) fn verify_backups_and_logs(store: &Store) -> anyhow::Result<()> {
     let manifests: Vec<Manifest> =
-        store.backup_names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
+        store.list_backup_names()?.iter().map(|name| store.read_manifest(name)).collect::<Result<_, _>>()?;
     let mut line = ProgressLine::new();
     let verified = store
         .verify_chunks_and_logs(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;

@@ -19,7 +19,7 @@ use dstore_backup::{
     take_backup,
 };
 use dstore_client::access::ConnectArgs;
-use dstore_client::info::{NodeInfo, VOTER};
+use dstore_client::info::{NodeInfo, VOTER_ROLE_NAME};
 use dstore_config::terminal::{complain, say};
 use dstore_config::{ByteSize, clock};
 use dstore_import::Target;
@@ -153,7 +153,7 @@ impl TakeBackupArgs {
         }
         let mut unconfirmed = None;
         loop {
-            let (name, taken) = match complete_or_take_backup(&place, &cluster, self.follow, &mut unconfirmed) {
+            let (name, taken) = match finish_or_retake_backup(&place, &cluster, self.follow, &mut unconfirmed) {
                 Err(error)
                     if self.follow
                         && !is_stopped.load(Ordering::Relaxed)
@@ -212,14 +212,14 @@ fn resume_log_archiving(
     ends_at_once: &AtomicBool,
 ) -> anyhow::Result<Option<ArchiverOutcome>> {
     let (mut line, mut followed) = (ProgressLine::new(), None);
-    let names = read_with_retries(place, |store| {
+    let names = read_archive_with_retries(place, |store| {
         ArchiveResumePosition::candidate_backup_names(store, cluster, &mut |it| show_backup_progress(&mut line, it))
     })?;
     let names = names.unwrap_or_default();
     for name in &names {
         let is_last = names.last() == Some(name);
         let Some(resumption) =
-            read_with_retries(place, |store| ArchiveResumePosition::find_for_backup(store, name, is_last))?
+            read_archive_with_retries(place, |store| ArchiveResumePosition::find_for_backup(store, name, is_last))?
         else {
             continue;
         };
@@ -241,7 +241,7 @@ fn resume_log_archiving(
 
 /// Runs `step` on the backup store, and returns `None` if the log archive is damaged. Transient errors are retried, because giving up would
 /// force a new backup and leave a gap in the archive.
-fn read_with_retries<T>(
+fn read_archive_with_retries<T>(
     place: &StoreLocation,
     mut step: impl FnMut(&Store) -> anyhow::Result<T>,
 ) -> anyhow::Result<Option<T>> {
@@ -322,12 +322,12 @@ pub(crate) fn lower_priority_and_throttle(target: Target, rate: ByteSize) -> Sou
 ///
 /// The backup store cannot be written, or the cluster refuses or does not answer.
 pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> anyhow::Result<(String, CompletedBackup)> {
-    complete_or_take_backup(place, cluster, false, &mut None)
+    finish_or_retake_backup(place, cluster, false, &mut None)
 }
 
 /// Takes a new backup, unless the earlier attempt in `unconfirmed` can still be completed. That attempt got an error when it wrote its
 /// manifest, but the manifest may have reached the backup store anyway.
-fn complete_or_take_backup(
+fn finish_or_retake_backup(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
     begins_archive: bool,
@@ -335,7 +335,7 @@ fn complete_or_take_backup(
 ) -> anyhow::Result<(String, CompletedBackup)> {
     let store = Arc::new(Store::open(place, AccessMode::Adds)?);
     if let Some((name, taken)) = unconfirmed
-        && store.backup_names()?.contains(name)
+        && store.list_backup_names()?.contains(name)
     {
         match store.commit_backup(name, &taken.manifest) {
             Ok(()) => return Ok(unconfirmed.take().expect("it was just stored")),
@@ -364,7 +364,7 @@ fn format_backup_name(began_ms: u64) -> String {
 fn parse_cluster_info(info: &str) -> anyhow::Result<ClusterMembers> {
     let info = NodeInfo::parse(info)?;
     let mut members = info.members;
-    members.sort_by_key(|member| (member.part != VOTER, info.leader.as_ref() == Some(&member.node)));
+    members.sort_by_key(|member| (member.part != VOTER_ROLE_NAME, info.leader.as_ref() == Some(&member.node)));
     let nodes = members.iter().filter_map(|member| member.client_address()).collect();
     Ok(ClusterMembers { cluster: info.cluster, nodes })
 }

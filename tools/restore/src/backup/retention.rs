@@ -24,7 +24,7 @@ pub(super) struct Retention {
 }
 
 /// The fields of a readable backup's manifest that the retention rules use.
-struct BackupInfo {
+struct BackupRetentionInfo {
     /// The backup's index in the sorted list of backup names.
     at: usize,
     state_ms: u64,
@@ -43,25 +43,25 @@ impl Retention {
             return Ok(());
         }
         let store = Store::open(place, AccessMode::Reads)?;
-        let (names, mut backups) = (store.backup_names()?, Vec::new());
+        let (names, mut backups) = (store.list_backup_names()?, Vec::new());
         // Clusters may share a store. For each cluster, keep the last backup before the retention period: log replay starts from that
         // backup.
         let mut bases = BTreeMap::new();
         for (at, name) in names.iter().enumerate() {
-            match store.manifest(name) {
+            match store.read_manifest(name) {
                 Ok(backup) => {
                     let state_ms = backup.snapshot_time_ms();
                     if self.keep_for.is_some_and(|Period(ms)| state_ms <= now_ms.saturating_sub(ms)) {
                         bases.insert(backup.cluster_id().to_owned(), name);
                     }
-                    backups.push(BackupInfo { at, state_ms, begins_archive: backup.begins_archive });
+                    backups.push(BackupRetentionInfo { at, state_ms, begins_archive: backup.begins_archive });
                 }
                 Err(StoreError::Damaged { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         drop(store);
-        let old = &names[..self.oldest_kept_index(&backups, now_ms, follows)];
+        let old = &names[..self.oldest_kept_backup_index(&backups, now_ms, follows)];
         let names = Vec::from_iter(old.iter().filter(|name| bases.values().all(|base| base != name)).cloned());
         if !names.is_empty() {
             Store::open(place, AccessMode::Removes)?.remove_backups(&names)?;
@@ -71,8 +71,8 @@ impl Retention {
     }
 
     /// The index of the oldest backup that the retention rules keep. All newer backups are kept too.
-    fn oldest_kept_index(&self, backups: &[BackupInfo], now_ms: u64, follows: bool) -> usize {
-        let mut counted: Vec<&BackupInfo> = Vec::new();
+    fn oldest_kept_backup_index(&self, backups: &[BackupRetentionInfo], now_ms: u64, follows: bool) -> usize {
+        let mut counted: Vec<&BackupRetentionInfo> = Vec::new();
         for backup in backups {
             let is_next_day = counted.last().is_none_or(|last| backup.state_ms.saturating_sub(last.state_ms) >= DAY_MS);
             if !backup.begins_archive || (follows && is_next_day) {
@@ -94,10 +94,13 @@ mod tests {
     #[test]
     fn the_backups_after_gaps_count_once_a_day_at_most() {
         let times = [0, 1, 2, DAY_MS, DAY_MS + 1, 2 * DAY_MS];
-        let backups =
-            Vec::from_iter((0..).zip(times).map(|(at, state_ms)| BackupInfo { at, state_ms, begins_archive: at > 0 }));
+        let backups = Vec::from_iter((0..).zip(times).map(|(at, state_ms)| BackupRetentionInfo {
+            at,
+            state_ms,
+            begins_archive: at > 0,
+        }));
         let first_kept = |keep, ms: Option<u64>, follows| {
-            Retention { keep, keep_for: ms.map(Period) }.oldest_kept_index(&backups, 2 * DAY_MS, follows)
+            Retention { keep, keep_for: ms.map(Period) }.oldest_kept_backup_index(&backups, 2 * DAY_MS, follows)
         };
         assert_eq!(first_kept(Some(1), None, false), 0);
         assert_eq!([1, 2, 3, 4].map(|keep| first_kept(Some(keep), None, true)), [5, 3, 0, 0]);

@@ -98,7 +98,7 @@ impl ListEvents {
         let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let pattern = self.pattern.map(OsString::into_vec);
         let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
-        let events = store.find_timeline_events(&filter, &mut |ms| show_progress(&mut line, ms))?;
+        let events = store.find_timeline_events(&filter, &mut |ms| show_archive_read_progress(&mut line, ms))?;
         drop(line);
         if events.omitted > 0 {
             say(&format!("{} earlier events are left out: list them with --until\n", HumanCount(events.omitted)));
@@ -126,7 +126,7 @@ impl ListKeyHistory {
         let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
         let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
-            KeyHistoryItem::Progress(ms) => show_progress(&mut line, ms),
+            KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
             KeyHistoryItem::Gap(gap) => line.print_message(&describe_gap(gap)),
             KeyHistoryItem::Backup(ms, state) => {
                 let state = state.map(|state| describe_value(&state) + &describe_expiry_changes(None, &state));
@@ -162,7 +162,7 @@ impl ListKeyHistory {
     }
 }
 
-fn show_progress(line: &mut ProgressLine, ms: u64) {
+fn show_archive_read_progress(line: &mut ProgressLine, ms: u64) {
     line.show(|_| format!("reading the archive: {} UTC", time(ms)));
 }
 
@@ -201,7 +201,7 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelectio
                 archive.undo_command_line(
                     *stamp,
                     Some(*db),
-                    Some(&undo_match_pattern(prefix, filter.pattern.as_deref())),
+                    Some(&build_undo_key_glob(prefix, filter.pattern.as_deref())),
                 ),
             )
         }
@@ -211,7 +211,7 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelectio
 
 /// Builds the `--match` pattern for undoing a burst of deletions of keys that start with `prefix`. If the user has passed a pattern,
 /// `given`, the result matches only keys that `given` also matches.
-fn undo_match_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
+fn build_undo_key_glob(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
     let literal = escape_glob(prefix);
     let is_wider = |given: &[u8]| given.strip_suffix(b"*").is_some_and(|start| literal.starts_with(start));
     given.filter(|given| !is_wider(given)).map_or_else(|| [&literal[..], b"*"].concat(), <[u8]>::to_vec)

@@ -103,7 +103,7 @@ pub(crate) fn format_storage_key(bytes: &[u8]) -> String {
         };
     }
     if let Some((deadline_ms, data_key)) = local::decode_expiry(bytes) {
-        return format!("expiry at {} of {}", time(deadline_ms), format_expiry_target(data_key));
+        return format!("expiry at {} of {}", time(deadline_ms), format_expiring_key(data_key));
     }
     format_range_local_key(bytes)
         .or_else(|| format_search_index_key(bytes))
@@ -112,7 +112,7 @@ pub(crate) fn format_storage_key(bytes: &[u8]) -> String {
 
 /// Formats what a record in the expiry index schedules for deletion: either a user key, or collection members that no longer belong to any
 /// value.
-fn format_expiry_target(data_key: &[u8]) -> String {
+fn format_expiring_key(data_key: &[u8]) -> String {
     match key::decode(data_key) {
         Ok(user) if Generation::decode_whole(user.sub).is_some() => {
             format!("orphans of db{} {}", user.db, quote_truncated(&user.key, usize::MAX))

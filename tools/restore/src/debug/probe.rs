@@ -17,7 +17,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// The system provides no random numbers.
-pub(crate) fn running_nodes(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
+pub(crate) fn probe_running_nodes(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
     let non_member = &NonMember::new(secrets::draw()?)?;
     let responds: Vec<bool> = std::thread::scope(|scope| {
         let ask = |address| scope.spawn(move || peer_responds(non_member, address));
@@ -57,7 +57,7 @@ mod tests {
                 let _ = std::io::copy(&mut stream, &mut std::io::sink());
             }
         });
-        assert_eq!(running_nodes(&addresses).unwrap(), [at(&silent)]);
+        assert_eq!(probe_running_nodes(&addresses).unwrap(), [at(&silent)]);
         talks.join().unwrap();
     }
 }

@@ -25,7 +25,7 @@ use dstore_storage::log::inspect::{Inspection, inspect};
 use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
-use super::probe::running_nodes;
+use super::probe::probe_running_nodes;
 use super::{DataDirArg, data, describe, survivors};
 
 /// Delay before a write batch is retried after a RocksDB write stall.
@@ -73,7 +73,7 @@ pub struct RecoverOptions {
 }
 
 /// The locked data directory of a stopped node that has survived the loss of its cluster's quorum.
-struct Survivor {
+struct SurvivingNode {
     look: Look,
     log: Inspection,
     identity: Identity,
@@ -91,7 +91,7 @@ impl RecoverOptions {
         if let Some(refusal) = &log.refusal {
             bail!("this log cannot be built on, choose another survivor: {refusal}");
         }
-        let survivor = Survivor { look, log, plan: plan.clone(), identity };
+        let survivor = SurvivingNode { look, log, plan: plan.clone(), identity };
         if let Some(path) = &self.inventory {
             let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
             ensure!(!is_begun, "a recovery of this node was interrupted: run it again, with the same files");
@@ -112,7 +112,7 @@ impl RecoverOptions {
         }
     }
 
-    fn recover_sole_survivor(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
+    fn recover_sole_survivor(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<ExitCode> {
         let recovery = Recovery::plan(
             &data::open_stopped_node_data(&survivor.look)?,
             &survivor.log,
@@ -139,7 +139,7 @@ impl RecoverOptions {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn recover_with_other_survivors(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
+    fn recover_with_other_survivors(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<ExitCode> {
         let (all, cluster) = survivors::read_inventories(&self.with, survivor.plan.cluster)?;
         let own = all.iter().find(|inventory| inventory.node == survivor.identity.node.0);
         let own = own.context("--with lacks the inventory of this node")?;
@@ -171,7 +171,7 @@ impl RecoverOptions {
 
     /// Returns whether the operator has passed the `--i-know-that-...` flags that this recovery needs, and otherwise prints the command to
     /// run. An extra flag is needed if any of `nodes`, the old cluster's members, may still be running.
-    fn check_confirmation_flags(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
+    fn check_confirmation_flags(&self, survivor: &SurvivingNode, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
         let living = self.report_running_nodes(nodes, &survivor.plan)?;
         if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
             return Ok(true);
@@ -197,7 +197,7 @@ impl RecoverOptions {
             }
         }
         let addresses: Vec<PeerAddress> = nodes.iter().map(|(_, address)| address.clone()).collect();
-        let living = running_nodes(&addresses)?;
+        let living = probe_running_nodes(&addresses)?;
         let mut text = String::new();
         for (node, address) in nodes.iter().filter(|(_, address)| living.contains(address)) {
             let _ = writeln!(text, "STILL ANSWERS: node {} at {address}", describe::format_node_id(*node)); // writing to a `String` cannot fail
@@ -261,7 +261,7 @@ fn describe_recovery(recovery: &Recovery, identity: &Identity) -> String {
     text
 }
 
-impl Survivor {
+impl SurvivingNode {
     fn address(&self) -> &str {
         self.plan.address_of(self.identity.node)
     }
@@ -282,7 +282,7 @@ impl Survivor {
         new: Identity,
         carry_out: impl FnOnce(&RocksEngine, &SegmentLog, &mut WriteBatch<'_>) -> Result<Vec<LogOp>, RecoveryError>,
     ) -> anyhow::Result<()> {
-        let Survivor { look, log: seen, identity, plan: old } = self;
+        let SurvivingNode { look, log: seen, identity, plan: old } = self;
         let path = look.path().to_path_buf();
         drop(look);
         let mut dir = DataDir::open(&path)?;

@@ -2,7 +2,7 @@
 //! that create it are printed.
 
 use bytes::Bytes;
-use dstore_search::{Dictionary, IndexDefinition, check_savable, save_dictionaries};
+use dstore_search::{Dictionary, IndexDefinition, check_rdb_can_store_index, save_dictionaries};
 use dstore_storage::Reader;
 
 use crate::restore::SearchDefinitions;
@@ -23,7 +23,7 @@ impl SearchCatalog {
         let (mut catalog, SearchDefinitions { indexes, dictionaries }) =
             (SearchCatalog::default(), SearchDefinitions::read(data)?);
         for (index, aliases) in indexes {
-            if has_search && check_savable(&index, &aliases).is_ok() {
+            if has_search && check_rdb_can_store_index(&index, &aliases).is_ok() {
                 catalog.indexes.push((index, aliases));
             } else {
                 catalog.left_out.extend(index.to_create_commands().iter().map(format_command_line));

@@ -115,7 +115,7 @@ impl Export {
         let (store, choice) = self.source.open(backups.unwrap_or(&own))?;
         let (engine, mut line) =
             (RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?, ProgressLine::new());
-        let RestoreSummary { last, state_ms, .. } = choice.restore(&store, &engine, &mut line)?;
+        let RestoreSummary { last, state_ms, .. } = choice.restore_as_single_range(&store, &engine, &mut line)?;
         let format = match self.loader {
             TargetServer::Redis => None,
             TargetServer::Valkey => Some(RdbFormat::Valkey),

@@ -65,7 +65,7 @@ impl RdbFormat {
         }
     }
 
-    fn writer(self) -> FileWriter {
+    fn new_file_writer(self) -> FileWriter {
         match self {
             RdbFormat::Common => FileWriter::new(Dialect::Common, Packing::default()),
             RdbFormat::Redis74 => FileWriter::new(Dialect::Redis, Packing::default()),
@@ -117,13 +117,13 @@ pub(super) fn write_rdb_file(
         let written = ExportSummary { format, ..ExportSummary::default() };
         let writing = RdbExporter {
             engine,
-            rdb: format.writer(),
+            rdb: format.new_file_writer(),
             file: File::create(path)?,
             may_upgrade: chosen.is_none(),
             has_search,
             written,
         };
-        match writing.write_all(last, line) {
+        match writing.write_whole_rdb_file(last, line) {
             Ok(written) => return Ok(written),
             Err(error) => format = error.downcast::<FormatTooOldError>()?.0,
         }
@@ -148,7 +148,7 @@ struct RdbExporter<'a> {
 }
 
 impl RdbExporter<'_> {
-    fn write_all(mut self, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
+    fn write_whole_rdb_file(mut self, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
         let SearchCatalog { indexes, dictionaries, left_out } = SearchCatalog::read(self.engine, self.has_search)?;
         self.written.search_commands = left_out;
         if !indexes.is_empty() || !dictionaries.is_empty() {
@@ -264,7 +264,7 @@ impl RdbExporter<'_> {
             other => bail!("key {} cannot be written: {other:?}", name.escape_ascii()),
         };
         let deadline_ms = deadline_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        if let Some(payload) = self.convert_payload(name, payload)? {
+        if let Some(payload) = self.convert_dump_to_rdb_format(name, payload)? {
             self.rdb.dumped(&name[..], deadline_ms, &payload)?;
             self.written.keys += 1;
             self.written.documents += u64::from(is_json(&payload));
@@ -273,7 +273,7 @@ impl RdbExporter<'_> {
     }
 
     /// Converts a DUMP payload to the file's RDB format. None if the format cannot hold the value.
-    fn convert_payload(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
+    fn convert_dump_to_rdb_format(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
         let parts = payload.strip_prefix(&[RDB_TYPE_MODULE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
         if parts.is_some_and(|parts| parts.name() == ModuleName::SUGGESTIONS) {
             if !self.has_search {

@@ -29,7 +29,7 @@ use crate::debug::recover::write_batch_with_retries;
 use crate::progress::ProgressLine;
 
 /// Maximum expiry index records in one write batch.
-const BATCH_RECORDS: usize = 1024;
+const EXPIRY_RECORDS_PER_BATCH_MAX: usize = 1024;
 
 /// The number of a range's keys in a database.
 pub(super) fn key_count(engine: &RocksEngine, range: RangeId, db: u8) -> Result<u64, EngineError> {
@@ -102,7 +102,7 @@ impl<'a> MultiRangeRestore<'a> {
     }
 
     /// Copies a backup's records into the storage engine, several ranges in parallel.
-    pub(super) fn add_backup(
+    pub(super) fn restore_range_snapshots(
         &mut self,
         store: &Store,
         backup: &Manifest,
@@ -120,7 +120,7 @@ impl<'a> MultiRangeRestore<'a> {
             (AtomicU64::new(0), byte_progress_callback(line, wanted.iter().map(|stored| stored.bytes).sum()));
         let records = try_map_in_parallel(
             &wanted,
-            |(): &mut (), stored, has_failed| self.add_range(store, stored, (&added, has_failed)),
+            |(): &mut (), stored, has_failed| self.restore_range_snapshot(store, stored, (&added, has_failed)),
             || {
                 show(added.swap(0, Ordering::Relaxed));
                 Ok(())
@@ -136,7 +136,7 @@ impl<'a> MultiRangeRestore<'a> {
 
     /// Restores one range's keys and expiry index, and adds the bytes read to the progress counter `added`. Returns the records that hold
     /// the range's key counts and the cluster's format version.
-    fn add_range(
+    fn restore_range_snapshot(
         &self,
         store: &Store,
         stored: &RangeBackup,
@@ -161,7 +161,7 @@ impl<'a> MultiRangeRestore<'a> {
             } else if *key == local::level_key(range) || database_of_count_key(range, key).is_some() {
                 records.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
-            if batch.len() == BATCH_RECORDS {
+            if batch.len() == EXPIRY_RECORDS_PER_BATCH_MAX {
                 write_batch_with_retries(self.engine, &std::mem::take(&mut batch))?;
             }
             Ok(())
@@ -260,7 +260,7 @@ impl<'a> MultiRangeRestore<'a> {
             let mut cursor = self.engine.scan(&index.start..&index.end, Direction::Forward)?;
             while let Some((key, _)) = cursor.entry() {
                 batch.extend(self.targets.translate_expiry_index_write(&owned, key, None));
-                if batch.len() == BATCH_RECORDS {
+                if batch.len() == EXPIRY_RECORDS_PER_BATCH_MAX {
                     write_batch_with_retries(self.engine, &std::mem::take(&mut batch))?;
                 }
                 cursor.advance()?;

@@ -135,10 +135,10 @@ impl RestorePlan {
         let replay = match until_ms {
             Some(ms) if manifest.uses_restore_points() => {
                 let route = store.plan_replay(&manifest, ms)?;
-                if let Some(prefixes) = store.consistent_log_prefixes((&manifest, &route), ms)? {
+                if let Some(prefixes) = store.find_consistent_log_prefixes((&manifest, &route), ms)? {
                     LogReplayExtent::BetweenPoints(Box::new(prefixes))
                 } else {
-                    let settlement = store.resolve_transactions((&manifest, &route))?;
+                    let settlement = store.plan_transaction_resolution((&manifest, &route))?;
                     LogReplayExtent::ToPoint(route, settlement)
                 }
             }
@@ -150,7 +150,7 @@ impl RestorePlan {
 
     /// If the restored data will not be consistent across ranges, returns which ranges' logs end early and which transactions are
     /// unfinished.
-    fn snapshot_inconsistency(&self) -> Option<&TransactionResolution> {
+    fn inconsistency_at_restore_point(&self) -> Option<&TransactionResolution> {
         match &self.replay {
             LogReplayExtent::ToPoint(_, settlement) => settlement.as_ref(),
             LogReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.settlement)
@@ -164,7 +164,7 @@ impl RestorePlan {
     /// # Errors
     ///
     /// The backup is damaged, or the engine has failed.
-    pub(crate) fn restore(
+    pub(crate) fn restore_as_single_range(
         &self,
         store: &Store,
         engine: &RocksEngine,
@@ -189,7 +189,7 @@ impl RestorePlan {
         merged: &mut MultiRangeRestore<'_>,
         line: &mut ProgressLine,
     ) -> Result<RestoreSummary, RestoreError> {
-        merged.add_backup(store, &self.manifest, line)?;
+        merged.restore_range_snapshots(store, &self.manifest, line)?;
         let mut entries = 0;
         let apply = |range, entry: Entry| {
             entries += 1;
@@ -207,8 +207,8 @@ impl RestorePlan {
             }
             LogReplayExtent::Nothing | LogReplayExtent::ToTime(_) => {}
         }
-        if let Some(settlement) = self.snapshot_inconsistency() {
-            line.print_message(&partial::describe_inconsistency(settlement, |range| merged.span_of(range)));
+        if let Some(settlement) = self.inconsistency_at_restore_point() {
+            line.print_message(&partial::describe_restore_inconsistency(settlement, |range| merged.span_of(range)));
         }
         Ok(RestoreSummary { last: merged.checked_newest_timestamp()?, state_ms: self.restore_point_time_ms(), entries })
     }
@@ -253,23 +253,24 @@ impl Restore {
     /// The backup is damaged, or the directory is in use or cannot be written.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match (&self.data_dir, &self.part) {
-            (Some(path), None) => self.restore_all(path)?,
-            (Some(path), Some(part)) => self.restore_node_part(path, part)?,
-            (None, _) => self.print_node_parts(self.nodes.unwrap_or(1))?,
+            (Some(path), None) => self.restore_onto_single_node(path)?,
+            (Some(path), Some(part)) => self.restore_one_node_of_cluster(path, part)?,
+            (None, _) => self.print_per_node_restore_plan(self.nodes.unwrap_or(1))?,
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    fn restore_all(&self, path: &Path) -> anyhow::Result<()> {
+    fn restore_onto_single_node(&self, path: &Path) -> anyhow::Result<()> {
         let (store, choice) = self.source.open(&self.place)?;
         let RestorePlan { name, manifest, .. } = &choice;
         let (node, plan) = plan_alone("")?;
         let identity = Identity { node, membership: Membership::Member(plan.clone()) };
-        let (RestoreSummary { state_ms, entries, .. }, keys) = fill_data_dir(path, identity, |engine, line| {
-            let restored = choice.restore(&store, engine, line)?;
-            write_batch_with_retries(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
-            Ok(restored)
-        })?;
+        let (RestoreSummary { state_ms, entries, .. }, keys) =
+            restore_into_data_dir(path, identity, |engine, line| {
+                let restored = choice.restore_as_single_range(&store, engine, line)?;
+                write_batch_with_retries(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
+                Ok(restored)
+            })?;
         say(&format!(
             "The state of {} UTC is restored: {} keys, from the backup {name} ({}) and {} log entries.\n\
              It is node {} of the new cluster {}. Start it, without --peers; then let new nodes join it:\n  \
@@ -285,7 +286,7 @@ impl Restore {
         Ok(())
     }
 
-    fn print_node_parts(&self, count: u16) -> anyhow::Result<()> {
+    fn print_per_node_restore_plan(&self, count: u16) -> anyhow::Result<()> {
         let (_, choice) = self.source.open(&self.place)?;
         let parts = NodeRestorePart::plan_for_nodes(count, (&choice.name, &choice.manifest), choice.restore_point())?;
         say(&format!(
@@ -295,17 +296,17 @@ impl Restore {
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
         }
-        if let Some(settlement) = choice.snapshot_inconsistency() {
-            complain(&format!("note: {}", partial::describe_inconsistency(settlement, |_| None)));
+        if let Some(settlement) = choice.inconsistency_at_restore_point() {
+            complain(&format!("note: {}", partial::describe_restore_inconsistency(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
         Ok(())
     }
 
-    fn restore_node_part(&self, path: &Path, part: &NodeRestorePart) -> anyhow::Result<()> {
+    fn restore_one_node_of_cluster(&self, path: &Path, part: &NodeRestorePart) -> anyhow::Result<()> {
         let (store, (name, point_ms)) =
             (Store::open(&self.place, AccessMode::Reads)?, part.backup_name_and_replay_ms());
-        let choice = RestorePlan::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
+        let choice = RestorePlan::new(&store, name.to_owned(), store.read_manifest(name)?, point_ms)?;
         let (all, node) = (part.assign_ranges_to_nodes(&choice.manifest)?, part.node_id());
         ensure!(
             choice.restore_point().map(|point| point.at_ms) == point_ms,
@@ -314,12 +315,12 @@ impl Restore {
         );
         let own = Vec::from_iter(all.iter().filter(|range| range.node == node.0).cloned());
         let cluster = part.new_cluster_id(&choice.manifest, choice.restore_point());
-        let (membership, how) = if part.is_first() {
+        let (membership, how) = if part.is_for_first_node() {
             (Membership::Member(Plan::alone(cluster, node, "")), "first, without --peers")
         } else {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
-        let (restored, keys) = fill_data_dir(path, Identity { node, membership }, |engine, line| {
+        let (restored, keys) = restore_into_data_dir(path, Identity { node, membership }, |engine, line| {
             let mut merged = MultiRangeRestore::for_ranges(engine, &own);
             let restored = choice.restore_ranges(&store, &mut merged, line)?;
             let level = merged.feature_level();
@@ -330,12 +331,12 @@ impl Restore {
                 line.show(|_| "counting the keys".to_owned());
                 Ok(())
             })?;
-            if part.is_first() {
+            if part.is_for_first_node() {
                 write_batch_with_retries(engine, &begin_system(engine, node.0, &all, level)?)?;
             }
             Ok(restored)
         })?;
-        let flag = if part.is_first() { "--placement-paused true" } else { "--join FIRST_NODE" };
+        let flag = if part.is_for_first_node() { "--placement-paused true" } else { "--join FIRST_NODE" };
         say(&format!(
             "A part of the state of {} UTC is restored: {} keys. The cluster needs all parts.\n\
              It is node {} of the new cluster {cluster}. Start it {how}:\n  \
@@ -353,7 +354,7 @@ impl Restore {
 
 /// Fills a new data directory by calling `restore`. Stores the node's identity last, so that no node starts on partial data. Also returns
 /// the number of keys.
-fn fill_data_dir(
+fn restore_into_data_dir(
     path: &Path,
     identity: Identity,
     restore: impl FnOnce(&RocksEngine, &mut ProgressLine) -> anyhow::Result<RestoreSummary>,
@@ -402,7 +403,7 @@ impl BackupSelection {
     pub(crate) fn open(&self, place: &StoreLocation) -> anyhow::Result<(Store, RestorePlan)> {
         let store = Store::open(place, AccessMode::Reads)?;
         let choice = self.choose_restore_plan(&store)?;
-        if let Some(settlement) = choice.snapshot_inconsistency() {
+        if let Some(settlement) = choice.inconsistency_at_restore_point() {
             partial::check_torn_transactions(settlement, self.i_know_that_transactions_are_torn)?;
         }
         Ok((store, choice))
@@ -428,8 +429,8 @@ pub(crate) fn newest_backup_at_or_before(
     fits: impl Fn(&Manifest) -> bool,
 ) -> anyhow::Result<(String, Manifest)> {
     let mut resumes_ms = None;
-    for name in store.backup_names()?.into_iter().rev() {
-        let manifest = store.manifest(&name)?;
+    for name in store.list_backup_names()?.into_iter().rev() {
+        let manifest = store.read_manifest(&name)?;
         // Compare the snapshot time, not the time in the backup's name: a later backup can hold older data if it is of a cluster that was
         // itself restored.
         if manifest.snapshot_time_ms() > until_ms {
@@ -450,12 +451,12 @@ pub(crate) fn newest_backup_at_or_before(
 pub(crate) fn backup_by_name_prefix(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
     // Accept a date and time too, by converting its separators to those of backup names.
     let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.location());
-    let name = store.backup_names()?.into_iter().rfind(|name| name.starts_with(&beginning));
+    let name = store.list_backup_names()?.into_iter().rfind(|name| name.starts_with(&beginning));
     let name = name.with_context(|| match &beginning[..] {
         "" => format!("there is no backup in {shown}"),
         _ => format!("there is no backup {beginning} in {shown}"),
     })?;
-    let manifest = store.manifest(&name)?;
+    let manifest = store.read_manifest(&name)?;
     Ok((name, manifest))
 }
 
@@ -530,7 +531,7 @@ impl<'a> SingleRangeRestore<'a> {
 
     /// Restores the backup, and replays the archived log. Returns the number of replayed entries.
     fn run(&mut self, replay: &LogReplayExtent, line: &mut ProgressLine) -> anyhow::Result<u64> {
-        self.write_records(&mut byte_progress_callback(line, self.backup.1.bytes))?;
+        self.copy_backup_records_to_engine(&mut byte_progress_callback(line, self.backup.1.bytes))?;
         let &LogReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
         let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
         // Recheck the log's end: files may have been deleted since planning.
@@ -550,7 +551,7 @@ impl<'a> SingleRangeRestore<'a> {
     }
 
     /// Copies the backup's records into the engine. Calls `show` with the size of each record.
-    fn write_records(&self, show: &mut dyn FnMut(u64)) -> Result<(), RestoreError> {
+    fn copy_backup_records_to_engine(&self, show: &mut dyn FnMut(u64)) -> Result<(), RestoreError> {
         let mut stage = self.engine.stage(&self.spans)?;
         self.store.read_range_records::<RestoreError>(self.backup.1, |key, value| {
             self.check_feature_level(key, value)?;

@@ -49,7 +49,7 @@ impl NodeRestorePart {
         (&self.backup, (self.point_ms > 0).then_some(self.point_ms))
     }
 
-    pub(super) fn is_first(&self) -> bool {
+    pub(super) fn is_for_first_node(&self) -> bool {
         self.number == 1
     }
 

@@ -39,14 +39,14 @@ pub(crate) fn check_torn_transactions(settlement: &TransactionResolution, accept
         accepts_torn || settlement.torn.is_empty(),
         "the archive has only a part of at least one transaction, so nothing was restored.\n{}\n\
          To keep the later writes, accept the damage with --i-know-that-transactions-are-torn",
-        describe_inconsistency(settlement, |_| None)
+        describe_restore_inconsistency(settlement, |_| None)
     );
     Ok(())
 }
 
 /// Builds the warning for a restore that is not consistent across ranges: which ranges' logs end early, and which transactions are
 /// incomplete. `span_of` gives a range's key span, if it is known.
-pub(crate) fn describe_inconsistency(
+pub(crate) fn describe_restore_inconsistency(
     settlement: &TransactionResolution,
     span_of: impl Fn(RangeId) -> Option<Range<Bytes>>,
 ) -> String {

@@ -21,9 +21,9 @@ use super::tally::OutcomeCounts;
 use crate::debug::describe::quote_truncated;
 use crate::restore::SearchDefinitions;
 
-/// The undo hands keys to its worker threads in batches. A batch is full at `BATCH_KEYS` keys or `BATCH_BYTES` bytes.
-const BATCH_KEYS: usize = 512;
-const BATCH_BYTES: u64 = 256 << 10;
+/// The undo hands keys to its worker threads in batches. A batch is full at `UNDO_BATCH_KEYS_MAX` keys or `UNDO_BATCH_BYTES_MAX` bytes.
+const UNDO_BATCH_KEYS_MAX: usize = 512;
+const UNDO_BATCH_BYTES_MAX: u64 = 256 << 10;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -55,11 +55,12 @@ impl UndoWritePhase<'_> {
         self.remove_temporary_keys(&mut writer)?;
         self.run_batches_in_parallel(|send| self.send_keys_to_restore(send))?;
         // Delete newer keys only if all restores succeeded: after a RENAME, a newer key may hold the only copy of an old value.
-        if removes_newer && lock(self.tally).failures() == 0 {
+        if removes_newer && lock(self.tally).failed_key_count() == 0 {
             self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }
         self.remove_temporary_keys(&mut writer)?;
-        let (are_defined, failures) = (self.restore_search_definitions(&mut writer)?, lock(self.tally).failures());
+        let (are_defined, failures) =
+            (self.restore_search_definitions(&mut writer)?, lock(self.tally).failed_key_count());
         ensure!(failures == 0, "the cluster has refused {} of the keys", HumanCount(failures));
         ensure!(are_defined, "the cluster has refused an index, an alias or a dictionary");
         Ok(())
@@ -79,7 +80,7 @@ impl UndoWritePhase<'_> {
             self.state.for_each_key(self.scope, db, |name, old| {
                 keys.push((name, Some(old)));
                 bytes += old.bytes;
-                if keys.len() < BATCH_KEYS && bytes < BATCH_BYTES {
+                if keys.len() < UNDO_BATCH_KEYS_MAX && bytes < UNDO_BATCH_BYTES_MAX {
                     return Ok(());
                 }
                 bytes = 0;
@@ -108,7 +109,7 @@ impl UndoWritePhase<'_> {
                 }
                 send((db, keys))?;
                 // Stop at the first short page: an empty one may never come while clients keep adding keys.
-                if names.len() < KeyReverter::PAGE_KEYS {
+                if names.len() < KeyReverter::KEY_NAMES_PER_PAGE {
                     break;
                 }
                 start = [&last[..], &[0]].concat();
@@ -188,10 +189,10 @@ impl UndoWritePhase<'_> {
         let mut are_defined = true;
         for (what, probe, commands) in all {
             let table = if probe[0] == "FT.INFO" { catalog::SPAN } else { catalog::DICTIONARY_SPAN };
-            if self.state.has_newer_change(&[&table.start[..], &probe[1]].concat())? {
+            if self.state.has_change_to_preserve(&[&table.start[..], &probe[1]].concat())? {
                 continue;
             }
-            let outcome = match writer.create_missing_definition(&probe, &commands, self.scope.pattern.is_none())? {
+            let outcome = match writer.ensure_search_definition(&probe, &commands, self.scope.pattern.is_none())? {
                 None => "is missing too. Only an undo without --match creates it".to_owned(),
                 Some(KeyOutcome::Added) if self.rules.is_dry => "would be created again".to_owned(),
                 Some(KeyOutcome::Added) => "is created again".to_owned(),

@@ -29,7 +29,7 @@ pub(super) struct ArchiveWatcher<'a> {
 impl ArchiveWatcher<'_> {
     fn poll_archive(&mut self) -> anyhow::Result<()> {
         self.tails.iter_mut().try_for_each(|tail| {
-            tail.read_new_changes(self.store, &mut |change| self.state.record_newer_change(change))
+            tail.read_new_changes(self.store, &mut |change| self.state.record_change_to_preserve(change))
         })
     }
 

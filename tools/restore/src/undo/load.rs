@@ -22,7 +22,7 @@ use crate::progress::ProgressLine;
 use crate::restore::{RestoreError, TimestampCutoff, show_replay_progress};
 
 /// The size of the write batches in which a backup's records are loaded.
-const BATCH_BYTES: usize = 1 << 20;
+const ENGINE_WRITE_BATCH_BYTES: usize = 1 << 20;
 
 /// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
 pub(super) struct CutoffKeyspaceLoader<'a> {
@@ -43,7 +43,7 @@ fn check_feature_level(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
 
 /// Whether `op` writes collection members that are not part of the key's current value. A transaction may write such members ahead of its
 /// commit; clients see them only if it commits.
-fn may_write_staged_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
+fn may_write_uncommitted_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
     let Some(record) = op.key().filter(|key| key::is_users(key) && key::is_head(key) == Ok(false)) else {
         return Ok(false);
     };
@@ -65,7 +65,7 @@ impl<'a> CutoffKeyspaceLoader<'a> {
     }
 
     /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.
-    pub(super) fn add_backup(&mut self, backup: &Manifest, engine: &RocksEngine) -> anyhow::Result<u64> {
+    pub(super) fn load_keys_from_backup(&mut self, backup: &Manifest, engine: &RocksEngine) -> anyhow::Result<u64> {
         let mut spans = self.spans.clone();
         // Read the cluster's format version from the last range. In a multi-range backup, that is the small metadata range.
         let level = backup.ranges.last().map(|last| local::level_key(RangeId(last.range)));
@@ -77,7 +77,7 @@ impl<'a> CutoffKeyspaceLoader<'a> {
                 check_feature_level(key, value)?;
                 batch.push(WriteOp::Put { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) });
                 batch_bytes += key.len() + value.len();
-                if batch_bytes >= BATCH_BYTES {
+                if batch_bytes >= ENGINE_WRITE_BATCH_BYTES {
                     write_batch_with_retries(engine, &std::mem::take(&mut batch))?;
                     found_bytes += std::mem::take(&mut batch_bytes) as u64;
                     self.line.show(|_| format!("reading the backup: {} so far", HumanBytes(found_bytes)));
@@ -90,7 +90,10 @@ impl<'a> CutoffKeyspaceLoader<'a> {
     }
 
     /// Drops a log entry's writes that lie outside the selected key spans.
-    fn filter_to_scope(&mut self, mut effects: WritesAroundCutoff) -> anyhow::Result<WritesAroundCutoff> {
+    fn filter_writes_to_selected_keys(
+        &mut self,
+        mut effects: WritesAroundCutoff,
+    ) -> anyhow::Result<WritesAroundCutoff> {
         ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
         self.entries += 1;
         show_replay_progress(&mut self.line, effects.stamp);
@@ -115,13 +118,13 @@ impl<'a> CutoffKeyspaceLoader<'a> {
         moment: TimestampCutoff,
         engine: &RocksEngine,
     ) -> anyhow::Result<ReplayEndPosition> {
-        let replayed = self.store.replay_split_at_timestamp(backup, moment.end, |effects| {
-            let WritesAroundCutoff { earlier, later, .. } = self.filter_to_scope(effects)?;
+        let replayed = self.store.replay_writes_around_cutoff(backup, moment.end, |effects| {
+            let WritesAroundCutoff { earlier, later, .. } = self.filter_writes_to_selected_keys(effects)?;
             if !earlier.is_empty() {
                 write_batch_with_retries(engine, &earlier)?;
             }
             for op in later {
-                if may_write_staged_member(engine, &op)? {
+                if may_write_uncommitted_member(engine, &op)? {
                     write_batch_with_retries(engine, &[op])?;
                 }
             }

@@ -156,7 +156,7 @@ impl Undo {
             .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
 
         let now = end_of_millisecond(now_ms);
-        let keep_after = self.record_first_run_start(&work, now)?;
+        let keep_after = self.save_start_and_choose_keep_after(&work, now)?;
         let rules = UndoOptions {
             overwrites: self.overwrite,
             is_dry: self.dry_run,
@@ -185,17 +185,21 @@ impl Undo {
             say(&format!("If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"));
         })?;
         if !self.dry_run {
-            work.remove_start_time();
+            work.remove_undo_start_time();
         }
         Ok(ExitCode::SUCCESS)
     }
 
     /// Returns the time after which the undo must keep all client writes: `--keep-after`, or else the time when this undo was first
     /// started. Except in a dry run, saves that start time so that a rerun after an interruption uses it too.
-    fn record_first_run_start(&self, work: &WorkDir, now: TimestampCutoff) -> anyhow::Result<TimestampCutoff> {
-        let began = work.read_start_time().unwrap_or(now);
+    fn save_start_and_choose_keep_after(
+        &self,
+        work: &WorkDir,
+        now: TimestampCutoff,
+    ) -> anyhow::Result<TimestampCutoff> {
+        let began = work.read_undo_start_time().unwrap_or(now);
         if !self.dry_run {
-            work.save_start_time(began)?;
+            work.save_undo_start_time(began)?;
         }
         let keep_after = self.keep_after.unwrap_or(began).min(now);
         let why =
@@ -239,12 +243,12 @@ impl Undo {
         state: &KeyspaceAtCutoff,
     ) -> anyhow::Result<()> {
         let UndoBackupAndCutoff { name, backup, moment, .. } = origin;
-        let (read_bytes, mut notes) = (loader.add_backup(backup, &state.engine)?, String::new());
+        let (read_bytes, mut notes) = (loader.load_keys_from_backup(backup, &state.engine)?, String::new());
         if self.to.is_some()
             && let Some(settlement) = loader.replay(backup, *moment, &state.engine)?.settlement
         {
             partial::check_torn_transactions(&settlement, self.i_know_that_transactions_are_torn)?;
-            notes += &format!("{}\n", partial::describe_inconsistency(&settlement, |_| None));
+            notes += &format!("{}\n", partial::describe_restore_inconsistency(&settlement, |_| None));
         }
         let entries = loader.entries;
         drop(loader);

@@ -23,7 +23,7 @@ use crate::restore::{OfflineView, TimestampCutoff};
 
 /// The prefix of the records that tell the undo to leave a key alone, because a client has recently changed the key. These records cannot
 /// collide with restored data, since no storage key begins with this byte.
-const NEWER_CHANGE_MARKER_PREFIX: &[u8] = &[0xfe];
+const PRESERVED_CHANGE_KEY_PREFIX: &[u8] = &[0xfe];
 
 /// The earlier values that `dstore undo` writes back to the cluster. Also records which keys the undo must leave alone, because clients
 /// have recently changed them.
@@ -52,7 +52,7 @@ impl KeyspaceAtCutoff {
 
     /// Protects a client's recent change from being reverted by the undo. Only deletions, database flushes and stream writes need to be
     /// recorded, because the undo detects other writes by the key's higher version.
-    pub(super) fn record_newer_change(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
+    pub(super) fn record_change_to_preserve(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         let data_key = match change {
             ClientChange::Deleted(key) => key,
@@ -68,16 +68,16 @@ impl KeyspaceAtCutoff {
         };
         Ok(write_batch_with_retries(
             &self.engine,
-            &[WriteOp::Put { key: [NEWER_CHANGE_MARKER_PREFIX, data_key].concat().into(), value: Bytes::new() }],
+            &[WriteOp::Put { key: [PRESERVED_CHANGE_KEY_PREFIX, data_key].concat().into(), value: Bytes::new() }],
         )?)
     }
 
     /// Whether the undo must leave this key or search definition alone, because the archived log shows that a client has recently changed
     /// it.
-    pub(super) fn has_newer_change(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+    pub(super) fn has_change_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
         let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
-            || self.engine.get(&[NEWER_CHANGE_MARKER_PREFIX, data_key].concat())?.is_some())
+            || self.engine.get(&[PRESERVED_CHANGE_KEY_PREFIX, data_key].concat())?.is_some())
     }
 
     fn was_unexpired_at_cutoff(&self, head: &Head) -> bool {
@@ -147,7 +147,7 @@ impl KeyspaceAtCutoff {
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
             bytes,
-            is_protected: self.has_newer_change(data_key)?,
+            is_protected: self.has_change_to_preserve(data_key)?,
         })
     }
 }

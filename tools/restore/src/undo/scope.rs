@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_import::undo::TEMPORARY_KEY_PREFIX;
-use dstore_import::{CHECKPOINT_KEY, STAGING_PREFIX};
+use dstore_import::{CHECKPOINT_KEY, IMPORT_TEMPORARY_KEY_PREFIX};
 use dstore_kv::literal_prefix;
 use dstore_node::DATABASES;
 use dstore_resp::glob_matches;
@@ -40,7 +40,9 @@ impl UndoKeyFilter {
 
     /// Whether the undo selects this key: it matches the pattern, and is not an internal key of import or undo.
     pub(super) fn selects_key(&self, name: &[u8]) -> bool {
-        let is_own = [TEMPORARY_KEY_PREFIX, STAGING_PREFIX].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+        let is_own = [TEMPORARY_KEY_PREFIX, IMPORT_TEMPORARY_KEY_PREFIX]
+            .iter()
+            .any(|prefix| name.starts_with(prefix.as_bytes()))
             || name == CHECKPOINT_KEY.as_bytes();
         !is_own && self.pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, name))
     }

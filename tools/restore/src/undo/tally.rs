@@ -80,7 +80,7 @@ impl OutcomeCounts {
         });
     }
 
-    pub(super) fn failures(&self) -> u64 {
+    pub(super) fn failed_key_count(&self) -> u64 {
         self.rows[outcome_index(&KeyOutcome::Failed(String::new()))].count
     }
 

@@ -45,24 +45,24 @@ impl WorkDir {
         Ok(WorkDir { path, _lock: lock })
     }
 
-    fn start_time_path(&self) -> PathBuf {
+    fn undo_start_time_path(&self) -> PathBuf {
         self.path.with_extension("began")
     }
 
     /// The start time of an earlier, unfinished run of the same undo, if there is one.
-    pub(super) fn read_start_time(&self) -> Option<TimestampCutoff> {
-        fs::read_to_string(self.start_time_path()).ok()?.parse().ok()
+    pub(super) fn read_undo_start_time(&self) -> Option<TimestampCutoff> {
+        fs::read_to_string(self.undo_start_time_path()).ok()?.parse().ok()
     }
 
-    pub(super) fn save_start_time(&self, moment: TimestampCutoff) -> std::io::Result<()> {
+    pub(super) fn save_undo_start_time(&self, moment: TimestampCutoff) -> std::io::Result<()> {
         let new = self.path.join("began");
         fs::write(&new, moment.to_string())?;
-        fs::rename(new, self.start_time_path())
+        fs::rename(new, self.undo_start_time_path())
     }
 
-    pub(super) fn remove_start_time(&self) {
+    pub(super) fn remove_undo_start_time(&self) {
         // Ignore errors: a leftover file only makes a later undo skip more keys, and that undo prints the time it uses.
-        let _ = fs::remove_file(self.start_time_path());
+        let _ = fs::remove_file(self.undo_start_time_path());
     }
 }
 

@@ -12,7 +12,7 @@ use crate::types::vector_set::VectorSetDecoder;
 const FIELD_NEAR_EXPIRY_WINDOW_MS: i64 = 600_000;
 /// To bound its size, a digest groups the hash fields that expire soon by their expiry time, and keeps one checksum per group. Each group
 /// covers this many milliseconds.
-const EXPIRY_BUCKET_MS: i64 = 100;
+const FIELD_EXPIRY_BUCKET_MS: i64 = 100;
 
 /// An incremental hash of a value's elements.
 #[derive(Clone, Debug)]
@@ -92,21 +92,24 @@ impl Digest {
                 let sum = match deadline_ms.filter(|ms| *ms < self.now_ms + FIELD_NEAR_EXPIRY_WINDOW_MS) {
                     Some(ms) => self
                         .expiring
-                        .entry(ms.max(self.now_ms - FIELD_NEAR_EXPIRY_WINDOW_MS) / EXPIRY_BUCKET_MS * EXPIRY_BUCKET_MS)
+                        .entry(
+                            ms.max(self.now_ms - FIELD_NEAR_EXPIRY_WINDOW_MS) / FIELD_EXPIRY_BUCKET_MS
+                                * FIELD_EXPIRY_BUCKET_MS,
+                        )
                         .or_default(),
                     None => &mut self.sum,
                 };
                 *sum = sum.wrapping_add(hash((&*name.text(), &*value.text(), deadline_ms)));
                 self.kind = Some(Kind::Hash);
             }
-            Element::Stream(part) => self.add_stream(part),
+            Element::Stream(part) => self.add_stream_part(part),
             Element::Module(_) => self.set_unreadable(),
         }
     }
 
     /// Adds one part of a Redis module's value to the digest; the order of the parts does not matter. The value's type is recorded as
     /// `Kind::String`, because [`Kind::Module`] is reserved for types that the cluster does not support.
-    pub fn add_module_part(&mut self, part: impl Hash) {
+    pub fn add_module_value_part(&mut self, part: impl Hash) {
         self.add_unordered(Kind::String, part);
     }
 
@@ -146,7 +149,7 @@ impl Digest {
 
     /// Adds a part of a stream to the digest. The digest ignores timestamps, `entries-read` counters, and consumers that have no pending
     /// entries, because an import's source server does not replicate all of this state.
-    fn add_stream(&mut self, part: StreamPart<'_>) {
+    fn add_stream_part(&mut self, part: StreamPart<'_>) {
         match part {
             StreamPart::Node(node) => {
                 for entry in node.entries() {

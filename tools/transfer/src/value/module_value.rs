@@ -41,7 +41,7 @@ fn decoder_for_value_prefix(start: &[u8]) -> Option<&'static ModuleDecoder> {
 
 /// Whether `start`, the bytes received so far of an RDB value, belongs to a supported Redis module type and is within the size limit. If
 /// so, the caller must buffer the whole value for [`decode`].
-pub fn is_decodable_value_prefix(start: &[u8], string_bytes_max: usize) -> bool {
+pub fn starts_supported_module_value(start: &[u8], string_bytes_max: usize) -> bool {
     start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for_value_prefix(start).is_some()
 }
 

@@ -17,7 +17,7 @@ use crate::reply::parse_string;
 use crate::{module_value, types};
 
 /// Every node accepts command arguments up to this size, because its limit cannot be configured any lower.
-pub const ALWAYS_ACCEPTED_VALUE_BYTES: usize = 1 << 20;
+pub const ARGUMENT_LIMIT_BYTES_MIN: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
 pub const STRING_BYTES_MAX: usize = 1 << 30;
 
@@ -98,7 +98,7 @@ impl BackedUpValue<'_> {
         (types::transfer_ops_for(self.old.kind).payload)(self)
     }
 
-    fn decode_module(&self) -> anyhow::Result<Option<Box<dyn ModuleValue>>> {
+    fn decode_module_value(&self) -> anyhow::Result<Option<Box<dyn ModuleValue>>> {
         let Some(payload) = self.dump_payload()? else { return Ok(None) };
         // Strip the DUMP trailer: RDB version and checksum.
         let (value, _) = payload.split_last_chunk::<10>().context("a payload is cut short")?;
@@ -141,15 +141,15 @@ impl BackedUpValue<'_> {
     }
 
     /// Digests a module's value, which is read as a whole.
-    pub(crate) fn digest_module(&self, digest: &mut Digest) -> anyhow::Result<()> {
-        if let Some(value) = self.decode_module()? {
+    pub(crate) fn digest_module_value(&self, digest: &mut Digest) -> anyhow::Result<()> {
+        if let Some(value) = self.decode_module_value()? {
             value.digest(digest);
         }
         Ok(())
     }
 
     /// Makes the commands that create a module's value.
-    pub(crate) fn emit_module_commands(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        self.decode_module()?.map_or(Ok(()), |value| value.pieces(to, sink))
+    pub(crate) fn emit_module_value_commands(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+        self.decode_module_value()?.map_or(Ok(()), |value| value.pieces(to, sink))
     }
 }

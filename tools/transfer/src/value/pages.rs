@@ -46,7 +46,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// Runs a command whose reply needs no pagination.
-    pub fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
+    pub fn run_unpaged_command(&mut self, command: &Command) -> anyhow::Result<Reply> {
         self.cluster.call(command)
     }
 
@@ -84,7 +84,7 @@ impl<'a> PageReader<'a> {
     /// Adds the whole value to a digest.
     pub fn add_value_to_digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
         let key = self.key;
-        let name = parse_string(&self.call(&key.build_command("TYPE", &[]))?)?;
+        let name = parse_string(&self.run_unpaged_command(&key.build_command("TYPE", &[]))?)?;
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
             Some(kind) => (types::transfer_ops_for(*kind).digest_pages)(&mut self, key, digest)?,
             None if name == "none" => {}

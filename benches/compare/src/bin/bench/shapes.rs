@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, LoadGenerator, NULL_REPLY, Target, run_load};
+use dstore_load::{Histogram, LoadGenerator, NULL_REPLY_DESCRIPTION, Target, run_load};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::process::PATIENCE;
@@ -158,7 +158,7 @@ impl<F: FnMut() -> bool> LoadGenerator for Play<'_, F> {
     }
 
     fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
-        if reply == NULL_REPLY { Ok(()) } else { bail!("{}: dstore answered: {reply}", self.shape.name) }
+        if reply == NULL_REPLY_DESCRIPTION { Ok(()) } else { bail!("{}: dstore answered: {reply}", self.shape.name) }
     }
 
     fn on_requests_lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {

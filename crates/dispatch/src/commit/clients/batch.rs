@@ -21,7 +21,7 @@ use crate::evaluation::{BatchRequests, Evaluation, EvaluationRequest, MemberResu
 
 /// A batch counts as slow after one retry interval, plus one more interval for each group of this many commands. Large batches get more
 /// time because, on a saturated node, they take long even when nothing has failed.
-const COMMANDS_PER_RETRY_INTERVAL: usize = 64;
+const SLOW_BATCH_COMMANDS_PER_INTERVAL: usize = 64;
 const SLOW_BATCH_RETRY_INTERVALS_MAX: usize = 4;
 
 /// One request in a batched transaction, with its retry state at the coordinator.
@@ -117,7 +117,7 @@ impl BatchClient {
             Event::Begun => transaction.advance_locks(context),
             Event::Reserved(range, reserved) => self.handle_partial_try_lock(range, reserved, transaction, context),
             Event::Locked => {
-                let members = Some(self.members(context.commits).into());
+                let members = Some(self.requests_to_evaluate(context.commits).into());
                 transaction.begin_evaluation(
                     EvaluationRequest { members, ..transaction.evaluation_request(context.now) },
                     context,
@@ -128,7 +128,7 @@ impl BatchClient {
                 transaction.precheck_evaluation(evaluation, context);
             }
             Event::Checked(mut evaluation, participants) => {
-                evaluation.set_participant_flags(self.has_client_tracking(), !self.woken.is_empty());
+                evaluation.set_await_and_wakeup_flags(self.has_client_tracking(), !self.woken.is_empty());
                 transaction.send_prepare_or_validate(evaluation, participants, context);
             }
             Event::Confirmed { has_written } => {
@@ -211,10 +211,10 @@ impl BatchClient {
     pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
         let commands: usize = self.members.iter().map(|member| member.inner.request.batch.commands().count()).sum();
         now.since(self.began)
-            >= interval * (1 + commands / COMMANDS_PER_RETRY_INTERVAL).min(SLOW_BATCH_RETRY_INTERVALS_MAX) as u32
+            >= interval * (1 + commands / SLOW_BATCH_COMMANDS_PER_INTERVAL).min(SLOW_BATCH_RETRY_INTERVALS_MAX) as u32
     }
 
-    fn members(&self, commits: &Commits) -> BatchRequests {
+    fn requests_to_evaluate(&self, commits: &Commits) -> BatchRequests {
         let all = self.members.iter().map(|member| member.inner.clone()).collect();
         BatchRequests { all, home: self.queue.and_then(QueueId::contended_range), outcomes: commits.outcomes() }
     }

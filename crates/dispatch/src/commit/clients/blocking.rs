@@ -62,13 +62,19 @@ impl BlockingClient {
 
     /// Continues a forwarded command that first ran in a batch and found no data. `forwarded` holds the leader's permission to commit the
     /// command, and `nothing` is the reply to send if the command times out.
-    pub(super) fn with_batched_attempt(self, forwarded: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
+    pub(super) fn continue_from_batch_attempt(
+        self,
+        forwarded: Option<(RangeId, Ticket)>,
+        nothing: Done,
+    ) -> BlockingClient {
         BlockingClient { forwarded, nothing: Some(nothing), ..self }
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
-            Event::Begun if self.only_needs_requeue(context) => self.rejoin_wait_queues(transaction, context),
+            Event::Begun if self.should_rejoin_without_running(context) => {
+                self.rejoin_wait_queues(transaction, context)
+            }
             Event::Locked => {
                 let request = EvaluationRequest {
                     forwarded: self.forwarded_request(),
@@ -77,7 +83,7 @@ impl BlockingClient {
                 transaction.begin_evaluation(request, context);
             }
             Event::Checked(mut evaluation, participants) => {
-                evaluation.set_participant_flags(false, self.was_woken);
+                evaluation.set_await_and_wakeup_flags(false, self.was_woken);
                 if !self.keeps_waiting(&evaluation, context) {
                     self.single.handle(Event::Checked(evaluation, participants), transaction, context);
                 } else if evaluation.has_writes() && !self.has_found_nothing {
@@ -106,13 +112,13 @@ impl BlockingClient {
                 self.single.handle(event, transaction, context);
             }
             Event::Refused(Refusal { why: Some(RefusalReason::Dismissed(_)), .. }) => {
-                self.cancel_forwarded(transaction, context)
+                self.cancel_forwarded_request(transaction, context)
             }
             Event::Answer(subject, verdict) if transaction.locking.matches_answer(subject) => {
                 if let Verdict::Granted(_) = verdict {
                     mark!(TransactionWoken);
                     self.was_woken = true;
-                    transaction.locking.release_all_except(subject.range, &mut context.outbox);
+                    transaction.locking.leave_other_wait_queues(subject.range, &mut context.outbox);
                     transaction.reset_conflict_count();
                 }
                 transaction.handle_verdict(subject.range, verdict, context);
@@ -173,7 +179,7 @@ impl BlockingClient {
 
     /// Whether the client should rejoin the wait queues without running its command again, after a split, a merge or a leader change.
     /// Running the command could pop an element that is due to a client that has waited longer.
-    fn only_needs_requeue(&self, context: &Context<'_>) -> bool {
+    fn should_rejoin_without_running(&self, context: &Context<'_>) -> bool {
         let BlockingClient { has_found_nothing, was_woken, until, .. } = *self;
         has_found_nothing
             && !was_woken
@@ -204,7 +210,7 @@ impl BlockingClient {
             let Some(participant) = range.and_then(|range| context.outbox.ranges.participant(range)) else {
                 return false;
             };
-            if !transaction.locking.has_request_in_range(participant.range) {
+            if !transaction.locking.has_requested_lock_or_wait(participant.range) {
                 transaction.locking.send_lock_request(
                     participant,
                     Action::Wait(Wait { keys, ..wait.clone() }.into()),
@@ -251,7 +257,7 @@ impl BlockingClient {
 
     /// Refuses a forwarded command that the leader no longer permits to commit. The client's node resends it if the
     /// client still waits.
-    pub(super) fn cancel_forwarded(&self, transaction: &mut Transaction, context: &mut Context<'_>) {
+    pub(super) fn cancel_forwarded_request(&self, transaction: &mut Transaction, context: &mut Context<'_>) {
         mark!(GuestDismissed);
         transaction.end(context);
         context.outbox.refuse(

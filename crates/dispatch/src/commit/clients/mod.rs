@@ -24,7 +24,7 @@ use dstore_wire::{Batch, Done, Request};
 
 use self::blocking::BlockingClient;
 use self::feed::FeedClient;
-use self::search::{SearchClient, may_search};
+use self::search::{SearchClient, may_run_search_command};
 pub(super) use self::shared_snapshot::SnapshotClient;
 use self::single::UnbatchedClient;
 use super::commits::Commits;
@@ -75,7 +75,7 @@ impl ActiveTransaction {
             }
             _ if timeout.is_some() => TransactionDriver::Blocking(BlockingClient::new(single, timeout)),
             _ if is_restore_point_request(&single.request.batch) => TransactionDriver::Point(single),
-            work if may_search(work) => TransactionDriver::Search(SearchClient::new(single)),
+            work if may_run_search_command(work) => TransactionDriver::Search(SearchClient::new(single)),
             _ => TransactionDriver::Single(single),
         })
     }
@@ -89,7 +89,9 @@ impl ActiveTransaction {
     ) -> ActiveTransaction {
         let forwarded = member.inner.ticket.map(|ticket| (home, ticket));
         ActiveTransaction::for_request(name, member, |single, timeout| {
-            TransactionDriver::Blocking(BlockingClient::new(single, timeout).with_batched_attempt(forwarded, nothing))
+            TransactionDriver::Blocking(
+                BlockingClient::new(single, timeout).continue_from_batch_attempt(forwarded, nothing),
+            )
         })
     }
 
@@ -202,7 +204,7 @@ impl ActiveTransaction {
 
     /// Whether the transaction or its driver waits for a local replica to apply more entries.
     pub(super) fn is_catching_up(&self) -> bool {
-        self.transaction.is_catching_up()
+        self.transaction.awaits_local_replica()
             || matches!(&self.client, TransactionDriver::Feed(feed) if feed.is_catching_up(&self.transaction))
     }
 
@@ -215,11 +217,11 @@ impl ActiveTransaction {
         if let TransactionDriver::Batch(batch) = &self.client { Some(batch) } else { None }
     }
 
-    pub(super) fn batch_mut(&mut self) -> Option<&mut BatchClient> {
+    pub(super) fn batch_client_mut(&mut self) -> Option<&mut BatchClient> {
         if let TransactionDriver::Batch(batch) = &mut self.client { Some(batch) } else { None }
     }
 
-    pub(super) fn into_batch(self) -> Option<BatchClient> {
+    pub(super) fn into_batch_client(self) -> Option<BatchClient> {
         if let TransactionDriver::Batch(batch) = self.client { Some(batch) } else { None }
     }
 
@@ -240,7 +242,7 @@ impl ActiveTransaction {
     }
 
     /// Whether a leader has woken this blocked client, and the client's attempt to pop the element is in progress.
-    pub(super) fn is_popping(&self) -> bool {
+    pub(super) fn is_popping_after_wakeup(&self) -> bool {
         self.was_woken() && !self.may_be_served_by_batch()
     }
 
@@ -261,11 +263,11 @@ impl ActiveTransaction {
 
     /// Refuses a forwarded command after the leader has revoked its permission to commit. Does nothing if the Prepare messages are already
     /// sent, because that leader's vote then decides the outcome.
-    pub(super) fn cancel_forwarded(&mut self, context: &mut Context<'_>) {
+    pub(super) fn cancel_forwarded_request(&mut self, context: &mut Context<'_>) {
         if let TransactionDriver::Blocking(blocking) = &self.client
             && !self.transaction.is_voting()
         {
-            blocking.cancel_forwarded(&mut self.transaction, context);
+            blocking.cancel_forwarded_request(&mut self.transaction, context);
         }
     }
 

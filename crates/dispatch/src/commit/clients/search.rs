@@ -36,12 +36,12 @@ pub(super) struct SearchClient {
 }
 
 /// Whether a request may search an index: it contains a search command, or a script that might call one.
-pub(super) fn may_search(work: &Work) -> bool {
+pub(super) fn may_run_search_command(work: &Work) -> bool {
     work.runs_script() || work.commands().iter().any(|command| searched_index(command).is_some())
 }
 
 /// Whether the executed commands were plain reads: they wrote nothing, watched no keys, and read no `KV.WATCH` changes.
-fn only_reads(evaluation: &Evaluation) -> bool {
+fn is_pure_read(evaluation: &Evaluation) -> bool {
     !evaluation.has_writes()
         && evaluation.parts.values().all(|(_, part)| part.watched.is_empty() && part.feeds.is_empty())
 }
@@ -55,10 +55,10 @@ impl SearchClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         let may_wait = self.shared_snapshots < SNAPSHOT_ATTEMPTS_MAX && transaction.locking.wanted_locks().is_empty();
         match event {
-            Event::Begun if may_wait && self.skips_optimistic_attempt(context) => {
+            Event::Begun if may_wait && self.try_skip_optimistic_attempt(context) => {
                 self.wait_for_shared_snapshot(transaction, context)
             }
-            Event::Evaluated(evaluation) => self.handle_evaluated(evaluation, transaction, context),
+            Event::Evaluated(evaluation) => self.handle_evaluation_result(evaluation, transaction, context),
             Event::Refused(Refusal { why: None, .. }) if may_wait && !self.keys.is_empty() => {
                 self.record_optimistic_attempt(true, context);
                 self.wait_for_shared_snapshot(transaction, context);
@@ -78,7 +78,7 @@ impl SearchClient {
     }
 
     /// Whether recent conflicts on the index predict that an optimistic attempt would fail. If so, sets `keys` to the index's spans.
-    fn skips_optimistic_attempt(&mut self, context: &mut Context<'_>) -> bool {
+    fn try_skip_optimistic_attempt(&mut self, context: &mut Context<'_>) -> bool {
         let is_plain = self.shared_snapshots == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
         let index = self.index.as_ref().filter(|_| is_plain);
         let Some(spans) = index.and_then(|name| context.outbox.ranges.indexes.take_optimistic_skip(name)) else {
@@ -128,7 +128,7 @@ impl SearchClient {
         }
     }
 
-    fn handle_evaluated(
+    fn handle_evaluation_result(
         &mut self,
         mut evaluation: Box<Evaluation>,
         transaction: &mut Transaction,
@@ -141,7 +141,7 @@ impl SearchClient {
         let Some((snapshot, stamp)) = self.reading.take() else {
             return transaction.precheck_evaluation(evaluation, context);
         };
-        let is_confirmed = only_reads(&evaluation)
+        let is_confirmed = is_pure_read(&evaluation)
             && evaluation.is_read_only_at(stamp)
             && evaluation.parts.values().all(|(locks, _)| snapshot.keys.covers(&locks.reads));
         self.single.request.sign(0, &mut evaluation.messages);
@@ -159,7 +159,7 @@ impl SearchClient {
     /// Adds the keys that an evaluation has read to `keys`. Single keys inside the searched spans are left out: the spans already cover
     /// them, and searches can share a snapshot only if their key sets are equal.
     fn add_read_keys(&mut self, evaluation: &Evaluation) {
-        if evaluation.searched.is_empty() || !only_reads(evaluation) {
+        if evaluation.searched.is_empty() || !is_pure_read(evaluation) {
             self.keys = KeySet::default();
             return;
         }

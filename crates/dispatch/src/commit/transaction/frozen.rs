@@ -9,7 +9,7 @@ use crate::commit::context::Context;
 impl Transaction {
     /// Asks the leaders to validate a background read as soon as it has taken its snapshot under locks. Validation releases the locks, so
     /// writers need not wait for the read to finish.
-    pub(super) fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
+    pub(super) fn validate_snapshot_and_unlock(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
         let (lock_number, batch) = (self.locking.lock_request_number(), &self.work);
         if lock_number == 0
             || !batch.only_reads()

@@ -171,7 +171,7 @@ impl Transaction {
     }
 
     pub(super) fn name(&self) -> TransactionName {
-        self.locking.name()
+        self.locking.transaction_name()
     }
 
     /// Stores an event for the driver, which must have polled the previous one.
@@ -219,12 +219,12 @@ impl Transaction {
     }
 
     /// Whether the transaction is in its locking phase, and waits for a local replica to apply more log entries.
-    pub(super) fn is_catching_up(&self) -> bool {
+    pub(super) fn awaits_local_replica(&self) -> bool {
         matches!(self.phase, Phase::Locking(LockWait::Replica(_)))
     }
 
     /// Resumes the transaction after a local replica has applied entries.
-    pub(super) fn handle_applied(&mut self, context: &mut Context<'_>) {
+    pub(super) fn handle_entries_applied(&mut self, context: &mut Context<'_>) {
         if self.is_idle() { self.emit(Event::Applied) } else { self.advance_locks(context) }
     }
 
@@ -287,7 +287,7 @@ impl Transaction {
         context.outbox.outputs.push_back(Output::Evaluate(request));
     }
 
-    pub(super) fn handle_evaluated(&mut self, evaluated: EvaluationStatus, context: &mut Context<'_>) {
+    pub(super) fn handle_evaluation_result(&mut self, evaluated: EvaluationStatus, context: &mut Context<'_>) {
         let is_validated = matches!(self.phase, Phase::Validating { .. });
         match evaluated {
             _ if !self.awaits_evaluation() => {}
@@ -316,14 +316,14 @@ impl Transaction {
             }
             EvaluationStatus::Frozen(assumptions) => {
                 self.phase = Phase::Evaluating { is_long: true };
-                self.validate_locks(&assumptions, context);
+                self.validate_snapshot_and_unlock(&assumptions, context);
                 // Renewing marks the locks as long-running, which makes splits and merges wait for them.
                 self.locking.renew(&mut context.outbox);
             }
             EvaluationStatus::Done(evaluation)
                 if is_validated
                     && evaluation.is_read_only_at(self.frozen_at)
-                    && self.locking.covers(&evaluation)
+                    && self.locking.wanted_locks_cover(&evaluation)
                     && self.used_code.covers(&evaluation.used_code) =>
             {
                 self.evaluation = Some(evaluation);
@@ -355,13 +355,13 @@ impl Transaction {
             self.predicted_conflict(&mut evaluation, context).or((lock_number == 0 && locks_all).then(Vec::new))
         {
             self.evaluation = Some(evaluation);
-            return self.report_refusal(Refusal { why: None, keys }, context);
+            return self.report_aborted_attempt(Refusal { why: None, keys }, context);
         }
         self.locking.release(&participants, &mut context.outbox);
         // For metadata changes, flushes and CLIENT TRACKING, reply only after the commit is applied: nodes read users and settings without
         // checking locks, and send invalidations on apply.
         let flushes = evaluation.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
-        evaluation.set_participant_flags(locks_all || flushes || self.work.is_tracking(), false);
+        evaluation.set_await_and_wakeup_flags(locks_all || flushes || self.work.is_tracking(), false);
         for (_, part) in evaluation.parts.values_mut() {
             part.lock_number = lock_number;
         }
@@ -393,12 +393,12 @@ impl Transaction {
     /// Returns `Some` if this node already knows that a leader would report a conflict, with any keys known to cause it.
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
         // Skip the ranges where this transaction has locks: a conflict that this node still sees there may already be over.
-        let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
-            true => !self.locking.has_request_in_range(*range),
+        let is_unlocked = |range: &RangeId| match self.locking.is_for_cross_range_batch() {
+            true => !self.locking.has_requested_lock_or_wait(*range),
             false => self.locking.lock_request_number() == 0,
         };
         let unlocked = evaluation.parts.iter().filter(|(range, _)| is_unlocked(range)).map(|(_, (locks, _))| locks);
-        let mut conflicting = unlocked.filter(|locks| context.commits.conflict_with(locks)).peekable();
+        let mut conflicting = unlocked.filter(|locks| context.commits.any_conflicts_with(locks)).peekable();
         (conflicting.peek().is_some() || evaluation.locked_ranges.iter().any(is_unlocked)).then(|| {
             let own = conflicting.flat_map(|locks| context.commits.conflicting_keys(locks));
             own.chain(std::mem::take(&mut evaluation.locked_keys)).collect()
@@ -407,10 +407,10 @@ impl Transaction {
 
     /// Begins to replicate large values. Only locks protect them from garbage collection, so an attempt without locks is retried.
     fn begin_staging_large_values(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
-        let is_locked = self.locking.lock_request_number() != 0 && self.locking.covers(&evaluation);
+        let is_locked = self.locking.lock_request_number() != 0 && self.locking.wanted_locks_cover(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
         self.evaluation = Some(evaluation);
-        let Some(staged) = staged else { return self.report_refusal(Refusal::default(), context) };
+        let Some(staged) = staged else { return self.report_aborted_attempt(Refusal::default(), context) };
         self.phase = Phase::Staging(LargeValueStaging::new(staged));
         self.stage_next_chunk(context);
     }
@@ -420,7 +420,7 @@ impl Transaction {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
         let Some(range) = staging.current_chunk_range() else { return self.precheck_evaluation(evaluation, context) };
-        if !staging.ensure_chunk_loaded(self.locking.name(), &mut context.outbox) {
+        if !staging.ensure_chunk_loaded(self.locking.transaction_name(), &mut context.outbox) {
             self.deadline = self.deadline.max(context.now + context.request_timeout);
         }
         staging.send_chunk_if_due(
@@ -500,7 +500,7 @@ impl Transaction {
             }
             (Verdict::Waiting(()), Phase::Locking(_)) => self.handle_lock_queued(range, context),
             (Verdict::Waiting(()), _) => self.extend_deadline(context),
-            (Verdict::No(refusal), _) => self.report_refusal(refusal, context),
+            (Verdict::No(refusal), _) => self.report_aborted_attempt(refusal, context),
             (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(StallCause::Range(range))),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
             (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
@@ -518,13 +518,13 @@ impl Transaction {
     pub(super) fn handle_vote(&mut self, id: Id, vote: Result<(), Refusal>, context: &mut Context<'_>) {
         match vote {
             _ if !matches!(self.phase, Phase::Voting(own) if own == id) => {}
-            Err(refusal) => self.report_refusal(refusal, context),
+            Err(refusal) => self.report_aborted_attempt(refusal, context),
             Ok(()) => self.emit(Event::Confirmed { has_written: true }),
         }
     }
 
     /// Reports an aborted attempt to the driver, and counts it if it was a conflict.
-    fn report_refusal(&mut self, refusal: Refusal, context: &mut Context<'_>) {
+    fn report_aborted_attempt(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         self.emit(Event::Refused(refusal));
     }
@@ -548,7 +548,7 @@ impl Transaction {
                 self.evaluation
                     .iter()
                     .for_each(|evaluation| self.locking.lock_whole_ranges(evaluation, &context.outbox));
-                self.report_refusal(Refusal::default(), context);
+                self.report_aborted_attempt(Refusal::default(), context);
             }
             Some(RefusalReason::Busy(range)) => {
                 mark!(TransactionBusy);
@@ -609,7 +609,7 @@ impl Transaction {
             Phase::Backoff => self.begin_attempt(context),
             Phase::Idle => self.emit(Event::Timeout),
             &Phase::Locking(LockWait::Replica(range))
-                if self.locking.has_lagged_too_long(range, &mut context.outbox) =>
+                if self.locking.record_lag_and_check_limit(range, &mut context.outbox) =>
             {
                 self.emit(Event::Lagged)
             }

@@ -124,7 +124,7 @@ impl FetchServer {
 
     /// Queues a fetch. Returns a response only to refuse the fetch, or to report that a repeated one is still pending.
     pub(crate) fn handle_fetch(&mut self, now: Time, fetch: Fetch) -> Option<Page> {
-        self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
+        self.handle_snapshot_pin(now, Pin { subject: fetch.subject, is_needed: true });
         let name = (transaction_and_range(fetch.subject), fetch.number);
         match self.open.get(&name) {
             // Do not reply "pending": that would keep the requester waiting on a range that may have no quorum.
@@ -140,7 +140,7 @@ impl FetchServer {
     }
 
     /// Renews or releases a pinned snapshot.
-    pub(crate) fn handle_pin(&mut self, now: Time, Pin { subject, is_needed }: Pin) {
+    pub(crate) fn handle_snapshot_pin(&mut self, now: Time, Pin { subject, is_needed }: Pin) {
         if is_needed {
             self.pins.entry(transaction_and_range(subject)).and_modify(|pin| pin.used_at = now);
         } else {
@@ -222,7 +222,7 @@ impl FetchServer {
             return Ok(Err(FetchWait::Thread));
         } else if let Some(pinned) = self.pins.get(&pin).filter(|_| fetch.pins).map(|pin| pin.pinned.clone()) {
             let is_valid = self.is_valid_fetch(fetch, &pinned.ownership);
-            return if is_valid { Ok(Ok(self.background_read_job(fetch, pinned))) } else { refused() };
+            return if is_valid { Ok(Ok(self.start_background_read(fetch, pinned))) } else { refused() };
         }
         let Some(asked) = led.clone().find(|led| led.id() == range && fetch.pinned_by.is_none()) else {
             return refused();
@@ -270,7 +270,7 @@ impl FetchServer {
         Ok(Ok(if only_pins {
             FetchServerOutput::Page(Page { state: Some(state), ..refusal_response(fetch) })
         } else {
-            self.background_read_job(fetch, pinned)
+            self.start_background_read(fetch, pinned)
         }))
     }
 
@@ -294,7 +294,7 @@ impl FetchServer {
         }
         let walks = fetch.scans.iter().any(|scan| scan.leaps);
         let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
-        let applied = led.map(|range| (range.id(), range.applied().position.index.0)).collect();
+        let applied = led.map(|range| (range.id(), range.applied_state().position.index.0)).collect();
         let frozen = Arc::new(PinnedView { data, applied, _counted: self.views.clone() });
         self.latest = Arc::downgrade(&frozen);
         Some(frozen)
@@ -312,7 +312,7 @@ impl FetchServer {
             && pattern_bytes <= self.limits.commands.pattern_bytes_max
     }
 
-    fn background_read_job(
+    fn start_background_read(
         &mut self,
         fetch: &Fetch,
         PinnedRangeState { frozen, ownership, state, decided, shard_executor }: PinnedRangeState,

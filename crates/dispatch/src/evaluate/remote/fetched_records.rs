@@ -12,7 +12,7 @@ use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::{Page, State};
 use dstore_transaction::{KeyBag, KeySet};
 
-use super::layer::{RecordLayer, is_stub};
+use super::layer::{RecordLayer, is_value_stub};
 use super::spill::SpilledLayer;
 
 /// The records that a transaction has fetched from a range on another node, all read at the same applied log index.
@@ -53,7 +53,7 @@ impl UnfetchedSpan {
     ) -> Option<UnfetchedSpan> {
         let ControlFlow::Continue(rest) = layer.scan(span, direction, visit) else { return None };
         let gap = (!rest.is_empty()).then(|| UnfetchedSpan::new(rest, false))?;
-        Some(UnfetchedSpan { continues: layer.span_at(gap.resume_key(direction)).is_some(), ..gap })
+        Some(UnfetchedSpan { continues: layer.fetched_span_at(gap.resume_key(direction)).is_some(), ..gap })
     }
 }
 
@@ -73,7 +73,7 @@ impl FetchedRecords {
     }
 
     /// An upper bound for the memory of the records that are not spilled to disk.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn in_memory_bytes(&self) -> u64 {
         self.latest.bytes()
     }
 
@@ -108,7 +108,7 @@ impl FetchedRecords {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         let mut known = self.latest.get(key);
         for layer in &self.spilled {
-            if known.as_ref().is_some_and(|record| !is_stub(key, record.as_ref())) {
+            if known.as_ref().is_some_and(|record| !is_value_stub(key, record.as_ref())) {
                 break;
             }
             known = layer.get(key)?.or(known);

@@ -15,7 +15,7 @@ use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX
 use dstore_wire::planted;
 
 use super::fetched_records::FetchedRecords;
-use crate::evaluate::misses::{RangeMisses, record_bytes};
+use crate::evaluate::misses::{RangeMisses, fetched_record_memory_bytes};
 use crate::evaluate::source::Location;
 
 /// After this many fetches, the fetcher asks the range's leader to pin a snapshot for all further fetches. Pinning is put off because it
@@ -68,7 +68,7 @@ impl Fetcher {
         Fetcher { fetch, ..self.clone() }
     }
 
-    pub(super) fn node(&self) -> NodeId {
+    pub(super) fn target_node(&self) -> NodeId {
         self.node
     }
 
@@ -77,7 +77,7 @@ impl Fetcher {
     }
 
     pub(super) fn fetched_bytes(&self) -> u64 {
-        self.excerpt.as_ref().map_or(0, |excerpt| excerpt.bytes())
+        self.excerpt.as_ref().map_or(0, |excerpt| excerpt.in_memory_bytes())
     }
 
     pub(super) fn records_mut(&mut self) -> Option<&mut FetchedRecords> {
@@ -86,7 +86,7 @@ impl Fetcher {
 
     /// Returns the records fetched from the range. Returns `Unreachable` if the remote read has not succeeded, or was made for range bounds
     /// other than `span`.
-    pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
+    pub(super) fn records_or_unreachable(&self, span: &Range<Bytes>) -> Location {
         let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);
         self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
     }
@@ -124,8 +124,13 @@ impl Fetcher {
             used - bytes < page_bytes
         };
         let (keys, takes_stubs) =
-            self.keys.iter().take_while(|(key, _)| fits(record_bytes(key, &[]))).cloned().collect();
-        let scans = self.scans.iter().take_while(|scan| fits(record_bytes(&scan.start, &scan.end))).cloned().collect();
+            self.keys.iter().take_while(|(key, _)| fits(fetched_record_memory_bytes(key, &[]))).cloned().collect();
+        let scans = self
+            .scans
+            .iter()
+            .take_while(|scan| fits(fetched_record_memory_bytes(&scan.start, &scan.end)))
+            .cloned()
+            .collect();
         Fetch { keys, takes_stubs, scans, ..self.fetch.clone() }
     }
 

@@ -37,7 +37,7 @@ const PREFETCH_AFTER_ROUNDS: u32 = 5;
 
 /// Limits how much a transaction prefetches when it continues scanning remote ranges. If the transaction has already fetched more than this
 /// in total, that total is the limit instead.
-const SCAN_READ_AHEAD_BYTES: u64 = 256 << 20;
+const SCAN_READ_AHEAD_BYTES_MAX: u64 = 256 << 20;
 
 /// A new scan of a remote range prefetches generously until its transaction has both fetched this many bytes and filled its memory budget.
 /// Later scans prefetch less, to avoid fetching many records twice.
@@ -87,14 +87,14 @@ struct FetchState {
 }
 
 impl FetchState {
-    fn bytes(&self) -> u64 {
+    fn in_memory_bytes(&self) -> u64 {
         self.ranges.values().map(Fetcher::fetched_bytes).sum()
     }
 
     /// Returns a background job that moves the fetched records from memory to a temporary file.
     fn begin_spill(&mut self, scratch: Arc<dyn ScratchStorage>) -> Job<JobDone> {
         mark!(DraftSpills);
-        self.spilled_bytes += self.bytes();
+        self.spilled_bytes += self.in_memory_bytes();
         let filled = self.ranges.iter_mut().filter(|(_, fetcher)| fetcher.fetched_bytes() > 0);
         let layers = Vec::from_iter(
             filled.filter_map(|(range, fetcher)| Some((*range, fetcher.records_mut()?.take_in_memory_layer()))),
@@ -159,7 +159,7 @@ impl Fetches {
         let fetching = self.all.get(&request.name);
         for source in sources {
             if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.unfetched_range()?)) {
-                source.set_location(fetcher.location(source.span()));
+                source.set_location(fetcher.records_or_unreachable(source.span()));
             }
         }
         if is_keys_command(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
@@ -194,8 +194,8 @@ impl Fetches {
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
         // Prefetch in proportion to what the commands last read. Fetched data then grows geometrically, which bounds the total cost of
         // reruns.
-        let bytes = fetching.bytes() + fetching.spilled_bytes;
-        let far = spent.min(bytes.max(SCAN_READ_AHEAD_BYTES));
+        let bytes = fetching.in_memory_bytes() + fetching.spilled_bytes;
+        let far = spent.min(bytes.max(SCAN_READ_AHEAD_BYTES_MAX));
         let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
         let (near, far) = if is_keys_command(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
         let widens = fetching.rounds > PREFETCH_AFTER_ROUNDS;
@@ -236,7 +236,7 @@ impl Fetches {
     }
 
     /// Handles the end of the spill job of evaluation `id`.
-    pub(crate) fn handle_spilled(&mut self, id: Id) {
+    pub(crate) fn handle_spill_done(&mut self, id: Id) {
         let Some((&name, fetching)) = self.all.iter_mut().find(|(_, it)| it.id == id) else { return };
         let result = fetching.spilling.take().unwrap_or_default();
         let Some(layers) = result.get() else {
@@ -259,7 +259,7 @@ impl Fetches {
         let Some(fetching) = self.all.get_mut(&name).filter(|it| it.is_waiting && it.spilling.is_none()) else {
             return;
         };
-        let bytes = fetching.bytes();
+        let bytes = fetching.in_memory_bytes();
         let is_short = fetching.rounds <= INLINE_FETCH_ROUNDS_MAX
             && fetching.cost <= INLINE_FETCH_RESPONSES_MAX * page_bytes
             && self.replies.admits(|| bytes as usize);
@@ -274,14 +274,14 @@ impl Fetches {
         } else {
             for fetcher in fetching.ranges.values_mut() {
                 self.outputs.extend(
-                    fetcher.poll(page_bytes).map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch.into())),
+                    fetcher.poll(page_bytes).map(|fetch| EvaluationOutput::Fetch(fetcher.target_node(), fetch.into())),
                 );
             }
         }
     }
 
     /// The ranges that an evaluation fetches from.
-    pub(crate) fn ranges(&self, name: TransactionName) -> impl Iterator<Item = RangeId> {
+    pub(crate) fn source_ranges_of(&self, name: TransactionName) -> impl Iterator<Item = RangeId> {
         self.all.get(&name).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
     }
 
@@ -290,12 +290,13 @@ impl Fetches {
         let Some(fetching) = self.all.remove(&name) else { return };
         self.ended.retain(|(ended, _)| *ended != name);
         for fetcher in fetching.ranges.values() {
-            self.outputs
-                .extend(fetcher.snapshot_pin_message(false).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
+            self.outputs.extend(
+                fetcher.snapshot_pin_message(false).map(|pin| EvaluationOutput::Pin(fetcher.target_node(), pin)),
+            );
         }
         // Freeing millions of records, or a file, would stall the event loop.
         if fetching.spill.is_some()
-            || fetching.bytes() > INLINE_FETCH_RESPONSES_MAX * fetch_response_bytes_max(&self.limits)
+            || fetching.in_memory_bytes() > INLINE_FETCH_RESPONSES_MAX * fetch_response_bytes_max(&self.limits)
         {
             self.outputs.push_back(EvaluationOutput::Job(new_dispatcher_job(move || {
                 drop(fetching);
@@ -313,9 +314,10 @@ impl Fetches {
         self.ticks_at = now + self.limits.election_timeout / LEADER_SILENCE_TICKS_MAX;
         for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
             let again = fetcher.tick(cache.leader(*range), fetch_response_bytes_max(&self.limits));
-            self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch.into())));
-            self.outputs
-                .extend(fetcher.snapshot_pin_message(true).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
+            self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.target_node(), fetch.into())));
+            self.outputs.extend(
+                fetcher.snapshot_pin_message(true).map(|pin| EvaluationOutput::Pin(fetcher.target_node(), pin)),
+            );
         }
         Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance_round(name));
     }
@@ -346,17 +348,17 @@ impl Fetches {
     }
 }
 
-fn only_command(batch: &Batch) -> Option<&Command> {
+fn as_single_command(batch: &Batch) -> Option<&Command> {
     if let [Item { work: Work::One(command), .. }] = &batch.items[..] { Some(command) } else { None }
 }
 
 /// Whether the request is a single KEYS command. KEYS always scans to the end, so its remote reads prefetch without limit.
 fn is_keys_command(batch: &Batch) -> bool {
-    only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
+    as_single_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
 }
 
 fn fetch_purpose(batch: &Batch) -> Option<Purpose> {
-    let command = only_command(batch)?;
+    let command = as_single_command(batch)?;
     match command.spec.id {
         CommandId::Keys => command.args.get(1).cloned().map(Purpose::Names),
         CommandId::Scan | CommandId::RandomKey => Some(Purpose::Names(Bytes::from_static(b"*"))),

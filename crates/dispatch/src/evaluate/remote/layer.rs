@@ -9,7 +9,7 @@ use dstore_kv::{Direction, Visitor};
 use dstore_transaction::messages::fetch::Stub;
 use prost::Message as _;
 
-use crate::evaluate::misses::record_bytes;
+use crate::evaluate::misses::fetched_record_memory_bytes;
 
 /// A sorted set of fetched records. It tells records that are absent from records that are not fetched yet.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ struct StoredRecord {
     value: Option<Bytes>,
 }
 
-pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
+pub(super) fn is_value_stub(key: &[u8], record: Option<&Bytes>) -> bool {
     record.is_some_and(|record| Stub::decode(key, record).is_some())
 }
 
@@ -59,14 +59,14 @@ impl RecordLayer {
     }
 
     pub(super) fn insert(&mut self, key: &Bytes, value: Option<&Bytes>) {
-        self.bytes += record_bytes(key, value.map_or(&[], |value| value));
-        if !is_stub(key, value) || !self.records.contains_key(key) {
+        self.bytes += fetched_record_memory_bytes(key, value.map_or(&[], |value| value));
+        if !is_value_stub(key, value) || !self.records.contains_key(key) {
             self.records.insert(key.clone(), value.cloned());
         }
     }
 
     pub(super) fn add_fetched_span(&mut self, mut start: Bytes, mut end: Bytes) {
-        self.bytes += record_bytes(&start, &end);
+        self.bytes += fetched_record_memory_bytes(&start, &end);
         while let Some((from, to)) = self.last_span_at_or_before(&end).filter(|(_, to)| **to >= start) {
             let from = from.clone();
             end = end.max(to.clone());
@@ -82,13 +82,13 @@ impl RecordLayer {
     }
 
     /// The completely fetched span that contains `key` or ends at it.
-    pub(super) fn span_at(&self, key: &[u8]) -> Option<Range<&[u8]>> {
+    pub(super) fn fetched_span_at(&self, key: &[u8]) -> Option<Range<&[u8]>> {
         self.last_span_at_or_before(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
     }
 
     /// Looks up a record: `None` if it is not fetched, `Some(None)` if it is absent.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.records.get(key).cloned().or_else(|| self.span_at(key).filter(|span| key < span.end).map(|_| None))
+        self.records.get(key).cloned().or_else(|| self.fetched_span_at(key).filter(|span| key < span.end).map(|_| None))
     }
 
     /// Scans the span up to the first part that is not fetched yet. Unless `visit` stops the scan, returns the remainder, which may be
@@ -102,10 +102,10 @@ impl RecordLayer {
         let within = |start: &[u8], end: &[u8]| self.records.range::<[u8], _>((Included(start), Excluded(end)));
         let visit = |(key, value): (&Bytes, &Option<Bytes>)| value.iter().try_for_each(|value| visit(key, value));
         if direction == Direction::Forward {
-            let edge = self.span_at(start).map_or(start, |known| known.end.min(end));
+            let edge = self.fetched_span_at(start).map_or(start, |known| known.end.min(end));
             within(start, edge).try_for_each(visit).map_continue(|()| edge..end)
         } else {
-            let edge = self.span_at(end).map_or(end, |known| known.start.max(start));
+            let edge = self.fetched_span_at(end).map_or(end, |known| known.start.max(start));
             within(edge, end).rev().try_for_each(visit).map_continue(|()| start..edge)
         }
     }
@@ -146,9 +146,11 @@ impl RecordLayer {
 
     /// Yields the key and memory size of each record, and then the start key and memory size of each fully fetched span.
     fn entry_sizes(&self) -> impl Iterator<Item = (&Bytes, u64)> {
-        let records =
-            self.records.iter().map(|(key, value)| (key, record_bytes(key, value.as_deref().unwrap_or_default())));
-        records.chain(self.known.iter().map(|(start, end)| (start, record_bytes(start, end))))
+        let records = self
+            .records
+            .iter()
+            .map(|(key, value)| (key, fetched_record_memory_bytes(key, value.as_deref().unwrap_or_default())));
+        records.chain(self.known.iter().map(|(start, end)| (start, fetched_record_memory_bytes(start, end))))
     }
 
     pub(super) fn encode(self) -> Vec<u8> {

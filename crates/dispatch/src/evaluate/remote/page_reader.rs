@@ -10,12 +10,12 @@ use dstore_storage::layout::key;
 use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, SHARD_REQUEST_PREFIX, Scan, State, Stub, Value};
 use prost::Message as _;
 
-use crate::evaluate::misses::record_bytes;
+use crate::evaluate::misses::fetched_record_memory_bytes;
 use crate::search::shard_executor::ShardExecutor;
 use dstore_range::eval::ReadBarrier;
 
 /// A value up to this size is sent even if only its length is needed. It costs about as much as its key.
-const TINY_VALUE_BYTES_MAX: usize = 32;
+const ALWAYS_SENT_VALUE_BYTES_MAX: usize = 32;
 
 /// A remote read for a script includes string values up to this size, even if only their length was requested. This saves a round trip if
 /// the script then reads the value.
@@ -42,14 +42,15 @@ pub(super) fn read_keys_and_scans(
         if let Some(key) = keys.next() {
             let mut record = match shard_executor.filter(|_| key.starts_with(&SHARD_REQUEST_PREFIX)) {
                 Some(shard_executor) => {
-                    Some(reader.answer_shard_request(shard_executor, key.slice(SHARD_REQUEST_PREFIX.len()..), view)?)
+                    Some(reader.answer_shard_search(shard_executor, key.slice(SHARD_REQUEST_PREFIX.len()..), view)?)
                 }
                 None => view.get(key)?,
             };
             if fetch.takes_stubs.get(reader.page.values.len()) == Some(&true) {
-                record = record.map(|record| reader.stub_of(key, &record, fetch.is_for_script).unwrap_or(record));
+                record =
+                    record.map(|record| reader.value_stub_for(key, &record, fetch.is_for_script).unwrap_or(record));
             }
-            reader.cost += record_bytes(key, record.as_deref().unwrap_or_default());
+            reader.cost += fetched_record_memory_bytes(key, record.as_deref().unwrap_or_default());
             reader.page.values.push(Value { record, is_locked: locked.has(key) });
         } else if let Some(scan) = scans.next() {
             reader.scan(scan.clone(), view)?;
@@ -74,7 +75,7 @@ impl PageReader<'_> {
     }
 
     /// Answers a search's shard request. Also adds the top-k documents while the response has room, which saves a round trip.
-    fn answer_shard_request(
+    fn answer_shard_search(
         &mut self,
         shard_executor: &ShardExecutor,
         shard_request: Bytes,
@@ -93,9 +94,9 @@ impl PageReader<'_> {
             let head = key::encode(0, name);
             let Some(record) = view.get(&head)? else { continue };
             self.add_record(&head, &record, false);
-            if let Some(end) = seek_target(&head, &record, Direction::Forward) {
+            if let Some(end) = seek_key_past_subrecords(&head, &record, Direction::Forward) {
                 let mut records = Scan { start: key_successor(&head), end, bytes: u64::MAX, ..Scan::default() };
-                self.scan_until_seek(&mut records, PREFETCHED_FIELD_BYTES_MAX, view)?;
+                self.scan_until_seek_needed(&mut records, PREFETCHED_FIELD_BYTES_MAX, view)?;
             }
         }
         Ok(answer.encode_to_vec().into())
@@ -104,7 +105,7 @@ impl PageReader<'_> {
     fn scan(&mut self, mut rest: Scan, view: &dyn View) -> Result<(), ViewError> {
         let is_left = |rest: &Scan| rest.start < rest.end && rest.bytes > 0;
         while is_left(&rest) && self.has_room() {
-            self.scan_until_seek(&mut rest, usize::MAX, view)?;
+            self.scan_until_seek_needed(&mut rest, usize::MAX, view)?;
         }
         self.page.scans += 1;
         self.page.rest = Some(rest).filter(is_left);
@@ -113,7 +114,12 @@ impl PageReader<'_> {
 
     /// Adds scanned records to the response until the scan can skip the elements of a large value, and moves `rest` past those elements. A
     /// forward scan also stops before any value larger than `value_bytes_max`.
-    fn scan_until_seek(&mut self, rest: &mut Scan, value_bytes_max: usize, view: &dyn View) -> Result<(), ViewError> {
+    fn scan_until_seek_needed(
+        &mut self,
+        rest: &mut Scan,
+        value_bytes_max: usize,
+        view: &dyn View,
+    ) -> Result<(), ViewError> {
         let Scan { start, end, is_backward, leaps, .. } = rest.clone();
         let direction = if is_backward { Direction::Backward } else { Direction::Forward };
         let mut edge = if is_backward { start.clone() } else { end.clone() };
@@ -124,14 +130,14 @@ impl PageReader<'_> {
                 return ControlFlow::Break(());
             }
             rest.bytes = rest.bytes.saturating_sub(self.add_record(key, value, rest.takes_stubs));
-            landing = leaps.then(|| seek_target(key, value, direction)).flatten();
+            landing = leaps.then(|| seek_key_past_subrecords(key, value, direction)).flatten();
             if landing.is_none() && rest.bytes > 0 && self.has_room() {
                 return ControlFlow::Continue(());
             }
             edge = if is_backward { Bytes::copy_from_slice(key) } else { key_successor(key) };
             ControlFlow::Break(())
         })?;
-        self.cost += record_bytes(&start, &end);
+        self.cost += fetched_record_memory_bytes(&start, &end);
         let next = landing.unwrap_or_else(|| edge.clone());
         // The requester needs only key names, so report the skipped elements as fetched too.
         let edge = if self.pattern.is_some() { next.clone() } else { edge };
@@ -148,12 +154,12 @@ impl PageReader<'_> {
     }
 
     /// The stub (header and value length) of a main record; none if the value should be sent whole.
-    fn stub_of(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
+    fn value_stub_for(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
         let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
         let (head, value) = record.split_at(decoded.encoded_len());
         let is_long = match is_for_script {
             true => decoded.kind == Kind::String && value.len() > PREFETCHED_STRING_BYTES_MAX,
-            false => value.len() > TINY_VALUE_BYTES_MAX,
+            false => value.len() > ALWAYS_SENT_VALUE_BYTES_MAX,
         };
         (is_long && value.len() <= Stub::VALUE_BYTES_MAX).then(|| {
             self.cost += value.len() as u64 / 8;
@@ -168,16 +174,16 @@ impl PageReader<'_> {
         {
             self.cost += ((pattern.len() * name.key.len() + value.len()) / 8) as u64;
             if !name.sub.is_empty() || (pattern != b"*" && !glob_matches(pattern, &name.key)) {
-                self.cost += record_bytes(&[], &[]);
+                self.cost += fetched_record_memory_bytes(&[], &[]);
                 return 0;
             }
             value = Head::decode(value).map_or(value, |head| &value[..head.encoded_len()]);
         }
-        let stub = takes_stub.then(|| self.stub_of(key, value, false)).flatten();
+        let stub = takes_stub.then(|| self.value_stub_for(key, value, false)).flatten();
         let value = stub.as_deref().unwrap_or(value);
         self.page.records.extend([key, value].map(Bytes::copy_from_slice));
-        self.cost += record_bytes(key, value);
-        record_bytes(key, value)
+        self.cost += fetched_record_memory_bytes(key, value);
+        fetched_record_memory_bytes(key, value)
     }
 }
 
@@ -188,7 +194,7 @@ fn key_successor(key: &[u8]) -> Bytes {
 
 /// Returns where a scan should seek to skip the separately stored elements of a large value. Returns `None` if there is nothing to skip at
 /// this record.
-fn seek_target(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
+fn seek_key_past_subrecords(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
     let head = key::head(key).ok()?;
     let is_sub = head.len() < key.len();
     match direction {

@@ -19,14 +19,14 @@ use super::layer::RecordLayer;
 const BLOCK_BYTES: u64 = 8 << 10;
 
 /// The cache of decoded blocks is emptied at this size.
-const CACHE_BYTES_MAX: u64 = 4 << 20;
+const BLOCK_CACHE_BYTES_MAX: u64 = 4 << 20;
 
 /// The size limit of the spill file: more than any write or script may read.
 const FILE_BYTES_MAX: u64 = 16 << 30;
 
 /// The size limit of the in-memory block index: enough for some 40 million small records, which is more than any write
 /// or script may read.
-const INDEX_BYTES_MAX: usize = 128 << 20;
+const BLOCK_INDEX_BYTES_MAX: usize = 128 << 20;
 
 /// A handle to an evaluation's temporary file and its block cache. Clones share the file.
 #[derive(Clone, Default)]
@@ -74,7 +74,9 @@ impl SpillFileHandle {
             let fingerprints: Box<[u16]> = block.keys().map(|key| fingerprint(key)).collect();
             let (has_spans, stored) = (block.bounding_span().is_some(), block.encode());
             spill.index_bytes += size_of::<BlockHandle>() + start.len() + size_of_val(&*fingerprints);
-            if spill.file.file_bytes() + stored.len() as u64 > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
+            if spill.file.file_bytes() + stored.len() as u64 > FILE_BYTES_MAX
+                || spill.index_bytes > BLOCK_INDEX_BYTES_MAX
+            {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             blocks.push(BlockHandle { start, address: spill.file.write(&stored, scratch)?, has_spans, fingerprints });
@@ -93,7 +95,7 @@ impl SpillFileHandle {
         let spill = &mut *self.lock();
         if let Some(layer) = spill.cache.get(&block.address) {
             return Ok(layer.clone());
-        } else if spill.cache_bytes >= CACHE_BYTES_MAX {
+        } else if spill.cache_bytes >= BLOCK_CACHE_BYTES_MAX {
             (spill.cache, spill.cache_bytes) = Default::default();
         }
         let layer = spill.file.read(block.address, RecordLayer::decode)?;
@@ -122,7 +124,9 @@ impl SpilledLayer {
     /// known to be absent.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         match self.block_at(key, Direction::Forward) {
-            Some(block) if self.may_have_span_at(block, key) || block.fingerprints.contains(&fingerprint(key)) => {
+            Some(block)
+                if self.may_have_fetched_span_at(block, key) || block.fingerprints.contains(&fingerprint(key)) =>
+            {
                 Ok(self.spill.read(block)?.get(key))
             }
             _ => Ok(None),
@@ -135,7 +139,7 @@ impl SpilledLayer {
         key: &[u8],
         direction: Direction,
     ) -> Result<Option<Arc<RecordLayer>>, ViewError> {
-        let block = self.block_at(key, direction).filter(|block| self.may_have_span_at(block, key));
+        let block = self.block_at(key, direction).filter(|block| self.may_have_fetched_span_at(block, key));
         block.map(|block| self.spill.read(block)).transpose()
     }
 
@@ -145,7 +149,7 @@ impl SpilledLayer {
         self.blocks[..self.blocks.partition_point(is_before)].last()
     }
 
-    fn may_have_span_at(&self, block: &BlockHandle, key: &[u8]) -> bool {
+    fn may_have_fetched_span_at(&self, block: &BlockHandle, key: &[u8]) -> bool {
         block.has_spans && (&self.bounding_span.start[..]..=&self.bounding_span.end[..]).contains(&key)
     }
 }

@@ -128,7 +128,7 @@ impl<'a, 'e> Batch<'a, 'e> {
                 Entry::Incomplete => false,
             };
             if !is_added {
-                builder.add_oversized(&key);
+                builder.add_oversized_document(&key);
             }
         }
         Ok(builder.finish(self.bytes as usize, written))

@@ -124,7 +124,7 @@ impl Comparison {
         if let Some(stored) = self.manifest.segments.pop() {
             for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
                 reader.conclude(segment.mark_keys_deleted(journaled.iter().map(Vec::as_slice), reader))?;
-                let oversized = reader.conclude(segment.oversized_keys(reader))?;
+                let oversized = reader.conclude(segment.keys_of_oversized_documents(reader))?;
                 reader.conclude(segment.mark_keys_deleted(oversized.iter().map(Vec::as_slice), reader))?;
                 self.oversized.extend(oversized);
                 self.balance = self.balance.wrapping_add(reader.conclude(segment.live_rows_checksum(reader))?);

@@ -252,7 +252,7 @@ mod tests {
         report(&slow, &mut fast, 0, 0);
         fast.monotonic_ms += 20;
         report(&fast, &mut slow, 1000, 0);
-        assert!(!slow.clocks.verdict_for_few(slow.at(1000).mono, &VOTERS, NodeId(1), true).is_unchecked());
+        assert!(!slow.clocks.verdict_for_few(slow.at(1000).mono, &VOTERS, NodeId(1), true).awaits_peer_comparison());
     }
 
     #[test]

@@ -217,7 +217,9 @@ impl Health {
             let voters = replica.members.voters();
             let verdict = match &for_few {
                 // The stamps of the system range reach no key.
-                Some(few) if voters.len() < 3 && !(few.is_unchecked() && replica.id == SYSTEM_RANGE) => few.clone(),
+                Some(few) if voters.len() < 3 && !(few.awaits_peer_comparison() && replica.id == SYSTEM_RANGE) => {
+                    few.clone()
+                }
                 _ => {
                     if !verdicts.contains_key(voters) {
                         verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
@@ -244,9 +246,13 @@ impl Health {
         // A node that decides alone on the members must come up in the end, so that the others can be removed if they are lost.
         let may_wait = core.voters() != [me] || waited < CLOCK_WAIT_MAX;
         let verdict = self.clocks.verdict_for_few(now, &judges, me, may_wait);
-        let waits =
-            |replica: ReplicaStatus<'_>| replica.verdict.is_unchecked() && replica.leads && replica.serving.is_none();
-        if verdict.is_unchecked() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.statuses().any(waits)
+        let waits = |replica: ReplicaStatus<'_>| {
+            replica.verdict.awaits_peer_comparison() && replica.leads && replica.serving.is_none()
+        };
+        if verdict.awaits_peer_comparison()
+            && waited >= REPORT_INTERVAL
+            && !self.has_told_of_wait
+            && ranges.statuses().any(waits)
         {
             self.has_told_of_wait = true;
             tracing::warn!(

@@ -70,7 +70,7 @@ fn by_snapshot(cluster: &mut Cluster, work: impl FnOnce(&mut Cluster)) {
     let before = cluster.machines[&3].snapshots_received;
     cluster.machine(3).away = true;
     work(cluster);
-    for _ in 0..=dstore_node::RETAINED_FLUSHES_MAX + 1 {
+    for _ in 0..=dstore_node::LOG_RETENTION_FLUSHES_MAX + 1 {
         run(cluster, 1, "INCR a");
         cluster.flush();
     }

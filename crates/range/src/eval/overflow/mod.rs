@@ -117,7 +117,7 @@ impl SpillingMemoryBudget {
     }
 
     /// Reads the spilled records back into `changes`. Returns false, and adds nothing, if they exceed `bytes_max`.
-    pub(super) fn read_back_into(&self, changes: &mut Changes, bytes_max: usize) -> Result<bool, ViewError> {
+    pub(super) fn load_spilled_records_into(&self, changes: &mut Changes, bytes_max: usize) -> Result<bool, ViewError> {
         let runs = self
             .referenced_prefixes(changes)
             .iter()
@@ -234,7 +234,7 @@ impl Overflow for SpillingMemoryBudget {
         let generation = generations.entry(number).or_insert_with(new);
         assert_eq!(generation.prefix, prefix, "two keys have the generation {number}");
         let runs = Rc::make_mut(&mut generation.runs);
-        let mut run = runs.pop_if(|run| run.check_appendable(&first.key)).unwrap_or_default();
+        let mut run = runs.pop_if(|run| run.check_appendable_or_close(&first.key)).unwrap_or_default();
         run.append(records, self.block_max, &self.file);
         runs.push(run);
     }

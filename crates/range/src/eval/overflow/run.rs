@@ -57,7 +57,7 @@ impl SortedRun {
 
     /// Returns whether `key` can be appended: the run must be open, and `key` must sort after its last key. A key that is out of order
     /// closes the run to further appends.
-    pub(super) fn check_appendable(&mut self, key: &[u8]) -> bool {
+    pub(super) fn check_appendable_or_close(&mut self, key: &[u8]) -> bool {
         if *key <= self.last_key[..] {
             self.last_key = Vec::new();
         }

@@ -29,7 +29,7 @@ const CANDIDATE_POOL_BYTES_MAX: usize = 8 << 20;
 const CANDIDATE_POOL_BYTES_MIN: usize = 64 << 10;
 
 /// The estimated memory of a candidate with a key of typical length.
-const CANDIDATE_BYTES: usize = 128;
+const CANDIDATE_MEMORY_BYTES: usize = 128;
 
 /// The minimum number of candidates that a scan collects, so that a small range is not rescanned for each evicted key.
 const CANDIDATES_PER_SCAN_MIN: u64 = 16;
@@ -42,18 +42,18 @@ const VOLATILE_TTL_RESCAN_SLOWDOWN: u64 = 2;
 const RESCAN_LOW_WATERMARK_DIVISOR: usize = 4;
 
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
-const RESAMPLE_AT_KEY_CHURN_ONE_IN: u64 = 4;
+const RESAMPLE_KEY_CHURN_DIVISOR: u64 = 4;
 
 /// The minimum time before a sample of keys is replaced because of its age. After a slow scan, the sample lasts longer:
-/// `SAMPLE_LIFETIME_IN_SCAN_TIMES` times the scan's duration.
+/// `SAMPLE_TTL_TO_SCAN_TIME_RATIO` times the scan's duration.
 const SAMPLE_LIFETIME_MIN: Duration = Duration::from_secs(2);
-const SAMPLE_LIFETIME_IN_SCAN_TIMES: u32 = 50;
+const SAMPLE_TTL_TO_SCAN_TIME_RATIO: u32 = 50;
 
 /// The minimum pause before the next scan, if no candidate of the last scan was evicted.
 const RESCAN_DELAY_MIN: Duration = Duration::from_millis(10);
 
 /// A scan walks the expiry index instead of all keys if fewer than 1/N of the keys have an expiry.
-const SPARSE_TTL_KEYS_ONE_IN: u64 = 8;
+const SPARSE_TTL_KEYS_DIVISOR: u64 = 8;
 
 /// The ranks in the sorted sample at which the buckets of the eviction score histogram begin. Buckets are finest at the
 /// lowest scores, which are evicted first.
@@ -176,7 +176,7 @@ impl Evictor {
 
     /// Forgets the evicted collections whose garbage collection was due by `now`. Call this after the expiry sweep has deleted their
     /// members.
-    pub(super) fn record_sweep(&mut self, now: Time) {
+    pub(super) fn record_expiry_sweep(&mut self, now: Time) {
         self.orphans.retain(|(_, due)| now < *due);
     }
 
@@ -186,7 +186,7 @@ impl Evictor {
     }
 
     /// Whether no key can be evicted, and pending garbage collection will not make room either.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(super) fn has_nothing_to_free(&self) -> bool {
         self.evictable_key_count() == 0 && self.orphans.is_empty()
     }
 
@@ -228,7 +228,7 @@ impl Evictor {
     /// A histogram of the range's bytes by eviction score, estimated from the sample.
     fn score_histogram(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
-        let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.is_exhausted() };
+        let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.has_nothing_to_free() };
         let Some(CompletedSample { sample, passed_score, .. }) =
             self.sampled.as_ref().filter(|_| self.evictable_key_count() > 0)
         else {
@@ -264,16 +264,16 @@ impl Evictor {
 
     /// Whether the range needs more eviction candidates than fit into its memory budget. Its first full scan then takes long.
     pub(super) fn exceeds_candidate_budget(&self, context: &Context<'_, impl Engine>) -> bool {
-        self.candidates_wanted(context) > (candidates_bytes_max(context) / CANDIDATE_BYTES) as u64
+        self.candidates_wanted(context) > (candidate_list_bytes_max(context) / CANDIDATE_MEMORY_BYTES) as u64
     }
 
-    fn sampling_factor(&self) -> u64 {
+    fn rescan_slowdown_factor(&self) -> u64 {
         if self.quota.policy == Policy::VolatileTtl { VOLATILE_TTL_RESCAN_SLOWDOWN } else { 1 }
     }
 
     fn candidates_wanted(&self, context: &Context<'_, impl Engine>) -> u64 {
         let seen = self.evictable_key_count().min(self.usage.applied_keys);
-        (self.sampling_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
+        (self.rescan_slowdown_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
             .max(CANDIDATES_PER_SCAN_MIN)
     }
 
@@ -281,7 +281,7 @@ impl Evictor {
     fn is_sample_stale(&self, context: &Context<'_, impl Engine>) -> bool {
         let Some(CompletedSample { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
-        let changes_max = self.sampling_factor() * began.keys / RESAMPLE_AT_KEY_CHURN_ONE_IN;
+        let changes_max = self.rescan_slowdown_factor() * began.keys / RESAMPLE_KEY_CHURN_DIVISOR;
         let has_changed = (self.evictable_key_count() + evicted).abs_diff(began.keys) > changes_max;
         let is_old = context.now.mono >= *fresh_until && !self.exceeds_candidate_budget(context);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
@@ -305,7 +305,7 @@ impl Evictor {
         // Wait until a burst of writes is applied. An earlier scan would see only the old keys, and pick even hot ones for eviction.
         let keys = self.awaited_keys.map_or(self.usage.keys, |awaited| awaited.min(self.usage.keys));
         self.awaited_keys =
-            (is_due && self.usage.applied_keys < keys - keys / RESAMPLE_AT_KEY_CHURN_ONE_IN).then_some(keys);
+            (is_due && self.usage.applied_keys < keys - keys / RESAMPLE_KEY_CHURN_DIVISOR).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
             self.start_candidate_scan(is_low, context);
         }
@@ -332,10 +332,10 @@ impl Evictor {
             Lap::new(
                 self.quota.databases,
                 ranking,
-                self.evictable_key_count() < self.usage.keys / SPARSE_TTL_KEYS_ONE_IN,
+                self.evictable_key_count() < self.usage.keys / SPARSE_TTL_KEYS_DIVISOR,
             )
         });
-        let bytes_max = candidates_bytes_max(context);
+        let bytes_max = candidate_list_bytes_max(context);
         let limits = SamplingLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
         let (state, token, wanted) = (context.replica.state(), context.scheduler.next_token(), Arc::new(()));
         let (data, owner, is_wanted) =
@@ -370,7 +370,7 @@ impl Evictor {
         (self.candidates, self.passed, self.ranking) = (found, 0, Some(lap.sample.ranking));
         self.pauses_until = now + RESCAN_DELAY_MIN.max(now.since(began.at));
         if lap.is_complete() {
-            let fresh_until = now + SAMPLE_LIFETIME_MIN.max(SAMPLE_LIFETIME_IN_SCAN_TIMES * now.since(began.at));
+            let fresh_until = now + SAMPLE_LIFETIME_MIN.max(SAMPLE_TTL_TO_SCAN_TIME_RATIO * now.since(began.at));
             let (sample, passed_score) = (lap.sample, is_whole.then_some(0));
             self.sampled = Some(CompletedSample { sample, began, fresh_until, evicted: 0, passed_score });
         } else {
@@ -380,12 +380,12 @@ impl Evictor {
     }
 }
 
-fn candidates_bytes_max(context: &Context<'_, impl Engine>) -> usize {
+fn candidate_list_bytes_max(context: &Context<'_, impl Engine>) -> usize {
     let settings = context.executor.settings();
     let quotas = settings.state.shared.quotas().filter(Quota::evicts).count().max(1);
     // A node with a small cache also spends less memory on eviction candidates.
     let all = CANDIDATE_POOL_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
-    (all / context.executor.pool().log_cache.share_count() / quotas)
+    (all / context.executor.node_resources().log_cache.share_count() / quotas)
         .max(CANDIDATE_POOL_BYTES_MIN.min(all))
-        .max(CANDIDATE_BYTES)
+        .max(CANDIDATE_MEMORY_BYTES)
 }

@@ -26,7 +26,7 @@ use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, unlimited_meter};
 use crate::executor::Executor;
 use crate::executor::prefetch::PrefetchState;
-use crate::format::level::BACKUP_RECORDS;
+use crate::format::level::BACKUP_RECORDS_LEVEL;
 use crate::job::Token;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
@@ -70,15 +70,15 @@ pub fn may_grow_databases(batch: &Batch, databases: DatabaseSet) -> bool {
 
 impl Eviction {
     /// Notes that an expiry sweep has run. `has_more` is true if it has left due records for the next sweep.
-    pub(super) fn record_sweep(&mut self, now: Time, has_more: bool) {
-        self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.record_sweep(now));
+    pub(super) fn record_expiry_sweep(&mut self, now: Time, has_more: bool) {
+        self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.record_expiry_sweep(now));
     }
 
     pub(super) fn set_suspended(&mut self, is_held: bool) {
         self.is_held = is_held;
     }
 
-    pub(super) fn prefetch_ended(&mut self, token: Token) {
+    pub(super) fn mark_prefetch_finished(&mut self, token: Token) {
         self.prefetches.mark_finished(token);
     }
 
@@ -95,8 +95,8 @@ impl Eviction {
     }
 
     /// The databases of each quota that has nothing left to evict.
-    pub(super) fn exhausted_databases(&self) -> impl Iterator<Item = DatabaseSet> {
-        self.evictors.iter().filter(|evictor| evictor.is_exhausted()).map(|evictor| evictor.quota.databases)
+    pub(super) fn databases_unable_to_evict(&self) -> impl Iterator<Item = DatabaseSet> {
+        self.evictors.iter().filter(|evictor| evictor.has_nothing_to_free()).map(|evictor| evictor.quota.databases)
     }
 
     /// Sets this range's share of the bytes that the cluster must evict for `quota`.
@@ -154,7 +154,7 @@ impl Eviction {
                 evictor.maybe_scan_candidates(bytes > 0, is_near, context);
             }
             if excess > 0
-                && !evictor.is_exhausted()
+                && !evictor.has_nothing_to_free()
                 && quota
                     .excess(&unsplit::cluster_data_size(self, proposals, context.replica, context.executor).bytes, 0)
                     > 0
@@ -178,7 +178,7 @@ impl Eviction {
         let (settings, now_ms) =
             (context.executor.settings().clone(), context.replica.corrected_wall_clock_ms(context.now));
         let candidates =
-            candidates_for_step(left, settings.limits.entry_bytes_max / LOG_ENTRY_BYTES_PER_KEY_BYTE, bytes);
+            candidates_to_evict_now(left, settings.limits.entry_bytes_max / LOG_ENTRY_BYTES_PER_KEY_BYTE, bytes);
         let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key) && !planted!(context.replica, EvictLocked);
         let wanted = Wanted { candidates, ranking, spares_used, is_locked: &is_locked, bytes };
         let (mode, io) = (proposals.next_evaluation_mode(context.now, context.replica), self.prefetches.next_io_mode());
@@ -192,15 +192,15 @@ impl Eviction {
             Ok((Some(has_changed), mut done)) => {
                 if has_changed {
                     mark!(KeysEvicted);
-                    if settings.state.features.has_commands_of(BACKUP_RECORDS) {
-                        proposals.mark_evictions(context.now, first_op, context.replica);
+                    if settings.state.features.has_commands_of(BACKUP_RECORDS_LEVEL) {
+                        proposals.mark_ops_as_evictions(context.now, first_op, context.replica);
                     }
                 } else {
                     done.keys.clear();
                 }
                 self.prefetches.reset_attempts();
                 self.evictors[place].record_evicted(context.now.mono, &done);
-                context.executor.pool().removed_key_counts().count_evicted(&done.keys);
+                context.executor.node_resources().removed_key_counts().count_evicted(&done.keys);
             }
             // The current log entry is full. Retry in the next event loop iteration, with a new entry.
             Ok((None, _)) => {}
@@ -242,7 +242,7 @@ impl Leader {
     #[inline]
     pub(crate) fn must_throttle(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let shared = &executor.settings().state.shared;
-        self.index_lags_for(batch)
+        self.batch_writes_lagging_index(batch)
             || shared.has_limit()
                 && may_grow_databases(
                     batch,
@@ -266,7 +266,7 @@ impl Leader {
 }
 
 /// Returns the leading eviction candidates whose deletions fit into one log entry. Always returns at least one candidate.
-fn candidates_for_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
+fn candidates_to_evict_now(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
     // Usually only a few keys must be evicted, so avoid summing the key lengths of a thousand candidates.
     let keys_max = EVICTED_KEYS_PER_STEP_MAX.min(64 + (bytes_wanted / 32) as usize);
     let mut bytes = 0;

@@ -142,7 +142,7 @@ impl SplitMergeDriver {
             "range {}: a merge is declined, since a node lags or work on the keys does not end",
             context.replica.id()
         );
-        self.log_plan_abort(plan, proposals, context)
+        self.log_split_or_merge_abort(plan, proposals, context)
     }
 
     /// Advances a merge in the left range, by absorbing the right range once that is ready. Aborts if one of this range's nodes lacks the
@@ -212,7 +212,7 @@ impl SplitMergeDriver {
             dstore_storage::Reader::get(context.replica.state().engine(), &AppliedState::key(id))?.as_deref(),
         )?;
         let above = if planted!(context.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
-        proposals.open_entry_after(context.now, above, context.replica);
+        proposals.begin_entry_after_timestamp(context.now, above, context.replica);
         let feeds = LocalFeeds { view: &context.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
         let first = proposals.reserve_versions(context.now, feeds + 1, context.replica);
         let view = proposals.view(IoMode::Blocking, context.replica);

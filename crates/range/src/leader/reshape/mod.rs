@@ -89,7 +89,7 @@ impl SplitMergeDriver {
                 Some(SplitMergeJob::Cleanup(RecordMover::for_expiry_index_trim(replica.id(), shape.span.end.clone())))
             }
             Some(SplitMergePhase::Sharded(()) | SplitMergePhase::Absorbed(_)) => shape
-                .inherited_records_source()
+                .inherited_records_range_id()
                 .map(|annex| SplitMergeJob::Cleanup(RecordMover::for_inherited_records(replica.id(), annex))),
             Some(SplitMergePhase::Sealed(_)) => {
                 Some(SplitMergeJob::Seal(MergeFreeze::Sealed(now, replica.state().applied().position)))
@@ -105,7 +105,7 @@ impl SplitMergeDriver {
     }
 
     #[inline]
-    pub(super) fn is_busy(&self) -> bool {
+    pub(super) fn is_splitting_or_merging(&self) -> bool {
         self.job.is_some()
     }
 
@@ -129,7 +129,7 @@ impl SplitMergeDriver {
         }
     }
 
-    pub(super) fn prefetch_ended(&mut self, token: Token) {
+    pub(super) fn handle_prefetch_finished(&mut self, token: Token) {
         self.prefetches.mark_finished(token);
     }
 
@@ -151,7 +151,7 @@ impl SplitMergeDriver {
         if plan.is_cancelled && self.may_abort_plan(plan.number, context) {
             tracing::info!("range {}: its split or merge is cancelled", context.replica.id());
             context.replica.state_mut().end_split_tracking();
-            self.job = self.log_plan_abort(plan.number, proposals, context);
+            self.job = self.log_split_or_merge_abort(plan.number, proposals, context);
             return Ok(true);
         }
         match (plan.kind(), context.replica.id().0 == plan.left) {
@@ -178,7 +178,7 @@ impl SplitMergeDriver {
 
     /// Aborts a split or merge, and returns the driver's next state. Logs a range descriptor with the same key span and with `plan` as its
     /// generation, which tells later leaders not to run that plan again.
-    fn log_plan_abort(
+    fn log_split_or_merge_abort(
         &mut self,
         plan: u64,
         proposals: &mut Proposals,
@@ -194,7 +194,7 @@ impl SplitMergeDriver {
     }
 
     fn may_step(&self, proposals: &Proposals, context: &Context<'_, impl Engine>) -> bool {
-        context.replica.is_leader_in_term(proposals.term())
+        context.replica.can_propose_in_term(proposals.term())
             && context.replica.state().applied().position.index >= self.logged
             && !self.prefetches.is_running()
     }
@@ -223,9 +223,9 @@ impl SplitMergeDriver {
                 None
             }
             Some(SplitMergeJob::Cleanup(mut mover)) => {
-                self.move_next_chunk(&mut mover, proposals, context)?;
+                self.move_next_records(&mut mover, proposals, context)?;
                 // Restart the expiry sweep, or it could miss moved records whose expiry time has passed.
-                sweeper.rewind(0);
+                sweeper.rewind_expiry_cursor(0);
                 Some(SplitMergeJob::Cleanup(mover))
             }
             job @ (Some(SplitMergeJob::Resume | SplitMergeJob::Absorb(_)) | None) => job,
@@ -234,7 +234,7 @@ impl SplitMergeDriver {
     }
 
     /// Logs the next chunk of the records that a split or merge must move, or prefetches them if they are not in memory.
-    fn move_next_chunk(
+    fn move_next_records(
         &mut self,
         mover: &mut RecordMover,
         proposals: &mut Proposals,
@@ -268,7 +268,7 @@ impl SplitMergeDriver {
             return;
         }
         for op in ops {
-            proposals.make_room_for_cleanup(context.replica);
+            proposals.propose_entry_if_half_full(context.replica);
             proposals.append_internal_op(context.now, op, context.replica);
         }
         self.propose_step_entry(proposals, context);
@@ -290,7 +290,7 @@ impl SplitMergeDriver {
         self.logged = context.replica.state().last_index();
     }
 
-    /// Stops the range from serving requests, for a split or merge. `drop_waiters_at_pause` later cancels the client requests that are
+    /// Stops the range from serving requests, for a split or merge. `return_requests_if_just_paused` later cancels the client requests that are
     /// still waiting.
     fn pause_serving(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         self.propose_step_entry(proposals, context);
@@ -311,7 +311,7 @@ impl Leader {
         let activity =
             &InFlightWork { participant: &self.participant, has_long_work: self.has_background_write_or_txn() };
         let has_stepped = self.reshaper.advance_plan(plan, left, activity, &mut self.proposals, context)?;
-        self.drop_waiters_at_pause(was_paused, context.scheduler);
+        self.return_requests_if_just_paused(was_paused, context.scheduler);
         Ok(has_stepped)
     }
 
@@ -328,17 +328,17 @@ impl Leader {
         let activity =
             &InFlightWork { participant: &self.participant, has_long_work: self.has_background_write_or_txn() };
         self.reshaper.step(activity, &mut self.sweeper, &mut self.proposals, context)?;
-        self.drop_waiters_at_pause(was_paused, context.scheduler);
+        self.return_requests_if_just_paused(was_paused, context.scheduler);
         Ok(())
     }
 
     fn has_background_write_or_txn(&self) -> bool {
-        self.long_writes.first_token().is_some() || self.concurrency.is_locked_by_long_transaction()
+        self.long_writes.oldest_write_token().is_some() || self.concurrency.is_locked_by_long_transaction()
     }
 
     /// If the range has just paused for a split or merge, returns the waiting batches to the nodes that sent them. Batches that have
     /// already run still get their replies when their log entries are applied.
-    fn drop_waiters_at_pause(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
+    fn return_requests_if_just_paused(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
         if self.reshaper.is_paused && !was_paused {
             scheduler.cancel_writes();
             self.long_writes = BackgroundWrites::default();
@@ -354,7 +354,7 @@ impl Leader {
             self,
             Leader::new(context.now.mono, self.proposals.term(), context.replica, context.executor)?,
         );
-        self.participant.keep_vote_floors(before.participant);
+        self.participant.inherit_highest_voted_txn_ids(before.participant);
         (self.gateways, self.check) = (before.gateways, before.check);
         self.index_checker = before.index_checker;
         Ok(())

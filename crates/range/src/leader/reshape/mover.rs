@@ -13,7 +13,7 @@ use dstore_storage::layout::feed::{self, What};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{Direction, RangeId, WriteOp};
 
-use crate::format::feeds::{LocalFeeds, stored_key};
+use crate::format::feeds::{LocalFeeds, feed_record_engine_key};
 use crate::format::request_record::DedupRecord;
 use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 
@@ -59,7 +59,9 @@ impl RecordMover {
     /// Creates a mover that transfers the records of range `annex` to `range`. The mover handles the definitions of change feeds last,
     /// because it needs them to map the feed id of each recorded change to a key prefix.
     pub(super) fn for_inherited_records(range: RangeId, annex: RangeId) -> RecordMover {
-        let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
+        let stored = |span: Range<[u8; 2]>| {
+            feed_record_engine_key(annex, &span.start).into()..feed_record_engine_key(annex, &span.end).into()
+        };
         let own = (annex != GLOBAL_CHANGE_FEEDS_RANGE).then(|| [local::request_span(annex), local::expiry_span(annex)]);
         let left = own.into_iter().flatten().chain([feed::changes(), feed::feeds()].map(stored)).collect();
         RecordMover { range, purpose: MoveMode::Inherit { annex }, left }
@@ -109,7 +111,11 @@ impl RecordMover {
     }
 
     /// During a split, returns the writes that update the new range's copies of the records in `changed`.
-    pub(super) fn recopy_ops(&self, changed: &BTreeSet<Bytes>, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+    pub(super) fn refresh_child_copies_ops(
+        &self,
+        changed: &BTreeSet<Bytes>,
+        view: &dyn View,
+    ) -> Result<Vec<WriteOp>, ViewError> {
         let (prefixes, mut ops) = (self.feed_prefixes(view)?, Vec::new());
         for key in changed {
             ops.extend(self.child_copy_op(key, view.get(key)?, &prefixes));

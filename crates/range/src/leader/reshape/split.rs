@@ -64,7 +64,7 @@ impl Split {
 
 /// Begins to count the keys and copy the records that a split gives to the new range. The count runs in the background, on a snapshot of
 /// the applied data.
-fn begin_split_tracking(split: &mut Split, context: &mut Context<'_, impl Engine>) {
+fn begin_child_count_and_copy(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let (range, token) = (context.replica.id(), context.scheduler.next_token());
     let data = context.replica.state().engine().freeze(Caching::Pass);
     let (division, count) = SplitTracker::begin((range, token), split.counted.clone(), data);
@@ -127,18 +127,19 @@ impl SplitMergeDriver {
     ) -> Result<SplitMergeJob, NodeError> {
         let Some(division) = context.replica.state_mut().pending_split_mut() else {
             // Start to count and copy the child's records, or start over after a database flush.
-            begin_split_tracking(&mut split, context);
+            begin_child_count_and_copy(&mut split, context);
             self.has_more = true;
             return Ok(SplitMergeJob::Split(split));
         };
         let (changed, tally) = (std::mem::take(division.keys_to_recopy_mut()), division.child_key_stats().cloned());
         if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(context.replica, CopyNothing)) {
             if !changed.is_empty() && !planted!(context.replica, CopyOnce) {
-                let ops = mover.recopy_ops(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
+                let ops =
+                    mover.refresh_child_copies_ops(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
                 self.log_moved_records(ops, proposals, context);
             }
             if !mover.is_done() {
-                self.move_next_chunk(mover, proposals, context)?;
+                self.move_next_records(mover, proposals, context)?;
                 return Ok(SplitMergeJob::Split(split));
             }
         }
@@ -196,7 +197,7 @@ impl SplitMergeDriver {
         for op in split_key.map(|split_key| proposals.indexer.clip(split_key)).unwrap_or_default() {
             mark!(SectionDivided);
             proposals.append_internal_op(context.now, op, context.replica);
-            proposals.make_room_for_cleanup(context.replica);
+            proposals.propose_entry_if_half_full(context.replica);
         }
         let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
         let (ops, span, phase) = if split.child == METADATA_RANGE {

@@ -86,7 +86,7 @@ impl CollectState<'_> {
         let mut seen = BTreeSet::new();
         let mut entries = Vec::new();
         for entry in self.sorter.into_rows().filter_map(|row| row.get(0).cloned()) {
-            if !self.collect.is_distinct || seen.insert(entry.clone().charged_to(&scope)?) {
+            if !self.collect.is_distinct || seen.insert(entry.clone().charge_to_budget(&scope)?) {
                 entries.push(entry);
             }
         }

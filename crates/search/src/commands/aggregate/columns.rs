@@ -34,7 +34,7 @@ pub(super) struct Columns<'s> {
 }
 
 impl<'s> Columns<'s> {
-    pub(super) fn of_documents(schema: &'s Schema) -> Columns<'s> {
+    pub(super) fn from_schema(schema: &'s Schema) -> Columns<'s> {
         Columns { schema: Some(schema), ..Columns::default() }
     }
 
@@ -47,7 +47,7 @@ impl<'s> Columns<'s> {
     }
 
     /// Removes and returns the list of values to read from each document, ordered by their position in the row.
-    pub(super) fn take_inputs(&mut self) -> Vec<(Slot, SlotSource<'s>)> {
+    pub(super) fn take_slot_sources(&mut self) -> Vec<(Slot, SlotSource<'s>)> {
         std::mem::take(&mut self.inputs)
     }
 
@@ -58,7 +58,7 @@ impl<'s> Columns<'s> {
 
     /// Allocates a new position in the row for the column `name`. If the name already exists, the order of the columns in the reply does
     /// not change.
-    pub(super) fn define(&mut self, name: &Bytes) -> Slot {
+    pub(super) fn define_property(&mut self, name: &Bytes) -> Slot {
         let slot = self.new_slot();
         self.sortables.remove(name);
         let position = *self.positions.entry(name.clone()).or_insert(self.properties.len());
@@ -69,8 +69,8 @@ impl<'s> Columns<'s> {
         slot
     }
 
-    pub(super) fn define_input(&mut self, name: &Bytes, input: SlotSource<'s>) -> Slot {
-        let slot = self.define(name);
+    pub(super) fn define_loaded_property(&mut self, name: &Bytes, input: SlotSource<'s>) -> Slot {
+        let slot = self.define_property(name);
         if let SlotSource::Sortable(field) = input {
             self.sortables.insert(name.clone(), field);
         }
@@ -80,7 +80,7 @@ impl<'s> Columns<'s> {
 
     /// Allocates a position in the row for a value from the document that has no column name, and so is not listed in replies. After a
     /// GROUPBY the position stays empty, because rows no longer represent documents.
-    fn define_hidden_input(&mut self, input: SlotSource<'s>) -> Slot {
+    fn define_unnamed_loaded_slot(&mut self, input: SlotSource<'s>) -> Slot {
         let slot = self.new_slot();
         if self.schema.is_some() {
             self.inputs.push((slot, input));
@@ -90,13 +90,13 @@ impl<'s> Columns<'s> {
 
     /// Returns a sort key that orders the documents by when they were last written, as Redis does by default. Returns `None` if KNN or
     /// SORTBY has already ordered the rows.
-    pub(super) fn last_write_sort_key(&mut self) -> Option<(Slot, Direction)> {
-        (!self.is_ordered).then(|| (self.define_hidden_input(SlotSource::Version), Direction::Ascending))
+    pub(super) fn define_default_sort_key(&mut self) -> Option<(Slot, Direction)> {
+        (!self.is_ordered).then(|| (self.define_unnamed_loaded_slot(SlotSource::Version), Direction::Ascending))
     }
 
     /// Handles one field of a LOAD clause: adds the field `identifier` as the column `name`. Does nothing if a column of that name is
     /// already loaded or computed.
-    pub(super) fn load(&mut self, identifier: &Bytes, name: &Bytes) {
+    pub(super) fn add_field_to_load(&mut self, identifier: &Bytes, name: &Bytes) {
         let Some(schema) = self.schema else { return };
         if self.has(name) && !self.sortables.contains_key(name) {
             return;
@@ -107,30 +107,30 @@ impl<'s> Columns<'s> {
             None if self.scores.contains_key(identifier) => SlotSource::Number(self.scores[identifier]),
             None => SlotSource::Other(FieldLocator::new(schema.source, identifier)),
         };
-        self.define_input(name, input);
+        self.define_loaded_property(name, input);
     }
 
     /// Handles `LOAD *`: replies include the whole JSON document, or all fields of the hash.
-    pub(super) fn load_all(&mut self) {
+    pub(super) fn add_all_fields_to_load(&mut self) {
         if self.schema.is_some_and(|schema| schema.source == DocumentType::Json) {
             let root = Bytes::from_static(b"$");
-            return self.load(&root, &root);
+            return self.add_field_to_load(&root, &root);
         }
         self.loads_whole_hash = true;
         for (name, field) in std::mem::take(&mut self.sortables) {
-            self.define_input(&name, SlotSource::Verbatim(field));
+            self.define_loaded_property(&name, SlotSource::Verbatim(field));
         }
     }
 
     /// If the request has `LOAD *`, allocates one position in the row for a map of all the hash's fields.
-    pub(super) fn allocate_whole_hash_slot(&mut self) -> Option<Slot> {
-        self.loads_whole_hash.then(|| self.define_hidden_input(SlotSource::Hash))
+    pub(super) fn allocate_all_hash_fields_slot(&mut self) -> Option<Slot> {
+        self.loads_whole_hash.then(|| self.define_unnamed_loaded_slot(SlotSource::Hash))
     }
 
     /// Returns the position of the column `name` in a row. A schema field becomes a column on first use, even without a LOAD.
     pub(super) fn resolve(&mut self, name: &Bytes) -> Option<Slot> {
         if name == MATCHED_TERMS_PROPERTY {
-            return Some(self.define_hidden_input(SlotSource::MatchedTerms));
+            return Some(self.define_unnamed_loaded_slot(SlotSource::MatchedTerms));
         }
         if let Some(&position) = self.positions.get(name) {
             return Some(self.properties[position].1);
@@ -144,7 +144,7 @@ impl<'s> Columns<'s> {
             None if self.loads_whole_hash => SlotSource::Other(FieldLocator::new(DocumentType::Hash, name)),
             None => return None,
         };
-        Some(self.define_input(name, input))
+        Some(self.define_loaded_property(name, input))
     }
 
     /// The slot of a property or schema field. Fails for an unknown name, with a message that ends in `error_suffix`.

@@ -35,7 +35,7 @@ impl Grouping {
             if group_columns.has(&name) {
                 return refuse(format!("Property `{}` specified more than once", excerpt(&name)));
             }
-            group_columns.define(&name);
+            group_columns.define_property(&name);
             budget.hold(size_of::<Reducer>() + name.len())
         };
         let mut grouping = Grouping { keys: Vec::new(), reducers: Vec::new() };

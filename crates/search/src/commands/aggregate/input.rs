@@ -53,9 +53,9 @@ pub(super) fn fields_for_inputs(inputs: &[(Slot, SlotSource<'_>)]) -> FieldsToLo
     for (_, input) in inputs {
         match input {
             SlotSource::Field(field) | SlotSource::Verbatim(field) | SlotSource::Sortable(field) => {
-                field.locator.add_to(&mut fields)
+                field.locator.add_to_load_list(&mut fields)
             }
-            SlotSource::Other(locator) => locator.add_unparsed_to(&mut fields),
+            SlotSource::Other(locator) => locator.add_to_load_list_unparsed(&mut fields),
             SlotSource::Hash => fields.add_whole_hash(),
             SlotSource::Key
             | SlotSource::Version
@@ -79,7 +79,7 @@ pub(super) fn read_row(
     // Fill the last slot first, so that the row is resized only once.
     for (slot, input) in inputs.iter().rev() {
         if let Some(value) = input.read(source, dialect, budget)? {
-            row.set(*slot, value.charged_to(budget)?);
+            row.set(*slot, value.charge_to_budget(budget)?);
         }
     }
     Ok(row)
@@ -88,7 +88,7 @@ pub(super) fn read_row(
 impl SlotSource<'_> {
     fn read(&self, source: &RowSource<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
         let &RowSource { document, numbers, found } = source;
-        let load = |locator| Value::load(locator, document, dialect, budget);
+        let load = |locator| Value::from_document_field(locator, document, dialect, budget);
         Ok(match (self, document.content) {
             (SlotSource::Key, _) => Some(Value::from_text(document.key)),
             (SlotSource::Version, _) => Some(Value::Text(format!("v{:016x}", document.version).into())),
@@ -102,10 +102,10 @@ impl SlotSource<'_> {
             }
             (SlotSource::Field(field), Content::Json(_)) => load(&field.locator)?,
             (SlotSource::Field(field), Content::Hash(_)) => {
-                load(&field.locator)?.map(|text| numeric_value(field, &text).unwrap_or(text))
+                load(&field.locator)?.map(|text| parse_if_numeric_field(field, &text).unwrap_or(text))
             }
             (SlotSource::Verbatim(field), _) => {
-                load(&field.locator)?.map(|value| match (numeric_value(field, &value), value) {
+                load(&field.locator)?.map(|value| match (parse_if_numeric_field(field, &value), value) {
                     (Some(number), Value::Text(text)) => Value::Printed(Box::new(number), text),
                     (_, value) => value,
                 })
@@ -120,7 +120,7 @@ impl SlotSource<'_> {
     }
 }
 
-fn numeric_value(field: &Field, text: &Value) -> Option<Value> {
+fn parse_if_numeric_field(field: &Field, text: &Value) -> Option<Value> {
     if matches!(field.kind, FieldKind::Numeric) { text.to_number().map(Value::Number) } else { None }
 }
 
@@ -135,7 +135,7 @@ fn load_sortable_value(
     if let (Content::Json(json), 3..) = (document.content, dialect)
         && !matches!(field.locator.parsed_json_values(json, budget)?[..], [only] if only.as_array().is_none())
     {
-        return Value::load(&field.locator, document, dialect, budget);
+        return Value::from_document_field(&field.locator, document, dialect, budget);
     }
     Ok(sort_value(field, document, budget)?.map(|value| match value {
         OwnedSortValue::Number(number) => Value::Number(number),

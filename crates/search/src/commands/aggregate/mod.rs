@@ -29,7 +29,7 @@ use pipeline::Pipeline;
 use plan::Plan;
 pub(crate) use ranked::{HybridHit, HybridPlan, ScoreNames};
 pub(crate) use reply::rows_reply;
-pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX};
+pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPBY_CLAUSES_MAX};
 pub(crate) use request::{Request, check_argument_count};
 
 use crate::budget::ScopedBudget;
@@ -86,9 +86,9 @@ fn run_aggregation(
         let scope = ScopedBudget::new(documents);
         let source = input::RowSource { document: found.document, numbers: found.distances, found: Some(&found) };
         pipeline.push(input::read_row(&plan.inputs, &source, request.options.dialect, &scope)?)?;
-        if pipeline.limit_reached() { Err(Error::Stopped) } else { Ok(()) }
+        if pipeline.is_limit_clause_satisfied() { Err(Error::Stopped) } else { Ok(()) }
     });
-    if !pipeline.limit_reached() {
+    if !pipeline.is_limit_clause_satisfied() {
         visited?;
     }
     let (total, rows) = pipeline.finish()?;

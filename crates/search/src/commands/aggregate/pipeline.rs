@@ -9,7 +9,7 @@ use super::group::Groups;
 use super::plan::{BoundExpression, Plan, Step};
 use super::reply;
 use super::row::{Row, Slot};
-use super::row_budget::{ROW_WORK_MAX, RowBudget};
+use super::row_budget::{CPU_COST_PER_ROW_MAX, RowBudget};
 use super::sort::{LimitWindow, Sorter};
 use crate::budget::{Budget, ScopedBudget};
 use crate::error::Error;
@@ -47,7 +47,7 @@ impl<'p> Pipeline<'p> {
     }
 
     /// Whether a LIMIT step has received all the rows it needs, so that the search can stop early. An error in `push` never sets this flag.
-    pub(super) fn limit_reached(&self) -> bool {
+    pub(super) fn is_limit_clause_satisfied(&self) -> bool {
         self.limit_reached
     }
 
@@ -62,11 +62,13 @@ impl<'p> Pipeline<'p> {
     /// last row that a LIMIT needs.
     fn run_stages(&mut self, mut row: Row) -> Result<bool, Error> {
         let scope = ScopedBudget::new(self.budget);
-        let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };
+        let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(CPU_COST_PER_ROW_MAX) };
         let mut is_last = false;
         for stage in &mut self.stages {
             match stage {
-                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, &row_budget)?.charged_to(&scope)?),
+                Stage::Apply(formula, slot) => {
+                    row.set(*slot, formula.evaluate(&row, &row_budget)?.charge_to_budget(&scope)?)
+                }
                 Stage::Filter(formula) => {
                     if !formula.evaluate(&row, &row_budget)?.is_true() {
                         self.total -= 1;

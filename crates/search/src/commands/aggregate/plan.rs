@@ -48,7 +48,7 @@ pub(super) struct BoundExpression {
 
 impl BoundExpression {
     fn new(text: &[u8], columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<BoundExpression, Error> {
-        charge_parsing(text, budget)?;
+        charge_parsing_to_budget(text, budget)?;
         let expression = Expression::parse(text)?;
         let slots = expression.properties.iter().map(|name| columns.require_slot(name, "not loaded nor in pipeline"));
         Ok(BoundExpression { slots: slots.collect::<Result<_, _>>()?, expression })
@@ -59,7 +59,7 @@ impl BoundExpression {
     }
 }
 
-fn charge_parsing(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
+fn charge_parsing_to_budget(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
     // Cap the cost: an overlong text is rejected unparsed.
     let cost = COST_OF_PARSED_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
     budget.spend(cost)?;
@@ -73,13 +73,13 @@ impl<'s> Plan<'s> {
         query: &Query,
         budget: &dyn Budget,
     ) -> Result<Plan<'s>, Error> {
-        let mut columns = Columns::of_documents(schema);
+        let mut columns = Columns::from_schema(schema);
         columns.is_ordered = query.nearest.is_some();
-        for (at, name) in query.distance_names().iter().enumerate() {
-            columns.define_input(name, SlotSource::Number(at));
+        for (at, name) in query.distance_aliases().iter().enumerate() {
+            columns.define_loaded_property(name, SlotSource::Number(at));
         }
         if request.adds_scores {
-            columns.define_input(&Bytes::from_static(SCORE_PROPERTY), SlotSource::Score);
+            columns.define_loaded_property(&Bytes::from_static(SCORE_PROPERTY), SlotSource::Score);
         }
         Plan::with_columns(columns, request, budget)
     }
@@ -94,15 +94,15 @@ impl<'s> Plan<'s> {
         let mut steps = Vec::new();
         for clause in &request.clauses {
             match clause {
-                Clause::LoadAll => columns.load_all(),
+                Clause::LoadAll => columns.add_all_fields_to_load(),
                 Clause::Load { identifier, name } => {
-                    charge_parsing(identifier, budget)?;
-                    columns.load(identifier, name);
+                    charge_parsing_to_budget(identifier, budget)?;
+                    columns.add_field_to_load(identifier, name);
                 }
                 Clause::Apply { expression, name } => {
                     steps.push(Step::Apply(
                         BoundExpression::new(expression, &mut columns, budget)?,
-                        columns.define(name),
+                        columns.define_property(name),
                     ));
                 }
                 Clause::Filter(expression) => {
@@ -116,13 +116,13 @@ impl<'s> Plan<'s> {
                 Clause::Group { properties, reducers } => {
                     let (grouping, group_columns) = Grouping::new(properties, reducers, &mut columns, budget)?;
                     steps.push(Step::Group(grouping));
-                    inputs.extend(columns.take_inputs());
+                    inputs.extend(columns.take_slot_sources());
                     columns = group_columns;
                 }
             }
         }
-        let whole_hash = columns.allocate_whole_hash_slot();
-        inputs.extend(columns.take_inputs());
+        let whole_hash = columns.allocate_all_hash_fields_slot();
+        inputs.extend(columns.take_slot_sources());
         Ok(Plan { inputs, steps, columns, whole_hash, counts_all: request.counts_all })
     }
 }

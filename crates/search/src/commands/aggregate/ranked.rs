@@ -43,12 +43,12 @@ impl<'s> HybridPlan<'s> {
         names: ScoreNames<'_>,
         budget: &dyn Budget,
     ) -> Result<HybridPlan<'s>, Error> {
-        let (mut columns, score) = (Columns::of_documents(schema), Bytes::from_static(SCORE_PROPERTY));
+        let (mut columns, score) = (Columns::from_schema(schema), Bytes::from_static(SCORE_PROPERTY));
         columns.is_ordered = true;
         columns.scores.insert(score.clone(), 0);
         let loads = request.clauses.iter().any(|clause| matches!(clause, Clause::Load { .. } | Clause::LoadAll));
         if !loads {
-            columns.define_input(&KEY_PROPERTY.into(), SlotSource::Key);
+            columns.define_loaded_property(&KEY_PROPERTY.into(), SlotSource::Key);
         }
         let fused = names.fused.or((!loads).then_some(&score));
         for (at, name) in [fused].into_iter().chain(names.subscores).enumerate() {
@@ -59,7 +59,7 @@ impl<'s> HybridPlan<'s> {
             if name == KEY_PROPERTY || *columns.scores.entry(name.clone()).or_insert(at) != at {
                 return refuse(format!("Property `{}` specified more than once", excerpt(name)));
             }
-            columns.define_input(name, SlotSource::Number(at));
+            columns.define_loaded_property(name, SlotSource::Number(at));
         }
         let mut plan = Plan::with_columns(columns, request, budget)?;
         if plan.inputs.iter().any(|(_, input)| matches!(input, SlotSource::MatchedTerms)) {
@@ -92,7 +92,7 @@ impl<'s> HybridPlan<'s> {
             } else {
                 push(Document::key_only(key))?;
             }
-            if pipeline.limit_reached() {
+            if pipeline.is_limit_clause_satisfied() {
                 break;
             }
         }

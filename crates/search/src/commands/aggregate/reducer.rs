@@ -18,7 +18,7 @@ use crate::expression::Value;
 /// The largest RANDOM_SAMPLE, as in Redis.
 const SAMPLE_SIZE_MAX: usize = 1000;
 /// The estimated memory of a `BTreeSet`'s first node.
-const SET_OVERHEAD_BYTES: usize = 12 * size_of::<Value>();
+const BTREE_SET_OVERHEAD_BYTES: usize = 12 * size_of::<Value>();
 
 /// A REDUCE clause.
 pub(super) struct Reducer {
@@ -68,7 +68,7 @@ impl Reducer {
             "FIRST_VALUE" => {
                 let slot = property(args)?;
                 let by = if args.accept("BY") { Some((property(args)?, parse_direction(args))) } else { None };
-                (Some(slot), Function::First(by.or_else(|| columns.last_write_sort_key())))
+                (Some(slot), Function::First(by.or_else(|| columns.define_default_sort_key())))
             }
             "COLLECT" => (None, Function::Collect(CollectReducer::new(args, columns, budget)?)),
             _ => return refuse(format!("No such reducer: {name}")),
@@ -147,7 +147,8 @@ impl Accumulator<'_> {
             Accumulator::Distinct(values, _) => {
                 budget.spend(bytes / 2 * (values.len() + 1).ilog2() as usize)?;
                 if value.is_some_and(|value| values.insert(value.clone())) {
-                    budget.hold(bytes + if values.len() == 1 { SET_OVERHEAD_BYTES } else { size_of::<Value>() })?;
+                    budget
+                        .hold(bytes + if values.len() == 1 { BTREE_SET_OVERHEAD_BYTES } else { size_of::<Value>() })?;
                 }
             }
             Accumulator::First { by, best } => {
@@ -155,7 +156,7 @@ impl Accumulator<'_> {
                 budget.spend(key.bytes_len())?;
                 if best.as_deref().is_none_or(|(best_key, _)| key < *best_key) {
                     budget.hold(key.bytes_len())?;
-                    let value = value.cloned().unwrap_or(Value::Null).charged_to(budget)?;
+                    let value = value.cloned().unwrap_or(Value::Null).charge_to_budget(budget)?;
                     if let Some((key, value)) = best.replace(Box::new((key, value))).as_deref() {
                         budget.release(key.bytes_len() + value.bytes_len());
                     }
@@ -166,9 +167,9 @@ impl Accumulator<'_> {
                 let Some(value) = value else { return Ok(()) };
                 *seen += 1;
                 if sample.len() < *size {
-                    sample.push(value.clone().charged_to(budget)?);
+                    sample.push(value.clone().charge_to_budget(budget)?);
                 } else if let Some(place) = sample.get_mut(pseudorandom_below(*seen)) {
-                    budget.release(std::mem::replace(place, value.clone().charged_to(budget)?).bytes_len());
+                    budget.release(std::mem::replace(place, value.clone().charge_to_budget(budget)?).bytes_len());
                 }
             }
             Accumulator::Collect(collected) => collected.add(row, budget)?,

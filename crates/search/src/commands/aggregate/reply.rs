@@ -19,7 +19,7 @@ pub(super) fn row_reply(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Resu
     if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.get(slot)) {
         for (name, value) in fields.iter().filter(|(name, _)| !plan.columns.has(name)) {
             budget.hold(size_of::<Reply>() + name.len())?;
-            pairs.push((name.clone(), value.clone().charged_to(budget)?));
+            pairs.push((name.clone(), value.clone().charge_to_budget(budget)?));
         }
     }
     budget.hold(ROW_OVERHEAD_BYTES)?;

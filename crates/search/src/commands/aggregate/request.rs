@@ -11,7 +11,7 @@ use crate::query::QueryOptions;
 pub const AGGREGATION_ARGUMENTS_MAX: usize = 16_384;
 /// The maximum number of GROUPBY clauses in a request. Each clause can wrap values in lists, so this limit bounds the nesting depth of
 /// values and replies.
-pub const GROUPINGS_MAX: usize = 8;
+pub const GROUPBY_CLAUSES_MAX: usize = 8;
 /// Redis's cursor defaults. The default idle time is also the maximum.
 const CURSOR_DEFAULTS: CursorOptions = CursorOptions { count: 1000, idle_ms_max: 300_000 };
 
@@ -128,7 +128,7 @@ impl<'a> Request<'a> {
             return refuse("NOSORT is not allowed with SORTBY");
         }
         if request.cursor.is_none() {
-            request.sort_limit_or_insert().window.get_or_insert(LimitWindow::SORT_DEFAULT);
+            request.get_or_add_sort_limit_clause().window.get_or_insert(LimitWindow::SORT_DEFAULT);
         }
         Ok(request)
     }
@@ -148,7 +148,7 @@ impl<'a> Request<'a> {
                 self.clauses.push(Clause::Filter(args.next_value().map_err(|bad| bad.for_option("APPLY/FILTER"))?))
             }
             "GROUPBY" => self.parse_groupby(args)?,
-            "LIMIT" => self.sort_limit_or_insert().window = Some(LimitWindow::parse(args)?),
+            "LIMIT" => self.get_or_add_sort_limit_clause().window = Some(LimitWindow::parse(args)?),
             "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
             "FORMAT" if args.accept("STRING") => {}
             "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),
@@ -183,8 +183,8 @@ impl<'a> Request<'a> {
     }
 
     fn parse_groupby(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
-        if self.groupings == GROUPINGS_MAX {
-            return refuse(format!("An aggregation is limited to {GROUPINGS_MAX} GROUPBY steps"));
+        if self.groupings == GROUPBY_CLAUSES_MAX {
+            return refuse(format!("An aggregation is limited to {GROUPBY_CLAUSES_MAX} GROUPBY steps"));
         }
         let properties = args.next_counted_list().map_err(|bad| bad.for_option("GROUPBY"))?;
         if let Some(name) = properties.iter().find(|name| !name.starts_with(b"@")) {
@@ -207,7 +207,7 @@ impl<'a> Request<'a> {
     }
 
     fn parse_sortby(&mut self, args: &mut Arguments<'a>, takes_bare_names: bool) -> Result<(), Error> {
-        let sort_limit = self.sort_limit_or_insert();
+        let sort_limit = self.get_or_add_sort_limit_clause();
         if sort_limit.order.is_some() {
             return refuse("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
         }
@@ -220,7 +220,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn sort_limit_or_insert(&mut self) -> &mut SortLimit {
+    fn get_or_add_sort_limit_clause(&mut self) -> &mut SortLimit {
         let at = *self.sort_limit_at.get_or_insert_with(|| {
             self.clauses.push(Clause::SortLimit(SortLimit::default()));
             self.clauses.len() - 1

@@ -39,7 +39,7 @@ impl Row {
         for (name, slot) in properties {
             if let Some(value) = self.get(*slot) {
                 budget.hold(size_of::<Value>() + name.len())?;
-                pairs.push((name.clone(), value.clone().charged_to(budget)?));
+                pairs.push((name.clone(), value.clone().charge_to_budget(budget)?));
             }
         }
         Ok(pairs)

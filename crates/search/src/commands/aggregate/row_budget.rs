@@ -7,7 +7,7 @@ use crate::error::{Error, refuse};
 
 /// The CPU time that an aggregation may spend on one row: about a second. A GROUPBY over list values visits every combination of their
 /// items, so without this limit a short request could run for years and never reach the memory limit.
-pub(super) const ROW_WORK_MAX: usize = 1 << 30;
+pub(super) const CPU_COST_PER_ROW_MAX: usize = 1 << 30;
 
 /// Wraps a command's budget to also limit the CPU time spent on a single row.
 pub(super) struct RowBudget<'b> {

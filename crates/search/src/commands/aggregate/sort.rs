@@ -77,8 +77,8 @@ pub(super) enum SortKey {
 impl SortKey {
     pub(super) fn new(value: Option<&Value>, direction: Direction) -> SortKey {
         match (value, direction) {
-            (Some(value), Direction::Ascending) => SortKey::Ascending(value.without_printed_form().clone()),
-            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value.without_printed_form().clone())),
+            (Some(value), Direction::Ascending) => SortKey::Ascending(value.underlying_value().clone()),
+            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value.underlying_value().clone())),
             (None, _) => SortKey::Missing,
         }
     }

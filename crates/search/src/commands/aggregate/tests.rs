@@ -177,8 +177,8 @@ fn any_budget_gives_the_whole_answer_or_none() {
 #[test]
 fn groupings_and_arguments_are_limited() {
     let repeated = |clause: &str, times| Shop::small().ask(&format!("* {}", clause.repeat(times)));
-    assert_eq!(repeated("GROUPBY 0 ", GROUPINGS_MAX), "[1 ()]");
-    assert!(repeated("GROUPBY 0 ", GROUPINGS_MAX + 1).contains("limited to"));
+    assert_eq!(repeated("GROUPBY 0 ", GROUPBY_CLAUSES_MAX), "[1 ()]");
+    assert!(repeated("GROUPBY 0 ", GROUPBY_CLAUSES_MAX + 1).contains("limited to"));
     assert_eq!(repeated("FILTER 1 ", AGGREGATION_ARGUMENTS_MAX / 2 - 1), "[4 () () () ()]");
     assert!(repeated("FILTER 1 ", AGGREGATION_ARGUMENTS_MAX / 2).contains("limited to"));
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::request::{ClauseOptions, YIELD_SCORE_AS};
-use super::subqueries::Ranking;
+use super::subqueries::KeysRankedByScore;
 use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::collector::top_k::sortable_bits;
@@ -67,7 +67,7 @@ impl<'a> Fusion<'a> {
         } else {
             return refuse("COMBINE requires RRF or LINEAR");
         };
-        settings.accept(args, &[YIELD_SCORE_AS])?;
+        settings.try_parse_option(args, &[YIELD_SCORE_AS])?;
         Ok(Fusion {
             method,
             window: settings.get_result_count("WINDOW")?.unwrap_or(FUSION_WINDOW_DEFAULT),
@@ -78,7 +78,7 @@ impl<'a> Fusion<'a> {
     /// The keys of both rankings, with the highest fused score first.
     pub(super) fn fuse<'r>(
         &self,
-        rankings: &'r [Ranking; 2],
+        rankings: &'r [KeysRankedByScore; 2],
         budget: &dyn Budget,
     ) -> Result<Vec<HybridHit<'r>>, Error> {
         let mut by_key = BTreeMap::new();
@@ -103,7 +103,10 @@ impl<'a> Fusion<'a> {
 
 /// Returns the hits of the text query (`subquery` 0) or the vector query (`subquery` 1) with their original scores. FT.HYBRID with
 /// WITHCURSOR returns the two rankings separately instead of fusing them.
-pub(super) fn unfused_hits(rankings: &[Ranking; 2], subquery: usize) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
+pub(super) fn unfused_hits(
+    rankings: &[KeysRankedByScore; 2],
+    subquery: usize,
+) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
     rankings[subquery].iter().map(move |(key, score)| HybridHit {
         key,
         score: *score,

@@ -37,7 +37,7 @@ impl<'a> Request<'a> {
             let Some(word) = args.peek() else { return refuse("VSIM argument is required") };
             if matches!(uppercase_keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR") {
                 options.accept_common_option(args)?;
-            } else if !search.accept(args, &[YIELD_SCORE_AS])? {
+            } else if !search.try_parse_option(args, &[YIELD_SCORE_AS])? {
                 return refuse_unknown_argument(word, "SEARCH");
             }
         }
@@ -64,7 +64,7 @@ pub(super) struct ClauseOptions<'a>(Vec<(&'static str, &'a Bytes)>);
 
 impl<'a> ClauseOptions<'a> {
     /// Consumes the next option and its value if it is among `names`. Returns whether it did.
-    pub(super) fn accept(&mut self, args: &mut Arguments<'a>, names: &[&'static str]) -> Result<bool, Error> {
+    pub(super) fn try_parse_option(&mut self, args: &mut Arguments<'a>, names: &[&'static str]) -> Result<bool, Error> {
         let Some(&name) = names.iter().find(|name| args.accept(name)) else { return Ok(false) };
         if self.get(name).is_some() {
             return refuse(format!("Duplicate {name} argument"));
@@ -76,7 +76,7 @@ impl<'a> ClauseOptions<'a> {
     /// Parses all of `words` as options of `clause`. Fails for an option that is not among `names`.
     pub(super) fn parse_all(&mut self, clause: &str, words: &'a [Bytes], names: &[&'static str]) -> Result<(), Error> {
         let args = &mut Arguments::new(words);
-        while self.accept(args, names)? {}
+        while self.try_parse_option(args, names)? {}
         args.peek().map_or(Ok(()), |word| refuse_unknown_argument(word, clause))
     }
 

@@ -13,7 +13,7 @@ use crate::index::IndexDefinition;
 use crate::query::{Condition, Node, Query, TermSetQuery};
 
 /// Keys with their scores, the highest first. Among equal scores, shorter keys come first.
-pub(super) type Ranking = Vec<(Bytes, f64)>;
+pub(super) type KeysRankedByScore = Vec<(Bytes, f64)>;
 
 pub(super) struct Subqueries {
     pub(super) text: Query,
@@ -41,7 +41,7 @@ impl Subqueries {
             }
         };
         let mut text = parse(request.text, "SEARCH")?;
-        clear_weights_of_tags(&mut text.root, &text.probes);
+        zero_default_tag_weights(&mut text.root, &text.probes);
         let metric = request.vector.metric(index)?;
         let filter = request.vector.filter.map(|filter| parse(filter, "FILTER")).transpose()?;
         Ok(Subqueries {
@@ -53,13 +53,17 @@ impl Subqueries {
     }
 
     /// Runs the text query (SEARCH) and the vector query (VSIM), and returns the top hits of each.
-    pub(super) fn rank(&self, index: &IndexDefinition, documents: &dyn Documents) -> Result<[Ranking; 2], Error> {
+    pub(super) fn rank(
+        &self,
+        index: &IndexDefinition,
+        documents: &dyn Documents,
+    ) -> Result<[KeysRankedByScore; 2], Error> {
         let lowest = |query, wanted, cost_of: fn(&MatchedKey<'_>) -> f64| {
             let mut best = TopK::<((u64, usize), Bytes), f64>::new(self.window);
             for_each_matched_key(index, query, wanted, documents, &mut |matched| {
                 let (cost, key) = (cost_of(&matched), matched.key);
                 let rank = (sortable_bits(cost), key.len());
-                if best.threshold().is_some_and(|(bar, last)| (*bar, &last[..]) <= (rank, key)) {
+                if best.worst_rank_if_full().is_some_and(|(bar, last)| (*bar, &last[..]) <= (rank, key)) {
                     return Ok(());
                 }
                 best.offer((rank, Bytes::copy_from_slice(key)), cost, key.len(), documents)
@@ -89,7 +93,7 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
 
 /// Sets the weight of tag conditions to 0, so that they filter documents without affecting scores, as in Redis. A condition keeps its
 /// weight if the query has changed it from the default of 1.
-fn clear_weights_of_tags(node: &mut Node, probes: &[TermSetQuery]) {
+fn zero_default_tag_weights(node: &mut Node, probes: &[TermSetQuery]) {
     let children = match &mut node.condition {
         Condition::TermSet(probe) if probes[*probe].tag_field.is_some() && node.weight == 1.0 => {
             node.weight = 0.0;
@@ -100,6 +104,6 @@ fn clear_weights_of_tags(node: &mut Node, probes: &[TermSetQuery]) {
         _ => return,
     };
     for child in children {
-        clear_weights_of_tags(child, probes);
+        zero_default_tag_weights(child, probes);
     }
 }

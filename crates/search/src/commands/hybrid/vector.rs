@@ -16,7 +16,7 @@ use crate::schema::FieldKind;
 
 /// Redis's default for K.
 const KNN_K_DEFAULT: usize = 10;
-const FILTER_SETTINGS: [&str; 2] = ["POLICY", "BATCH_SIZE"];
+const FILTER_OPTION_NAMES: [&str; 2] = ["POLICY", "BATCH_SIZE"];
 
 pub(super) struct VectorSubquery<'a> {
     field: &'a [u8],
@@ -48,9 +48,9 @@ impl<'a> VectorSubquery<'a> {
             )?;
             settings.get("RADIUS").ok_or_else(|| OptionError::Missing.for_option("RADIUS"))?;
         }
-        while settings.accept(args, &["SHARD_K_RATIO", YIELD_SCORE_AS])? {}
+        while settings.try_parse_option(args, &["SHARD_K_RATIO", YIELD_SCORE_AS])? {}
         let filter = args.accept("FILTER").then(|| parse_filter(args, &mut settings)).transpose()?;
-        settings.accept(args, &[YIELD_SCORE_AS])?;
+        settings.try_parse_option(args, &[YIELD_SCORE_AS])?;
         Ok(VectorSubquery { field, parameter, filter, settings })
     }
 
@@ -104,7 +104,7 @@ impl<'a> VectorSubquery<'a> {
         }
         let attributes = self.format_attributes()?;
         if let Some(radius) = self.settings.get_float_at_least("RADIUS", 0.0)? {
-            if FILTER_SETTINGS.iter().any(|name| self.settings.get(name).is_some()) {
+            if FILTER_OPTION_NAMES.iter().any(|name| self.settings.get(name).is_some()) {
                 return refuse("POLICY and BATCH_SIZE require KNN");
             }
             return Ok([field, format!(":[VECTOR_RANGE {radius} $vector]=>{{{attributes}}}").into()].concat());
@@ -137,7 +137,7 @@ fn parse_filter<'a>(args: &mut Arguments<'a>, settings: &mut ClauseOptions<'a>) 
     let (query, rest) = words
         .and_then(|words| words.split_first().ok_or(OptionError::Missing))
         .map_err(|bad| bad.for_option("FILTER"))?;
-    settings.parse_all("FILTER", rest, &FILTER_SETTINGS)?;
-    while settings.accept(args, &FILTER_SETTINGS)? {}
+    settings.parse_all("FILTER", rest, &FILTER_OPTION_NAMES)?;
+    while settings.try_parse_option(args, &FILTER_OPTION_NAMES)? {}
     Ok(query)
 }

@@ -47,7 +47,7 @@ impl<'a> Projection<'a> {
     ) -> Result<Projection<'a>, Error> {
         let returns_all_fields = request.returned.is_empty();
         // As in Redis, the distances and the field of SORTBY come first.
-        let leading: Vec<&Bytes> = query.distance_names().iter().chain(request.sort_by).collect();
+        let leading: Vec<&Bytes> = query.distance_aliases().iter().chain(request.sort_by).collect();
         let root = (index.document_type() == DocumentType::Json).then(|| Bytes::from_static(b"$"));
         let mut returned = request.returned.clone();
         if returns_all_fields {
@@ -58,7 +58,7 @@ impl<'a> Projection<'a> {
         for ReturnField { identifier, name } in returned.into_iter().filter(|entry| names.insert(entry.name)) {
             budget.spend(200 + 30 * identifier.len())?;
             budget.hold(200 + 30 * identifier.len())?;
-            let distance = query.distance_names().iter().position(|distance| distance == identifier);
+            let distance = query.distance_aliases().iter().position(|distance| distance == identifier);
             let column = match (distance, index.schema.field(identifier)) {
                 _ if index.options.is_hidden_field(name) => continue,
                 (Some(distance), _) => ReturnedFieldSource::Distance(distance),
@@ -81,8 +81,8 @@ impl<'a> Projection<'a> {
         }
         for (_, column) in &self.columns {
             match column {
-                ReturnedFieldSource::Field(field) => field.locator.add_to(&mut fields),
-                ReturnedFieldSource::Other(locator) => locator.add_unparsed_to(&mut fields),
+                ReturnedFieldSource::Field(field) => field.locator.add_to_load_list(&mut fields),
+                ReturnedFieldSource::Other(locator) => locator.add_to_load_list_unparsed(&mut fields),
                 ReturnedFieldSource::Key | ReturnedFieldSource::Distance(_) => {}
             }
         }

@@ -185,7 +185,7 @@ impl<'a> Highlighter<'a> {
         match fragments {
             Some(fragments) if !occurrences.is_empty() => writer.write_best_fragments(&occurrences, fragments)?,
             Some(fragments) if tags.is_none() => writer.write_first_words(fragments)?,
-            _ => writer.write_tagged(0..text.len(), &occurrences)?,
+            _ => writer.write_with_highlight_tags(0..text.len(), &occurrences)?,
         }
         *text = writer.out.into();
         Ok(())
@@ -235,7 +235,7 @@ impl SnippetWriter<'_> {
     }
 
     /// Writes the byte range `part` of the field's text, with the HIGHLIGHT tags around each matched word in `occurrences`.
-    fn write_tagged(&mut self, mut part: Range<usize>, occurrences: &[Occurrence]) -> Result<(), Error> {
+    fn write_with_highlight_tags(&mut self, mut part: Range<usize>, occurrences: &[Occurrence]) -> Result<(), Error> {
         for Occurrence { bytes, .. } in occurrences {
             for piece in
                 [&self.text[part.start..bytes.start], self.tags.open, &self.text[bytes.clone()], self.tags.close]
@@ -271,7 +271,7 @@ impl SnippetWriter<'_> {
             }
             previous_end = last.bytes.end;
             let start = self.out.len();
-            self.write_tagged(part, fragment)?;
+            self.write_with_highlight_tags(part, fragment)?;
             self.squeeze_spaces(start);
             self.push(options.separator)?;
         }

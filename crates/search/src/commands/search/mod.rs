@@ -19,9 +19,11 @@ use crate::collector::top_k::{TopK, sortable_bits};
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
-use crate::execute::matcher::{Distances, TermDetail};
+use crate::execute::matcher::{TermDetail, VectorDistances};
 use crate::execute::score;
-use crate::execute::{CollectOptions, count_matches, for_each_matched_key, list_matches, query_doc_frequencies};
+use crate::execute::{
+    CollectOptions, count_matches, for_each_matched_key, list_shard_matching_keys, query_doc_frequencies,
+};
 use crate::index::IndexDefinition;
 use crate::numbers::format_significant;
 use crate::query::{Query, Scorer};
@@ -47,7 +49,7 @@ pub fn search(
     let entry = |(name, value)| (Reply::Simple(name), value);
     let mut fields = if request.no_content { FieldsToLoad::default() } else { projection.fields_to_load() };
     if let Some(payload) = index.options.payload_field.as_ref().filter(|_| request.with_payloads) {
-        payload.add_to(&mut fields);
+        payload.add_to_load_list(&mut fields);
     }
     let mut results = Vec::new();
     for row in page {
@@ -89,7 +91,7 @@ pub(crate) fn shard_top_keys(
     let is_by_score = matches!(order, Order::Score);
     let with_scores = request.count > 0 && (request.with_scores || is_by_score);
     if query.nearest.is_some() {
-        return list_matches(index, &query, with_scores, documents);
+        return list_shard_matching_keys(index, &query, with_scores, documents);
     }
     let needs_counts = with_scores && score::required_term_detail(&query) > TermDetail::Verdict;
     // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
@@ -120,7 +122,8 @@ enum Order<'a> {
 impl<'a> Order<'a> {
     fn new(index: &'a IndexDefinition, request: &Request<'_>, query: &Query) -> Result<Order<'a>, Error> {
         let Some(name) = request.sort_by else { return Ok(Order::Score) };
-        match (index.schema.position(name), query.distance_names().iter().position(|distance| distance == name)) {
+        match (index.schema.field_position(name), query.distance_aliases().iter().position(|distance| distance == name))
+        {
             (Some(at), _) => Ok(Order::Field(at, &index.schema.fields[at])),
             (None, Some(distance)) => Ok(Order::Distance(distance)),
             (None, None) => refuse(format!("Property `{}` not loaded nor in schema", excerpt(name))),
@@ -133,7 +136,7 @@ struct PageHit {
     key: Bytes,
     score: f64,
     sort_value: Option<OwnedSortValue>,
-    distances: Distances,
+    distances: VectorDistances,
 }
 
 /// The key by which hits are sorted: first the value being sorted on, then the Redis key. A hit that lacks the value comes last in both
@@ -190,7 +193,7 @@ fn collect_result_page(
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = FieldsToLoad::default();
     if let Order::Field(_, field) = order {
-        field.locator.add_to(&mut sorted_by);
+        field.locator.add_to_load_list(&mut sorted_by);
     }
     let unlisted = for_each_matched_key(index, query, wanted, documents, &mut |matched| {
         total += 1;
@@ -212,7 +215,7 @@ fn collect_result_page(
             SortValue::Missing | SortValue::Unknown => (None, 0.0, 0),
         };
         let rank = Rank::new(sort_key, matched.key, request.descending);
-        if best.threshold().is_some_and(|bar| bar.map(Vec::as_slice) <= rank) {
+        if best.worst_rank_if_full().is_some_and(|bar| bar.map(Vec::as_slice) <= rank) {
             return Ok(());
         }
         let bytes = matched.key.len() + text_bytes + size_of_val(matched.distances);

@@ -50,7 +50,7 @@ impl<'a> Request<'a> {
         while let Some(word) = args.peek() {
             let position = words.len() - args.rest().len();
             if !(options.accept_common_option(&mut args)?
-                || options.accept_filter(&mut args)?
+                || options.accept_filter_option(&mut args)?
                 || request.accept_option(&mut args)?)
             {
                 return refuse(format!("Unknown argument `{}` at position {position} for <main>", excerpt(word)));

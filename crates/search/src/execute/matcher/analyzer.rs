@@ -12,19 +12,19 @@ use crate::index::IndexDefinition;
 use crate::index::field_values::FieldValues;
 use crate::schema::{FieldKind, FieldMask, TextOptions};
 use crate::tokenizer::{
-    Language, PHONETIC_TERM_PREFIX, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, normalize, phonetic_code, prefixed_term,
-    word_ranges,
+    Language, PHONETIC_TERM_PREFIX, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, lowercase_and_unescape_word, phonetic_code,
+    prefixed_term, word_ranges,
 };
 
 /// The word cache is cleared when it exceeds this size: about 50,000 words.
 const WORD_CACHE_BYTES_MAX: usize = 4 << 20;
-const CACHE_ENTRY_BYTES: usize = 72;
+const WORD_CACHE_ENTRY_BYTES: usize = 72;
 /// Shorter words are not stemmed. This is Redis's MINSTEMLEN.
 const STEMMED_WORD_BYTES_MIN: usize = 4;
 /// Shorter words get no phonetic code. This is Redis's MIN_PHONETIC_TERM_LEN.
 const PHONETIC_WORD_BYTES_MIN: usize = 3;
 /// The position gap between the strings of a JSON array, so that no phrase spans two. This is Redis's MULTI_TEXT_SLOP.
-const POSITION_GAP: u32 = 100;
+const ARRAY_ELEMENT_POSITION_GAP: u32 = 100;
 /// A word's stem adds this fraction of the field's weight to its term frequency, but at least 1.
 const STEM_WEIGHT: f64 = 0.2;
 
@@ -84,7 +84,7 @@ impl<'a> Analyzer<'a> {
             for (value, text) in field_values.texts(at).enumerate() {
                 self.scope.spend(20 + 8 * text.len())?;
                 if value > 0 {
-                    position = position.saturating_add(POSITION_GAP - 1);
+                    position = position.saturating_add(ARRAY_ELEMENT_POSITION_GAP - 1);
                 }
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
                 // As in Redis, an empty string uses up a word position even if it is not indexed.
@@ -118,7 +118,7 @@ impl<'a> Analyzer<'a> {
         options: TextOptions,
         terms: &mut TermTable<'_>,
     ) -> Result<Option<&[WordTerm]>, Error> {
-        normalize(raw, &mut self.word);
+        lowercase_and_unescape_word(raw, &mut self.word);
         if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
             return Ok(None);
         }
@@ -162,7 +162,7 @@ impl<'a> Analyzer<'a> {
         {
             add(&prefixed_term(SYNONYM_TERM_PREFIX, group), false)?;
         }
-        self.scope.hold(CACHE_ENTRY_BYTES + word_len + size_of_val(&self.forms[start..]))?;
+        self.scope.hold(WORD_CACHE_ENTRY_BYTES + word_len + size_of_val(&self.forms[start..]))?;
         self.cache.insert(self.word.clone(), start..self.forms.len());
         Ok(Some(&self.forms[start..]))
     }

@@ -19,8 +19,8 @@ use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, TextOptions};
 use crate::tokenizer::{Language, PatternKind};
 
-/// A document's vector distances, in the order of `Query::distance_names`.
-pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
+/// A document's vector distances, in the order of `Query::distance_aliases`.
+pub(crate) type VectorDistances = SmallVec<[Option<f64>; 1]>;
 
 /// The tree of subqueries and terms that a document matched. The score is computed from this tree later, without the document.
 #[derive(Debug)]
@@ -139,7 +139,7 @@ impl<'a> Matcher<'a> {
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
-    ) -> Result<Option<(HitTree, Distances)>, Error> {
+    ) -> Result<Option<(HitTree, VectorDistances)>, Error> {
         let Some((hit, distances)) = self.match_without_knn(field_values, scope)? else { return Ok(None) };
         let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
         let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
@@ -152,8 +152,8 @@ impl<'a> Matcher<'a> {
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
-    ) -> Result<Option<(HitTree, Distances)>, Error> {
-        let distances = smallvec![None; self.query.distance_names().len()];
+    ) -> Result<Option<(HitTree, VectorDistances)>, Error> {
+        let distances = smallvec![None; self.query.distance_aliases().len()];
         let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
         Ok(test.match_node(&self.query.root)?.map(|hit| (hit, test.distances)))
     }
@@ -182,7 +182,7 @@ struct Evaluation<'a, 'd> {
     terms: &'a TermTable<'a>,
     field_values: &'a FieldValues<'d>,
     budget: &'a dyn Budget,
-    distances: Distances,
+    distances: VectorDistances,
 }
 
 impl Evaluation<'_, '_> {
@@ -197,7 +197,7 @@ impl Evaluation<'_, '_> {
                 let is_pattern =
                     matches!(&self.query.probes[*probe].patterns[..], [pattern] if pattern.kind != PatternKind::Exact);
                 let kind = if is_pattern { HitGroupKind::Pattern } else { HitGroupKind::Union };
-                group(kind, self.terms.hits_for_leaf(*probe, node.fields, self.budget)?)
+                group(kind, self.terms.hits_for_query_leaf(*probe, node.fields, self.budget)?)
             }
             Condition::Numeric { field, interval } => self.match_any_value(
                 *field,

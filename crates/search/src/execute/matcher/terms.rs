@@ -272,7 +272,7 @@ impl<'a> TermTable<'a> {
     }
 
     /// The highest frequency of a term in the current document.
-    pub(crate) fn frequency_max(&self) -> u32 {
+    pub(crate) fn highest_term_frequency(&self) -> u32 {
         self.frequency_max
     }
 
@@ -282,7 +282,7 @@ impl<'a> TermTable<'a> {
 
     /// Returns a hit for each term of the current document that matches the query leaf `probe`. A TEXT term counts only if it occurs in one
     /// of `fields`.
-    pub(super) fn hits_for_leaf(
+    pub(super) fn hits_for_query_leaf(
         &self,
         probe: usize,
         fields: FieldMask,

@@ -99,7 +99,7 @@ impl Ring {
         let has_both_sides = self.any_candidate_edge_pair(other, budget, |own, at| {
             let (line @ [from, to], edge) = (self.edge(own), other.edge(at));
             let side = if edge[0] != to && space.is_on_edge(line, edge[0]) {
-                other.side_of_corner(at, to)
+                other.side_of_ray_from_vertex(at, to)
             } else if !edge.contains(&from) && space.is_on_edge(edge, from) {
                 space.side_of_edge(edge, to)
             } else {
@@ -122,7 +122,7 @@ impl Ring {
 
     /// Returns where a line from the ring's vertex `at` towards `point` leads first: 1 for into the ring, -1 for out of it, and 0 for along
     /// one of its edges.
-    fn side_of_corner(&self, at: usize, point: Vertex) -> i8 {
+    fn side_of_ray_from_vertex(&self, at: usize, point: Vertex) -> i8 {
         let (before, after) = (self.edge(at + self.vertices.len() - 1), self.edge(at));
         let [one, other] = [before, after].map(|edge| self.coordinates.side_of_edge(edge, point));
         if self.coordinates.side_of_edge(before, after[1]) > 0 { one.min(other) } else { one.max(other) }

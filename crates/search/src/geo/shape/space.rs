@@ -85,7 +85,7 @@ impl CoordinateSystem {
     }
 
     /// Converts WKT coordinates to a 3D vertex. `None` if a coordinate is out of range.
-    pub(super) fn vertex(self, x: f64, y: f64) -> Option<Vertex> {
+    pub(super) fn vertex_from_wkt_coordinates(self, x: f64, y: f64) -> Option<Vertex> {
         if self == CoordinateSystem::Flat {
             return (x.abs() <= COORDINATE_MAX && y.abs() <= COORDINATE_MAX).then_some(Vertex([x, y, 1.0]));
         }

@@ -7,7 +7,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::numbers::parse_float;
 
 /// The cost of parsing one vertex. The budget is charged this many units of CPU work, and this many bytes of memory.
-const POINT_COST: usize = 200;
+const VERTEX_PARSE_COST: usize = 200;
 
 impl Shape {
     /// Parses a shape from WKT, and charges its memory to `budget`.
@@ -42,7 +42,7 @@ impl<'a> Reader<'a> {
         refuse(format!("Expected {what} at '{}'", excerpt(self.rest.trim_ascii())))
     }
 
-    fn accept(&mut self, sign: u8) -> bool {
+    fn accept_punctuation(&mut self, sign: u8) -> bool {
         self.rest.trim_ascii_start().strip_prefix(&[sign]).map(|rest| self.rest = rest).is_some()
     }
 
@@ -55,14 +55,14 @@ impl<'a> Reader<'a> {
 
     /// Parses a non-empty, comma-separated list in parentheses.
     fn parse_list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        if !self.accept(b'(') {
+        if !self.accept_punctuation(b'(') {
             return self.refuse_expecting("'('");
         }
         let mut items = vec![item(self)?];
-        while self.accept(b',') {
+        while self.accept_punctuation(b',') {
             items.push(item(self)?);
         }
-        if self.accept(b')') { Ok(items) } else { self.refuse_expecting("')'") }
+        if self.accept_punctuation(b')') { Ok(items) } else { self.refuse_expecting("')'") }
     }
 
     fn parse_vertex(&mut self) -> Result<Vertex, Error> {
@@ -70,10 +70,10 @@ impl<'a> Reader<'a> {
         if self.points > SHAPE_POINTS_MAX {
             return refuse(format!("A shape is limited to {SHAPE_POINTS_MAX} points"));
         }
-        self.budget.spend(POINT_COST)?;
-        self.budget.hold(POINT_COST)?;
+        self.budget.spend(VERTEX_PARSE_COST)?;
+        self.budget.hold(VERTEX_PARSE_COST)?;
         let pair = parse_float(self.next_word()).zip(parse_float(self.next_word()));
-        pair.and_then(|(x, y)| self.coordinates.vertex(x, y))
+        pair.and_then(|(x, y)| self.coordinates.vertex_from_wkt_coordinates(x, y))
             .map_or_else(|| refuse_invalid_geometry("point(s) with invalid coordinate(s)"), Ok)
     }
 }

@@ -159,7 +159,10 @@ impl TestStore {
     }
 
     fn follow(&self, backup: &Manifest) -> MultiRangeArchiver {
-        MultiRangeArchiver::new(MultiRangeWriter::begin(self.files.clone(), backup).unwrap(), backup.restore_point())
+        MultiRangeArchiver::new(
+            MultiRangeArchiveWriter::begin(self.files.clone(), backup).unwrap(),
+            backup.restore_point(),
+        )
     }
 
     fn paths(&self) -> Vec<std::path::PathBuf> {

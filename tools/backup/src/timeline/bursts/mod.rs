@@ -237,7 +237,8 @@ fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletio
     let neighbours =
         inner[at.saturating_sub(2 * SIBLING_PREFIX_BURSTS_MAX)..].iter().take(4 * SIBLING_PREFIX_BURSTS_MAX);
     // A prefix that ends in an id, such as `tenant:42:`, names one owner, so report its deletions as one burst.
-    let is_below_id = prefix.rsplit(is_separator).nth(1).and_then(<[u8]>::first).is_some_and(u8::is_ascii_digit);
+    let is_below_id =
+        prefix.rsplit(is_key_name_separator).nth(1).and_then(<[u8]>::first).is_some_and(u8::is_ascii_digit);
     if is_below_id || neighbours.filter(is_similar).count() >= SIBLING_PREFIX_BURSTS_MAX {
         return false;
     }
@@ -293,18 +294,18 @@ fn deletions_during<'s, 'a>(series: &'s [&'a Deletion], (from_ms, to_ms): (u64, 
     &later[..later.partition_point(|deletion| deletion.stamp.ms() <= to_ms)]
 }
 
-fn is_separator(byte: &u8) -> bool {
+fn is_key_name_separator(byte: &u8) -> bool {
     byte.is_ascii_punctuation() || *byte == b' '
 }
 
 /// The segment of a key's name after `prefix`, up to and including the next separator; empty if no separator follows.
 fn key_segment_after_prefix<'a>(deletion: &'a Deletion, prefix: &[u8]) -> &'a [u8] {
     let rest = &deletion.name[prefix.len()..];
-    &rest[..rest.iter().position(is_separator).map_or(0, |at| at + 1)]
+    &rest[..rest.iter().position(is_key_name_separator).map_or(0, |at| at + 1)]
 }
 
 fn trim_to_last_separator(name: &[u8]) -> &[u8] {
-    &name[..name.iter().rposition(is_separator).map_or(0, |at| at + 1)]
+    &name[..name.iter().rposition(is_key_name_separator).map_or(0, |at| at + 1)]
 }
 
 fn common_prefix<'a>(deletions: &[&'a Deletion]) -> &'a [u8] {

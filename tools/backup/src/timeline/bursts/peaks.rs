@@ -12,7 +12,7 @@ const PEAK_TO_BASELINE_RATIO_MIN: u64 = 4;
 const PEAK_DELETIONS_PER_SECOND_MIN: u64 = 2;
 /// A series of deletions must last at least this long for its normal (baseline) rate to be measured. A shorter series gets a baseline rate
 /// of 0.
-const BASELINE_RUN_MS_MIN: u64 = 3000;
+const BASELINE_MEASUREMENT_MS_MIN: u64 = 3000;
 /// Deletions count as routine for the application if they were already under way at the start of the examined period, and continue for at
 /// least this long without a long pause.
 const STEADY_LOAD_MS_MIN: u64 = 60_000;
@@ -53,7 +53,7 @@ fn is_steady_load_run(run: &[u64], start_ms: u64) -> bool {
 /// long pause.
 fn baseline_rate(run: &[u64]) -> u64 {
     let length_ms = run[run.len() - 1] - run[0];
-    if length_ms < BASELINE_RUN_MS_MIN {
+    if length_ms < BASELINE_MEASUREMENT_MS_MIN {
         return 0;
     }
     let mut counts = vec![0; (length_ms / SECOND_MS + 1) as usize];

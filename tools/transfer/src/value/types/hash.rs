@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind};
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::pages::PageReader;
 use crate::reply::{parse_array, parse_integer};
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
@@ -21,7 +21,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(pairs) = pages.next_scan_page("HSCAN")? {
-        let deadlines = pages.call(&field_expiry_command(key, &pairs))?;
+        let deadlines = pages.run_unpaged_command(&field_expiry_command(key, &pairs))?;
         for (pair, deadline) in pairs.chunks_exact(2).zip(parse_array(&deadlines)?) {
             // HPEXPIRETIME returns -1 for a field without a TTL, and -2 for a field that has expired since the HSCAN.
             let deadline_ms = Some(parse_integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());

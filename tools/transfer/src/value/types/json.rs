@@ -3,7 +3,7 @@
 use dstore_json::{Unlimited, text_of_cbor};
 use dstore_rdb::{json_cbor, json_text, may_be_json};
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
@@ -11,14 +11,14 @@ use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 use crate::reply::parse_string;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: Some(ModuleDecoder { matches_prefix: may_be_json, read: decode_document }),
     has_pages: true,
     digest_pages,
-    digest_old: |value, digest| value.digest_module(digest),
+    digest_old: |value, digest| value.digest_module_value(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, _, sink| value.emit_module_commands(to, sink),
+    pieces: |value, to, _, sink| value.emit_module_value_commands(to, sink),
 };
 
 /// The text of a JSON document.
@@ -26,7 +26,7 @@ struct Document(Vec<u8>);
 
 impl ModuleValue for Document {
     fn digest(&self, digest: &mut Digest) {
-        digest.add_module_part(&self.0);
+        digest.add_module_value_part(&self.0);
     }
 
     fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
@@ -43,7 +43,7 @@ fn decode_document(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult 
 }
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-    let text = parse_string(&pages.call(&key.build_command("JSON.GET", &[]))?)?;
+    let text = parse_string(&pages.run_unpaged_command(&key.build_command("JSON.GET", &[]))?)?;
     Document(text.into()).digest(digest);
     Ok(())
 }

@@ -2,13 +2,13 @@
 
 use dstore_rdb::{Element, Kind};
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::pages::{PageReader, index_range_command};
 use crate::reply::parse_strings;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,

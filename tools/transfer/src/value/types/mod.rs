@@ -1,4 +1,4 @@
-//! Defines `TransferOps`, the functions that read, write and digest values of one type, and the table of these functions for all types. The
+//! Defines `ValueTypeTransferOps`, the functions that read, write and digest values of one type, and the table of these functions for all types. The
 //! crate does not compile if a type is missing from the table.
 
 pub mod hash;
@@ -27,7 +27,7 @@ type EmitCreateCommands = fn(&BackedUpValue<'_>, &Key, &Path, &mut CommandSink<'
 
 /// The functions that `dstore import` and `dstore undo` use to read, write and fingerprint the values of one Redis type. Every way of
 /// reading a value must produce the same digest.
-pub(crate) struct TransferOps {
+pub(crate) struct ValueTypeTransferOps {
     /// The decoder for a Redis module type whose values are buffered and decoded in one piece. `None` for types that are decoded
     /// incrementally.
     pub(crate) module: Option<ModuleDecoder>,
@@ -47,7 +47,7 @@ pub(crate) struct TransferOps {
 }
 
 /// Looks up the functions that read, write and digest values of this type.
-pub(crate) fn transfer_ops_for(kind: head::Kind) -> &'static TransferOps {
+pub(crate) fn transfer_ops_for(kind: head::Kind) -> &'static ValueTypeTransferOps {
     match kind {
         head::Kind::String => &string::TRANSFER_OPS,
         head::Kind::Hash => &hash::TRANSFER_OPS,

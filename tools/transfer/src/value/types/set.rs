@@ -2,12 +2,12 @@
 
 use dstore_rdb::{Element, Kind};
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::pages::PageReader;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,

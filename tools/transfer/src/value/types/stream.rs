@@ -4,13 +4,13 @@ use anyhow::Context;
 use dstore_rdb::{Element, Kind, StreamId, StreamPart};
 use dstore_resp::Reply;
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::pages::PageReader;
 use crate::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
@@ -34,11 +34,13 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
         },
     )?;
     let mut add = |part: StreamPart<'_>| digest.add(Element::Stream(part));
-    let about = pages.call(&Command::new(key.database, &[b"XINFO", b"STREAM", &key.name]))?;
+    let about = pages.run_unpaged_command(&Command::new(key.database, &[b"XINFO", b"STREAM", &key.name]))?;
     let last_id = parse_stream_id(find_named_field(&about, "last-generated-id")?)?;
     let added = parse_integer(find_named_field(&about, "entries-added")?)?.cast_unsigned();
     add(StreamPart::Totals { entries: 0, last_id, first_id: zero, deleted_id: zero, added, groups: 0 });
-    for group in parse_array(&pages.call(&Command::new(key.database, &[b"XINFO", b"GROUPS", &key.name]))?)? {
+    for group in
+        parse_array(&pages.run_unpaged_command(&Command::new(key.database, &[b"XINFO", b"GROUPS", &key.name]))?)?
+    {
         let (name, last_id) = (
             parse_string(find_named_field(group, "name")?)?,
             parse_stream_id(find_named_field(group, "last-delivered-id")?)?,

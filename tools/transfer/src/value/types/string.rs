@@ -4,7 +4,7 @@ use std::path::Path;
 
 use dstore_rdb::Element;
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::old_value::BackedUpValue;
@@ -15,7 +15,7 @@ use crate::reply::parse_string;
 /// The size of the chunks in which a long string is copied.
 const CHUNK_BYTES: usize = 256 << 10;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
@@ -28,7 +28,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let mut text = Vec::new();
     while let piece @ [_, ..] =
-        &parse_string(&pages.call(&index_range_command(key, "GETRANGE", text.len(), PAGE_BYTES))?)?[..]
+        &parse_string(&pages.run_unpaged_command(&index_range_command(key, "GETRANGE", text.len(), PAGE_BYTES))?)?[..]
     {
         text.extend_from_slice(piece);
     }

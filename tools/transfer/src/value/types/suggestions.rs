@@ -2,7 +2,7 @@
 
 use dstore_rdb::{ModuleName, ModuleParts, RdbError};
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
@@ -10,9 +10,9 @@ use crate::pieces::CommandSink;
 
 const RDB_TYPE_MODULE: u8 = 7;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: Some(ModuleDecoder {
-        matches_prefix: |start| suggestion_parts(start, 0).is_some(),
+        matches_prefix: |start| open_suggestions_module_value(start, 0).is_some(),
         read: decode_suggestions_value,
     }),
     has_pages: false,
@@ -21,10 +21,10 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
         digest.set_unreadable();
         Ok(())
     },
-    digest_old: |value, digest| value.digest_module(digest),
+    digest_old: |value, digest| value.digest_module_value(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, _, sink| value.emit_module_commands(to, sink),
+    pieces: |value, to, _, sink| value.emit_module_value_commands(to, sink),
 };
 
 #[derive(Hash)]
@@ -36,7 +36,7 @@ struct Suggestion {
 
 impl Suggestion {
     /// The commands that add this suggestion to a key.
-    fn commands(&self, key: &Key) -> Vec<Command> {
+    fn build_add_commands(&self, key: &Key) -> Vec<Command> {
         let text = self.text.strip_suffix(b"\0").unwrap_or(&self.text);
         let add = |score: f32| {
             key.build_command(
@@ -53,21 +53,21 @@ impl Suggestion {
 impl ModuleValue for Vec<Suggestion> {
     fn digest(&self, digest: &mut Digest) {
         for suggestion in self {
-            digest.add_module_part(suggestion);
+            digest.add_module_value_part(suggestion);
         }
     }
 
     fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        self.iter().flat_map(|suggestion| suggestion.commands(to)).try_for_each(sink)
+        self.iter().flat_map(|suggestion| suggestion.build_add_commands(to)).try_for_each(sink)
     }
 }
 
 fn decode_suggestions_value(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
-    let all = suggestion_parts(value, string_bytes_max).and_then(|parts| parse_suggestions(parts).ok());
+    let all = open_suggestions_module_value(value, string_bytes_max).and_then(|parts| parse_suggestions(parts).ok());
     Ok(all.map(|all| Box::new(all) as _))
 }
 
-fn suggestion_parts(value: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
+fn open_suggestions_module_value(value: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
     let parts = ModuleParts::new(value.strip_prefix(&[RDB_TYPE_MODULE])?, string_bytes_max).ok()?;
     (parts.name() == ModuleName::SUGGESTIONS && parts.version() == 1).then_some(parts)
 }

@@ -7,23 +7,23 @@ use anyhow::bail;
 use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
 use dstore_resp::Reply;
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::old_value::{ALWAYS_ACCEPTED_VALUE_BYTES, BackedUpValue, STRING_BYTES_MAX};
+use crate::old_value::{ARGUMENT_LIMIT_BYTES_MIN, BackedUpValue, STRING_BYTES_MAX};
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 
 /// The limits on the vector set elements in one RESTORE or KV.VRESTORE payload. Payloads must be small, because each one is written as a
 /// single Raft log entry.
-const BATCH_ELEMENTS_MAX: usize = 256;
-const BATCH_BYTES_MAX: usize = 512 << 10;
+const PAYLOAD_ELEMENTS_MAX: usize = 256;
+const PAYLOAD_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
 /// A vector set whose stored size is at most this fits into one RESTORE payload.
 const SINGLE_PAYLOAD_SET_BYTES_MAX: u64 = 16 << 10;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
@@ -36,7 +36,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Reply::Bulk(payload) =
-        pages.call(&key.build_command("KV.VDUMP", &[digest.vector_count().to_string().as_bytes()]))?
+        pages.run_unpaged_command(&key.build_command("KV.VDUMP", &[digest.vector_count().to_string().as_bytes()]))?
     {
         let mut elements = VectorSetDecoder::new(usize::MAX);
         elements.feed(&mut payload.into());
@@ -76,7 +76,7 @@ fn emit_create_commands(
         })
     };
     let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-        batch.get_or_insert_with(|| VectorElementBatch::new(header, ALWAYS_ACCEPTED_VALUE_BYTES)).add(element)
+        batch.get_or_insert_with(|| VectorElementBatch::new(header, ARGUMENT_LIMIT_BYTES_MIN)).add(element)
     };
     while let Some(mut elements) = dump_vectors_from(value, count)? {
         while let Some((header, element)) = elements.next_element()? {
@@ -146,7 +146,7 @@ impl VectorElementBatch {
             header: header.clone(),
             elements: Vec::new(),
             bytes,
-            bytes_max: BATCH_BYTES_MAX.min(value_bytes_max / 2),
+            bytes_max: PAYLOAD_BYTES_MAX.min(value_bytes_max / 2),
         }
     }
 
@@ -154,7 +154,7 @@ impl VectorElementBatch {
     /// element.
     pub fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
         let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
-        let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == BATCH_ELEMENTS_MAX;
+        let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == PAYLOAD_ELEMENTS_MAX;
         let payload = (is_full && !self.elements.is_empty()).then(|| self.take_payload());
         self.bytes += bytes;
         self.elements.push(element);

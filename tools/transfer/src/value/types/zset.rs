@@ -3,12 +3,12 @@
 use anyhow::Context;
 use dstore_rdb::{Element, Kind};
 
-use super::TransferOps;
+use super::ValueTypeTransferOps;
 use crate::command::{Key, parse_number};
 use crate::digest::Digest;
 use crate::pages::PageReader;
 
-pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,

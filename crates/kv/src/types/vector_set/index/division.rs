@@ -104,7 +104,7 @@ fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell])
         scan.add_centroids(source, &neighbour.centroid);
     }
     while let Some(next) = scan.next_list() {
-        scan.read_list(neighbours[next.source as usize].list.blocks(), &mut |_| true);
+        scan.scan_ivf_list(neighbours[next.source as usize].list.blocks(), &mut |_| true);
     }
     let mut candidates = scan.into_candidates().into_iter().take(TESTED);
     while let Some(candidate) = candidates.next() {

@@ -6,7 +6,7 @@
 //! ```
 
 use bytes::Bytes;
-use dstore_vectors::{IvfScan, ListWriter, block_bytes, list_ids, remove_from_list};
+use dstore_vectors::{IvfScan, ListWriter, block_bytes, remove_from_list, vector_ids_in_list};
 
 use super::codes::METRIC;
 use crate::eval::stop::Stop;
@@ -57,7 +57,7 @@ impl List {
     pub(super) fn read(elements: &Elements<'_>, id: u32) -> Result<List, Stop> {
         let (stored, dim) = (pages(elements, id)?, elements.settings.dim);
         let blocks = stored.concat();
-        Ok(List { id, dim, len: list_ids(&blocks, dim).count(), blocks, stored, writer: None })
+        Ok(List { id, dim, len: vector_ids_in_list(&blocks, dim).count(), blocks, stored, writer: None })
     }
 
     pub(super) fn id(&self) -> u32 {
@@ -91,7 +91,7 @@ impl List {
 
     /// Deletes its pages, and returns its elements. The caller gives them new places.
     pub(super) fn delete(mut self, elements: &mut Elements<'_>) -> Vec<u32> {
-        let members = list_ids(&std::mem::take(&mut self.blocks), self.dim).collect();
+        let members = vector_ids_in_list(&std::mem::take(&mut self.blocks), self.dim).collect();
         self.store(elements);
         members
     }

@@ -126,7 +126,7 @@ impl LogSource for Cluster {
 
 impl TestStore {
     fn resolve_transactions(&self, backup: &Manifest, until_ms: u64) -> Option<TransactionResolution> {
-        self.store.resolve_transactions((backup, &self.store.plan_replay(backup, until_ms).unwrap())).unwrap()
+        self.store.plan_transaction_resolution((backup, &self.store.plan_replay(backup, until_ms).unwrap())).unwrap()
     }
 
     fn written(&self, backup: &Manifest, until_ms: u64) -> Vec<u8> {
@@ -218,7 +218,7 @@ fn a_shortened_log_is_noticed_whatever_its_new_length_and_is_never_mixed_with_th
         assert!(has_error_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
         cluster.write(1, 4);
         let partial_ms = cluster.partial(&mut logs);
-        assert_eq!(Vec::from_iter(logs.lagging_range_times_ms().unwrap().keys()), [&3]);
+        assert_eq!(Vec::from_iter(logs.lagging_ranges_archived_ms().unwrap().keys()), [&3]);
         assert!(kept.written(&new, u64::MAX).iter().all(|key| *key == 4), "{new_writes}");
 
         (0..5).for_each(|_| cluster.write(3, 8));
@@ -284,7 +284,7 @@ fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier(
     cluster.record(&[2], early, false);
     cluster.record(&[1, 2], early, true);
     cluster.complete(&mut logs).unwrap();
-    let prefixes = kept.store.consistent_log_prefixes((&backup, &ReplayPlan::default()), at_ms).unwrap().unwrap();
-    assert_eq!(prefixes.end.indexes, LogIndexes::from([(1, 4), (2, 2), (3, 1)]));
+    let prefixes = kept.store.find_consistent_log_prefixes((&backup, &ReplayPlan::default()), at_ms).unwrap().unwrap();
+    assert_eq!(prefixes.end.indexes, LastLogIndexByRange::from([(1, 4), (2, 2), (3, 1)]));
     assert_eq!(unfinished(&prefixes.settlement), [(1, early.0), (2, early.0)]);
 }
