@@ -80,6 +80,7 @@ impl Layer {
     }
 
     /// The first operation within the bounds, or the last for a backward scan.
+    #[inline(never)] // with a PGO profile, LLVM 22.1 crashes on the inlined code: see docs/internals/tuning.md
     pub(super) fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &Option<Bytes>)> {
         self.records.nearest(bounds, direction)
     }
