@@ -45,7 +45,7 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The log entry has a format version that this build does not know.
-    #[error("the entry has format {0}, this binary knows {VERSION}")]
+    #[error("the entry has format {0}, this binary knows {ENTRY_FORMAT_VERSION}")]
     UnknownVersion(u8),
     /// The payload has a kind of operation that this build does not know.
     #[error("operation {0} of the entry has unknown kind {1}")]
