@@ -232,7 +232,7 @@ impl Leader {
         }
         let mut locks = Locks::of(&part);
         let has_all_chunks = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
-        let checked =
+        let valid =
             validation::validate_reads_and_unlock(now, id, &part, &locks.reads, proposals, concurrency, replica);
         if let Err(refusal) = validation::check_watched_keys(now, &part, proposals, concurrency, replica)? {
             return Ok(refusal);
@@ -276,9 +276,7 @@ impl Leader {
         if proposals.open_entry_bytes() + bytes > BATCHED_LOG_ENTRY_BYTES_MAX.min(bytes_max) {
             proposals.propose_open_entry(replica);
         }
-        if let Some(held) = record.part.held.as_deref() {
-            locks = held.into();
-        }
+        locks = record.part.held.as_deref().map_or(locks, Locks::from);
         if planted!(replica, SkipReadLocks) {
             locks.reads = KeySet::default();
         }

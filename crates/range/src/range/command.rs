@@ -175,19 +175,17 @@ impl<E: Engine> Range<E> {
             C::Flushed { persisted, is_archived } => {
                 self.replica.handle_engine_flushed(now.mono, persisted, is_archived)
             }
-            C::SetClockEstimate(verdict) => {
-                needs_turn =
-                    self.replica.clock_estimate().awaits_peer_comparison() && !verdict.awaits_peer_comparison();
-                self.replica.set_clock_estimate(verdict);
+            C::SetClockEstimate(new) => {
+                needs_turn = self.replica.clock_estimate().awaits_peer_comparison() && !new.awaits_peer_comparison();
+                self.replica.set_clock_estimate(new);
             }
             C::SetGrowth(growth) => self.executor.settings_mut().state.growth = growth,
             C::SetLimits(limits) => self.set_command_limits(&limits),
             C::ReportChanges(wanted) => self.set_changed_key_reporting(wanted),
-            C::RecordWriters(entry, writers) => self
-                .replica
-                .state_mut()
-                .client_tracking_mut()
-                .record_reported_change_authors(entry, writers.into_iter().collect()),
+            C::RecordWriters(entry, writers) => {
+                let tracking = self.replica.state_mut().client_tracking_mut();
+                tracking.record_reported_change_authors(entry, writers.into_iter().collect());
+            }
             C::MergeAccessStats(uses) => self.executor.merge_access_stats(now, &uses, &self.replica),
             C::PublishLease(leases) => self.set_lease_registry(&leases),
             C::ResetCounts => *self.replica.counts_mut() = RangeCounts::default(),
