@@ -41,19 +41,19 @@ pub(crate) struct RangeReadState {
     pub(crate) applied: Option<Stamp>,
     /// The highest timestamp that a leader has reported as applied.
     pub(crate) heard: u64,
-    /// The timestamp that a transaction last waited in vain for the local replica to apply. Until the replica has applied it, transactions
-    /// that need the replica take no locks, which they would only hold while waiting.
+    /// The timestamp that the local replica had yet to apply when a transaction last gave up waiting for it. Until the replica gets there,
+    /// transactions that need it take no locks, so that they block nobody while they wait.
     pub(crate) missed: u64,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// The highest known generation; 0 before the first split.
+    /// The newest known version of the range's boundaries. Splits and merges raise it; it is 0 before the first split.
     generation: u64,
     /// The range's span in its highest known generation; `None` unless the range is in `RangeCache::owners`.
     span: Option<Range<Bytes>>,
     route: Route,
-    /// `None` as long as transactions cannot use the range.
+    /// What this node's transactions know about the range; `None` while they cannot use it.
     state: Option<RangeReadState>,
 }
 
@@ -139,7 +139,7 @@ impl RangeCache {
         if let Some(state) = &mut entry.state
             && entry.route.leader != route.leader
         {
-            // Stop waiting for the replica to reach `missed`: the new leader may not have the log entry with that timestamp.
+            // Stop waiting for the local replica to catch up: the new leader may not have the awaited log entry.
             state.missed = 0;
         }
         std::mem::replace(&mut entry.route, route)
@@ -174,7 +174,7 @@ impl RangeCache {
         self.owners.iter().filter_map(|range| Some((*range, self.leader(*range)?)))
     }
 
-    /// The highest known generation of a range; 0 if it has none.
+    /// Returns the newest known version of a range's descriptor, or 0 if none is known. Splits and merges raise this version.
     #[inline]
     pub fn generation(&self, range: RangeId) -> u64 {
         self.entries.get(range).map_or(0, |entry| entry.generation)

@@ -65,7 +65,8 @@ pub(crate) fn split_read_by_range(item: &Item, locate: impl Fn(&[u8]) -> Option<
     Some(DividedCommand { merge, shares, order })
 }
 
-/// How a command's per-range replies merge. None unless the command table allows dividing it and all its arguments are keys.
+/// Returns how to combine the replies when a command such as MGET or EXISTS is split into one command per range. Returns `None` if the
+/// command cannot be split.
 fn reply_merge_strategy(command: &Command) -> Option<ReplyMerge> {
     let tip = |prefix| command.spec.tips.iter().find_map(|tip| tip.strip_prefix(prefix));
     let has_only_keys = command.keys().count() + 1 == command.args.len();
@@ -76,7 +77,8 @@ fn reply_merge_strategy(command: &Command) -> Option<ReplyMerge> {
     }
 }
 
-/// Merges the RESP-encoded reply fragments of all ranges. None if they do not have the shape that the command should return.
+/// Combines the RESP-encoded replies of several ranges into one reply for the client. Returns `None` if a reply is incomplete or has an
+/// unexpected type.
 pub(crate) fn merge_replies(merge: ReplyMerge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
     match merge {
         ReplyMerge::Whole => shares.first()?.first().cloned().map(Reply::Encoded),

@@ -29,7 +29,7 @@ pub(crate) struct EvaluationRequest {
     /// The wall-clock time that the range leaders reported when they granted the transaction's locks. If it is `None`, the transaction
     /// holds no locks and uses this node's clock.
     pub(crate) date_ms: Option<u64>,
-    /// The quota state that leaders have reported when they refused earlier attempts for lack of space.
+    /// Which commands to refuse for lack of space, as leaders have reported in earlier attempts of the transaction.
     pub(crate) quota_state: QuotaState,
     /// The minimum timestamp at which the transaction must read each of these ranges.
     pub(crate) at_least: BTreeMap<RangeId, u64>,
@@ -44,7 +44,7 @@ pub(crate) struct SharedSnapshot {
     pub(crate) keys: KeySet,
 }
 
-/// Whether an evaluation takes or reads a cross-range snapshot that searches share.
+/// How a transaction uses a snapshot that several searches share: it either creates the snapshot or reads from it.
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotUse {
     /// The transaction creates this snapshot and runs no commands. Range leaders validate it as if it had read every key in the snapshot.
@@ -58,7 +58,7 @@ pub(crate) enum SnapshotUse {
 pub(crate) struct BatchRequests {
     /// The requests, in the order of their arrival.
     pub(crate) all: Vec<Member>,
-    /// The range at which the requests were queued because their keys are contended, if any.
+    /// The range whose keys the requests contend for, if the batch came from that range's queue.
     pub(crate) home: Option<RangeId>,
     /// The outcome (true for commit) of each of this node's transactions that is decided, but that some range may not have applied yet.
     pub(crate) outcomes: BTreeMap<Id, bool>,
@@ -88,8 +88,7 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
 /// The result or the progress of an [`EvaluationRequest`].
 #[derive(Debug)]
 pub(crate) enum EvaluationStatus {
-    /// A long-running transaction has taken its snapshot, which includes the ranges in [`EvaluationRequest::at_least`], and has started
-    /// executing. Its result follows in a later status.
+    /// A long-running transaction has taken its snapshot and started to run its commands. Its result follows in a later status.
     Frozen(Assumptions),
     /// The evaluation is complete.
     Done(Box<Evaluation>),
@@ -103,7 +102,7 @@ pub(crate) enum EvaluationStatus {
     Regroup(Regroup),
 }
 
-/// Why the requests of a batch cannot be evaluated together, which tells the coordinator how to regroup them.
+/// Why the requests of a batch cannot run as one transaction, and so how the coordinator must retry them.
 #[derive(Debug)]
 pub(crate) enum Regroup {
     /// The requests' combined reads or writes exceed the limits of one transaction.
@@ -125,7 +124,7 @@ pub(crate) struct Evaluation {
     /// The results of a batch. The requests that fitted into the batch (at least one) come first, followed by the blocked clients in
     /// `woken`.
     pub(crate) results: Vec<MemberResult>,
-    /// The blocked clients for which a batch has popped elements.
+    /// The clients, blocked in commands such as BLPOP, for which this transaction has popped elements.
     pub(crate) woken: Vec<Waiter>,
     /// The locks and changes for each range that the evaluation has read or changed. Not empty, unless `feed` is set.
     pub(crate) parts: BTreeMap<RangeId, (Locks, Part)>,
@@ -134,7 +133,8 @@ pub(crate) struct Evaluation {
     pub(crate) ends: Option<(Bytes, Bytes)>,
     /// The ranges in which the evaluation has read a key that a prepared transaction writes.
     pub(crate) locked_ranges: Vec<RangeId>,
-    /// For a batch: the keys that it has read and that a prepared transaction writes.
+    /// The keys that a batch has read and that another, already prepared transaction is about to change. They are reported as the batch's
+    /// conflicts.
     pub(crate) locked_keys: Vec<Bytes>,
     /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
@@ -145,7 +145,7 @@ pub(crate) struct Evaluation {
     pub(crate) messages: Vec<Outgoing>,
     /// The commands that the evaluation's scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Charges a large result to the node's reply memory budget.
+    /// The memory that a large result has reserved from the node's budget for replies.
     pub(crate) charge: Option<Charge>,
     /// If the request is a single `KV.WATCH ... FROM` command, this holds the state of each range that it read. Range leaders do not
     /// validate such a read, so `parts` is then empty.
@@ -173,8 +173,8 @@ pub(crate) struct MemberResult {
 /// The records of a transaction's large new collections and strings, which their ranges replicate before the transaction prepares.
 #[derive(Debug, Default)]
 pub(crate) struct StagedRecords {
-    /// The records, grouped by range and split into chunks that each fit in one Raft log entry. It is empty if the transaction ran without
-    /// locks, because it must then retry with locks.
+    /// The records, grouped by range and split into chunks that each fit in one Raft log entry. Empty if this attempt held no locks: such
+    /// an attempt only finds the keys that the next one must lock.
     pub(crate) portions: PortionQueue,
     /// A semaphore permit that makes the evaluation count as long-running until these records are dropped. The node limits the number of
     /// such evaluations to bound their memory use.
@@ -190,13 +190,13 @@ pub(crate) struct FeedRead {
     pub(crate) cursor: u64,
     /// The applied state of each range that overlaps the watched key prefix.
     pub(crate) ranges: BTreeMap<RangeId, State>,
-    /// The version up to which the command saw every change in every range. The reply contains no later change.
+    /// The version up to which `KV.WATCH` has seen every change in every range. The reply contains no later change.
     pub(crate) complete_to: u64,
 }
 
 impl Evaluation {
-    /// Sets two flags for all participants: whether the client waits until the commit is applied, and whether a blocked
-    /// client was served.
+    /// Records for each participating range whether the client waits until the commit is applied (`is_awaited`), and whether the
+    /// transaction has served a blocked client (`has_woken`).
     pub(crate) fn set_await_and_wakeup_flags(&mut self, is_awaited: bool, has_woken: bool) {
         for (_, part) in self.parts.values_mut() {
             part.is_awaited |= is_awaited;

@@ -12,9 +12,9 @@ pub struct TransactionCounts {
     pub reads: u64,
     /// Attempts that met a conflict.
     pub conflicts: u64,
-    /// Overdue transactions that this node has recovered, as the leader of a participant.
+    /// Prepared transactions whose outcome did not arrive in time, and that this node has resolved as the leader of one of their ranges.
     pub recoveries: u64,
-    /// Contending requests that were forwarded to this node's coordinator.
+    /// The number of requests that were forwarded to this node's transaction coordinator because they compete with other requests for keys.
     pub guests: u64,
 }
 

@@ -50,7 +50,7 @@ pub fn timeout_reply(done: &Done) -> Reply {
 pub enum WakeCondition {
     /// Any change of a key, even its deletion.
     AnyChange,
-    /// A key whose [`Kind`] has this number.
+    /// A key holds a value of this type, given as the number of its [`Kind`].
     Kind(u32),
     /// A new record in a change feed, the log of key changes that KV.WATCH reads.
     Feed,

@@ -19,7 +19,8 @@ pub(crate) struct Context<'a, E> {
 }
 
 impl<E: Engine> Context<'_, E> {
-    /// The applied span, generation and split or merge phase; the default if the key space is not split.
+    /// Returns the range's descriptor (its key span, generation and any split or merge in progress) as of the last applied log entry.
+    /// Returns the default if the key space is not split.
     pub(crate) fn descriptor(&self) -> LocalDescriptor {
         self.replica.state().descriptor().cloned().unwrap_or_default()
     }

@@ -20,7 +20,7 @@ use crate::tally::KeyStats;
 #[derive(Debug)]
 pub(crate) struct SplitTracker {
     range: RangeId,
-    /// The key span that the new range will own, whose keys are counted.
+    /// The key span that the new range will own after the split.
     span: Range<Bytes>,
     /// Identifies the background job that counts the new range's keys in an engine snapshot. It is `None` once the job is done.
     counting: Option<Token>,
@@ -65,8 +65,8 @@ impl SplitTracker {
         &mut self.changed
     }
 
-    /// Computes how `ops` will change the tracker, and must be called before they are applied to `data`. Reading the old records seldom
-    /// waits for the disk, because the commands that produced `ops` have just read them.
+    /// Computes how `ops` affect the split in progress: the change in the new range's key counts and sizes, and the internal records that
+    /// they touch. Call it before `ops` are applied to `data`, since it reads the old records.
     pub(crate) fn compute_delta<'a>(
         &self,
         ops: impl Iterator<Item = &'a WriteOp>,

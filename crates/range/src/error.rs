@@ -42,7 +42,7 @@ pub enum NodeError {
     Entry {
         /// The entry's index and term.
         position: Position,
-        /// The error.
+        /// Why the entry cannot be decoded.
         error: EntryError,
     },
     /// The cluster uses record formats that this build does not know.
@@ -115,10 +115,10 @@ pub enum TransferLeaderError {
     /// This node has just become the leader and cannot execute commands yet.
     #[error("this node became leader only a moment ago")]
     Unsettled,
-    /// There is no other voter.
+    /// There is no other voter to transfer the leadership to.
     #[error("there is no other voter")]
     NoOtherVoter,
-    /// Raft refused the transfer.
+    /// Raft refused to transfer the leadership.
     #[error(transparent)]
     Refused(dstore_raft::TransferRefused),
 }

@@ -61,7 +61,7 @@ pub enum Event {
     Lost,
     /// This node leads and has begun to execute commands.
     Serving,
-    /// A change of members is committed.
+    /// A Raft membership change has been committed.
     Members,
     /// A follower needs entries that the log no longer has.
     SnapshotWanted(NodeId),

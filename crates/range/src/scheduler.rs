@@ -84,7 +84,7 @@ pub(crate) enum WaitReason {
     NextTurn,
     /// The commands wait for a transaction to finish: they write keys that it has locked, or read keys that it has prepared to change.
     Lock,
-    /// Backpressure: eviction or indexing does not keep up with the writes.
+    /// The commands wait for eviction or search indexing to catch up with earlier writes.
     Backlog,
     /// A blocking command such as BLPOP waits for a write to one of its keys.
     Key,
@@ -104,8 +104,8 @@ pub(crate) enum ResumeAction {
     Read,
     /// The commands read the replica's applied data on another thread, so that they do not block the event loop.
     LongRead,
-    /// The commands run as writes, unless the Raft term or the sender's `GatewayEpoch` (`None` for a local client) changed during the wait.
-    /// In that case the sender may already have retried them, and the record that detects duplicates may be gone, so they could run twice.
+    /// Run the commands as writes. They must not run if the Raft term or the sender's epoch (`None` for a local client) changed while they
+    /// waited, because the sender may already have retried them.
     Write(Option<GatewayEpoch>),
 }
 
@@ -256,7 +256,7 @@ impl Scheduler {
         self.send_outcome(task, Err(why));
     }
 
-    /// Refuses a client's commands, after sending `hint` to the node that the client is connected to.
+    /// Refuses a client's commands, after sending routing advice (`hint`), such as a contended key, to the client's node.
     pub(crate) fn refuse_with_hint(&mut self, task: Task, why: Refused, hint: Hint) {
         self.notify_gateway(Told::Hint(task.request.reply_to, hint.into()));
         self.refuse(task, why);
@@ -267,7 +267,7 @@ impl Scheduler {
         self.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: task.charge }));
     }
 
-    /// Sends messages to their subscribers.
+    /// Hands Pub/Sub messages to this node for delivery to their subscribers.
     #[inline]
     pub(crate) fn publish_to_subscribers(&mut self, messages: Vec<Outgoing>) {
         messages.into_iter().for_each(|message| self.notify_gateway(Told::Message(Box::new(message))));

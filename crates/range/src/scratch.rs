@@ -61,7 +61,7 @@ impl ScratchBlocks {
         self.has_failed
     }
 
-    /// Adds a block.
+    /// Appends a block to the temporary file, and returns its address. The first call creates the file.
     ///
     /// # Errors
     ///

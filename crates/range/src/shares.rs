@@ -6,8 +6,7 @@
 
 use dstore_wire::eviction::ScoreStep;
 
-/// The ranges collect more eviction candidates than they need right now. The size of this reserve is the total bytes in the ranges'
-/// eviction score histograms, divided by this number.
+/// Beyond what they must evict now, the ranges collect spare eviction candidates: 1/N of all the bytes in their score histograms.
 const SPARE_EVICTION_BYTES_DIVISOR: u64 = 5;
 
 /// One range's share of the data that the cluster must evict to get below `maxmemory`. It is valid until the shares are next computed.
@@ -17,12 +16,13 @@ pub struct EvictionAllowance {
     pub bytes: u64,
     /// The lowest eviction score that any range has reported, which is where eviction starts.
     pub floor: u64,
-    /// The upper score limit for eviction candidates. Keys with a higher score will not be evicted soon.
+    /// The highest eviction score at which a key still counts as a candidate. Low scores are evicted first, so keys above this one will not
+    /// be evicted soon.
     pub ceiling: u64,
 }
 
-/// Divides `bytes` among ranges by their score histograms, lowest scores first. Ranges with equal scores share in proportion to their
-/// bytes.
+/// Decides how much each range must evict to free `bytes` in total. `ranges` holds each range's histogram of bytes by eviction score. The
+/// lowest scores are evicted first, and ties are divided in proportion to size.
 pub fn divide_eviction_bytes(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<EvictionAllowance> {
     let steps = ranges.iter().enumerate().flat_map(|(range, steps)| steps.iter().map(move |step| (*step, range)));
     let mut steps = Vec::from_iter(steps);

@@ -18,7 +18,7 @@ pub(crate) enum OptionError {
 }
 
 impl OptionError {
-    /// The error for the option with this name.
+    /// Builds the error that the client sees: `Bad arguments for <option>: <reason>`.
     pub(crate) fn for_option(self, option: &str) -> Error {
         let reason = match self {
             OptionError::Missing => "Expected an argument, but none provided",

@@ -49,8 +49,8 @@ impl MemoryDocuments {
         self.values.remove(key);
     }
 
-    /// Returns a copy of this collection with one more index segment. `takes` selects, by key, which of the unindexed documents go into
-    /// that segment. The caller must not change those documents afterwards, or use the copy with another index.
+    /// Returns a copy in which a new segment indexes the unindexed documents whose keys `takes` accepts. The caller must not change those
+    /// documents afterwards, or use the copy with another index.
     #[must_use]
     pub fn clone_with_new_segment(
         &self,

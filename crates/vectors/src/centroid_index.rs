@@ -69,8 +69,8 @@ struct CentroidBlockEstimates {
 }
 
 impl<'a> CoarseQuantizer<'a> {
-    /// Adds the centroids of one IVF index, with their 1-bit index from [`build_centroid_index`]. Each call takes the next
-    /// `ListId::source`, from 0. All calls must precede the first `next_list`.
+    /// Adds the centroids of one IVF index to the search. `centroid_index` comes from [`build_centroid_index`]. Indexes are numbered from 0
+    /// in the order they are added (`ListId::source`), and must all be added before calling `next_list`.
     pub fn add_centroids(&mut self, scan: &mut IvfScan, centroids: &'a [u8], centroid_index: &[u8]) {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
         let (mean, list) = centroid_index.split_at_checked(code_bytes(dimensions)).unwrap_or_default();

@@ -30,7 +30,7 @@ const FLOAT_TO_INT_ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
 /// An interval that contains an exact distance. Both bounds are NaN if the distance is known to be NaN.
 #[derive(Clone, Copy, Debug)]
 pub struct DistanceBounds {
-    /// The lower bound, inclusive.
+    /// The exact distance is at least this value.
     pub low: f64,
     /// The upper bound, inclusive.
     pub high: f64,
@@ -156,7 +156,7 @@ impl WideCode {
     }
 }
 
-/// Computes bounds on the distance between a query vector and 8-bit codes.
+/// Computes lower and upper bounds on the distance from a query vector to vectors that are quantized to 8 bits per element.
 #[derive(Debug)]
 pub struct DistanceEstimator {
     pub(crate) metric: Metric,

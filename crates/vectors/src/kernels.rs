@@ -50,11 +50,11 @@ where
         }
     }
     let rest = left_rest.iter().zip(right_rest).map(|(&left, &right)| term(left, right));
-    // `black_box` stops the compiler from optimizing the SIMD layout for this sum at the loop's expense.
+    // Without `black_box`, the compiler would vectorize for this final sum, and slow the loop above.
     std::hint::black_box(lanes).into_iter().chain(rest).fold(T::default(), T::add)
 }
 
-/// The dot product of a 16-bit query vector with an 8-bit code, whose bytes are read as `i8`.
+/// Returns the dot product of a 16-bit query vector and an 8-bit quantized vector. The bytes of `code` are read as `i8`.
 #[inline(always)]
 pub(crate) fn dot<S: Simd>(simd: S, wide: &[i16], code: &[u8]) -> i32 {
     let ((wide, mut wide_rest), (code, mut code_rest)) = (wide.as_chunks(), code.as_chunks());

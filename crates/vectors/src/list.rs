@@ -155,7 +155,7 @@ pub(crate) struct BlockEstimates<S: Simd> {
 #[derive(Debug)]
 pub(crate) struct LookupTables {
     values: Vec<[[u8; 64]; 2]>,
-    /// The quantization step of `values`.
+    /// The scale of `values`: a difference of 1 there stands for this difference in the dot product.
     step: f32,
 }
 
@@ -220,7 +220,7 @@ impl LookupTables {
         )
     }
 
-    /// Returns what a vector's table lookups add up to when its dot product with the query is 0.
+    /// Returns the offset to subtract from the sum of a vector's table lookups. Each looked-up value is stored with `ZERO_POINT` added.
     #[inline(always)]
     fn zero_point_sum(&self) -> f32 {
         LookupTables::ZERO_POINT * (8 * self.values.len()) as f32

@@ -1,6 +1,6 @@
 //! [`Metric`]: the distance functions for vectors.
 
-/// A distance, as Redis's search defines it.
+/// How the distance between two vectors is measured. The definitions are those of Redis's search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Metric {
     /// The square of the Euclidean distance.

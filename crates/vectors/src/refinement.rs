@@ -37,8 +37,8 @@ pub(crate) struct Refinement<'a> {
 }
 
 impl Refinement<'_> {
-    /// Computes the second quantization bits of `residual`, and appends them to `out`. `residual` and `centroid` must
-    /// be rotated already. `rounded` is a scratch buffer.
+    /// Appends to `out` one more bit of precision for each element of `residual`, a vector's difference from its centroid. `residual` and
+    /// `centroid` must be rotated already. `rounded` is a scratch buffer.
     #[inline(always)]
     pub(crate) fn encode_residual<S: Simd>(
         simd: S,
@@ -65,8 +65,8 @@ impl Refinement<'_> {
         out[start..][..HEADER_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
-    /// Decodes the extra bit per element that `refinements` stores for vector number `entry` of an IVF list. Returns `None` if `entry` is
-    /// out of range.
+    /// Reads the data that refines vector number `entry` of an IVF list from 1 to 2 bits per element. Returns `None` if `entry` is out of
+    /// range.
     pub(crate) fn decode_entry(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
         let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEADER_BYTES);
         let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));

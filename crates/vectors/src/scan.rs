@@ -21,11 +21,11 @@ use crate::top_k::{SortableF32, TopK};
 /// A scan tracks at least this many nearest entries, even if the query asks for fewer. Early stopping watches that set for improvements,
 /// and a smaller set would change too rarely.
 const TRACKED_NEIGHBOURS_MIN: usize = 10;
-/// Keeps a search of a small index from stopping too early. A search stops early only after reading at least `effort * sqrt(lists)` blocks
-/// without finding a nearer vector, where `lists` is the number of IVF lists but no less than this value.
+/// When a search decides whether to stop early, it assumes that the index has at least this many IVF lists. Fewer lists make a search give
+/// up sooner, which would be too soon in a small index.
 const EARLY_STOP_ASSUMED_LISTS_MIN: usize = 64;
-/// The longer a vector search kept finding nearer vectors, the longer it continues before giving up. Each block read before the last such
-/// find adds this value times `sqrt(effort)` further blocks.
+/// Makes a vector search more patient the longer it has kept finding nearer vectors. For each block read before its last find, it reads
+/// this many more blocks, times `sqrt(effort)`, before giving up.
 const EARLY_STOP_PATIENCE_GROWTH: f32 = 0.15;
 /// To estimate what fraction of vectors pass the query's filter, a search tests one vector per this many blocks.
 const BLOCKS_PER_SELECTIVITY_SAMPLE: usize = 4;
@@ -35,7 +35,8 @@ const CLUSTER_RADIUS_PENALTY: f64 = 0.35;
 /// Makes a scan probe wide clusters earlier under the inner product metric. The scan assumes that a cluster's best member lies this
 /// fraction of the cluster's radius away from the centroid, in the query's direction.
 const INNER_PRODUCT_RADIUS_BONUS: f64 = 0.35;
-/// Converts the `epsilon` of a range search to the equivalent `effort` of a KNN search.
+/// A search within a radius multiplies its `epsilon` by this factor to get the `effort` that a KNN search would use. Both parameters trade
+/// time for recall.
 const KNN_EFFORT_PER_RANGE_EPSILON: f64 = 3000.0;
 const SEARCH_EFFORT_MAX: f32 = 1e9;
 /// How many blocks ahead a search prefetches, since a large index does not fit in the CPU cache. The next constant does the same for
@@ -103,8 +104,8 @@ struct Centroid {
     error: f32,
 }
 
-/// Returns the amount that a search adds to a centroid's distance so that it probes wide clusters later. The amount does not depend on the
-/// query.
+/// Returns a penalty to add to a centroid's distance, which grows with the cluster's radius. Wide clusters are probed later, because their
+/// vectors tend to be farther from the query than the centroid is.
 #[inline(always)]
 pub(crate) fn wide_cluster_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
     let spread = CLUSTER_RADIUS_PENALTY * centroid.error * centroid.error;
@@ -130,7 +131,7 @@ struct EarlyStopping {
     /// improved.
     blocks: usize,
     last_improved_at: usize,
-    /// The estimated number of vectors that have passed the query's filter since the results last improved, in blocks of 16.
+    /// Estimates how many vectors have passed the query's filter since the results last improved. The unit is one block, or 16 vectors.
     admitted_blocks: usize,
 }
 
@@ -338,9 +339,9 @@ impl IvfScan {
         }
     }
 
-    /// Returns the two error terms of a list's distance estimates: `squares` for [`LookupTables::estimate_error_std_dev`], and the error
-    /// from first rounding the vectors to 8 bits. The latter matters only in dense clusters, so the centroid's quantization step can stand
-    /// in for those of the members.
+    /// Returns two measures of how inexact an IVF list's distance estimates are: the squared length to pass to
+    /// [`LookupTables::estimate_error_std_dev`], and the error from rounding the vectors to 8 bits. The latter matters only when the
+    /// vectors are close to their centroid, so it is estimated from the centroid.
     fn distance_error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
         let DistanceEstimator { metric, query, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();

@@ -16,7 +16,7 @@ pub(crate) const CHUNKS_DIR: &str = "chunks";
 pub struct ChunkId([u8; 32]);
 
 impl ChunkId {
-    /// The id of a chunk with these records.
+    /// Computes a chunk's id: the SHA-256 hash of its encoded records.
     pub fn from_records(records: &[u8]) -> ChunkId {
         ChunkId(sha256(records))
     }

@@ -115,7 +115,7 @@ fn run_archiver_from_state(
     backup: &Manifest,
     mut control: ArchiverControl<'_>,
 ) -> anyhow::Result<ArchiverOutcome> {
-    // `lacking` holds each node that no longer had the log entries to archive, with how far the archive then reached.
+    // `lacking` lists the nodes that have dropped the log entries we need, each with the archive's end at the time.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = session.retry(Duration::MAX, |session| {
         // Upload the buffered entries before a retry: the failure may mean that the cluster is lost.
@@ -237,7 +237,7 @@ impl BackupSession<'_> {
         bytes_max: usize,
         control: &mut ArchiverControl<'_>,
     ) -> Result<(), UploadStalled> {
-        // Detects stalled uploads at shutdown. It holds the backlog size, failure count and time at the stop request or latest upload.
+        // The backlog size, failure count and time as of the stop request or latest upload. Used to detect a stall at shutdown.
         let mut before = (usize::MAX, 0, Instant::now());
         loop {
             let stored = archive.upload_status();

@@ -67,8 +67,8 @@ impl LaggingRanges {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LogReadLimit {
     All,
-    /// Stop once this range's log has yielded a record for each of its transactions that is known to be committed. Reading further could
-    /// reveal more commits to look for in other ranges, so the archiver might never finish the restore point.
+    /// Read the range's log only until every transaction that is known to have committed there has appeared in it. Reading further could
+    /// reveal more commits to look for in other ranges, so the restore point might never be finished.
     Awaited,
 }
 
@@ -222,7 +222,7 @@ impl MultiRangeArchiver {
         'log: while let Some(end) = self.archived_log_end(range).filter(|end| end.index < goal) {
             let (term, entries) = source.entries(&self.sequence.archive, end)?;
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
-            // A large jump in the term marks disaster recovery, which may have lost keys even if the log still matches the archive.
+            // Disaster recovery skips many Raft terms. It may have lost keys, even if the log still matches the archive.
             ensure!(
                 term.saturating_sub(end.term) < TERMS_SKIPPED_ON_RECOVERY / 2,
                 "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
@@ -265,8 +265,8 @@ impl MultiRangeArchiver {
         self.last_point.behind.as_ref()
     }
 
-    /// Whether the set of ranges whose logs are not fully archived has changed since the last restore point. Always true if that restore
-    /// point was consistent across all ranges.
+    /// Whether `lag` names different ranges from those that lagged at the last restore point. Always true if that restore point was
+    /// consistent across all ranges.
     pub(crate) fn have_lagging_ranges_changed(&self, lag: &LaggingRanges) -> bool {
         self.lagging_ranges_archived_ms()
             .is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.contains(**range))))
@@ -285,7 +285,7 @@ impl MultiRangeArchiver {
         let end_ms = |range: &u64| match self.lagging_ranges_archived_ms().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
             None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
-            // This new range's parent may lag, so use the last time up to which all ranges are archived.
+            // A new range may have split off a lagging one, so use the time that all archives reach.
             None => self.sequence.archive.all_ranges_appended_until_ms(),
         };
         let behind = self.reached.keys().filter(|range| lag.contains(**range)).map(|range| (*range, end_ms(range)));

@@ -28,7 +28,7 @@ pub struct Gaps {
     pub has_archive: bool,
     /// The gaps in the middle of the archive, oldest first. Archiving continued from a later backup, so these gaps will never be filled.
     pub permanent: Vec<Gap>,
-    /// The gaps after the end of the archive. `--follow` fills them if the nodes still have the log.
+    /// The gaps between the end of the log archive and the backups taken since. `--follow` fills them if the nodes still have the log.
     pub trailing: Vec<Gap>,
 }
 

@@ -71,7 +71,7 @@ impl LogSource for NodeLogSource<'_> {
     fn entries(&mut self, archive: &ArchiveWriter, end: ArchivedLogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
-            // Check the buffered entries: this request fails if disaster recovery discarded them.
+            // Ask the node anyway: disaster recovery may have discarded the buffered entries.
             Some((last, saved)) => self.commit_position(last).map(|_| (last.term, saved)),
             None => fetch_log_entries(self.client, "ENTRIES", end, self.timeout),
         }
@@ -125,7 +125,8 @@ pub(crate) fn fetch_log_entries(
     }
 }
 
-/// Detects that all of the cluster's disks were rolled back to older copies, which Raft terms do not reveal.
+/// Checks by timestamp that the node's log is still the one that was archived. Raft terms alone would not reveal that all of the cluster's
+/// disks were rolled back to older copies.
 ///
 /// Fails with [`LOG_DIVERGED_ERROR_CODE`] if the node's last non-empty entry up to `end` has a timestamp outside the expected interval,
 /// `written_ms`. Fails with [`NotYetApplied`] if the node's log does not reach `end`.

@@ -18,7 +18,7 @@ pub(crate) type LastLogIndexByRange = BTreeMap<u64, u64>;
 pub(crate) struct LastLogEntryTerm {
     /// The log entry's Raft term, or 0 if it is unknown.
     pub(crate) term: u64,
-    /// The first index that is known to have this term.
+    /// The index of the earliest log entry that is known to have this term.
     pub(crate) since: u64,
 }
 
@@ -68,7 +68,7 @@ impl RestorePoint {
         self.indexes.iter().flat_map(row).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// Decodes the output of `encode_with_terms_and_lag`. The result is always marked as a partial restore point.
+    /// Decodes the output of `encode_with_terms_and_lag`. `is_complete` is false for the result, even if no range lags.
     pub(crate) fn decode_with_terms_and_lag(at_ms: u64, stored: &[u8]) -> Option<RestorePoint> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (rows @ [_, ..], []) = numbers.as_chunks::<5>() else { return None };

@@ -29,7 +29,7 @@ use crate::transactions::{TransactionResolution, TransactionTracker, transaction
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]
 pub struct ConsistentLogPrefixes {
-    /// The target time, and the last restored entry of each range.
+    /// The time to restore to, and the index of the last log entry to replay in each range.
     pub end: RestorePoint,
     /// The prepared transactions that the restore must finish itself, and the ranges whose archived logs end before the time being
     /// restored.
@@ -106,8 +106,8 @@ impl EntriesAfterCutoffScan {
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// Decides the outcome of the transactions that are still open at the target time. `whole` is the resolution at the later restore point
-    /// up to which the logs were read. The result keeps only those of its transactions and lagging ranges that affect the restored state.
+    /// Decides whether each transaction that is still open at the target time commits. `whole` holds the same decisions for the later point
+    /// up to which the logs were read. Its transactions and lagging ranges are kept only if they affect the restored data.
     fn resolve_open_transactions(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
         for id in self.committed.difference(&self.late_transactions) {
             self.transactions.mark_committed(*id);

@@ -24,7 +24,7 @@ struct ChunkFirstKeys<'a> {
 }
 
 impl ChunkFirstKeys<'_> {
-    /// The number of chunks that begin before a key.
+    /// Counts the backup chunks whose first key is less than `key`, by binary search.
     fn count_chunks_before(&mut self, key: &[u8]) -> Result<usize, StoreError> {
         let (mut low, mut high) = (0, self.known.len());
         while low < high {

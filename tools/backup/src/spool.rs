@@ -200,7 +200,8 @@ struct SpoolFile {
     bytes_max: u64,
     is_full: bool,
     failure: Option<std::io::Error>,
-    /// Whether the archiver has read from this file during its current pass over the ranges' logs.
+    /// Whether the archiver has read from this file during its current pass over the ranges' logs. A full file is dropped after a pass that
+    /// did not read it.
     was_read: bool,
 }
 

@@ -25,7 +25,7 @@ use prost::Message as _;
 /// between two [restore points](crate::RestorePoint), or at one that was taken while some ranges were down.
 #[derive(Debug, Default)]
 pub struct TransactionResolution {
-    /// The time of the latest earlier restore point at which all ranges are consistent, in milliseconds since the Unix epoch.
+    /// The time of the last restore point before this one at which all ranges were consistent, in Unix milliseconds.
     pub complete_ms: u64,
     /// The ranges whose archived logs end before the restore point, each with the time until which it is archived.
     pub behind: BTreeMap<u64, u64>,
@@ -180,7 +180,8 @@ impl TransactionTracker {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
 
-    /// The ranges whose logs must be read further, to find their records of transactions that have committed elsewhere.
+    /// Returns the ranges whose logs must be read further, because they have not yet shown their part of a transaction that another range
+    /// has committed.
     pub(crate) fn ranges_with_awaited_records(&self) -> impl Iterator<Item = u64> {
         self.awaited.keys().copied().filter(|range| self.awaits_txn_record_from_range(*range))
     }

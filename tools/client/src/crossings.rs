@@ -35,9 +35,9 @@ pub struct CrossRangeTraffic {
 pub struct RangePairTraffic {
     /// The ids of the two ranges that hold the lowest and the highest key of these cross-range commands.
     pub ranges: [u64; 2],
-    /// The start of the lowest key of these cross-range commands. Bytes other than printable ASCII are escaped.
+    /// The lowest key of these cross-range commands, truncated if it is long. Bytes other than printable ASCII are escaped.
     pub first: String,
-    /// The start of the highest key of these cross-range commands. Bytes other than printable ASCII are escaped.
+    /// The first bytes of the highest key that these cross-range commands use. Bytes other than printable ASCII are escaped.
     pub last: String,
     /// The rate of commands that span this pair of ranges.
     pub commands_per_second: u64,

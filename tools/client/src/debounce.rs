@@ -12,8 +12,8 @@ pub const PROBLEM_PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 /// problems.
 const CONTINUOUS_POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// A problem that outlasts this many long pauses between polls counts as continuous, although such a pause normally resets its age.
-/// Otherwise callers that poll rarely, such as scripts and background browser tabs, would never see a persistent problem.
+/// A long pause between polls normally resets a problem's age. After this many such pauses, the age counts from when the problem was first
+/// seen. Otherwise callers that poll rarely would never see a persistent problem.
 const PERSISTENT_AFTER_SLOW_POLLS: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.

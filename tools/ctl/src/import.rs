@@ -157,7 +157,7 @@ impl Import {
 struct ImportObserver {
     bar: ProgressBar,
     ends_at_once: Arc<AtomicBool>,
-    /// The number of the signal (SIGINT or SIGTERM) that the observer has deferred, or 0 if none has arrived.
+    /// The number of the signal (SIGINT or SIGTERM) that has asked the import to stop, or 0 if none has arrived.
     signal: Arc<AtomicUsize>,
 }
 

@@ -225,7 +225,7 @@ impl TransactionApplier {
         let mark = self
             .reader
             .run_with_retries(0, |client| parse_checkpoint_reply(&client.call(&["GET", CHECKPOINT_KEY])?))?;
-        // If eviction is on, a missing key does not prove that another import interfered.
+        // A missing checkpoint may have been evicted, rather than deleted by another import.
         if mark != self.mark && (mark.is_some() || !self.reader.has_eviction_enabled()?) {
             (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
         }
@@ -323,8 +323,8 @@ impl TransactionApplier {
                             if !commands.is_empty() {
                                 self.report.record_lost_reply();
                             }
-                            // Comparing keys later cannot show whether commands like FT.CREATE succeeded, so without a reply, report them
-                            // as refused.
+                            // The reply is lost, and verifying keys cannot tell if commands like FT.CREATE succeeded. Report them as
+                            // refused.
                             for command in commands.iter().filter(|command| is_search_definition(command)) {
                                 self.report.record_refused_command(command, "its reply was lost when a node failed");
                             }

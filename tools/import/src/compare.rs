@@ -62,7 +62,7 @@ pub(crate) struct KeyComparisonResult {
 
 /// A value that was downloaded from the source into a scratch file.
 pub(crate) struct FetchedValue {
-    /// The byte range of the DUMP payload in the file; empty if the source lacks the key.
+    /// Where the value's DUMP payload is in the scratch file. Empty if the source does not have the key.
     pub(crate) span: Range<u64>,
     pub(crate) deadline_ms: Option<i64>,
 }
@@ -264,7 +264,7 @@ impl KeyDigest {
 /// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
 /// version, which comes only at the end of the payload.
 pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
-    // Type 22 is Valkey's hash with field expiry. No Redis release writes that type.
+    // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
     if type_number == 22 { 80 } else { 14 }
 }
 
@@ -418,7 +418,7 @@ fn add_dump_chunk_to_digest(
             None => digest.set_unreadable(),
         }
     } else if !module_value::starts_supported_module_value(kept, string_bytes_max) {
-        // Only module values need buffering. Keep a zero as the type byte, so that later bytes never look like a new module value.
+        // Drop the bytes: only module values need them. The zero keeps the next chunk from looking like a module value's start.
         *kept = vec![0];
     }
     Ok(is_over)

@@ -138,7 +138,7 @@ fn renew_write_pause_and_inspect(
 fn is_server_stopped_error(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
-        // This also counts as stopped: a proxy closes connections when its server is down.
+        // A closed connection counts too: a proxy closes it when its server is down.
         None => error.root_cause().to_string() == CONNECTION_CLOSED_ERROR,
     }
 }

@@ -110,8 +110,8 @@ pub(crate) fn original_deadline_ms(stored_ms: i64) -> Option<i64> {
     stored_ms.checked_sub(POSTPONE_OFFSET_MS).filter(|ms| (0..POSTPONABLE_DEADLINE_MS_MAX).contains(ms))
 }
 
-/// Makes an expiry time safe to store. A time below 1 becomes 1. A time that looks as if the import had added `POSTPONE_OFFSET_MS` to it
-/// moves past all such times, so that the import does not subtract the offset later.
+/// Adjusts an expiry time so that it is positive and cannot be mistaken for one that the import has postponed. The import would otherwise
+/// subtract `POSTPONE_OFFSET_MS` from it later.
 pub(crate) fn to_storable_deadline(ms: i64) -> i64 {
     if original_deadline_ms(ms).is_some() { POSTPONE_OFFSET_MS + POSTPONABLE_DEADLINE_MS_MAX } else { ms.max(1) }
 }

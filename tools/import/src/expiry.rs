@@ -15,7 +15,8 @@ use crate::deadlines::{PostponedExpiryKinds, original_deadline_ms};
 use crate::progress::{ImportOperator, ImportPhase};
 use crate::target::Target;
 
-/// A scan of the cluster that restores postponed expiry times. It is idempotent.
+/// Scans the target cluster, and puts back the real expiry times that the import had shifted into the far future. Running it twice is
+/// harmless.
 pub(crate) struct ExpiryRestorer {
     cluster: Connection,
     scan: KeyspaceScan,

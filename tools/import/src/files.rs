@@ -34,8 +34,8 @@ const RDB_AUX_SCAN_BYTES_MAX: u64 = 256;
 /// Size limit of an AOF manifest, which normally has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
-/// The number of bytes at the end of a file that are searched for the RDB's end marker, to allow for zero padding. If the padding is
-/// longer, the import assumes that AOF commands follow, and postpones expiry times needlessly.
+/// How many bytes at the end of a file are searched for the RDB's end marker, which zero padding may follow. With longer padding, the
+/// import treats the file as an RDB followed by AOF commands.
 const RDB_END_PADDING_BYTES_MAX: u64 = 64 << 10;
 
 /// A reader that decompresses a gzip file, which may consist of several concatenated gzip streams. Like `gzip`, it ignores zero padding
@@ -214,7 +214,7 @@ fn find_data_file(directory: &Path) -> anyhow::Result<PathBuf> {
     found.sort();
     match &found[..] {
         [] => bail!("it has no dump and no append-only file"),
-        // The user must name a lone file of a multi-part AOF, so that the import warns of the missing manifest.
+        // Never pick a multi-part AOF's file: the missing manifest is reported only if the user names it.
         [one] if parse_aof_part_name(one).is_none() => Ok(one.clone()),
         _ => bail!(
             "name the one to import: {}",

@@ -41,7 +41,8 @@ pub(crate) struct ReplicationFollower<'a> {
     deadlines: &'a DeadlinePostponer,
     applied: u64,
     unverified: UnverifiedKeys,
-    /// While the follower catches up before a repair: the keys to repair that the source has not written meanwhile.
+    /// The keys that the import is about to repair, once it has caught up with the source. A key is dropped from this set if the source
+    /// writes it in the meantime.
     unwritten: BTreeSet<Key>,
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn copy_module_aux_data(
         _ => format!("what the module {name} keeps beside the keys"),
     };
     match parts.and_then(UndecodableSearchIndexes::from_module_parts) {
-        // Data without strings holds no names, so it defines no index or dictionary.
+        // Indexes and dictionaries have names, so data with no strings defines none.
         Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
         }
         Some(unread) if unread.strings.is_empty() => {

@@ -1,4 +1,4 @@
-//! Copies a running Redis or Valkey, a whole Redis Cluster of them, or their files, into a cluster.
+//! Copies data into a DSTORE cluster from a running Redis or Valkey server, a whole Redis Cluster, or RDB and AOF files.
 //!
 //! The import is a client of both sides: the *source* (Redis) and the *cluster* (DSTORE). It connects to the source as a replica, so it
 //! receives an RDB snapshot and then every later write, while applications keep using the source. It ends with the *cutover*: the source's

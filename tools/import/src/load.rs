@@ -24,7 +24,7 @@ const PIPELINE_COMMANDS_MAX: usize = 128;
 const PIPELINE_TARGET_BYTES: usize = 1 << 20;
 /// Capacity of the workers' command queue. A longer queue would only cost memory.
 const COMMAND_QUEUE_CAPACITY: usize = 32;
-/// Maximum size of a command, so that the queue is bounded in bytes.
+/// The maximum size of a command in the workers' queue. This bounds the queue's memory.
 pub(crate) const QUEUED_COMMAND_BYTES_MAX: usize = 2 << 20;
 /// The longest time for which a node may keep executing a command after the client's connection is lost.
 const RUNTIME_AFTER_DISCONNECT_MAX: Duration = Duration::from_secs(15);

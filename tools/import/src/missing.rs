@@ -57,7 +57,8 @@ impl LargeValueSink for SpooledValue<'_> {
     }
 }
 
-/// Copies an RDB value unless its key exists. Returns the RESTORE for a small value; creates a large value here, atomically.
+/// Copies a value from an RDB file, unless the cluster already has its key. For a small value, returns a RESTORE command for the caller to
+/// send. A large value is written right away, atomically.
 pub(crate) fn copy_value_if_absent(
     value: &PendingRdbValue<'_>,
     reader: &mut FileReader,

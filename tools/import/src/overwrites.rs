@@ -103,7 +103,7 @@ impl OverwriteDetector {
                 for key in keys {
                     client.queue_command(&[&b"EXISTS"[..], &key.name]);
                 }
-                // A user without permission for the key cannot overwrite it either.
+                // Treat a forbidden key as absent: this user cannot overwrite it.
                 let mut exists = || match client.read_reply()? {
                     Reply::Error(text) if is_permanent_error_reply(&text) => Ok(false),
                     reply => parse_integer(&reply).map(|count| count > 0),

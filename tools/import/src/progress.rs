@@ -54,7 +54,7 @@ pub enum ImportPhase {
     Blocked(String),
     /// The source's writes are paused, and the cluster has all data: applications can switch to the cluster.
     Ready {
-        /// Time for which the source's writes have been paused.
+        /// How long writes to the source have been paused so far.
         held: Duration,
         /// Whether the source may have users that the cluster lacks.
         lacks_users: bool,
@@ -99,7 +99,7 @@ pub struct ImportSummary {
     pub expired: u64,
     /// The number of source commands and transactions after the RDB that the cluster applied in full. A transaction counts as one change.
     pub changes: u64,
-    /// Commands that the cluster refused, unless their keys were repaired.
+    /// The commands that the target cluster refused. Leaves out those whose keys the import has repaired since.
     pub refused: CappedListing,
     /// Keys that differ between source and cluster.
     pub different: CappedListing,

@@ -44,7 +44,8 @@ struct ReportState {
     kept: CappedListing,
     loaded_or_kept: u64,
     counts: ImportCounters,
-    /// The number of refused commands, not counting the single commands that each load one key from an RDB.
+    /// The number of commands that the cluster has refused. It excludes those reported through `record_refused_key`, which other threads
+    /// may call at any time.
     refusals: u64,
     overwrite_lines: MessageQuota,
     refusal_lines: MessageQuota,
@@ -178,7 +179,7 @@ impl ImportReport {
         state.lost.count - state.lost_libraries
     }
 
-    /// Restores the count of unrepairable commands from the checkpoint of an interrupted import.
+    /// Records that `count` commands were refused before the import was interrupted, and that copying keys again cannot make up for them.
     pub(crate) fn restore_unrepairable_count(&self, count: u64) {
         if count > 0 {
             self.print_message(&format!(

@@ -255,8 +255,8 @@ impl PendingRdbValue<'_> {
         Ok(None)
     }
 
-    /// Converts the part of a large collection that `reader` has buffered into write commands for `output`. A second reader decodes the
-    /// buffered bytes. Returns that reader and the command builder, to pass as `begun` in the next call.
+    /// Sends `output` the commands that write the collection elements buffered in `reader`. Returns the decoding state, to pass as `begun`
+    /// in the next call.
     fn emit_buffered_elements(
         &self,
         begun: Option<(FileReader, CommandBuilder)>,

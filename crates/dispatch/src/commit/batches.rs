@@ -46,7 +46,7 @@ const QUEUED_REQUESTS_MAX: usize = 16_384;
 /// so it cannot starve.
 const UNBATCH_AFTER_REFUSALS: u32 = 5;
 
-/// After this many failed try-locks, a request is forwarded to the leader of the contended key's range.
+/// How many times a request may find a key locked before it is forwarded to the leader of that key's range.
 const LOCK_CONFLICTS_MAX: u32 = 3;
 
 /// Only requests of the same kind are batched into one transaction. Reads are separate because they need no log entry. Writes with CLIENT
@@ -91,7 +91,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Whether [`Batches::poll`] may have a transaction to begin.
+    /// Whether any queued requests may be ready for [`Batches::poll`] to start as a transaction.
     pub(super) fn has_work(&self) -> bool {
         !self.gathered.is_empty() || !self.due.is_empty() || !self.alone.is_empty()
     }
@@ -295,7 +295,8 @@ impl Batches {
         self.requeue_members(batch.queue, members);
     }
 
-    /// Counts the conflicts of a batch of this node's own writes.
+    /// Adds a batch of writes from this node's clients to the conflict statistics: how many of its requests met a conflict, and on which
+    /// keys.
     fn count_conflicts(&mut self, batch: &BatchClient, outbox: &Outbox<'_>) {
         let (mut met, mut is_refused) =
             (Vec::from_iter(batch.postponed.iter().filter_map(|member| member.taken.clone())), false);
@@ -371,7 +372,8 @@ impl Batches {
         }
     }
 
-    /// Forwards, refuses or unbatches the requests that caused a leader's refusal. Returns the requests to batch again.
+    /// Handles a batch that a leader has refused, and returns the requests to retry in another batch. A request that caused the refusal may
+    /// instead be forwarded, refused or run on its own.
     fn handle_refusal(
         &mut self,
         now: Time,
@@ -390,7 +392,7 @@ impl Batches {
         for (mut member, cause) in members.into_iter().zip(causes) {
             member.refusals += 1;
             let is_dismissed = |all: &[_]| member.inner.ticket.is_some_and(|ticket| all.contains(&ticket));
-            // When the queues of two ranges keep conflicting, the range with the lower id takes the contended requests.
+            // If two ranges' queues keep conflicting, move the conflicting requests to the range with the lower id.
             let is_better = |(range, _): &(RangeId, Bytes)| {
                 batch.queue.is_none_or(|own| QueueId::Home(*range) < own && is_repeated)
             };
@@ -418,8 +420,8 @@ impl Batches {
         staying
     }
 
-    /// Updates the keys that a queue's next batch will lock, after a leader has refused `batch`. Returns true, unless the cause was a
-    /// one-off conflict: the queue's previous batch had no conflict, and none of `keys` had one recently.
+    /// Updates the keys that a queue's next batch will lock, after a leader has refused `batch`. Returns false for a one-off conflict, in
+    /// which neither the previous batch nor any of `keys` had conflicted recently.
     fn update_locks_after_refusal(
         &mut self,
         now: Time,

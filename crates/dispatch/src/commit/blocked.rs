@@ -27,14 +27,15 @@ const LONG_WAIT_QUEUE_CLIENTS_MIN: usize = 8;
 /// are already blocked on each of its keys.
 const BLOCKED_COMMAND_BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// The transactions of forwarded blocking commands, indexed by key and by connection.
+/// The blocking commands, such as BLPOP, that were forwarded to this node. Finds their transactions by key or by client connection.
 #[derive(Debug, Default)]
 pub(super) struct BlockedRequests {
     /// The blocked commands in arrival order, indexed by the range that they were forwarded to, and then by the key that they wait for.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
     /// The latest transaction of each client connection, keyed by the client's node and the connection's `LaneId` on that node.
     by_lane: BTreeMap<(NodeId, LaneId), TransactionName>,
-    /// The transactions that are suspended while a batch commits their pops, keyed by that batch.
+    /// The transactions of blocked clients for which a batch has popped an element, keyed by that batch. They are suspended while the batch
+    /// commits.
     suspended: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
 }
 
@@ -67,7 +68,8 @@ impl BlockedRequests {
         }
     }
 
-    /// How long to delay a new blocking command so that it can share a batch. Zero unless all its keys have long wait queues.
+    /// Returns how long to delay a new blocking command so that it can share a batch. It is delayed only if many clients already wait on
+    /// each of its keys, since it is then unlikely to get an element soon.
     pub(super) fn batching_delay(&self, home: RangeId, command: &Command) -> Duration {
         let waiting = |key: &Bytes| self.by_key.get(&home).and_then(|keys| keys.get(key)).map_or(0, BTreeSet::len);
         if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_WAIT_QUEUE_CLIENTS_MIN) {
@@ -89,7 +91,7 @@ impl Coordinator {
         self.blocked.by_key.contains_key(&home)
     }
 
-    /// The forwarded commands that are blocked on an encoded key, if there are any.
+    /// Returns the clients that are blocked on `data_key` and whose commands were forwarded to the range `home`, in arrival order.
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
         // Skip a woken client that is already popping its element, so that one transaction can still serve all the clients queued behind
         // it. Otherwise the leader would have to wake them one by one.

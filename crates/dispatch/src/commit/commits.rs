@@ -34,7 +34,8 @@ use prost::Message as _;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::Evaluation;
 
-/// The assumed transfer rate. The timeout before recovery grows by the time needed to send the transaction's writes at this rate.
+/// The assumed speed at which a transaction's writes reach its participants. They wait longer before they start to recover a large
+/// transaction, to allow for sending its writes.
 const TRANSFER_BYTES_PER_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ struct Commit {
     /// The participants that have not answered in this phase.
     pending: Vec<Participant>,
     sent_at: Time,
-    /// When the transaction began, or a pending participant last answered.
+    /// When the commit last made progress: when it began, or when a participant last answered. The timeout for votes counts from this time.
     advanced_at: Time,
     /// Whether the participants may delete their transaction records after the commit. Deleting is safe only if the original coordinator
     /// can no longer mistake a missing record for a No vote.

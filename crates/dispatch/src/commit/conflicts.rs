@@ -6,8 +6,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 
-/// Batches try-lock their keys while needless aborts affect more than one in this many requests. An abort is needless if only other
-/// requests in the batch had a conflict. `NEEDLESS_ABORTS_BURST_MAX` sets how large a random burst of such aborts is tolerated.
+/// Batches try to lock their keys in advance while more than one in this many requests is aborted needlessly, that is, only because another
+/// request in its batch had a conflict. `NEEDLESS_ABORTS_BURST_MAX` allows for short bursts of such aborts.
 const REQUESTS_PER_TOLERATED_ABORT: usize = 4;
 const NEEDLESS_ABORTS_BURST_MAX: usize = 12;
 
@@ -20,11 +20,12 @@ const TOLERATED_CONFLICT_BURST_MAX: usize = 7;
 /// towards widespread contention.
 const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 
-/// Leaky-bucket counters of the conflicts of this node's write batches.
+/// Tracks how often this node's writes conflict, to decide whether they should lock their keys first or be forwarded to one leader.
 #[derive(Debug, Default)]
 pub(super) struct ConflictStats {
-    /// Two leaky buckets, both drained by every request. `waste` fills when a request aborts only because another one in its batch had a
-    /// conflict. `contention` fills when a write conflicts on a key that is not in `recent`.
+    /// Two measures of how frequent conflicts are. `waste` rises when a request aborts only because another one in its batch had a
+    /// conflict. `contention` rises when a write conflicts on a key that is not in `recent`. Every request lowers both, as in a leaky
+    /// bucket.
     waste: usize,
     contention: usize,
     /// The hashes of the keys of the last conflicts.
@@ -57,7 +58,8 @@ impl ConflictStats {
             .min(10 * NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_TOLERATED_ABORT);
     }
 
-    /// Whether `count` conflicts among `members` requests look sporadic, so that a local retry is better than forwarding.
+    /// Whether conflicts are rare enough to retry the requests on this node, instead of forwarding them to a range's leader. `count` is the
+    /// number of conflicts in a batch of `members` requests.
     pub(super) fn are_conflicts_sporadic(&self, count: usize, members: usize) -> bool {
         !self.is_contention_widespread() && count <= members.div_ceil(2)
     }

@@ -24,9 +24,8 @@ pub(super) struct CrossRangeCounts {
 }
 
 impl CrossRangeCounts {
-    /// Adds one transaction's requests to the statistics on cross-range commands. `first` and `last` are the lowest and highest key of one
-    /// of the requests, and every request is attributed to the two ranges that own these keys. `keys` is the number of keys that the
-    /// transaction used, or 0 if unknown.
+    /// Counts a transaction's commands as traffic between the two ranges that own `first` and `last`, the lowest and highest key of one of
+    /// its requests. `keys` is the number of keys that the transaction used, or 0 if unknown.
     pub(super) fn record_requests<'a>(
         &mut self,
         (first, last): (&[u8], &[u8]),

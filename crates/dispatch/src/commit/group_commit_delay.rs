@@ -23,7 +23,7 @@ const BATCHES_SKIPPING_DELAY_MAX: u32 = 32;
 pub(super) struct GroupCommitDelay {
     /// The start time of the last batch, and its number of writers.
     last: (Time, usize),
-    /// The number of writers that the next batch waits for, and until when.
+    /// How many write requests the next batch waits for before it starts, and the time at which it stops waiting.
     expected: Option<(usize, Time)>,
     /// When a batch has waited in vain for more writers, the next `backoff` batches start without waiting. `skipped` counts down those
     /// batches.

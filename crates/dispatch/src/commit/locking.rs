@@ -25,8 +25,8 @@ const LOCK_SET_GROWTHS_MAX: u32 = 4;
 /// cost a round trip.
 const GRANTS_BEFORE_TIMEOUT_EXTENSION: usize = 2;
 
-/// A transaction whose lock request stalls in one range releases its locks in the other ranges. After more than this many releases, each
-/// further release requires twice as many stalls as the last, so that the transaction cannot starve.
+/// How many times a transaction that is stuck on a lock in one range promptly gives up its locks in the others. Beyond that, it holds on
+/// through twice as many stalls each time, so that it cannot starve.
 const LOCK_RELEASES_BEFORE_BACKOFF: u32 = 4;
 
 /// A lock request counts as stalled once the transaction has renewed it this many times without an answer from the leader.
@@ -49,16 +49,16 @@ pub(super) struct TransactionLocks {
     /// The locks to take before the next attempt: the keys that all failed attempts have used, by range.
     wanted: BTreeMap<RangeId, Locks>,
     growths: u32,
-    /// The number of retry intervals that the transaction has waited for this node's replicas.
+    /// The number of retry intervals that the transaction has waited for this node's replicas to catch up with their leaders.
     lags: u32,
     /// The range whose local replica the transaction last waited for.
     lagging: Option<RangeId>,
-    /// The most locks that an attempt was granted.
+    /// The most lock grants that any one attempt of this transaction has received. Exceeding it counts as progress.
     grants_max: usize,
     /// Identifies the lock requests in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Participant, Option<(Grant, Time)>)>,
-    /// Whether some locks were still not granted when the transaction renewed its locks. The transaction then requests the remaining locks
+    /// Whether the transaction has waited for a lock long enough to have to renew its lock requests. It then requests the remaining locks
     /// in parallel.
     is_slow: bool,
     /// Whether the transaction requests its locks from all ranges in parallel from the start. This shortens the time for which it holds
@@ -78,7 +78,8 @@ pub(super) struct TransactionLocks {
     busy: BTreeSet<RangeId>,
     /// The range whose leader has woken this blocked client, and has granted it a lock under which to run its command again.
     offered: Option<RangeId>,
-    /// The leader that keeps this woken client first in its wait queues in case the pop fails, and the id of the request to do so.
+    /// The leader that saves this woken client's place at the front of its wait queues in case the pop fails, and the id under which it is
+    /// saved.
     turn: Option<(Participant, Id)>,
     /// The lock options, if the transaction is a batch.
     batch: Option<BatchLocks>,
@@ -260,7 +261,7 @@ impl TransactionLocks {
     /// Requests the next locks. Returns what the transaction waits for, or none if it has all locks and may execute.
     pub(super) fn request_next_locks(&mut self, outbox: &mut Outbox<'_>) -> Option<LockWait> {
         if self.stalled_on.is_some() {
-            // The stalled lock was granted. Holding it while requesting locks in earlier ranges could deadlock, so start over.
+            // Other locks were released to wait for this one. Retaking them out of order could deadlock, so start over.
             self.release(&[], outbox);
         }
         if self.asked.is_empty()
@@ -287,8 +288,7 @@ impl TransactionLocks {
         if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
             return Some(LockWait::Leader(*range));
         }
-        // With `is_slow`, take the first lock before requesting the rest in parallel, so that competing transactions queue on that first
-        // lock.
+        // A slow transaction requests its other locks in parallel only once it has the first, so that competitors queue on that one.
         let asks_ahead = match self.is_parallel {
             true => self.queued_in < Some(range),
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
@@ -322,7 +322,7 @@ impl TransactionLocks {
     /// Records a stall: the lock request in `range` is queued, refused or unanswered. After enough stalls, the transaction releases its
     /// locks in all other ranges, so that it blocks nobody while it waits.
     pub(super) fn handle_lock_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
-        // Ignore stalls of parallel lock requests until the locks are first renewed, because leaders report even their short waits.
+        // Leaders report even short waits of parallel lock requests. Ignore these reports until the first lock renewal.
         let is_early = self.is_parallel && !self.is_slow;
         if self.awaited_range() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
             return;
@@ -367,8 +367,8 @@ impl TransactionLocks {
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
     }
 
-    /// Whether the transaction now holds more locks than any earlier attempt did. Only that counts as progress, so a
-    /// transaction that keeps failing at the same range times out.
+    /// Updates the highest number of locks that this transaction has held at once, and returns true if it has grown. Only a new peak counts
+    /// as progress, so a transaction that keeps failing at the same range times out.
     pub(super) fn update_held_locks_peak(&mut self) -> bool {
         let before = self.grants_max.max(GRANTS_BEFORE_TIMEOUT_EXTENSION);
         self.grants_max = before.max(self.grants().count());
@@ -389,9 +389,8 @@ impl TransactionLocks {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts one more retry interval spent waiting for the local replica of `range`. Returns whether the transaction should release its
-    /// locks, which it does ever less often: after 2, 4, 8, ... intervals, or from 8 on if this node leads the range. Moving on to a range
-    /// with a higher id is progress, and is not counted.
+    /// Records that the transaction has waited another retry interval for the local replica of `range` to catch up. Returns true if it
+    /// should give up and release its locks, which happens at exponentially growing intervals.
     pub(super) fn record_lag_and_check_limit(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {

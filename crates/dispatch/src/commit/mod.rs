@@ -1,4 +1,4 @@
-//! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
+//! [`Coordinator`]: runs client requests whose keys lie in several ranges.
 //!
 //! A request's commands first execute optimistically on this node, with their writes buffered (an *evaluation*). The result counts only
 //! once the leaders of all its ranges have validated the reads, or prepared the writes.
@@ -173,8 +173,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the range in whose queue of contending requests the batch `name` was formed. Returns `None` if there is no such range, or if
-    /// the batch is not waiting for its commands to execute.
+    /// Returns the range whose keys the requests of the batch `name` contend for. Returns `None` if the batch did not come from a range's
+    /// queue, or is not waiting for its commands to execute.
     pub(crate) fn contended_range_of_batch(&self, name: TransactionName) -> Option<RangeId> {
         self.transactions
             .get(&name)
@@ -276,7 +276,7 @@ impl Coordinator {
             .and_modify(|active| active.transaction.note_end_of_input());
     }
 
-    /// Ends the wait of a client of any node early: CLIENT UNBLOCK.
+    /// Handles CLIENT UNBLOCK: ends a client's blocking command early. The client may be connected to any node.
     pub(crate) fn unblock_client(
         &mut self,
         now: Time,
@@ -429,7 +429,7 @@ impl Coordinator {
         }
     }
 
-    /// Resumes the searches that have waited for the cross-range snapshot that `ended` tried to take.
+    /// Resumes the searches that wait for a cross-range snapshot, once the attempt to take it has succeeded or failed.
     fn end_shared_snapshot(&mut self, now: Time, ranges: &mut RangeCache, ended: &SnapshotClient) {
         for name in self.shared.shared_snapshots.finish_snapshot(ended.snapshot.number) {
             self.drive_transaction(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));

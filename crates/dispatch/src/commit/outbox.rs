@@ -27,7 +27,7 @@ pub(crate) enum Output {
     /// Read the next chunk of a large value from its temporary file on another thread, then call
     /// [`Coordinator::handle_chunk_loaded`](super::Coordinator::handle_chunk_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
-    /// Pass the result of a request to the gateway.
+    /// Pass the result of a request to the code that serves client connections.
     Outcome(Outcome),
     /// Return a blocked client to the range where it was waiting, because the batch that tried to pop an element for it has failed.
     Return(RangeId, Member),

@@ -21,8 +21,8 @@ use super::outbox::Outbox;
 pub(super) enum QueueId {
     /// The queue of the requests that contend for keys of this range.
     Home(RangeId),
-    /// The queue that local clients' writes use as long as conflicts are frequent. Its batches try-lock their keys in all ranges before
-    /// they execute.
+    /// The queue for the writes of this node's clients while conflicts are frequent. Before such a batch runs, it locks those of its keys
+    /// that are free, without waiting for the others.
     Reserving,
 }
 
@@ -46,18 +46,18 @@ const SINGLE_RANGE_BATCH_STREAK_MAX: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct BatchQueue {
     pub(super) waiting: VecDeque<BatchMember>,
-    /// This queue's running batch, which holds back the next batch.
+    /// The batch from this queue that is now running. The next batch waits for it.
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
-    /// This queue's batches hold at most `BATCH_REQUESTS_MAX` minus this many requests. The limit shrinks because a large batch can time
-    /// out on a saturated node, and each of its requests must then run as its own transaction.
+    /// How far this queue's batch size limit is below `BATCH_REQUESTS_MAX`. The limit shrinks because large batches can time out on an
+    /// overloaded node.
     pub(super) size_reduction: usize,
     /// Additional keys for the next batch to lock, learned from conflicts.
     wanted: BTreeMap<RangeId, Locks>,
-    /// The keys of recent conflicts, each with the entry's expiry time and whether the key has conflicted repeatedly.
+    /// Maps each key that had a recent conflict to the time at which to forget it, and whether it has conflicted more than once.
     contended: BTreeMap<Bytes, (Time, bool)>,
-    /// The ranges of the last batch.
+    /// The ranges that the previous batch used. The next batch needs them in order to see that batch's writes.
     ranges: Vec<RangeId>,
     /// How many consecutive batches from this queue have each used the keys of only one range.
     single_batches: u32,
@@ -93,7 +93,7 @@ impl BatchQueue {
         self.group_commit_delay.record_batch_end(now, count_nonblocking_requests(&self.waiting));
     }
 
-    /// Records the ranges that the last batch has used.
+    /// Remembers which ranges the last batch has accessed, and counts how many batches in a row have needed only one.
     pub(super) fn record_batch_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
         self.ranges = ranges;
@@ -110,8 +110,8 @@ impl BatchQueue {
         is_repeated
     }
 
-    /// Looks for a range to redirect the request to: one that has a lower id than `home`, and owns a key of the request that has conflicted
-    /// repeatedly. Returns the range and the key.
+    /// Finds a key of the request that keeps conflicting, and returns it with the range that owns it and should take over the request. Only
+    /// ranges with a lower id than `home` qualify, so that competing requests end up in one queue.
     pub(super) fn find_redirect_target(
         &self,
         now: Time,

@@ -74,7 +74,7 @@ struct RangeRequest {
 pub(super) struct ScatterGatherRound {
     pub(super) id: Id,
     pub(super) began: Time,
-    /// The requests of this round. An entry becomes none when its request ends.
+    /// The client requests that are being read together. An entry becomes `None` when its request ends.
     readers: Vec<Option<PendingRead>>,
     /// The commands for each range, sorted by range id. Once they are sent, only the ranges that have yet to answer remain.
     ranges: Vec<RangeRequest>,

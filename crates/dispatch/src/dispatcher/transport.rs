@@ -267,8 +267,8 @@ impl Dispatcher {
             FromCoordinator::Outcome(outcome) => return Ok(Some(Event::Outcome(outcome))),
             FromCoordinator::Tell(told) => return Ok(Some(Event::Told(told))),
             FromCoordinator::Step(_, step) if ranges.is_merged(step.subject.range) => {
-                // The range was merged into another, so answer for it. A node removed from the cluster must not: its transaction records
-                // may be deleted.
+                // Reply on behalf of the range, which a merge has removed. Only cluster members may: others may have lost their transaction
+                // records.
                 if ranges.is_member() {
                     self.coordinator.handle_answer(now.mono, self.sender.ranges_mut(), step.answer_of_gone_range());
                 }
@@ -276,7 +276,7 @@ impl Dispatcher {
             FromCoordinator::Step(to, step) if to == self.me.node => {
                 let (range, is_lock) = (step.subject.range, matches!(step.action, Some(Action::Lock(_))));
                 deliver_step_to_range(now, to, step, ranges)?;
-                // Let the range grant the lock now, so that this Prepare can share a log entry with the previous transaction's commit.
+                // Let the range grant the lock now, so that the Prepare that follows can share a log entry with the previous commit.
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => {

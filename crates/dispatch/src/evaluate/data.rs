@@ -32,10 +32,10 @@ pub(super) struct ClusterView<'a> {
     local: &'a dyn View,
     sources: &'a EvaluationInputs,
     misses: RefCell<Misses>,
-    /// The unreachable range that the commands need, if any. It is not set after a miss, because the commands are then running on a guess,
-    /// and may not really need what they read.
+    /// The unreachable range that the commands need, if any. It is not set once they have read a record that is not fetched yet: from then
+    /// on they run on a guess, and may not really need what they read.
     lacking: Cell<Option<&'a RangeSource>>,
-    /// The size of `misses` at the last call of [`ClusterView::should_continue_evaluation`].
+    /// The size of `misses` in bytes at the last call of [`ClusterView::should_continue_evaluation`], which uses it to detect new misses.
     seen: Cell<u64>,
     /// Whether the current command needs values, their lengths, or only record headers.
     need: Cell<Need>,
@@ -80,8 +80,8 @@ impl<'a> ClusterView<'a> {
         self.need.get() != Need::Values
     }
 
-    /// Builds a record with a dummy value from a fetched header and value length. None if the current command needs the
-    /// real value.
+    /// Builds a stand-in for a remote record of which only the header and the value's length were fetched. Returns `None` if the current
+    /// command needs the real value.
     fn placeholder_for(&self, Stub { head, value_bytes }: Stub<'_>) -> Option<Bytes> {
         let mut record = head.to_vec();
         match self.need.get() {
@@ -97,8 +97,8 @@ impl<'a> ClusterView<'a> {
         SourceView { all: self, source }
     }
 
-    /// Requests a fetch of a range's applied state, unless that state is known. Returns the range's id, or `None` if this node does not
-    /// know which range owns the span; execution then fails.
+    /// Makes sure that the transaction learns how far a range has applied its log, by requesting a fetch if needed. Returns the range's id,
+    /// or `None` if this node does not know which range owns the span; execution then fails.
     pub(super) fn fetch_applied_state_if_unknown(&self, source: &'a RangeSource) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.record_miss(source, |_, _| ());
@@ -153,7 +153,7 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// Records that a remote record must be fetched. Fails if execution should stop here.
+    /// Adds a record to those that must be fetched from another node. Fails if its range is unknown or unreachable, or if the list is full.
     fn record_miss(&self, source: &'a RangeSource, note: impl FnOnce(&mut Misses, RangeId)) -> Result<(), ViewError> {
         let mut misses = self.misses.borrow_mut();
         match source.range().filter(|_| !matches!(source.location(), Location::Unreachable)) {

@@ -17,7 +17,8 @@ use super::source::{Location, RangeSource};
 use super::sources::EvaluationInputs;
 use crate::evaluation::FeedRead;
 
-/// The merge reads ahead in each range until it has this many changes, or `READ_AHEAD_BYTES_MAX` bytes.
+/// How many changes to buffer from each range when combining the ranges' change feeds. Buffering also stops at `READ_AHEAD_BYTES_MAX`
+/// bytes.
 const READ_AHEAD_CHANGES_MAX: usize = 64;
 const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 
@@ -28,8 +29,7 @@ pub(super) struct MergedFeeds<'b, 'a> {
     /// The version after `FROM`, if the request is a single `KV.WATCH ... FROM` command. Range leaders do not validate such a read, so it
     /// returns changes only up to `resolved_version`, below which no new change can appear.
     cursor: Option<u64>,
-    /// The key prefixes whose change feeds the commands have looked up. This view presents a prefix's per-range feeds as one feed, whose id
-    /// is the prefix's index in this list.
+    /// The key prefixes whose change feeds the commands have looked up. A prefix's index in this list is the id of its merged feed.
     prefixes: RefCell<Vec<Bytes>>,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
@@ -141,7 +141,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
     }
 
     fn scan_changes(&self, id: u64, first: u64, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        // An unknown id means this request just created the feed, so it is empty.
+        // A change feed with an unknown id was just created, so it is empty.
         let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
         let end = if self.cursor.is_some() { self.resolved_version(&prefix) + 1 } else { u64::MAX };
         let input = |source, range, Feed { id, .. }| FeedCursor {

@@ -18,7 +18,7 @@ pub(crate) enum JobResult {
     Pass { token: u64, result: Box<(PassOutcome, Cursors)>, is_long: bool },
     /// The response to another node's remote read.
     Page(Box<Page>),
-    /// The job that spills this evaluation's fetched records to a temporary file has ended, successfully or not.
+    /// A job has finished moving a transaction's fetched records to a temporary file, or has failed to.
     Spilled(Id),
     /// A chunk of this transaction's large values was read from a temporary file.
     Loaded(TransactionName),
@@ -32,8 +32,8 @@ pub(crate) enum PassOutcome {
     Evaluated(EvaluationStatus),
     /// The commands stopped without a result, because they exceeded a limit, must wait for memory, or were cancelled.
     TooMuch,
-    /// The commands must run again once these records are fetched from remote ranges. The number is the read cost of the incomplete run,
-    /// which determines how much to prefetch.
+    /// The commands need these records from other nodes, and must run again once they arrive. The number measures how much the commands
+    /// have read so far, which decides how much to prefetch.
     Missed(Misses, u64),
 }
 

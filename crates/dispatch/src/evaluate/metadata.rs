@@ -39,8 +39,7 @@ impl MetadataLockScope {
         }
     }
 
-    /// Returns the locks that a transaction needs in the metadata range if it leaves the metadata version unchanged. The only metadata that
-    /// such a transaction can add is new scripts.
+    /// Returns the locks to take in the metadata range for a transaction that only reads metadata or adds new scripts.
     pub(super) fn required_locks(self, part: &Part) -> Locks {
         let writes = if part.changes.is_empty() { KeySet::default() } else { KeySet::scripts() };
         let reads = match self {
@@ -52,8 +51,8 @@ impl MetadataLockScope {
     }
 }
 
-/// Adds the locks of a metadata change to one range's Prepare. `removed`: the scripts, functions and indexes that the
-/// change removes or replaces.
+/// Makes a metadata change lock all keys of one range while it prepares. Once prepared, it keeps only its existing locks, plus locks on the
+/// metadata version and on `removed`: the scripts, functions and indexes that it removes or replaces.
 pub(super) fn add_metadata_change_locks((locks, part): &mut (Locks, Part), removed: &KeySet) {
     locks.writes.join(removed);
     locks.writes.join(&KeySet::metadata_version());
@@ -95,7 +94,7 @@ pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View)
     Ok(removed)
 }
 
-/// A view that derives from an evaluation's reads how much of the metadata range it must lock.
+/// A view that watches what a transaction reads, to find out how much of the metadata range the transaction must lock.
 pub(super) struct MetadataReadTracker<'a> {
     data: &'a dyn View,
     /// How much of the metadata range the transaction must lock for its reads so far. Checking the metadata version validates reads of
@@ -108,7 +107,7 @@ impl<'a> MetadataReadTracker<'a> {
         MetadataReadTracker { data, extent: Cell::new(MetadataLockScope::Nothing) }
     }
 
-    /// How much of the metadata range the evaluation must lock.
+    /// How much of the metadata range the transaction must lock.
     pub(super) fn lock_scope(&self) -> MetadataLockScope {
         self.extent.get()
     }

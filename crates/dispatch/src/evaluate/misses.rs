@@ -26,9 +26,9 @@ pub(crate) fn fetched_record_memory_bytes(key: &[u8], value: &[u8]) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct RangeMisses {
     pub(crate) span: Range<Bytes>,
-    /// The keys to fetch, each with whether its header and value length are enough.
+    /// The keys to fetch. The flag is true if the commands need only the key's header and the length of its value.
     pub(crate) keys: BTreeMap<Bytes, bool>,
-    /// The scans to fetch, each with whether it continues an earlier one.
+    /// The scans to run on the remote range. The flag is true for a scan that continues where an earlier one stopped.
     pub(crate) scans: Vec<(Scan, bool)>,
 }
 

@@ -177,7 +177,7 @@ impl Evaluations {
 
     /// Queues a transaction's commands for execution.
     pub(crate) fn push(&mut self, request: EvaluationRequest) {
-        // Never throttle an evaluation that holds locks, since others wait for them. Only such an evaluation has `date_ms`.
+        // A transaction that holds locks (`date_ms` is set only then) never waits for eviction, since others wait for it.
         let waits = request.date_ms.is_none() && is_throttled_by_eviction(&request, &self.pool);
         if waits {
             self.throttled.push_back(request);
@@ -197,7 +197,7 @@ impl Evaluations {
             task.record_disk_latency(now);
         }
         if let Some(task) = self.fetching.remove(&name) {
-            // Clear `sender`: that node has replied, so it did not cause this wait.
+            // Do not blame the delay on `sender`: that node has already replied.
             Task { sender: None, ..task }.record_fetch_latency(now);
         }
         self.fetches.end_evaluation(name);
@@ -317,7 +317,7 @@ impl Evaluations {
         })
     }
 
-    /// Evaluates a task on the event loop, or takes an engine snapshot to evaluate it on another thread.
+    /// Runs a transaction's commands on the event loop, or returns a snapshot on which another thread can run them.
     fn run_pass<'a, E: Engine + 'a>(
         &mut self,
         now: Now,
@@ -350,7 +350,7 @@ impl Evaluations {
                 &self.fetches,
             )?));
         } else if let Some(long) = &mut task.long {
-            // The transaction may release its locks once it has the local snapshot, so pin the locked remote ranges' snapshots first.
+            // Pin snapshots of the locked remote ranges first: the locks may be released as soon as the local snapshot is taken.
             let sources = bare.clone().with_fetched_records(&task.request, &self.fetches);
             let unfetched_ranges = sources.unfetched_ranges(&task.request);
             if !unfetched_ranges.is_empty() {
@@ -417,8 +417,8 @@ impl Evaluations {
         self.admit_result_or_requeue(task.request, task.long.map(|long| long.claim), evaluated)
     }
 
-    /// Returns the evaluation's result if there is one and it fits the reply memory budget. Otherwise, requeues an unbatched request as
-    /// long-running, or reports that a batch has too many requests.
+    /// Returns the commands' result, if they have finished and it fits the memory budget for replies. Otherwise, a single request is queued
+    /// to run again in the background, and a batch is reported as too large.
     fn admit_result_or_requeue(
         &mut self,
         request: EvaluationRequest,

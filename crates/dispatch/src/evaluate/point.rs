@@ -17,7 +17,7 @@ use crate::evaluation::{Evaluation, EvaluationStatus};
 /// applied log index.
 pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &ClusterView<'a>) -> EvaluationStatus {
     let number = |number: u64| Reply::Bulk(number.to_string().into());
-    // Range leaders check a transaction's wall-clock time only if it has an expiry time, so set a dummy one.
+    // Set a dummy expiry time: only then do leaders compare the restore point's time with their clocks.
     let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), ..sources.assumptions().clone() };
     let mut evaluation = Box::new(Evaluation { is_point: true, ..Evaluation::default() });
     let mut reply = vec![number(Stamp::from_u64(assumptions.stamp).ms())];
@@ -27,8 +27,7 @@ pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &C
         let Some(range) = data.fetch_applied_state_if_unknown(source) else { continue };
         let (state, locks) = (source.applied_state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
-        // A backup must not hold half of a metadata change. Such a change locks no user key once prepared, so check the metadata version
-        // too.
+        // Check the metadata version too, so that no backup holds half of a metadata change. A prepared one locks no user key.
         let used_code = Some((&KeySet::metadata_version()).into());
         let part = Part {
             assumptions: assumptions.clone(),

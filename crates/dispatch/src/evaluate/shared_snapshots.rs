@@ -21,7 +21,7 @@ use crate::evaluation::{EvaluationRequest, EvaluationStatus, SharedSnapshot};
 
 struct FrozenSnapshot {
     users: Weak<SharedSnapshot>,
-    /// The transaction whose fetches have pinned the remote ranges.
+    /// The transaction that took this snapshot. Other nodes keep their parts of the snapshot under this name.
     name: TransactionName,
     /// The state of each range when the snapshot was taken. It includes no records fetched from other nodes.
     sources: EvaluationInputs,
@@ -56,7 +56,7 @@ impl FrozenSnapshots {
             OverlayView::of_all_ranges(engine, IoMode::NonBlocking),
         );
         let data = ClusterView::new(&local, &sources);
-        // Searches expire keys as of the snapshot's time, so range leaders must record it in the Raft log.
+        // Leaders must log the snapshot's time: searches use it to decide which keys have expired.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();

@@ -1,4 +1,4 @@
-//! [`RangeSource`]: where an evaluation finds the keys of one span.
+//! [`RangeSource`]: where a transaction reads one range's keys, either in a local replica or in records fetched from another node.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use dstore_transaction::messages::fetch::State;
 
 use super::remote::fetched_records::FetchedRecords;
 
-/// One span of keys as an evaluation sees it: the owning range, and its local replica or fetched records.
+/// Where a transaction reads one span of keys from: a local replica, or records fetched from another node.
 #[derive(Clone, Debug)]
 pub(crate) struct RangeSource {
     /// The range that owns the span; `None` while this node does not know the owner.
@@ -91,7 +91,7 @@ impl RangeSource {
         &self.location
     }
 
-    /// Attaches the records fetched so far, or marks the range as unreachable.
+    /// Sets where the range's data is read from: the records fetched so far, or nowhere if the range is unreachable.
     pub(super) fn set_location(&mut self, location: Location) {
         self.location = location;
     }
@@ -105,14 +105,14 @@ impl RangeSource {
         self.range.filter(|_| matches!(self.location, Location::Unfetched))
     }
 
-    /// The range's applied state; zeros while that is not known.
+    /// Returns how far the range has applied its log. All fields are zero if that is not known.
     #[inline]
     pub(super) fn applied_state(&self) -> State {
         self.applied_state_for_feed(None)
     }
 
-    /// Returns the range's applied state. If `feed` names a `KV.WATCH` prefix, the state includes the version up to which the range has all
-    /// changes under that prefix.
+    /// Returns how far the range has applied its log. Given a `KV.WATCH` prefix in `feed`, also reports the version up to which the changes
+    /// under that prefix are complete.
     #[inline]
     pub(super) fn applied_state_for_feed(&self, feed: Option<&Bytes>) -> State {
         match &self.location {
@@ -141,7 +141,8 @@ fn collect_locked_keys(locked: &impl ReadBarrier, reads: &KeySet, found: &mut Ve
     found.len() > before || reads.spans().iter().any(|span| locked.overlaps_span(&span.start, &span.end))
 }
 
-/// The state of a replica on this node.
+/// Describes a local replica for a transaction that reads it: how far it has applied the log, its descriptor version, and whether any keys
+/// are locked.
 #[inline]
 pub(super) fn local_replica_state(ownership: &Ownership, applied: AppliedState, feed: Option<&Bytes>) -> State {
     let (stamp, shape) = (applied.stamp.as_u64(), ownership.descriptor());

@@ -41,7 +41,8 @@ use crate::evaluation::{
 
 pub(super) const SOURCES_COVER_ALL_KEYS_MESSAGE: &str = "the sources have all keys and the library";
 
-/// The inputs of an evaluation: a state of each range, the settings, and the assumptions that the leaders will validate.
+/// What a transaction's commands run on: the data of each range, the settings, and assumptions, such as the current time, that the leaders
+/// check later.
 #[derive(Clone)]
 pub(super) struct EvaluationInputs {
     /// The data source for each range, in key order and without a gap. The metadata range is the last.
@@ -51,7 +52,7 @@ pub(super) struct EvaluationInputs {
     /// Whether reads can go straight to the storage engine. This holds if all ranges are local and none needs a prepared transaction's
     /// writes overlaid on its data.
     pub(super) are_plain: bool,
-    /// Whether every run of the commands reads the same engine snapshot, at the same wall-clock time.
+    /// Whether the engine snapshot and the wall-clock time stay the same if the commands have to run again.
     pub(super) are_frozen: bool,
     /// The requests, if several are evaluated as one transaction.
     pub(super) members: Option<Arc<BatchRequests>>,
@@ -143,7 +144,8 @@ impl EvaluationInputs {
         Some((sources, metadata.engine))
     }
 
-    /// Attaches the evaluation's fetched records, and raises its timestamp above the timestamps of the fetched states.
+    /// Adds the records fetched from other nodes. Also moves the transaction's timestamp past each range's applied timestamp, so that the
+    /// transaction is ordered after the data it reads.
     pub(super) fn with_fetched_records(mut self, request: &EvaluationRequest, fetches: &Fetches) -> EvaluationInputs {
         if !self.are_local {
             self.ranges_ahead = fetches.attach_fetched_records(request, &mut self.all);
@@ -303,7 +305,7 @@ impl EvaluationInputs {
         let code = used_script_and_index_keys(&shares.last().expect(SOURCES_COVER_ALL_KEYS_MESSAGE).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
-                // Some range must check that the metadata is unchanged. If there is no other, use this one.
+                // If no other range takes part, the metadata range checks that the metadata is unchanged.
                 let least = match (evaluation.parts.is_empty(), code.is_empty()) {
                     (false, _) => MetadataLockScope::Nothing,
                     (true, false) => MetadataLockScope::Scripts,
@@ -365,7 +367,7 @@ impl EvaluationInputs {
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
 
-    /// The position in `all` of a range's source.
+    /// Returns the index of `range` in `self.all`.
     pub(super) fn source_position_for_range(&self, range: RangeId) -> Option<usize> {
         self.all.iter().position(|source| source.range() == Some(range))
     }
@@ -399,8 +401,8 @@ impl EvaluationInputs {
         Some(shares)
     }
 
-    /// If the transaction accessed no key, adds the first key that its scripts declare to the read set. Some range leader must check that
-    /// the metadata is unchanged, and using this key's leader avoids depending on the metadata range.
+    /// If the transaction accessed no key, treats the first key that its scripts declare as read. That key's leader then checks that the
+    /// metadata is unchanged, so the transaction does not need the metadata range.
     pub(super) fn ensure_nonempty_read_set<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,

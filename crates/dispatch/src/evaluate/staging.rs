@@ -19,7 +19,7 @@ impl EvaluationInputs {
         shares: &mut [(Locks, Part)],
     ) -> Result<StagedRecords, ViewError> {
         let mut owned = vec![NewValueRecords::default(); shares.len()];
-        // Values spilled to disk need no new locks: `shares` already covers their keys.
+        // The keys of values spilled to disk are already in the lock sets.
         for name in records.spilled {
             owned[self.owner_position(&name).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].spilled.push(name);
         }

@@ -12,8 +12,8 @@ use dstore_wire::Command;
 
 use crate::commit::Coordinator;
 
-/// Returns the clients that are blocked at the range `home` on keys that the batch may write, grouped by key. For a key outside `home`, the
-/// result includes only the clients whose requests were forwarded to `home`.
+/// Returns the blocked clients that a batch's writes may wake, grouped by key. For keys outside the range `home`, only the clients whose
+/// requests were forwarded to `home` are included.
 pub(super) fn waiters_for_batch(
     home: &Range<impl Engine>,
     span: &std::ops::Range<Bytes>,

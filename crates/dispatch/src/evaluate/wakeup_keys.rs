@@ -1,4 +1,5 @@
-//! [`WakeupKeys`]: keeps the commands of a batch (many clients' requests in one transaction) from overtaking blocked clients.
+//! [`WakeupKeys`]: keeps a command in a batch (many clients' requests in one transaction) from taking an element that is due to a blocked
+//! client.
 //!
 //! After a push, a client that is blocked on the key, as in BLPOP, must get its element before the next command runs. But a batch knows
 //! only some blocked clients: those that wait for its declared keys at the range where it was queued. So there are three cases when the
@@ -27,7 +28,7 @@ pub(super) struct WakeupKeys<'a> {
     keys: BTreeMap<Bytes, bool>,
     /// The keys with known blocked clients that were written since the last `take_ready_keys`.
     ready: Vec<Bytes>,
-    /// Every key that the batched requests wrote when a client was known to be blocked on it. Unlike `ready`, this set is never drained.
+    /// All keys that the batch has written and on which a client is known to be blocked. Unlike `ready`, this set is never emptied.
     served: BTreeSet<Bytes>,
     reused: RefCell<BTreeSet<Bytes>>,
     overtook_waiter: Cell<bool>,
@@ -80,7 +81,7 @@ impl<'a> WakeupKeys<'a> {
         self.waiters.keys().any(|key| self.keys.get(key) == Some(&true))
     }
 
-    /// Whether, since the last call, a command has accessed a key ahead of a blocked client that must be served from that key first.
+    /// Returns whether a command has accessed a key that should first have served a blocked client, and clears that flag.
     pub(super) fn take_waiter_overtaken_flag(&self) -> bool {
         self.overtook_waiter.take()
     }

@@ -8,9 +8,9 @@ use dstore_resp::CommandId;
 use dstore_transaction::KeySet;
 use dstore_wire::Command;
 
-/// The cache is cleared once this many bytes have been inserted.
+/// The size limit of `IndexCache`. The whole cache is cleared once more than this many bytes have been inserted.
 const CACHE_BYTES_MAX: usize = 4 << 20;
-/// The memory overhead of an entry or a span, besides its name or keys.
+/// The estimated memory of a cached index or key span, not counting the index's name or the span's keys.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// A search first tries to read without locks. If that attempt conflicts with a write, this many later searches of the index skip the
@@ -46,7 +46,7 @@ impl IndexCache {
         self.all.get(name).map(|known| &known.spans)
     }
 
-    /// Stores the spans that a search of this index has read. Empty `spans` remove the entry, as after the index was dropped.
+    /// Remembers which key spans a search of the index `name` has read. Forgets the index if `spans` is empty.
     pub(crate) fn update_spans(&mut self, name: &[u8], spans: &KeySet) {
         if spans.is_empty() {
             self.all.remove(name);

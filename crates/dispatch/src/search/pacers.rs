@@ -10,8 +10,8 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_transaction::messages::{Pause, Subject};
 
-/// After snapshots have blocked writers, the next ones wait for this multiple of that time. So writers are blocked at
-/// most a quarter of the time.
+/// After search snapshots have blocked writers, the next snapshots wait this many times as long as the writers did. Writers are thus
+/// blocked at most a quarter of the time.
 const COOLDOWN_TO_WRITE_STALL_RATIO: u32 = 3;
 
 /// The maximum number of active rate limiters, and of snapshot requests that wait at each limiter. A request beyond either limit is
@@ -32,8 +32,8 @@ struct SnapshotRateLimiter {
 pub(crate) struct SnapshotRateLimiters {
     shut: BTreeMap<u32, SnapshotRateLimiter>,
     admitted: VecDeque<Subject>,
-    /// How long a limiter waits for the report that a snapshot has stopped blocking writers. The wait is bounded because the report may be
-    /// lost. This duration also caps the cooldown between snapshots.
+    /// How long a rate limiter waits to hear that a search snapshot no longer blocks writers, since that message may be lost. It is also
+    /// the longest cooldown between two snapshots.
     patience: Duration,
 }
 
@@ -75,7 +75,7 @@ impl SnapshotRateLimiters {
         }
     }
 
-    /// When [`SnapshotRateLimiters::handle_timeout`] has work.
+    /// The next time at which a rate limiter may let a snapshot start. Call [`SnapshotRateLimiters::handle_timeout`] then.
     #[inline]
     pub(crate) fn deadline(&self) -> Time {
         self.shut.values().map(|pacer| pacer.opens_at).min().unwrap_or(Time::FAR_FUTURE)

@@ -29,7 +29,7 @@ struct WaitingSearches {
 /// The cross-range snapshots that this node's searches wait for or read.
 #[derive(Debug, Default)]
 pub(crate) struct SharedSnapshots {
-    /// The pending snapshots with their searches, oldest first.
+    /// The snapshots that are not finished yet, oldest first, each with the searches that wait for it.
     groups: Vec<WaitingSearches>,
     begun: Vec<Weak<SharedSnapshot>>,
     count: u64,
@@ -55,7 +55,7 @@ impl SharedSnapshots {
             && self.begun.iter().filter(|snapshot| snapshot.strong_count() > 0).count() < SHARED_SNAPSHOTS_MAX
     }
 
-    /// Returns the next snapshot whose transaction may begin, together with the request of the first search that waits for the snapshot.
+    /// Returns the next snapshot that should be taken now, with the commands of the first search that waits for it.
     pub(crate) fn poll_snapshot_to_start(&mut self) -> Option<(Arc<SharedSnapshot>, Arc<Batch>)> {
         if !self.can_start_snapshot() {
             return None;

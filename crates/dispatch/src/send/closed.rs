@@ -9,8 +9,8 @@ use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
 
 use super::{ClientNotice, Sender, Target};
 
-/// The maximum number of closed connections remembered for leaderless ranges, divided equally among all ranges. The
-/// deduplication records of further ones stay until this node restarts.
+/// The maximum number of closed connections that wait to be reported to ranges without a leader. Each range gets an equal share.
+/// Connections beyond the limit are not reported, so their deduplication records stay until this node restarts.
 const UNREPORTED_DISCONNECTS_MAX: usize = 1 << 20;
 
 /// The closed connections that are still to be reported to leaders.

@@ -16,31 +16,34 @@ use dstore_storage::layout::key::KeyBuf;
 /// A key becomes hot if it has a second conflict within this time.
 const CONFLICT_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long requests are forwarded after contention was detected. If the contention lasts, a few new conflicts renew the entry.
+/// How long this node keeps forwarding requests for a contended key or range. New conflicts restart this period.
 const ROUTE_TTL: Duration = Duration::from_secs(10);
 
 /// Limits on the number and the length of the remembered keys.
 const TRACKED_KEYS_MAX: usize = 4096;
 const TRACKED_KEY_BYTES_MAX: usize = 1024;
 
-/// Under widespread contention, a key becomes hot if this many requests write it before another key takes its slot in
-/// `ContentionRoutes::written`.
+/// The number of writes that make a key hot while conflicts are widespread. A key's count is lost when another key takes its place in the
+/// table `ContentionRoutes::written`.
 const HOT_KEY_WRITES_MIN: u8 = 4;
 
 /// The hot keys, contended ranges and keys with blocked clients that decide where a request is forwarded.
 #[derive(Debug, Default)]
 pub(super) struct ContentionRoutes {
-    /// The encoded keys that had one conflict, with the time at which they are forgotten.
+    /// The encoded keys that have had one recent conflict, each with the time at which it is forgotten. A second conflict before then moves
+    /// the key to `hot`.
     warm: BTreeMap<Box<[u8]>, Time>,
-    /// The encoded keys that had several conflicts, with the time at which they are forgotten.
+    /// The encoded keys with repeated conflicts or frequent writes, each with the time until which it counts as hot.
     hot: BTreeMap<Box<[u8]>, Time>,
-    /// The ranges used by requests that have recently conflicted on a key that was not hot, each with the entry's expiry time.
+    /// The ranges used by requests that have recently conflicted, each with the time at which to forget it. Conflicts on hot keys do not
+    /// count.
     ranges: BTreeMap<RangeId, Time>,
     widespread_until: Option<Time>,
     /// Counts writes per key, to find the hot keys when conflicts are spread over many keys. Each slot holds one key's hash and write
     /// count, and the lowest byte of the hash selects the slot.
     written: BTreeMap<u8, (u64, u8)>,
-    /// The keys whose blocked clients wait at another range's leader, each with that range and the entry's expiry time.
+    /// The keys for which blocked clients wait at another range's leader. Each maps to that range, and to the time at which this node
+    /// forgets the key.
     awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
     /// The keys of the blocking commands that this node has forwarded, each with the target range and the entry's expiry time.
     requested: BTreeMap<Box<[u8]>, (RangeId, Time)>,

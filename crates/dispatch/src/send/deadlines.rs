@@ -72,8 +72,8 @@ impl Sender {
         }
     }
 
-    /// Restarts the timeouts and latency clocks of a session's unsent commands, which have waited only for the client
-    /// to read earlier replies.
+    /// Restarts the timeouts and latency measurements of a session's unsent commands, so that the time the client took to read earlier
+    /// replies does not count.
     pub fn restart_timeouts(&mut self, now: Time, id: SessionId) {
         if planted!(self, CountClientPause) {
             return;
@@ -112,8 +112,8 @@ impl Sender {
         }
     }
 
-    /// Fails and returns the next group of commands that is not worth retrying, because its range is down or its outcome can never be
-    /// known.
+    /// Gives up on the next group of commands whose range is down or whose outcome can never be known, and returns it with an error as its
+    /// result.
     pub fn pop_failed(&mut self, now: Time) -> Option<FinishedSubBatch> {
         while let Some(id) = self.retries.range_down.pop_front() {
             if self.sub_batch(id).is_some_and(|sub_batch| sub_batch.deadline == Time::default()) {

@@ -15,7 +15,8 @@ use super::Sender;
 use super::queue::{SubBatch, SubBatchLocation};
 use super::router::Target;
 
-/// The node whose Pub/Sub messages for a connection may still be in flight.
+/// Remembers which node last published for a connection, so that the connection's next commands can wait until those Pub/Sub messages are
+/// delivered.
 #[derive(Debug, Default)]
 pub(super) struct LastPublisher {
     /// The last node to execute a command of this connection that may have published a Pub/Sub message.
@@ -28,7 +29,7 @@ pub(super) struct LastPublisher {
 /// The node-wide state of the barriers (fences) that keep each connection's Pub/Sub messages in order.
 #[derive(Debug, Default)]
 pub(super) struct PubSubFences {
-    /// Whether Pub/Sub ordering needs barriers now: there are subscribers and several ranges.
+    /// Whether Pub/Sub messages could arrive out of order without fences. True if the cluster has subscribers and several ranges.
     pub(super) are_needed: bool,
     /// The enabled kinds of keyspace notification. The set is empty unless the cluster has subscribers and several ranges.
     pub(super) events: Events,
@@ -112,8 +113,8 @@ impl Sender {
         true
     }
 
-    /// Asks `nodes` to report when their earlier Pub/Sub messages are delivered, so that a session can wait for that.
-    /// Returns the barrier's id.
+    /// Asks each of `nodes` to confirm once it has delivered its earlier Pub/Sub messages. Returns a number that identifies this request,
+    /// so that the session can wait for the confirmations.
     pub fn request_session_pubsub_fence(&mut self, id: SessionId, nodes: &[NodeId]) -> u64 {
         self.queues.own.get_or_default(id).last_publisher = LastPublisher::default();
         self.request_pubsub_fence(id.first_lane(), nodes)
@@ -136,7 +137,7 @@ impl Sender {
         self.fences.last_number
     }
 
-    /// Takes the next Pub/Sub ordering barrier that waits for the delivery of this node's own messages, rather than those of a peer.
+    /// Takes the next request for this node to confirm that it has delivered its earlier Pub/Sub messages.
     #[inline]
     pub fn poll_local_fence(&mut self) -> Option<Fence> {
         self.fences.local.pop_front()

@@ -115,7 +115,8 @@ impl Queues {
         lanes.all.keys().map(|number| id.lane(*number)).collect()
     }
 
-    /// Removes a session. Returns its request streams for which other nodes may hold state, such as deduplication records.
+    /// Removes a session's command queues. Returns the ids of the queues for which other nodes may still hold state, such as deduplication
+    /// records.
     pub(super) fn remove(&mut self, id: SessionId) -> impl Iterator<Item = LaneId> + use<> {
         let lanes = self.lanes.remove(id).into_iter().flat_map(|lanes| lanes.all);
         let all = self.own.remove(id).map(|queue| (0, queue)).into_iter().chain(lanes.map(|(n, lane)| (n, lane.queue)));
@@ -142,7 +143,8 @@ impl Sender {
         queue.set_per_key_ordering(is_on.unwrap_or(false));
     }
 
-    /// Applies the setting `order-by-key`, a list of users. Called once a second.
+    /// Sets the users whose commands are by default ordered only per key. Called once a second with the value of the setting
+    /// `order-by-key`.
     pub fn set_per_key_ordering_users(&mut self, users: &str) {
         if self.queues.by_key_users != users {
             users.clone_into(&mut self.queues.by_key_users);
@@ -154,7 +156,8 @@ impl Sender {
         }
     }
 
-    /// Applies the user's default ordering to a session, unless the session has chosen one with KV.ORDER.
+    /// Orders a session's commands only per key if the setting `order-by-key` lists its user. Does nothing if the session has chosen an
+    /// ordering with KV.ORDER.
     #[inline]
     pub fn apply_user_default_ordering(&mut self, id: SessionId, user: &[u8]) {
         if !self.queues.by_key_users.is_empty() {

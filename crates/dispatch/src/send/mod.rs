@@ -156,7 +156,7 @@ impl Sender {
         }
     }
 
-    /// The range cache.
+    /// Returns this node's cache of each range's key span and leader.
     #[inline]
     pub fn ranges(&self) -> &RangeCache {
         &self.router.ranges
@@ -286,8 +286,7 @@ impl Sender {
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
-            // A resend could repeat the write. Either it ran here and the log no longer shows whether it committed, or it ran remotely and
-            // its reply was lost.
+            // The write may already have committed, and no record shows whether it did. A resend could run it twice.
             RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
                 return self.retries.in_doubt.push_back(id);
             }
@@ -472,7 +471,7 @@ impl Sender {
         self.retries.due.extend(held);
     }
 
-    /// Takes the id of the next client queue whose commands must be routed again.
+    /// Takes the id of the next client queue whose commands are due to be sent, for example because they first went to the wrong range.
     #[inline]
     pub fn pop_lane_to_retry(&mut self) -> Option<SessionLane> {
         self.retries.due.pop_front()
@@ -545,12 +544,13 @@ impl Sender {
         }
     }
 
-    /// Records a timestamp that a range has committed. Call it before delivering the outcomes that depend on the timestamp.
+    /// Records the timestamp of a commit, so that later writes get higher versions. Call it before replying to the clients of that commit.
     pub fn observe_commit_timestamp(&mut self, stamp: u64) {
         self.stamp = self.stamp.max(stamp);
     }
 
-    /// The highest timestamp known to be committed in any range, or 0. New writes get higher versions, so a connection's versions rise.
+    /// The highest timestamp known to be committed in any range, or 0. New writes get key versions above it, so that a client's later
+    /// writes have higher versions.
     pub fn highest_commit_timestamp(&self) -> u64 {
         self.stamp
     }
@@ -613,7 +613,7 @@ impl Sender {
     }
 }
 
-/// Marks a client's commands as executing on this node, and returns their receiver and the request to hand to it.
+/// Marks a client's commands as executing on this node. Returns the range or coordinator that must run them, and the request to pass to it.
 #[inline]
 fn begin_local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
     sub_batch.place = SubBatchLocation::Here;

@@ -1,4 +1,4 @@
-//! The sender's outputs: messages and calls to remote leaders, and notices to receivers on this node.
+//! The outputs of `Sender`: messages and calls to leaders on other nodes, and notices to this node's leaders and coordinator.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use dstore_wire::{LaneId, Origin, ReplyBudget};
 
 use super::router::Target;
 
-/// A node's notice to a leader or coordinator about its clients.
+/// Tells a leader or coordinator that a client has stopped waiting, must be unblocked, or has disconnected.
 #[derive(Debug)]
 pub enum ClientNotice {
     /// Cancel this connection's pending request: its client no longer waits.

@@ -80,7 +80,7 @@ impl SubBatch {
     }
 }
 
-/// Where a client's commands in flight currently are.
+/// Where a client's unfinished commands are, such as waiting for a leader or sent to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubBatchLocation {
     /// The commands wait to be routed, because they are new or no leader accepts them at the moment.
@@ -94,8 +94,7 @@ pub(super) enum SubBatchLocation {
     Kept(KeptAnswer),
 }
 
-/// The pending commands of one request stream of a session. Only one sub-batch is in flight at a time, so the commands take effect in
-/// order.
+/// A queue of one client's unanswered commands. They are sent one group at a time, so that they take effect in order.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// The requests that are not yet part of a sub-batch. A MULTI block is paired with the number that identifies its watched keys in
@@ -188,7 +187,7 @@ impl Queue {
     /// Finds the commands at the head of the queue that may be sent in parallel, and returns the position of each command's range in the
     /// range cache. The result is empty unless the commands go to at least two ranges.
     pub(super) fn plan_parallel_run(&self, router: &Router) -> Vec<usize> {
-        // Commands up to `by_runs_until` may have deduplication records under this queue's id, so they must stay in this queue.
+        // Commands that a range may already have run must stay in this queue, because retries are recognized by the queue's id.
         let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
         if router.ranges.ids_in_key_order().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();

@@ -48,7 +48,7 @@ impl Router {
     pub(super) fn cross_range_prefix_len<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
         for place in joining(items).map(|item| self.owner_position(&item.work)) {
-            // A cross-range request counts double, since it needs a transaction anyway.
+            // Count a cross-range request as two runs: it needs a transaction anyway.
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);
         }
@@ -60,12 +60,13 @@ impl Router {
         matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.target_range_for_key(&key::encode_buf(it.db, &it.key)) != range))
     }
 
-    /// The range whose leader should coordinate a new cross-range request; none if this node should.
+    /// Chooses where to forward a new cross-range request. Returns the range whose leader should coordinate it, or `None` if this node
+    /// should do so itself.
     #[inline(never)]
     pub(super) fn initial_forward_target(&self, batch: &Batch) -> Option<RangeId> {
         if let Some(taker) = batch.blocking_pop() {
-            // Send all consumers of these keys to one of their ranges, the one with the lowest id. A push can then serve a consumer without
-            // asking other nodes.
+            // Send all blocking pops on these keys to the same range, the one with the lowest id. A push can then serve them without asking
+            // other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
             let home =
                 names.iter().map(|name| self.ranges.target_range_for_key(&key::encode_buf(taker.db, name))).min();
@@ -102,7 +103,7 @@ impl Router {
                 .or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.target_range_for_key(data_key)))
         };
         let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
-        // Use this only if no key is hot: all nodes agree on a hot key's range, but not on which ranges are contended.
+        // The fallback if no key is hot. Hot keys come first, since nodes may disagree on which ranges are contended.
         let crowded = || {
             keys()
                 .filter(|_| writes)

@@ -15,7 +15,7 @@ impl SubBatch {
     pub(super) fn record_wait_time(&self, now: Time, told: &[Wait]) {
         let stopwatch = &self.batch.stopwatch;
         match self.place {
-            // Count this time as waiting for a leader, because a working leader on this node records its waits itself.
+            // A local leader records its own waits, so any time left over was spent waiting for a leader.
             SubBatchLocation::Held | SubBatchLocation::Here => stopwatch.note_until(now, Cause::Leader, None),
             SubBatchLocation::Sent { leader, .. } => stopwatch.note_answer(self.sent_at..now, Some(leader), told),
             SubBatchLocation::Kept(answer) => stopwatch.note_answer(self.sent_at..now, Some(NodeId(answer.node)), told),

@@ -78,9 +78,10 @@ struct BlockedClient {
     /// Why the client stayed blocked when its command last ran. This cached reason is valid as long as `BlockedClients::changes` equals the
     /// stored number.
     found: Option<(u64, StillBlockedReason)>,
-    /// If the client waits at a coordinator instead of here: the identity of its transaction, and the kind of key that it needs.
+    /// Set if the blocked command runs at a transaction coordinator, not in this range. Identifies its transaction and the kind of key that
+    /// it waits for.
     remote: Option<(Subject, WakeCondition)>,
-    /// Set if the client's request reached the transaction coordinator through a range's leader. The value is that range's id.
+    /// The range whose leader forwarded the client's request to the transaction coordinator, if any.
     home: Option<RangeId>,
 }
 
@@ -243,7 +244,8 @@ impl BlockedClients {
         );
     }
 
-    /// For a client that is blocked at a coordinator: the identity of its transaction, the kind of key that it needs, and its keys.
+    /// Returns a blocked client's transaction, the condition that wakes it, and the keys that it waits for. Returns `None` unless a
+    /// transaction coordinator runs the client's command.
     pub(crate) fn remote_wait(&self, token: Token) -> Option<(Subject, WakeCondition, &[Bytes])> {
         let client = self.clients.get(&token)?;
         client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
@@ -272,7 +274,7 @@ impl BlockedClients {
         self.forwarded_requests > 0
     }
 
-    /// Ends the wait of a client that waits at a coordinator.
+    /// Removes a client from this range's wait queues, when its blocking command is run by a transaction coordinator.
     pub(super) fn remove_remote(&mut self, token: Token) {
         self.remove(token);
     }
@@ -323,7 +325,7 @@ impl BlockedClients {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, (_, token))| *token)
     }
 
-    /// The next client after position `behind` that waits for a key.
+    /// Returns the next position after `behind` in the queue of clients blocked on `data_key`, or the first position if `behind` is `None`.
     pub(crate) fn next_waiter(&self, data_key: &[u8], behind: Option<QueuePosition>) -> Option<QueuePosition> {
         self.keys
             .get(data_key)?
@@ -373,9 +375,9 @@ impl BlockedClients {
 pub(crate) enum WakeOutcome {
     /// The client no longer waits.
     Done,
-    /// The client keeps waiting.
+    /// The client stays blocked, for this reason.
     Found(StillBlockedReason),
-    /// Try again when locks are released.
+    /// The client's command needs a locked key. The leader tries it again when locks are released.
     Locked,
     /// The leader cannot serve the client yet, and must try again later. For example, the current log entry is full, or the client's data
     /// must first be read from disk.

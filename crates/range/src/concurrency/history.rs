@@ -63,8 +63,8 @@ impl KeyChangeHistory {
         KeyChangeHistory { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
     }
 
-    /// Creates a history that records changes only while a background write pins it. This is enough for an unsplit range, where only
-    /// background writes need their reads validated.
+    /// Creates a history that records key changes only while a background write needs them to validate its reads. Nothing else uses the
+    /// history in an unsplit range.
     pub(crate) fn recording_only_when_pinned() -> KeyChangeHistory {
         KeyChangeHistory { is_permanent: false, ..KeyChangeHistory::new(Stamp::from_u64(u64::MAX)) }
     }
@@ -74,7 +74,8 @@ impl KeyChangeHistory {
         self.is_permanent || self.pin.is_some()
     }
 
-    /// Keeps a summary of all changes after `last`, the last timestamp of the log, even when they exceed `HISTORY_BYTES_MAX`.
+    /// Starts remembering which keys change after `last`, the log's last timestamp, so that a background write can validate its reads. A
+    /// summary of these keys is kept even if the history exceeds `HISTORY_BYTES_MAX`.
     pub(super) fn pin(&mut self, last: Stamp) {
         if !self.is_permanent {
             self.begins = last;
@@ -166,7 +167,7 @@ impl ChangedKeys<'_> {
             || (!self.spans.is_empty() && self.spans.has(data_key))
     }
 
-    /// Whether a key with records in this span has changed.
+    /// Whether any of the changed keys may have records in `start..end`.
     pub(crate) fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let first = self.heads.range(name_of(start).unwrap_or(start)..).next();
         start < end && (first.is_some_and(|head| *head < end) || self.spans.overlaps_span(start, end))

@@ -13,7 +13,7 @@ use crate::job::Token;
 pub(crate) enum LockHolder {
     /// A write that this leader evaluates in the background, identified by the token of its request.
     LongWrite(Token),
-    /// A transaction at some node's coordinator.
+    /// A cross-range transaction, which any node may be coordinating.
     Transaction(Id),
 }
 
@@ -30,9 +30,8 @@ pub(crate) enum LockOwner {
     Unreplicated(LockHolder),
     /// A prepared transaction. It is the only kind of owner whose locks are also stored in the Raft log.
     Prepared(Id),
-    /// Reserves keys for a woken client, which stays first in their wait queues since its transaction may need several attempts.
-    /// Single-range commands and other blocked clients wait for the reservation. Requests for unreplicated locks ignore it, so the woken
-    /// client can wait for locks in any range without a deadlock.
+    /// A client that was woken from a command such as BLPOP, and stays first in line for its keys while its transaction retries.
+    /// Single-range commands and other blocked clients wait for it. Requests for unreplicated locks do not, which avoids deadlocks.
     Turn(LockHolder),
 }
 
@@ -41,7 +40,7 @@ pub(crate) enum LockOwner {
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
     owners: BTreeMap<LockOwner, Locks>,
-    /// The locks of all owners except `LockOwner::Turn`, whose locks are in `turns`.
+    /// All granted locks, except those that keep a woken client first in line for its keys. Those are in `turns`.
     all: LockBag,
     turns: LockBag,
     /// The prepared transactions whose outcome is overdue, sorted by id.
@@ -129,7 +128,7 @@ impl LockTable {
         self.owners.iter().any(|(owner, held)| held.change_metadata() && !is_in_doubt(owner))
     }
 
-    /// An in-doubt transaction that these locks would wait for.
+    /// Returns a prepared transaction that blocks `locks` and whose outcome is overdue, if there is one.
     pub(super) fn in_doubt_blocker(&self, locks: &Locks) -> Option<Id> {
         self.in_doubt.iter().copied().find(|id| self.owner_blocks_request(LockOwner::Prepared(*id), locks))
     }

@@ -53,7 +53,7 @@ pub(crate) struct ConcurrencyManager {
 pub(crate) struct Validation {
     /// Whether every key that the transaction or background write read is unchanged since that read.
     pub(crate) is_unchanged: bool,
-    /// Whether the transaction still held its unreplicated lock, which gives it priority over queued lock requests.
+    /// Whether the transaction still held its in-memory lock at the leader, which gives it priority over queued lock requests.
     pub(crate) was_locked: bool,
 }
 
@@ -68,7 +68,7 @@ pub(crate) enum Blocker {
 
 /// The status of an unreplicated lock.
 pub(crate) enum LockStatus {
-    /// The unreplicated lock has ended, or was never asked for.
+    /// The lock does not exist: it was released, or never requested.
     Ended,
     /// The lock is not granted yet. The request is queued behind other locks, or its client is blocked until data arrives.
     Waiting(Option<Blocker>),
@@ -149,7 +149,7 @@ impl ConcurrencyManager {
         self.record_changes(changes, stamp, applied);
     }
 
-    /// Records operations that are logged at this timestamp.
+    /// Adds the writes logged at `stamp` to the history of changed keys, which is used to detect conflicts.
     #[inline]
     pub(crate) fn record_logged_writes(&mut self, stamp: Stamp, effects: &[WriteOp]) {
         if self.history.is_recording() {
@@ -178,8 +178,8 @@ impl ConcurrencyManager {
 
 /// Validation of the optimistic reads of transactions and background writes.
 impl ConcurrencyManager {
-    /// Checks that `reads` are unchanged since the timestamp `since`, and releases the holder's unreplicated lock.
-    /// Changes of the cross-range batches in `after` do not count, because the holder has seen them.
+    /// Checks that no key in `reads` has changed after `since`, and releases the in-memory lock of `holder`. Ignores the writes of the
+    /// transactions in `after`, because `holder` has already seen them.
     pub(crate) fn validate_reads_and_unlock(
         &mut self,
         holder: LockHolder,
@@ -194,7 +194,7 @@ impl ConcurrencyManager {
         Validation { is_unchanged, was_locked }
     }
 
-    /// The keys of a granted unreplicated lock, if they have not changed after `since`.
+    /// Returns the in-memory locks that `holder` has been granted, if none of the locked keys has changed after `since`.
     pub(crate) fn locks_unchanged_since(&self, holder: LockHolder, since: Stamp) -> Option<&Locks> {
         let LockState::Granted(changed_at) = self.unreplicated.get(holder)? else { return None };
         self.locks.locks_of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
@@ -236,7 +236,8 @@ impl ConcurrencyManager {
 
 /// Unreplicated locks, and their queue.
 impl ConcurrencyManager {
-    /// Whether a transaction can request a lock or a wait under this id: the id is unused, and the table is not full.
+    /// Whether a transaction may request a lock or wait for keys under `id`. False if `id` is already in use, or if the range has too many
+    /// such requests.
     pub(crate) fn can_accept_lock_request(&self, id: Id) -> bool {
         self.unreplicated.can_accept_lock_request(id)
     }
@@ -258,7 +259,8 @@ impl ConcurrencyManager {
         self.unreplicated.conflicts_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
     }
 
-    /// Asks for the unreplicated lock of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
+    /// Requests in-memory locks for a transaction. If it need not wait, returns the locks, which the caller must pass to `grant`. Otherwise
+    /// queues the request and returns `None`.
     pub(crate) fn request_lock(
         &mut self,
         now: Time,
@@ -314,7 +316,7 @@ impl ConcurrencyManager {
     /// of the keys' last change.
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
         let changed_at = fixed.unwrap_or_else(|| self.history.last_change_timestamp(&locks.reads, applied, |_| false));
-        // A coordinator knows what its own batched transactions wrote, so it need not wait for those writes to apply.
+        // A batch need not wait until earlier batches of its own node are applied: that node knows their writes.
         let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_cross_range_batch(id) {
             true => self.history.last_change_timestamp(&locks.reads, applied, |batch| batch.node == id.node),
             false => changed_at,
@@ -362,7 +364,8 @@ impl ConcurrencyManager {
         self.lock_status(id.into())
     }
 
-    /// Releases a holder's unreplicated lock, or its place in a wait queue. For a background write, also unpins the change history.
+    /// Releases the in-memory lock of a transaction or background write, or cancels its wait. Also stops keeping old key changes for that
+    /// background write.
     pub(crate) fn unlock(&mut self, holder: impl Into<LockHolder>) {
         let holder = holder.into();
         if let Some(LockState::Blocked(token)) = self.unreplicated.release(holder, &mut self.locks) {
@@ -388,7 +391,7 @@ impl ConcurrencyManager {
         self.unreplicated.logged_chunk_count(id)
     }
 
-    /// Counts a logged chunk of a large value, and renews the unreplicated lock.
+    /// Records that one more chunk of a transaction's large values is in the Raft log, and renews the transaction's in-memory lock.
     pub(crate) fn record_logged_chunk(&mut self, now: Time, id: Id) {
         self.unreplicated.record_logged_chunk(now, id);
     }
@@ -427,7 +430,8 @@ impl ConcurrencyManager {
         &mut self.blocked
     }
 
-    /// Queues a client that is blocked at a coordinator. Its wait is renewed and released like an unreplicated lock.
+    /// Adds a client whose blocking command runs at a transaction coordinator to this range's wait queues. The coordinator renews and
+    /// releases that place as it does a lock.
     pub(crate) fn block_remote_client(
         &mut self,
         now: Time,

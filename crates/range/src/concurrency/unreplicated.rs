@@ -24,8 +24,8 @@ use crate::job::Token;
 /// cluster can reach.
 const LOCKS_MAX: usize = 1 << 20;
 
-/// How many times a queued lock request may be parked behind a long-running lock owner. Other requests may overtake a parked request, so
-/// without this limit it could starve.
+/// How many times a queued lock request may step aside for others while it waits for a long-running lock owner. The limit keeps it from
+/// starving.
 const LOCK_WAITER_YIELDS_MAX: u32 = 4;
 
 /// The state of an unreplicated lock.
@@ -34,25 +34,25 @@ pub(super) enum LockState {
     /// The lock is about to be queued or granted.
     #[default]
     New,
-    /// The lock waits in the queue for these keys.
+    /// The holder has requested these locks, and waits in the queue for them.
     Queued(Locks),
-    /// The holder waits for data, as the blocked client with this token.
+    /// The lock belongs to a blocking command, such as BLPOP, that waits for data. The token identifies the blocked client.
     Blocked(Token),
     /// The lock is granted. Its keys have not changed after this timestamp.
     Granted(Stamp),
-    /// The lock keeps a woken client first in the queues of its keys: see [`LockOwner::Turn`].
+    /// The lock keeps a client that was woken from a command such as BLPOP first in line for its keys: see [`LockOwner::Turn`].
     Turn,
 }
 
 #[derive(Debug, Default)]
 struct UnreplicatedLock {
-    /// Identifies the transaction in answers to its coordinator. Unused for a background write, which gets no answers.
+    /// Identifies the transaction in the leader's replies to its coordinator. Unused if a background write owns the lock.
     subject: Subject,
     state: LockState,
     renewed_at: Time,
     /// Whether the lock was renewed after its grant, which marks its transaction as long-running.
     is_long_running: bool,
-    /// The number of chunks of large values that were logged under the lock.
+    /// How many chunks of large values the lock's holder has written to the Raft log.
     portions: u64,
     is_for_batch: bool,
     /// The log must be applied up to this timestamp before the lock holder's commands can be evaluated.
@@ -66,13 +66,13 @@ struct UnreplicatedLock {
 #[derive(Debug, Default)]
 pub(super) struct UnreplicatedLocks {
     all: BTreeMap<LockHolder, UnreplicatedLock>,
-    /// The lock requests in arrival order. `queued` has the keys of those that may not be overtaken.
+    /// The waiting lock requests, oldest first. `queued` holds the keys for which newer requests must wait their turn.
     queue: VecDeque<LockHolder>,
     queued: LockBag,
 }
 
 impl UnreplicatedLocks {
-    /// Whether a lock with this id can be added.
+    /// Whether there is room for another lock, and `id` is not already in use.
     pub(super) fn can_accept_lock_request(&self, id: Id) -> bool {
         self.all.len() < LOCKS_MAX && !self.all.contains_key(&id.into())
     }
@@ -83,7 +83,7 @@ impl UnreplicatedLocks {
         self.all.insert(subject.id.into(), lock);
     }
 
-    /// Changes the state of a lock that is not queued, or adds the lock of a background write.
+    /// Sets the state of `holder`'s lock, and creates the lock if there is none. The lock must not be in the wait queue already.
     pub(super) fn set_state(&mut self, holder: LockHolder, state: LockState) {
         if let LockState::Queued(locks) = &state {
             mark!(HoldQueued);
@@ -134,12 +134,12 @@ impl UnreplicatedLocks {
         self.all.values().any(|lock| lock.is_long_running)
     }
 
-    /// The number of chunks of large values that were logged under a lock; 0 once the lock has ended.
+    /// Returns how many chunks of large values the holder of lock `id` has written to the Raft log, or 0 if the lock no longer exists.
     pub(super) fn logged_chunk_count(&self, id: Id) -> u64 {
         self.all.get(&id.into()).map_or(0, |lock| lock.portions)
     }
 
-    /// Counts a logged chunk of a large value, and renews the lock.
+    /// Records that transaction `id` has written one more chunk of a large value to the Raft log, and renews the transaction's lock.
     pub(super) fn record_logged_chunk(&mut self, now: Time, id: Id) {
         self.all.entry(id.into()).and_modify(|lock| (lock.portions, lock.renewed_at) = (lock.portions + 1, now));
     }
@@ -166,7 +166,7 @@ impl UnreplicatedLocks {
         table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
     }
 
-    /// Lets others overtake a queued lock (parks it), if it waits for a background write or long transaction.
+    /// Lets later lock requests overtake the queued request `id`, if it is waiting for a background write or a long-running transaction.
     pub(super) fn park_if_behind_long_running(&mut self, id: Id, table: &mut LockTable) {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),
@@ -184,7 +184,8 @@ impl UnreplicatedLocks {
         }
     }
 
-    /// Restores the queue priority of the lock requests whose long-running blocker has ended.
+    /// Gives lock requests their place in the queue back once the long-running holder that they waited for has released its locks. Until
+    /// then, other requests may overtake them.
     fn unpark_unblocked_requests(&mut self, table: &LockTable) {
         for id in &self.queue {
             if let Some(UnreplicatedLock { state: LockState::Queued(locks), parked_behind, .. }) = self.all.get_mut(id)
@@ -211,8 +212,9 @@ impl UnreplicatedLocks {
         Some(state)
     }
 
-    /// Dequeues the requests that conflict neither with a granted lock nor with a request ahead of them. Skips parked requests. The caller
-    /// must grant all that are returned.
+    /// Removes and returns the queued lock requests that can be granted now: they conflict with no granted lock and no earlier request.
+    /// Requests that are set aside until a particular lock is released (`parked_behind`) are ignored. The caller must grant all that are
+    /// returned.
     pub(super) fn dequeue_grantable(&mut self, table: &LockTable) -> Vec<(LockHolder, Locks)> {
         self.unpark_unblocked_requests(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());

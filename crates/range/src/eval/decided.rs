@@ -1,4 +1,5 @@
-//! [`DecidedTransactions`]: lets readers pass the locks of prepared transactions whose outcome is already known.
+//! [`DecidedTransactions`]: lets reads proceed without waiting for the locks of prepared transactions that are known to have committed or
+//! aborted.
 //!
 //! A two-phase commit is decided once the last participant has voted, but its keys stay locked until the range applies the outcome. That
 //! takes another Raft commit. A reader that knows the outcome need not wait: it reads a committed transaction's writes from the prepared
@@ -37,8 +38,8 @@ pub struct UndecidedLocks<'a> {
 }
 
 impl DecidedTransactions {
-    /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers only transactions that
-    /// commit many clients' cross-range requests together, because only their changes are kept in memory.
+    /// Collects the prepared batches of cross-range requests whose `outcome` is known: true for committed, false for aborted. Other
+    /// prepared transactions are skipped, because their changes are not kept in memory.
     pub(crate) fn from_prepared(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let batches = ownership.prepared_transactions().iter().filter(|(_, part)| part.changes.is_some());
         DecidedTransactions {
@@ -46,8 +47,8 @@ impl DecidedTransactions {
         }
     }
 
-    /// Builds a set with a single committed transaction, which changes the cluster metadata (such as users or settings). This node can then
-    /// read the new metadata before it has applied the change.
+    /// Creates a set that holds one committed change of the cluster metadata, such as users or settings. This lets the node read the new
+    /// metadata before it has applied the change.
     pub(crate) fn from_unfinished_metadata(
         UnappliedMetadataChange { id, part }: &UnappliedMetadataChange,
     ) -> DecidedTransactions {

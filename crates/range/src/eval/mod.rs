@@ -42,7 +42,7 @@ const UNENCODED_REPLY_BYTES_MAX: usize = 64 << 10;
 /// The configuration for a range's commands: the node's limits, the cluster settings and the enabled features.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The limits of the node.
+    /// The node's resource limits, such as the maximum size of a reply or a log entry.
     pub limits: NodeLimits,
     /// The range and cluster state that commands depend on, such as settings, enabled features and full databases.
     pub state: RangeState,

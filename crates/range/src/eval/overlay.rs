@@ -102,7 +102,7 @@ impl Overlay {
         if write.index != index {
             (write.index, write.position) = (index, position);
         }
-        // The earlier write can be replaced: no range deletion has covered it since, or the key would not be in `keys`.
+        // Replacing the earlier write is safe: a range deletion in between would have removed the key from `keys`.
         (write.position != position).then_some(write.position)
     }
 

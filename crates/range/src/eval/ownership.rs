@@ -45,7 +45,8 @@ pub struct Ownership {
 #[derive(Debug)]
 pub(crate) struct PreparedWrites {
     pub(super) keys: KeySet,
-    /// The transaction's changes in key order. `None` unless the transaction commits the cross-range requests of many clients together.
+    /// The transaction's changes in key order, so that reads can use them as soon as it is known to have committed. They are kept only for
+    /// a transaction that batches the cross-range requests of many clients.
     pub(super) changes: Option<Vec<WireChange>>,
 }
 

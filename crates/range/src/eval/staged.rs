@@ -28,8 +28,7 @@ use super::overflow::{
 };
 use super::refusals::changes_too_large;
 
-/// If `change` writes an element of a value created at `stamp` or later, returns the key prefix of that value's
-/// elements.
+/// Returns the key prefix shared by a value's elements, if `change` writes one of them and the value was created at `stamp` or later.
 fn new_value_prefix(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
     element_prefix_and_generation(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(prefix, _)| prefix)
@@ -45,7 +44,7 @@ pub struct NewValueRecords {
 }
 
 impl NewValueRecords {
-    /// Whether the elements of the values that `changes` create fit into one log entry, so that they need no staging.
+    /// Whether all elements of the newly created values fit into one log entry. If not, they must be logged in chunks.
     pub fn fit_one_entry(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
         let new = changes.iter().filter(|change| new_value_prefix(change, stamp).is_some());
         let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));

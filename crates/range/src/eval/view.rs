@@ -28,7 +28,7 @@ pub struct OverlayView<'a, E: ?Sized> {
 pub enum IoMode {
     /// Wait for the disk.
     Blocking,
-    /// Return [`ViewError::NotInMemory`].
+    /// Fail with [`ViewError::NotInMemory`] instead of waiting for the disk.
     NonBlocking,
 }
 

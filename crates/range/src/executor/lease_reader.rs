@@ -59,8 +59,7 @@ impl<E: Engine> LeaseReader<E> {
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
         let first_key =
             key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= LEASE_READ_ARGS_MAX)?);
-        // Pins the cache before loading the lease. In the other order, the lease could describe an older state than the
-        // data.
+        // Pin the cached data first, then load the lease. Otherwise the lease could be older than the data.
         let data = self.engine.try_pin()?;
         let (reply, range) = self.leases.with_lease_for(&first_key, |lease| {
             let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;

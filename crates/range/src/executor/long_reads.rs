@@ -48,7 +48,8 @@ const RUNNING_READS_PER_QUEUE_MAX: usize = 2;
 /// event loop.
 const SEARCHES_RUNNING_MAX: usize = 16;
 
-/// The read limit of a first attempt on a background thread, as a multiple of the event loop's read limit.
+/// A background read may read this many times as much data as a read on the event loop. Beyond that, it restarts in the queue for oversized
+/// reads.
 const FIRST_TRY_READ_LIMIT_FACTOR: u64 = 128;
 
 /// The reads that are queued for or running on background threads, because they would stall the event loop. Meanwhile, the clients'
@@ -63,10 +64,10 @@ pub(crate) struct BackgroundReads {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadQueueKind {
-    /// First attempts of reads other than searches.
+    /// Reads other than searches. One that reads too much data restarts in `Oversized`.
     Reads,
     Searches,
-    /// Retries of reads that have exceeded the read limit of their first attempt.
+    /// Reads that are being retried because their first attempt needed more data than it was allowed to read.
     Oversized,
 }
 
@@ -113,7 +114,7 @@ impl BackgroundReads {
     /// Queues the first command or MULTI block of `task` to run as a read on a background thread. The caller must have confirmed that the
     /// replica's applied state is up to date.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
-        // Adds a blocking command's timeout to the deadline, because the client's node sends no keepalives during that time.
+        // Give the read extra time if the batch may block: the client's node sends no keepalives meanwhile.
         let blocking_timeout = task
             .batch()
             .waiting_command()

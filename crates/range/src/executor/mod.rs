@@ -178,11 +178,11 @@ impl Executor {
         if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
             let state = &mut self.settings_mut().state;
-            // Followers enable short cursors too, since with `follower_reads` they serve SCAN.
+            // Followers need 53-bit cursors too: with `follower_reads` they serve SCAN.
             let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
                 level::features_at_level(applied).has_short_cursors || replica.state().span().is_some();
-            // Followers enable this format too, since a transaction coordinator may run writes with a follower's settings.
+            // Followers enable member pages too: a transaction coordinator may run writes with a follower's settings.
             state.features.has_member_pages |= level::features_at_level(applied).has_member_pages;
         }
         replica
@@ -203,8 +203,8 @@ impl Executor {
         state.shared = Shared::read(&state.shared, &changes.overlay_on(&replica.state().view(IoMode::Blocking)))?;
         self.metadata_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
-        // Cross-range transactions run with the metadata range's settings. Counting key accesses there would count every retry, so the
-        // participants' leaders count them.
+        // Cross-range transactions use the metadata range's settings. Leave counting their key accesses to the leaders, or every retry
+        // would count.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
         state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
@@ -223,7 +223,7 @@ impl Executor {
                 stored_metadata_version(replica)?.max(self.pool.unapplied_metadata_change().version());
             self.reload_cluster_settings(replica)?;
         }
-        // Enforces no size limit while the settings are stale, since the limit may have been raised.
+        // Skip size limits until the newest settings are loaded: they may have raised the limits.
         let loaded_version = self.metadata_version;
         self.recompute_full_databases(|pool| {
             if loaded_version < pool.latest_metadata_version() { DataSize::default() } else { pool.size.get() }
@@ -378,8 +378,7 @@ impl Executor {
         let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
         let outcome = match work {
             Work::One(command) => {
-                // Fast path for GET. To be sure that the key is live, checks its expiry against both the wall clock and the log's
-                // timestamp.
+                // Fast path for GET. The key must be unexpired by both the wall clock and the log's timestamp.
                 if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
                     && !self.settings.state.shared.events.has_misses()
                     && let Some(reply) =

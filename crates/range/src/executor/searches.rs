@@ -4,11 +4,11 @@
 use dstore_resp::CommandId;
 use dstore_wire::{NodeLimits, Work};
 
-/// A search counts as costly if this many such searches would use up the event loop's limit on bytes read. Running such a search costs
+/// A search counts as costly if it reads at least 1/N of the bytes that a command may read on the event loop. Running such a search costs
 /// about twice as much as handing it to another thread.
 const COSTLY_SEARCH_READ_LIMIT_DIVISOR: u64 = 8;
-/// Keeps cheap searches from queueing behind very expensive ones that look similar. After a search that cost more than this multiple of the
-/// event loop's read limit, similar searches try the event loop first. For an expensive search, that wasted attempt matters little.
+/// If a recent similar search cost more than this multiple of the event loop's read limit, a search tries the event loop before a
+/// background thread. This keeps cheap searches from queueing behind very expensive ones that look alike.
 const OFFLOAD_READ_LIMIT_FACTOR_MAX: u64 = 4;
 const RECENT_SEARCH_COST_BUCKETS: usize = 16;
 /// On average, a search on another thread adds at most this many records to the cache.
@@ -68,8 +68,8 @@ pub(crate) struct CacheFillLimiter {
 }
 
 impl CacheFillLimiter {
-    /// Returns whether the next search may add records to the record cache, which it may once `excess_records` is back at zero. Each call
-    /// first lowers that count by `RECORDS_CACHED_PER_SEARCH`.
+    /// Returns whether the next search may add records to the cache. Each call adds `RECORDS_CACHED_PER_SEARCH` to an allowance, and
+    /// returns false until that allowance covers what earlier searches have cached.
     pub(crate) fn admit_next_search(&mut self) -> bool {
         self.excess_records = self.excess_records.saturating_sub(RECORDS_CACHED_PER_SEARCH);
         self.excess_records == 0

@@ -34,13 +34,12 @@ impl Executor {
         }
     }
 
-    /// Records the keys that a transaction has read, at its Validate or Prepare step.
+    /// Marks the keys that a transaction has read as recently used, for eviction. Does nothing unless `action` is a Validate or a Prepare.
     pub(crate) fn record_transaction_accesses(&self, now: Now, action: &Action, replica: &Replica<impl Engine>) {
         let Some(uses) = &self.settings.state.uses else { return };
         let (part, date_ms) = match action {
             Action::Validate(part) => (part, replica.corrected_wall_clock_ms(now)),
-            // Dates the reads no later than the transaction's writes. Otherwise a key would seem to have been read again after it was
-            // written.
+            // Cap the access time at the transaction's timestamp. Otherwise a key would seem to have been read again after its write.
             Action::Prepare(part) => {
                 (part, replica.corrected_wall_clock_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms()))
             }
@@ -81,7 +80,8 @@ impl Executor {
     }
 }
 
-/// Sends the access times and counts of at most [`ACCESS_STATS_KEYS_MAX`] keys.
+/// Tells the replicas on the nodes `to` when and how often keys were accessed, so that a new leader can use this for eviction. Pass at most
+/// [`ACCESS_STATS_KEYS_MAX`] keys.
 pub(crate) fn send_access_stats(
     now_ms: u64,
     accesses: impl Iterator<Item = (KeyHash, Use)>,

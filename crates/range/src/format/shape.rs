@@ -46,13 +46,13 @@ pub enum SplitMergePhase {
     Absorbed(AbsorbedRange),
 }
 
-/// The initial state of the child of a split.
+/// The initial state of the new range that a split creates.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitChildState {
     /// The id of the new range that the split creates.
     #[prost(uint64, tag = "1")]
     pub child: u64,
-    /// The end of the child's span.
+    /// The key at which the new range ends, exclusive.
     #[prost(bytes = "bytes", tag = "2")]
     pub end: Bytes,
     /// The number of keys that the new range has in each database.

@@ -46,7 +46,7 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans
     Spans::new(spans).expect("fields and tags ascend")
 }
 
-/// The key spans of a range with this descriptor.
+/// Returns all spans of engine keys that belong to a range: its data, its search indexes and its internal records.
 pub fn spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);

@@ -22,7 +22,7 @@ pub(super) struct AccessStatsSync {
     /// The replicas that already have the leader's key access statistics, or are receiving them now. `None` until `start_next_scan` first
     /// lists the replicas.
     informed: Option<BTreeSet<NodeId>>,
-    /// The replicas that are receiving the statistics. The scan of the statistics resumes at the key `next`.
+    /// The replicas that are being sent the key access statistics. Sending continues at the key `next`.
     listeners: Vec<NodeId>,
     next: Bytes,
     running: Option<Token>,

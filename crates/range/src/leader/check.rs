@@ -26,7 +26,7 @@ use crate::replica::Replica;
 /// A check ends after this time even if replicas have not answered.
 const CONSISTENCY_CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The check does not wait for replicas that were silent for this long.
+/// A consistency check does not wait for a replica that the leader has not heard from for this long.
 const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// The status of a leader's running or last consistency check.

@@ -70,8 +70,8 @@ impl Leader {
             Ok(Some(record))
                 if record.is_newer_than_batch(task.batch().first) && !planted!(context.replica, AcceptStale) =>
             {
-                // The connection has moved on, so this is a read that the client's node gave up on. An abandoned write cannot get here: the
-                // node would have reconnected, and the write would have failed the `GatewayEpoch` check.
+                // Newer commands of this connection have run, so this is an abandoned read. An abandoned write cannot get here: its node
+                // would have reconnected, so it would have failed the `GatewayEpoch` check.
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
@@ -89,7 +89,7 @@ impl Leader {
                 context.executor.begin_batch(task.batch(), context.replica);
                 let record = record?;
                 let outcome = self.run_batch(&task, record.as_ref(), context)?;
-                // A retry reports no script calls: the deduplication record lacks them, so the list would be incomplete.
+                // On a retry, omit the statistics of commands that scripts called: the first attempt's are lost.
                 let is_new = || record.is_none_or(|record| !record.covers_sequence_number(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
                 outcome
@@ -201,7 +201,7 @@ impl Leader {
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
                 RecordedOutcome::No => match self.run_next_batch_item(&item.work, &mut run, context)? {
-                    // The script needs an answer from the client's node. Its question is not a result, so it is not recorded.
+                    // The script called a command that only the client's node can answer. There is no result to record yet.
                     Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
                     }
@@ -258,8 +258,7 @@ impl Leader {
         }
     }
 
-    /// Runs the next item of a batch. If its writes do not fit into the log entry being built, proposes that entry
-    /// first.
+    /// Runs the next command or MULTI block of a batch. If its writes do not fit into the log entry being built, proposes that entry first.
     fn run_next_batch_item(
         &mut self,
         work: &Work,
@@ -379,7 +378,7 @@ impl Leader {
     }
 }
 
-/// The results and the logging state of a batch that is being executed.
+/// The progress of a running batch of commands: its results so far, and what it has written to the log.
 struct BatchProgress<'a> {
     task: &'a Task,
     done: Vec<Done>,

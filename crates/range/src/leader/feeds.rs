@@ -101,7 +101,7 @@ fn read_feed(prefix: &[u8], proposals: &Proposals, replica: &Replica<impl Engine
     LocalFeeds { view: &proposals.view(IoMode::Blocking, replica), range: replica.id() }.feed_for_prefix(prefix)
 }
 
-/// Logs a change feed's record, with the current time as its last access.
+/// Writes a change feed's state to the Raft log, with its last access time set to now.
 fn put_feed(now: Now, prefix: &[u8], feed: Feed, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
     proposals.propose_entry_if_half_full(replica);
     let value = Feed { asked_ms: proposals.next_command_timestamp(now, replica).ms(), ..feed }.encode();

@@ -40,14 +40,16 @@ use crate::scheduler::{Scheduler, Task, WaitReason};
 /// if it is longer. A blocking command renews this permission (its ticket) for as long as it waits for data.
 const COMMIT_TICKET_TTL: Duration = Duration::from_secs(3);
 
-/// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator.
+/// Tracks the requests that this leader has forwarded to its node's transaction coordinator. Each has a *ticket*: the leader's permission
+/// to commit it.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedRequests {
     term: Term,
-    /// The ticket of each client connection's forwarded request, and when it was issued or last renewed.
+    /// For each client connection with a forwarded request: this leader's permission to commit the request (its ticket), and when that was
+    /// issued or last renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
-    /// The lock owner of the latest cross-range transaction in which this node's coordinator runs forwarded requests. New requests for its
-    /// locked keys do not wait for the locks: they join the coordinator's next such transaction.
+    /// Identifies the locks of the latest transaction that this node runs for a batch of forwarded requests. A new request for one of the
+    /// locked keys joins the next batch instead of waiting for the lock.
     joinable_batch: Option<LockOwner>,
     expires_at: Time,
 }
@@ -66,7 +68,8 @@ impl ForwardedRequests {
         self.joinable_batch.is_some()
     }
 
-    /// Notes that the prepared transaction `id` has replaced the unreplicated lock `lock_id`.
+    /// Keeps track of the joinable batch when it is prepared, and the owner of its locks changes from `lock_id` to transaction `id`. Does
+    /// nothing for any other transaction.
     pub(super) fn mark_batch_prepared(&mut self, lock_id: Id, id: Id) {
         if self.joinable_batch == Some(LockOwner::Unreplicated(lock_id.into())) {
             self.joinable_batch = Some(LockOwner::Prepared(id));
@@ -167,8 +170,7 @@ impl ForwardedRequests {
         self.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
     }
 
-    /// Revokes the tickets of all forwarded requests from clients of `node`, so that no transaction can prepare those requests. If `node`
-    /// is alive, it resends them.
+    /// Withdraws the permission to commit from all forwarded requests of clients of `node`. If `node` is alive, it resends them.
     pub(super) fn revoke_node_tickets(&mut self, node: NodeId) {
         self.tickets.retain(|origin, _| origin.node != node);
     }
@@ -180,7 +182,8 @@ impl ForwardedRequests {
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
 
-    /// Returns the invalid tickets among a transaction's forwarded requests, or `None` if all are valid.
+    /// Checks that each forwarded request in a transaction still has this leader's permission (its ticket) to commit. Returns the tickets
+    /// that are no longer valid, or `None` if all are valid.
     fn invalid_tickets(&self, part: &Part) -> Option<Tickets> {
         let invalid = part
             .forwarded_requests

@@ -33,15 +33,16 @@ pub(crate) struct GatewayTable {
     /// The latest `GatewayEpoch` of each node that has sent client commands to this leader. The epoch grows when the node restarts or
     /// reconnects.
     lives: BTreeMap<NodeId, GatewayEpoch>,
-    /// The gateways that have restarted or are new to this leader. Their earlier processes may have left deduplication records.
+    /// The nodes that send client requests to this leader and have restarted or are new to it. Deduplication records from their earlier
+    /// processes are still to be deleted.
     restarted: BTreeMap<NodeId, Incarnation>,
-    /// Removed nodes whose deduplication records are all deleted.
+    /// The nodes that were removed from the cluster, and whose clients' stored results (deduplication records) are all deleted.
     forgotten: BTreeSet<NodeId>,
 }
 
 impl GatewayTable {
-    /// Returns the state to save with a client's writes when they are suspended. For a client of another node, the state holds that node's
-    /// `GatewayEpoch`, so that the leader can later tell whether the node has restarted or reconnected meanwhile.
+    /// Returns how to resume a client's writes after a wait. For a client of another node, the result holds that node's `GatewayEpoch`, so
+    /// that the leader can tell whether the node has restarted or reconnected meanwhile.
     pub(super) fn resume_state_for(&self, task: &Task) -> ResumeAction {
         ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_from_local_client()))
     }
@@ -65,7 +66,7 @@ impl GatewayTable {
         true
     }
 
-    /// Deletes the deduplication records that gateways left before they restarted.
+    /// Deletes the deduplication records of client connections whose node has restarted since.
     pub(crate) fn delete_stale_dedup_records(
         &mut self,
         now: Now,
@@ -121,7 +122,8 @@ pub(crate) fn delete_client_dedup_records(
     Ok(())
 }
 
-/// Deletes up to `DEDUP_DELETES_PER_SECOND` deduplication records of a node's incarnations before `start`. False if there were none.
+/// Deletes up to `DEDUP_DELETES_PER_SECOND` deduplication records that `node` left behind before the restart identified by `start`. Returns
+/// false if there were none.
 fn delete_dedup_records_before(
     now: Now,
     node: NodeId,

@@ -54,7 +54,8 @@ impl IndexChecker {
 }
 
 impl Leader {
-    /// Advances the index check, at the end of an event loop iteration.
+    /// Continues comparing the search indexes with their documents, as part of a consistency check. Called at the end of an event loop
+    /// iteration.
     #[inline(never)]
     pub(super) fn check_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
         let serves = self.is_serving(context.replica);

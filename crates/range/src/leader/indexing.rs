@@ -45,7 +45,8 @@ pub(super) struct IndexScheduler {
     /// The last log entry that holds search index updates. Indexing continues only once that entry is applied.
     logged: LogIndex,
     polls_at: Time,
-    /// When to reload the index definitions: the executor's count of metadata reloads at the last load, and the next periodic reload time.
+    /// The executor's metadata reload count when the index definitions were last loaded, and the time of their next periodic reload. They
+    /// are loaded again once the count changes or that time has come.
     catalog: Option<(u64, Time)>,
     /// True from a reload of the index definitions until the next attempt to index. No further reload starts meanwhile, so that frequent
     /// metadata changes cannot starve indexing.
@@ -107,7 +108,7 @@ impl IndexScheduler {
         self.logged = context.replica.state().last_index();
     }
 
-    /// Logs the next writes of the indexer, in an entry of their own. False if the indexer has no writes to log.
+    /// Proposes the next pending writes to search indexes, in a Raft log entry of their own. Returns false if there are none.
     fn log_next_index_writes(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
         let limits = &context.executor.settings().limits;
         let bytes_max = (limits.portion_bytes_max as usize).min(limits.entry_bytes_max / 4);

@@ -120,7 +120,7 @@ fn grant_lock(
     Grant { changed_at: needs.as_u64(), date_ms: replica.next_timestamp(now).ms() }
 }
 
-/// Renews an unreplicated lock, and returns its state.
+/// Keeps the in-memory lock of transaction `id` from expiring. Returns the answer for its coordinator: granted, still waiting or refused.
 pub(super) fn renew_lock(
     now: Now,
     id: Id,

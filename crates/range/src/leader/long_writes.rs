@@ -97,7 +97,7 @@ enum Phase {
 pub(super) enum Step {
     /// Do nothing for now, because the background write cannot proceed yet.
     Wait,
-    /// Call [`BackgroundWrites::validate`] with this result.
+    /// Check with [`BackgroundWrites::validate`] that the data which the write has read is unchanged.
     Validate(Box<BackgroundWriteResult>),
     /// Log the write's changes, in a new entry.
     Commit(Box<BackgroundWriteResult>),

@@ -173,8 +173,8 @@ impl Leader {
         &mut self.eviction
     }
 
-    /// Handles a lost connection to a node: its forwarded requests may no longer commit, and it needs the access
-    /// statistics again.
+    /// Handles a lost connection to `peer`. Prevents that node's forwarded requests from committing, and notes that the key access
+    /// statistics must be sent to it again.
     pub(crate) fn handle_peer_lost(&mut self, peer: NodeId) {
         self.access_stats_sync.handle_peer_disconnected(peer);
         self.forwarded_requests.revoke_node_tickets(peer);
@@ -184,7 +184,7 @@ impl Leader {
         self.participant.prepared_transactions()
     }
 
-    /// `Some(true)` if readers may treat a transaction as committed although the applied state still shows it as prepared; otherwise None.
+    /// Returns `Some(true)` if readers may already treat the prepared transaction `id` as committed, and `None` otherwise.
     pub(crate) fn transaction_outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
         let is_committed = self.participant.is_committed(id, replica.state().applied().stamp);
         (is_committed || planted!(replica, ReadUndecided)).then_some(true)
@@ -323,8 +323,8 @@ impl Leader {
         self.concurrency.blocked_clients().deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Runs the leader's timers, which expire locks, keys and the tickets of forwarded requests, and time out blocked clients. If
-    /// `suspends_sweeps` is set, the leader neither deletes expired keys nor evicts keys.
+    /// Handles the leader's timeouts for locks, expiring keys, forwarded requests and blocked clients. If `suspends_sweeps` is set, the
+    /// leader neither deletes expired keys nor evicts keys.
     pub(crate) fn handle_timeout(
         &mut self,
         suspends_sweeps: bool,

@@ -9,7 +9,7 @@ use dstore_wire::Outgoing;
 
 #[derive(Debug, Default)]
 pub(super) struct OpenEntry {
-    /// The timestamp of the event loop iteration that opened the entry.
+    /// The timestamp at which the leader began to build this log entry.
     pub(super) first_stamp: Stamp,
     /// The timestamp of the current event loop iteration.
     pub(super) stamp: Stamp,
@@ -24,7 +24,8 @@ pub(super) struct OpenEntry {
     pub(super) carries_time: bool,
     /// Messages to publish once the entry is applied.
     pub(super) messages: Vec<Outgoing>,
-    /// The number of trailing `messages` that come from the last command and are not yet tagged with their request.
+    /// How many messages at the end of `messages` are not yet marked with the request that published them. They all come from the last
+    /// command.
     pub(super) untagged: usize,
     /// The positions of the operations that evict keys.
     pub(super) evictions: Vec<std::ops::Range<u64>>,

@@ -55,7 +55,7 @@ struct DeferredAnswer {
 pub(super) struct ParticipantState {
     /// The range's transaction records, including unapplied ones, each with the time at which its recovery is due.
     records: BTreeMap<Id, (Record, Time)>,
-    /// The prepared transactions that run requests which this range has forwarded to a coordinator.
+    /// The ids of the prepared transactions that include a request forwarded by this range.
     with_forwarded: Vec<Id>,
     /// The forwarded requests of aborted transactions, each with the timestamp of the abort's log entry. The leader keeps them until that
     /// entry is applied. Before then the abort is not certain: this leader may be deposed, and its successor may have committed the
@@ -67,7 +67,7 @@ pub(super) struct ParticipantState {
     /// For each coordinator, the highest transaction id that was voted on in this term. Prepares with that id or a lower one are refused. A
     /// Prepare is valid in one term only, so a No vote is final without being logged.
     vote_floors: BTreeMap<NodeId, Id>,
-    /// Answers that clients wait for. Each is sent when the entry with its timestamp is applied.
+    /// The answers to coordinators that a client's reply depends on. Each is held until the log is applied up to its timestamp.
     answers: VecDeque<DeferredAnswer>,
     /// Acknowledgements of commit and cleanup messages that no client waits for. Each is sent when the entry with its
     /// timestamp is applied.
@@ -211,8 +211,8 @@ impl ParticipantState {
         in_doubt
     }
 
-    /// Builds the in-doubt refusal for a request that conflicts with the locks of transaction `id`, whose outcome is overdue. Returns
-    /// `None` if the range has no record of the transaction.
+    /// Builds the reason for refusing a request whose keys are locked by transaction `id`, which should have committed or aborted by now.
+    /// Returns `None` if the range has no record of the transaction.
     pub(super) fn in_doubt_refusal(&self, id: Id) -> Option<RefusalReason> {
         Some(RefusalReason::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }

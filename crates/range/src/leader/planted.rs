@@ -57,7 +57,7 @@ fn decode_key_head(key: &[u8], value: &[u8]) -> Option<Head> {
 const MEMBERS_TABLE: u8 = 1;
 const MEMBER_PAGES_TABLE: u8 = 35;
 
-/// The table of a large collection that a record belongs to.
+/// Returns the table id, such as `MEMBERS_TABLE`, in the storage key of a large collection's record.
 fn collection_table_of(key: &[u8]) -> Option<u8> {
     collection::decode(key::decode(key).ok()?.sub).map(|(_, table, _)| table)
 }

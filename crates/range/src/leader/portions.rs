@@ -43,8 +43,8 @@ use crate::format::stored_size::SIZE_RECORDS_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::validator::TIMESTAMP_MAX;
 
-/// Returns a builder of the garbage collection records for large values that a transaction logs ahead of its Prepare. These records free
-/// the values if the transaction never commits. They are due at the transaction's own timestamp, with no grace period.
+/// Returns the cleanup that deletes a transaction's large values if it never commits. It is needed because such values are written before
+/// the Prepare. The cleanup is scheduled for the transaction's own timestamp.
 fn staged_value_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanCleanup {
     OrphanCleanup { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
@@ -59,9 +59,9 @@ pub(super) fn cancel_staged_value_gc_ops(range: RangeId, part: &Part, changes: &
     names.map(|name| staged_value_cleanup(range, &part.assumptions).to_cancelling_write_op(&name)).collect()
 }
 
-/// Checks whether this range has out-of-space restrictions that the transaction did not know of when it ran. If so, returns all
-/// restrictions that the transaction must obey. Ignores full databases if the transaction has already logged large values (`has_staged`),
-/// because those values may be what filled them.
+/// Returns the combined out-of-space state of this range and a transaction, if it refuses more writes than the transaction assumed when it
+/// ran. Full databases are ignored if the transaction has already logged large values (`has_staged`), because those values may be what
+/// filled them.
 pub(super) fn stricter_quota_state(
     assumptions: &Assumptions,
     has_staged: bool,
@@ -77,7 +77,8 @@ fn encoded_change_bytes(change: &Change) -> usize {
     change.bytes_len() + entry::encoded_len(&WriteOp::Put { key: Bytes::new(), value: Bytes::new() })
 }
 
-/// Rereads each changed key's previous main record (`was`), because an earlier leader may already have written some of the changes.
+/// Sets the old header (`was`) of each changed key to the one now stored in `view`, because an earlier leader may already have written some
+/// of the changes.
 fn reread_previous_heads(changes: &mut Changes, view: &dyn View) -> Result<(), ViewError> {
     for change in changes {
         if let Change::Key { key, was, .. } = change {
@@ -108,7 +109,7 @@ pub(super) fn commit_bytes_upper_bound(
     };
     let (view, mut effects) =
         (proposals.view(IoMode::Blocking, replica), cancel_staged_value_gc_ops(replica.id(), part, &part.changes));
-    // Leave room for updating the range's size and key counts. Even a count that would now drop to zero may need a value at commit time.
+    // Leave room in the log entry for the range's size and all its key counts, since they may change before the commit.
     let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),

@@ -1,4 +1,4 @@
-//! [`Proposals`]: a leader's writes, from their evaluation until they are applied.
+//! [`Proposals`]: tracks a leader's writes, from the moment their commands run until their log entries are applied.
 //!
 //! Commands add their writes to the *open* log entry, which is then proposed to Raft. Two invariants keep the results linearizable:
 //!
@@ -36,7 +36,8 @@ use crate::replica::validator::TIMESTAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
 use crate::tally::{KeyStats, KeyStatsDelta};
 
-/// A leader's write pipeline: the open log entry, the overlay of unapplied effects, and the results that wait for their entries.
+/// The writes that a leader has executed but not yet applied. Builds their log entries, lets later commands read them, and holds back their
+/// replies until they are applied.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     term: Term,
@@ -104,7 +105,7 @@ impl Proposals {
         self.shard.as_ref().expect("only a range with a span takes steps")
     }
 
-    /// Whether there is an unproposed entry that must be logged.
+    /// Whether the log entry being built has anything that must be proposed to Raft.
     pub(crate) fn has_entry_to_propose(&self) -> bool {
         self.open.as_ref().is_some_and(OpenEntry::must_be_logged)
     }
@@ -151,7 +152,7 @@ impl Proposals {
         self.ensure_open_entry(now, replica).stamp
     }
 
-    /// The evaluation mode for the next write command: its timestamp, and the offset of its first key version.
+    /// Returns the timestamp and first key version for the next write command. The version is given as an offset from the timestamp.
     pub(super) fn next_evaluation_mode(&mut self, now: Now, replica: &Replica<impl Engine>) -> Mode {
         let open = self.ensure_open_entry(now, replica);
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
@@ -173,7 +174,7 @@ impl Proposals {
         }
     }
 
-    /// Opens an entry whose first timestamp is above `stamp`. The previous entry must already be proposed.
+    /// Starts a new log entry whose timestamps are all above `stamp`. The previous entry must already be proposed to Raft.
     pub(super) fn begin_entry_after_timestamp(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
         assert!(!self.has_entry_to_propose(), "the open entry was sealed");
         let used = replica.state().last_timestamp().max(stamp);
@@ -193,7 +194,8 @@ impl Proposals {
         }
     }
 
-    /// Allocates `count` consecutive versions, and ensures that the current log entry is logged. Returns the first version.
+    /// Reserves `count` consecutive key versions, and returns the first. The log entry being built is then proposed even if it has no
+    /// writes.
     pub(super) fn reserve_versions(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
         let open = self.ensure_open_entry(now, replica);
         let first = open.next_version;
@@ -536,7 +538,7 @@ impl Proposals {
         }
     }
 
-    /// Proposes the open entry if it is over half full. This leaves room for cleanup writes, which skip the entry size check.
+    /// Proposes the log entry being built if it is over half full. This leaves room for cleanup writes, which skip the entry size check.
     pub(super) fn propose_entry_if_half_full(&mut self, replica: &mut Replica<impl Engine>) {
         if self.open_entry_bytes() > self.entry_bytes_max / 2 {
             self.propose_open_entry(replica);
@@ -548,14 +550,14 @@ impl Proposals {
     fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
         while let Some(index) = replica.adopt_next_config_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
-                // Raft took the log index meant for the open entry, so the open entry gets the next index.
+                // Raft's own entry took this index, so the entry being filled moves to the next one.
                 mark!(OwnEntryBeforeOpen);
                 self.overlay.reassign_log_index(index, index.next());
             }
         }
     }
 
-    /// Whether an entry is open, even one that need not be logged.
+    /// Whether the leader is building a log entry, even one that has nothing to log so far.
     pub(crate) fn has_open_entry(&self) -> bool {
         self.open.is_some()
     }
@@ -617,7 +619,7 @@ impl Proposals {
         done: &[Done],
         replica: &mut Replica<impl Engine>,
     ) {
-        // Reads get here if they raise a keyspace event. Store no record for them, as the client's node would never ask to delete it.
+        // Reads get here if they raise a keyspace event. Do not store their results: the client's node never asks to delete them.
         if let Some(origin) = task.connection_to_deduplicate().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.append_internal_op(now, WriteOp::Put { key, value }, replica);
@@ -641,7 +643,8 @@ impl Proposals {
         self.results
     }
 
-    /// Moves the overlay into an otherwise empty `Proposals`, for the injected bug [`Planted::KeepOverlay`](dstore_wire::Planted).
+    /// Moves the unapplied writes into an otherwise empty `Proposals`. Only the deliberately injected bug
+    /// [`Planted::KeepOverlay`](dstore_wire::Planted) uses this.
     #[cfg(feature = "planted")]
     pub(crate) fn leak_overlay(&mut self) -> Proposals {
         Proposals { overlay: std::mem::take(&mut self.overlay), ..Proposals::new(self.term, 0, self.replies.clone()) }

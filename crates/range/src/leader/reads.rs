@@ -34,23 +34,23 @@ const REPLIES_BYTES_MAX: usize = 256 << 10;
 /// The keys that a command must not read: those that a prepared transaction writes, or that have changed since the request's timestamp.
 struct ConflictingKeys<'a> {
     locked: &'a KeyBag,
-    /// The keys changed since the request's timestamp. None if the history does not reach back that far.
+    /// The keys that have changed since the request's timestamp. `None` if the leader does not remember changes that old; every key then
+    /// counts as changed.
     changed: Option<ChangedKeys<'a>>,
     /// Whether a command has read an unlocked key that has changed or expired since the request's timestamp.
     is_outdated: Cell<bool>,
 }
 
-/// A view that fails on keys which have expired since the request's timestamp.
+/// A view whose reads fail if the key was still live at the request's timestamp, but has expired since.
 struct ExpiryCheckView<'a> {
     below: &'a dyn View,
-    /// The time between the request's timestamp (exclusive) and the timestamp of the last applied log entry (inclusive). A key that expires
-    /// in this interval was live for the request, but has expired since.
+    /// The expiry times of keys that were still live at the request's timestamp, but have expired as of the last applied log entry.
     lately_ms: Range<u64>,
     conflicting: &'a ConflictingKeys<'a>,
 }
 
-/// Parses a read command from a transaction coordinator, and passes its `wants_elements` flag through. Returns `None` unless the command is
-/// read-only and lists all its keys in its arguments.
+/// Parses a read command from a transaction coordinator. Also returns whether the coordinator wants the reply as separate array elements.
+/// Returns `None` unless the command is read-only and lists all its keys in its arguments.
 fn parse_forwarded_read(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
     let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;

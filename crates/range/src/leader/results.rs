@@ -30,7 +30,7 @@ pub(super) struct PendingResult {
 pub(crate) struct PendingResults {
     /// The results of the proposed entries, followed by those of the current log entry.
     results: VecDeque<PendingResult>,
-    /// The number of trailing `results` that belong to the current log entry.
+    /// How many items at the end of `results` belong to the log entry that is not proposed yet.
     open: usize,
     sealed: VecDeque<ProposedEntry>,
 }

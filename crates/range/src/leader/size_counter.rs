@@ -22,8 +22,8 @@ pub(super) struct SizeCounter {
 }
 
 impl SizeCounter {
-    /// Creates a counter that waits for the background scan `token` to count an engine snapshot. `unapplied` holds the changes in key
-    /// counts and sizes from the writes that the leader has logged but the snapshot lacks.
+    /// Creates a counter whose totals are complete once the background job `token` has scanned an engine snapshot. It starts from
+    /// `unapplied`: the effect on key counts and sizes of the logged writes that the snapshot lacks.
     pub(super) fn new(token: Token, wanted: Arc<()>, unapplied: KeyStats) -> SizeCounter {
         SizeCounter { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
     }
@@ -37,13 +37,13 @@ impl SizeCounter {
         }
     }
 
-    /// Adds the delta of a newly logged write.
+    /// Updates the key counts and sizes for a write just added to the Raft log.
     pub(super) fn add_delta(&mut self, delta: &KeyStatsDelta) {
         self.emptied = self.emptied | delta.emptied;
         self.tally.apply_delta(delta);
     }
 
-    /// The counts, or None while the snapshot is still being scanned.
+    /// Returns the key counts and sizes of each database, or `None` while they are still being counted.
     pub(super) fn key_stats(&self) -> Option<&KeyStats> {
         self.counting.is_none().then_some(&self.tally)
     }

@@ -68,7 +68,7 @@ impl DatabaseSizes {
         Ok(delta)
     }
 
-    /// Adds the delta of newly logged writes to the in-memory size count, if there is one.
+    /// Updates the database sizes for writes just added to the Raft log. Does nothing unless the sizes are counted in memory.
     #[inline]
     pub(super) fn add_delta(&mut self, delta: Option<&KeyStatsDelta>) {
         if let Some((delta, size_counter)) = delta.zip(self.size_counter.as_mut()) {
@@ -76,7 +76,7 @@ impl DatabaseSizes {
         }
     }
 
-    /// Updates the stored sizes from a newly logged operation.
+    /// Keeps the leader's copy of the stored database sizes up to date when `op` is added to the Raft log.
     #[inline]
     pub(super) fn apply_op(&mut self, op: &WriteOp) {
         self.stored.iter_mut().for_each(|stored| stored.apply_op(op));
@@ -90,9 +90,8 @@ impl DatabaseSizes {
 }
 
 impl Leader {
-    /// Counts the range's data if the leader needs a total that the range does not store: the database sizes for a size limit, or the
-    /// number of keys with an expiry. Stores the number of keys with an expiry once it is known, and stops counting when neither total is
-    /// missing.
+    /// Starts or stops counting the range's keys and bytes. Counting runs only while the leader needs a total that the range does not
+    /// store: the database sizes, or the number of keys with an expiry.
     #[inline]
     pub(super) fn maintain_size_counter(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);
@@ -110,7 +109,7 @@ impl Leader {
         if lacks_expiring && self.is_serving(context.replica) {
             let counted = match size_counter {
                 Some(size_counter) => size_counter.key_stats().map(KeyStats::expiring_key_counts),
-                // An empty expiry index, as in a new cluster, needs no scan: all counts are zero.
+                // If the expiry index is empty, no key has a TTL, so there is nothing to count.
                 None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, context.replica), range, 0)?
                     .is_none()
                     .then(PerDatabase::default)

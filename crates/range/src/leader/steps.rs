@@ -198,7 +198,7 @@ impl Leader {
         is_refused.then(|| answer_output(from, subject, RefusalReason::Busy(range.0).into()))
     }
 
-    /// The writes that are not committed yet, those of transactions included.
+    /// Counts the log entries that are not committed yet and the writers that wait for them, including transactions.
     #[inline]
     pub(crate) fn uncommitted_counts(
         &self,
@@ -263,7 +263,7 @@ impl Leader {
         else {
             return Ok(CONFLICT_RESPONSE);
         };
-        // A change feed must show every command of a pipeline, but the transaction keeps only each key's last change.
+        // Refuse the pipeline: a change feed needs every change, but the transaction keeps only each key's last one.
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
@@ -289,7 +289,8 @@ impl Leader {
     }
 }
 
-/// The record to store for a prepared transaction, without the fields that only the vote needed.
+/// Builds the record that a range stores for a prepared transaction. It omits what was needed only to accept the Prepare, such as the
+/// watched keys.
 fn prepared_record_of(part: Part, continues_chain: bool) -> Record {
     let (watched, after, reused, served, home, used_code) = Default::default();
     let timeout_ms = part.timeout_ms.min(RECOVERY_TIMEOUT_MS_MAX);

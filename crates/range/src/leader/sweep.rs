@@ -30,7 +30,8 @@ const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 /// outrun replication.
 const BULK_SWEEP_UNCOMMITTED_MAX: usize = 4;
 
-/// The expiry sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
+/// The shortened pause between two sweeps while work is left: expired keys whose deletion waits for replication, or other records to clean
+/// up.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum number of expiry index records that one sweep for expired keys reads. This limits how long the sweep blocks the event loop.
@@ -65,7 +66,8 @@ impl Sweeper {
         self.deadline
     }
 
-    /// If an expiry sweep is due, schedules the next one. Returns true if a sweep is due and is not waiting for data from disk.
+    /// Returns whether an expiry sweep should run now: it is due, and is not waiting for data from disk. Whenever a sweep is due, this also
+    /// schedules the next one.
     pub(super) fn reschedule_if_due(&mut self, now: Time) -> bool {
         if now < self.deadline {
             return false;
@@ -74,7 +76,7 @@ impl Sweeper {
         !self.prefetches.is_running()
     }
 
-    /// Schedules the next sweep sooner, because there is a backlog.
+    /// Brings the next sweep forward. Called when expired keys or old change feed records remain to be deleted.
     pub(super) fn schedule_soon(&mut self, now: Time) {
         self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
@@ -195,7 +197,7 @@ struct UnlockedKeysView<'a> {
     concurrency: &'a ConcurrencyManager,
     /// The end of the range's span. Just after a split, the expiry index still has keys beyond it.
     end: &'a [u8],
-    /// The earliest expiry time among the keys that this view has hidden from the expiry sweep.
+    /// The earliest expiry time among the keys that the sweep has skipped, because they are locked or now belong to another range.
     skipped_ms: Cell<u64>,
 }
 

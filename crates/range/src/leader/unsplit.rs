@@ -37,7 +37,8 @@ pub(super) fn track_owned_key_span(proposals: &mut Proposals, replica: &Replica<
     KeyChangeHistory::new(if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { last })
 }
 
-/// The id under which the range stores its change feeds.
+/// Returns the range id under which this range stores its change feeds: its own, or `GLOBAL_CHANGE_FEEDS_RANGE` if the key space is not
+/// split.
 pub(super) fn change_feed_range_id(replica: &Replica<impl Engine>) -> RangeId {
     if replica.state().span().is_some() { replica.id() } else { GLOBAL_CHANGE_FEEDS_RANGE }
 }
@@ -72,7 +73,7 @@ pub(super) fn cluster_data_size(
     }
     let logged = proposals.sizes().bytes().unwrap_or_default();
     let (mut size, applied) = (executor.node_resources().size.get(), replica.state().stored_size().0);
-    // The cluster's total is updated once per event loop iteration, so it may lack this range's latest applied writes.
+    // Add this range's unapplied writes. The total may still miss those applied in this event loop iteration.
     for (db, sum) in size.bytes.iter_mut().enumerate() {
         *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
     }

@@ -166,7 +166,7 @@ pub(super) fn handle_validate_step(
         Ok(versions) => versions,
         Err(refusal) => return Ok(refusal),
     };
-    // A read under an in-memory lock is ordered at the time it ran, so its keys may safely expire later.
+    // A read that held a lock takes effect when it ran, so it is valid even if its keys expired since.
     if checked
         .is_none_or(|was_locked| !was_locked && may_have_read_expired_key(now, &part.assumptions, proposals, replica))
     {

@@ -15,7 +15,7 @@ use super::proposals::Proposals;
 use crate::format::feeds::to_range_local_op;
 use crate::replica::Replica;
 
-/// The version numbers to give to a write's records in the range's change feeds. They are used only if the key space is split into ranges.
+/// The version numbers under which `KV.WATCH` reports a write's changes. Used only if the key space is split into ranges.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FeedVersions {
     /// The version to give to the change feed record of the first key that the write changes.
@@ -28,7 +28,7 @@ pub(super) struct FeedVersions {
 }
 
 impl FeedVersions {
-    /// The change feed versions for a single-range write, which never flushes a database.
+    /// Numbers the change feed records of a single-range write, starting at version `first`. Such a write is never a FLUSHDB or FLUSHALL.
     pub(super) fn starting_at(first: u64) -> FeedVersions {
         FeedVersions { first, ..FeedVersions::default() }
     }

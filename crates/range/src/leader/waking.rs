@@ -151,7 +151,7 @@ impl Leader {
         };
         let args = vec![Bytes::from_static(b"LLEN"), args[1].clone()];
         let len = Work::One(Command::new(CommandSpec::of(CommandId::LLen), args, *db));
-        // The command has just read this key, so it is in memory.
+        // No disk wait: the command has just read this key.
         let tried = self.try_run_work(&len, task, IoMode::Blocking, context)?;
         Ok(matches!(tried, Attempt::Done(Done::Reply(Reply::Integer(_)), _)))
     }

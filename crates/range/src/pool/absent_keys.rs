@@ -1,4 +1,4 @@
-//! [`AbsentKeyVersions`]: versions of absent keys, for WATCH.
+//! [`AbsentKeyVersions`]: gives version numbers to keys that do not exist, so that WATCH works on them too.
 //!
 //! EXEC must fail if a watched key was created and deleted again since WATCH, but an absent key has no stored version to compare. So the
 //! leader numbers all creations and deletions, and remembers the latest number for each key hash. That number is the absent key's version.
@@ -31,7 +31,7 @@ pub(crate) const UNKNOWN_VERSION: u64 = ABSENT_VERSION_BIT;
 /// The number of low bits in an absent key's version that count key creations and deletions. The bits above them hold the Raft term.
 const CREATE_DELETE_COUNT_BITS: u32 = 40;
 
-/// Whether a version stands for an absent key.
+/// Whether `version` is one of the special versions that WATCH gives to keys that do not exist.
 pub(crate) fn is_absent(version: u64) -> bool {
     version & ABSENT_VERSION_BIT != 0
 }
@@ -44,16 +44,16 @@ pub(crate) struct KeyChurn {
     last: KeyHashSlots,
 }
 
-/// Gives absent keys a version, so that WATCH can detect that a key was created and deleted again. A leader keeps one instance for its
-/// term. The instance checks the range's key creation times if the key space is split, and otherwise the node's count of creations and
-/// deletions, [`KeyChurn`].
+/// Gives a version to keys that do not exist, so that WATCH can detect that a key was created and deleted again. A leader keeps one
+/// instance for its term.
 #[derive(Debug)]
 pub(crate) struct AbsentKeyVersions {
     turnover: Arc<KeyChurn>,
     term: Term,
-    /// The node's count of key creations and deletions when the term began.
+    /// The node's count of key creations and deletions when this Raft term began. The versions of absent keys count up from there.
     base: u64,
-    /// The entries that may not be applied yet, each with the count of key creations and deletions before it.
+    /// The timestamp of each log entry that may not be applied yet, with the node's count of key creations and deletions when that entry
+    /// began.
     logged: VecDeque<(Stamp, u64)>,
     creations: Option<Arc<CreationTimes>>,
 }

@@ -16,17 +16,17 @@ const CREATION_TIME_TABLE_SLOTS: usize = 1 << 13;
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
 pub(crate) struct CreationTimes {
-    /// One timestamp for each hash slot. No key that hashes to a slot was created after that slot's timestamp.
+    /// A table of timestamps, indexed by key hash. Each is at least as late as the creation of every key that hashes to it.
     slots: Box<[AtomicU64]>,
 }
 
 impl CreationTimes {
-    /// Creates a table that assumes that any key may have been created as late as `applied`.
+    /// Creates a table that gives every key the creation time `applied`, an upper bound for the keys that already exist.
     pub(crate) fn new(applied: Stamp) -> CreationTimes {
         CreationTimes { slots: (0..CREATION_TIME_TABLE_SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
     }
 
-    /// Overwrites the table with the parent range's, after a split.
+    /// Replaces all key creation times with those of `parent`, the range that this one was split from.
     pub(crate) fn copy_from(&self, parent: &CreationTimes) {
         self.slots.iter().zip(&parent.slots).for_each(|(slot, known)| slot.store(known.load(Relaxed), Relaxed));
     }

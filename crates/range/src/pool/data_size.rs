@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
-/// Data may exceed a size limit by 1/N of the limit, or by `TOLERATED_QUOTA_EXCESS_BYTES_MIN` if that is more, before writes must wait for
-/// eviction. The value leaves room for writes already in flight, because the total excess should stay below an eighth of the limit.
+/// Writes wait for eviction once the data exceeds its size limit by 1/N of the limit, and by at least `TOLERATED_QUOTA_EXCESS_BYTES_MIN`.
+/// Writes in flight add to the excess, which should stay below an eighth of the limit.
 const TOLERATED_QUOTA_EXCESS_DIVISOR: u64 = 16;
 const TOLERATED_QUOTA_EXCESS_BYTES_MIN: u64 = 64 << 10;
 
@@ -54,8 +54,8 @@ impl DataSize {
 #[derive(Debug, Default)]
 pub struct ClusterSize(Mutex<SizeStatus>);
 
-/// The cluster's data size and its effect on writes under the cluster-wide size limits. Writes are rejected in the `full` databases, and
-/// delayed in the `outrun` databases, where eviction does not keep up.
+/// The cluster's data size, and the databases in which size limits restrict writes. Writes are rejected in the databases in `full`. They
+/// are delayed in those in `outrun`, because eviction cannot keep up there.
 #[derive(Clone, Copy, Debug, Default)]
 struct SizeStatus {
     size: DataSize,

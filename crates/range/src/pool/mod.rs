@@ -33,11 +33,11 @@ const KEY_HASH_TABLE_SLOTS: usize = 1 << 16;
 pub struct NodeResources {
     /// The memory budget for replies. While the budget is exhausted, the event loop builds only small replies.
     pub replies: ReplyBudget,
-    /// The size of all ranges, if the key space is split. The node keeps it current.
+    /// The total data size of the cluster, if the key space is split into ranges. The node keeps it up to date.
     pub size: Arc<ClusterSize>,
     /// When and how often keys were accessed, for eviction. The node grows the table.
     pub uses: Arc<UseTable>,
-    /// The cache for the segments of indexes. The node sets its size.
+    /// The cache for search index segments, shared by the node's ranges. The node sets its capacity.
     pub segments: SegmentCache,
     removals: Arc<Mutex<RemovedKeyCounts>>,
     latest_metadata: Arc<AtomicU64>,
@@ -151,7 +151,8 @@ impl TurnBudget {
         self.read_bytes() >= self.bytes_max
     }
 
-    /// Charges the budget for waking blocked clients with the bytes read since the read counter stood at `read_bytes_before`.
+    /// Counts recent reads against the budget for waking blocked clients. `read_bytes_before` is the value of `read_bytes()` before those
+    /// reads.
     pub(crate) fn charge_client_wakeups(&self, read_bytes_before: u64) {
         self.waking_bytes.fetch_add(self.read_bytes() - read_bytes_before, Relaxed);
     }
@@ -161,7 +162,7 @@ impl TurnBudget {
     }
 }
 
-/// The memory for applied entries that leaders keep for lagging followers, divided into equal shares.
+/// The memory limit for caching log entries that lagging followers still need. The leaders on a node share it equally.
 #[derive(Debug)]
 pub(crate) struct LogCacheBudget {
     bytes_max: usize,
@@ -174,7 +175,7 @@ impl LogCacheBudget {
         self.shares.clone()
     }
 
-    /// Returns the number of registered leaders that share the log cache, and at least 1.
+    /// Returns how many range leaders on this node share the log cache, or 1 if there are none.
     pub(crate) fn share_count(&self) -> usize {
         (Arc::strong_count(&self.shares) - 1).max(1)
     }
@@ -184,7 +185,7 @@ impl LogCacheBudget {
     }
 }
 
-/// A fixed-size table with one number for each key hash; colliding keys share a slot. Allocated at its first use.
+/// A fixed-size table of counter values, indexed by key hash. Colliding keys share a slot. The table is allocated on first use.
 #[derive(Debug, Default)]
 struct KeyHashSlots(OnceLock<Box<[AtomicU64]>>);
 

@@ -68,7 +68,7 @@ pub enum RangeCommand {
     SnapshotFailed(NodeId),
     /// Start an election, if the range has never had a leader.
     CampaignIfNew,
-    /// Set whether this node avoids elections.
+    /// Set whether this node delays its own election campaigns, or starts none at all.
     AvoidElections {
         /// Start no election, because the disk is stalled.
         is_stalled: bool,
@@ -101,7 +101,8 @@ pub enum RangeCommand {
     SetLimits(Box<Limits>),
     /// Turn reports of changed keys on or off, for client tracking.
     ReportChanges(bool),
-    /// Record which of this node's connections have changed which keys in an entry, as reported by the leader. For `NOLOOP` tracking.
+    /// Record which of this node's clients wrote each key of a log entry, as reported by the leader. With `CLIENT TRACKING NOLOOP`, a
+    /// client is not notified of its own writes.
     RecordWriters(Position, Vec<(Bytes, Origin)>),
     /// Merge another node's key access statistics. All ranges of a node share one table, so any range can handle this command.
     MergeAccessStats(Uses),

@@ -338,7 +338,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// The members whose replicas were found to differ, and have not agreed with the others since.
+    /// The nodes whose replicas have failed a consistency check, and have not passed one since.
     ///
     /// # Errors
     ///

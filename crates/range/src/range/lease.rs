@@ -16,7 +16,7 @@ impl<E: Engine> Range<E> {
             (!self.replica.is_system()).then(|| LeaseRegistration::new(leases.clone()));
     }
 
-    /// Renews or withdraws the lease, if the node has I/O threads.
+    /// Tells the node's I/O threads whether they may serve this range's reads, which requires a valid leader lease.
     #[inline]
     pub(super) fn publish_lease(&mut self, now: Now) -> Result<(), NodeError> {
         if self.replica.lease_registration_mut().is_none()

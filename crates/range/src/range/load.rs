@@ -56,8 +56,7 @@ impl<E: Engine> Range<E> {
             groups.extend(
                 LocalFeeds { view: &OverlayView::of_snapshot(range, &*data), range }.all()?.keys().map(prefix_span),
             );
-            // Ignore groups of related keys that cover the whole range: every split key divides them, and they would
-            // hide the smaller groups.
+            // Ignore key groups that span the whole range: no split can keep them together, and they would hide smaller groups.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
                 // A split by load must not divide a span where an earlier split proved costly.

@@ -138,7 +138,7 @@ impl<E: Engine> Range<E> {
         self.leader.as_mut().ok_or(Refused::NotLeader)?.admit_remote_request(term, node, life, &self.replica)
     }
 
-    /// Whether the lease proves that the applied state is the latest.
+    /// Whether this node holds the leader lease, and so can serve up-to-date reads without asking the other replicas.
     pub(super) fn has_valid_lease(&mut self, now: Now) -> bool {
         self.leader.as_ref().is_some_and(|leader| self.replica.has_valid_lease(now, leader.proposals().term()))
             || planted!(self.replica, ReadWithoutLease)
@@ -161,8 +161,8 @@ impl<E: Engine> Range<E> {
         is_spent && waited != Some(WaitReason::NextTurn)
     }
 
-    /// Answers a read-only batch from the applied state. The lease or ReadIndex must have confirmed that state after
-    /// the batch arrived.
+    /// Runs a batch of read-only commands on this replica's data. After the batch arrived, the leader lease or ReadIndex must have
+    /// confirmed that the data is up to date.
     fn read(&mut self, now: Now, task: Task, waited: Option<WaitReason>) -> Result<(), NodeError> {
         if !self.may_run_commands()? {
             self.scheduler.refuse(task, Refused::NotReady);
@@ -494,7 +494,7 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Ends a client's wait early: CLIENT UNBLOCK.
+    /// Handles CLIENT UNBLOCK: ends the client's blocking command as if it had timed out, or with an error if `with_error` is set.
     pub fn unblock_client(&mut self, now: Now, client: (NodeId, LaneId), with_error: bool) {
         let Range { replica, leader, executor, scheduler, .. } = self;
         let Some(leader) = serving_leader_mut(leader, replica) else { return };

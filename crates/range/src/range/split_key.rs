@@ -18,15 +18,16 @@ const KEY_NAME_BYTES_MAX: usize = 1024;
 /// How far a split key may be from the middle of a range, in thousandths of the range's total size or load. This value leaves at least a
 /// tenth on each side.
 const IMBALANCE_PERMILLE_MAX: u64 = 400;
-/// The granularity at which split keys are ranked by their distance from the middle, in thousandths of the total weight. Of two keys in the
-/// same bucket, the shorter one wins.
+/// Of two split keys that are about equally far from the middle of a range, the shorter one wins. To compare them, distances are rounded to
+/// steps of this many thousandths of the range's size or load.
 const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 /// Minimum number of sampled requests for a split by load.
 const LOAD_SPLIT_SAMPLES_MIN: usize = 32;
-/// A split by load helps only if at most 1 in N requests would span both halves: a cross-range request costs several times as much.
+/// A busy range is split only where at most one in this many requests would need both halves, because a cross-range request costs several
+/// times as much.
 const CROSS_RANGE_SHARE_DIVISOR: usize = 20;
 
-/// The rank of a candidate split key, compared field by field. Lower is better.
+/// How suitable a key is for splitting the range. Lower is better, and earlier fields take priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     parts_group: bool,
@@ -37,7 +38,7 @@ struct Rank {
 
 /// Chooses a split key in one pass over weighted keys in ascending order.
 pub(super) struct SplitKeyChooser {
-    /// Spans whose keys are used together: ascending and disjoint.
+    /// Spans whose keys are used together, and that a split should therefore avoid dividing. They are sorted and disjoint.
     groups: Vec<Range<Bytes>>,
     policy: Policy,
     total: u64,

@@ -49,7 +49,8 @@ pub struct ReplicaStatus<'a> {
     pub is_writing: bool,
     /// Submission time of the oldest log write that is not durable.
     pub oldest_write: Option<Time>,
-    /// Bytes of the largest log write that is not durable.
+    /// The size of the largest Raft log write that is not yet durable. The larger it is, the longer the node waits before it considers its
+    /// disk stalled.
     pub largest_write_bytes: usize,
     /// Whether a snapshot is being received into this replica.
     pub is_receiving_snapshot: bool,

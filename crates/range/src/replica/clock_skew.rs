@@ -18,8 +18,8 @@ pub struct ClockEstimate {
     /// A lower and an upper bound on the voters' clock offsets, where an offset is a voter's wall-clock time minus this node's monotonic
     /// time. Each bound holds for a majority of the voters.
     epoch_ms: (i64, i64),
-    /// The clock offsets that voters have reported, used to guess the time when no majority can determine it. That happens if a voter has
-    /// never reported its clock, or if there are only two clocks. Otherwise the list is empty.
+    /// The clock offsets that voters have reported, from which this node guesses the time. Empty unless there are too few clocks for a
+    /// majority to decide: a voter has never reported its clock, or there are only two.
     heard_ms: Vec<i64>,
     /// Whether this node's clock has yet to be checked: there are other voters whose clocks could correct it, but the node has heard from
     /// none of them since it started.

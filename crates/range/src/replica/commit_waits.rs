@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_raft::{LogIndex, NodeId, Time};
 use dstore_wire::waits::{Cause, Stopwatch, Wait};
 
-/// The shortest wait that nodes report in order to explain slow requests. It applies to a follower's log write and to a transaction
+/// Waits shorter than this are not reported as a cause of slow requests. Applies to a follower's log write and to a transaction
 /// participant's commit.
 pub(crate) const REPORTED_WAIT_MIN: Duration = Duration::from_micros(500);
 
@@ -19,7 +19,7 @@ pub(crate) struct CommitWait {
     last: LogIndex,
     proposed_at: Time,
     committed_at: Time,
-    /// `node` is the member whose acknowledgement completed the quorum, and `sync` is how long its log write took.
+    /// The member whose acknowledgement completed the quorum. Its log write took the time in `sync`.
     node: NodeId,
     sync: Duration,
     /// Whether applying the entries was delayed because the engine was busy.
@@ -27,7 +27,7 @@ pub(crate) struct CommitWait {
 }
 
 impl CommitWait {
-    /// Adds this commit's waits to the latency breakdown of a batch that is answered now.
+    /// Records how long a batch of commands has waited for this Raft commit, and why. Called when the batch is answered.
     pub(crate) fn add_to_latency_breakdown(&self, now: Time, stopwatch: &Stopwatch) {
         let sync = Wait::new(Cause::Sync, Some(self.node), self.sync);
         stopwatch.note_answer(self.proposed_at..self.committed_at, Some(self.node), &[sync]);
@@ -67,8 +67,8 @@ impl CommitWaits {
         }
     }
 
-    /// Drops the timings of the entries up to `applied`, because their replies have been sent. Any committed entries that remain are not
-    /// applied yet, so this marks them as delayed by the engine.
+    /// Forgets how long the log entries up to `applied` took to commit, since their replies have been sent. Marks the remaining committed
+    /// entries as waiting for the storage engine.
     pub(crate) fn drop_applied(&mut self, applied: LogIndex) {
         while self.committed.pop_front_if(|wait| wait.last <= applied).is_some() {}
         for wait in self.committed.iter_mut().rev().take_while(|wait| !wait.is_deferred) {

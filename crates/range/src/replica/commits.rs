@@ -11,8 +11,8 @@ use super::commit_waits::CommitWaits;
 /// Each sample has a weight of 1/N in the moving average of the queueing delay.
 const QUEUE_DELAY_EWMA_SAMPLES: u32 = 8;
 
-/// Each sample may raise the recorded minimum commit latency by the sample divided by this value. This lets the minimum adapt when the
-/// network latency to the followers grows.
+/// Limits how fast the estimate of the lowest commit latency rises: by at most 1/N of each measured latency. The estimate must be able to
+/// rise because the network may get slower.
 const BASE_LATENCY_DRIFT_DIVISOR: u32 = 4096;
 
 /// Counts of a leader's uncommitted writes. The node uses them to decide when to *seal* (close and propose) the log entries that are still
@@ -21,11 +21,11 @@ const BASE_LATENCY_DRIFT_DIVISOR: u32 = 4096;
 pub struct UncommittedCounts {
     /// Entries that still collect writes; a range has at most one.
     pub open_entries: usize,
-    /// Unproposed entries that only commit or clean up transactions, and that no client waits for.
+    /// The number of log entries that are not proposed yet and that no client waits for. They only commit or clean up transactions.
     pub unawaited_entries: usize,
-    /// Bytes of the unproposed log entries.
+    /// The size of the log entries that are still collecting writes, and are not proposed to Raft yet.
     pub open_bytes: usize,
-    /// Batches and transaction votes that wait for entries which are not proposed yet.
+    /// The number of client requests and transaction votes whose replies are waiting for log entries that are not proposed yet.
     pub open_writers: usize,
     /// Entries that are proposed and not committed.
     pub sealed_entries: usize,
@@ -47,11 +47,12 @@ impl std::ops::AddAssign for UncommittedCounts {
 /// Measures a leader's commit latency. The entries of one event loop iteration are proposed together and count as one sample.
 #[derive(Debug, Default)]
 pub(crate) struct CommitLatency {
-    /// The uncommitted proposals: the last entry of each event loop iteration, with its time. Raft bounds their number.
+    /// The index and proposal time of uncommitted log entries. Only the last entry of each event loop iteration is listed. Raft limits how
+    /// many there can be.
     waiting: VecDeque<(LogIndex, Time)>,
     /// The last entry that was proposed.
     last: LogIndex,
-    /// The minimum commit latency, and the moving average of the latency above that minimum.
+    /// `least` estimates the time that a commit takes without queueing. `queueing` is a moving average of how much longer commits take.
     least: Option<Duration>,
     queueing: Duration,
     /// Microseconds from proposal to commit.

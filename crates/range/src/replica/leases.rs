@@ -71,7 +71,7 @@ impl Leases {
 pub(crate) struct LeaseRegistration {
     leases: Arc<Leases>,
     slot: LeaseSlot,
-    /// The range's key in `Leases`, the start of its span; none while the range is not listed.
+    /// The range's start key, under which it is registered in `Leases`. `None` while it is not registered.
     start: Option<Bytes>,
     is_published: bool,
 }

@@ -32,7 +32,7 @@ pub fn check_no_log_gap(log: &dyn Log, range: RangeId, applied: storage::Positio
     // A newly bootstrapped range needs no log yet.
     let bootstrapped =
         applied == to_storage_position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
-    // A node that joins has no data yet.
+    // Nor does an empty, joining node.
     let fresh = bootstrapped || applied == storage::Position::default();
     if begin.is_none() && !fresh { Err(NodeError::LogMissing { range, applied }) } else { Ok(()) }
 }
@@ -49,12 +49,12 @@ pub(crate) struct RangeLog {
 #[derive(Default)]
 struct AsyncReads {
     wanted: Vec<ReadRequest>,
-    /// The first entry of each read in progress.
+    /// The log index at which each running background read starts.
     under_way: Vec<raft::LogIndex>,
     read: VecDeque<(raft::LogIndex, Result<Vec<raft::Entry>, raft::ReadLogError>)>,
 }
 
-/// A span of entries to read, both ends included.
+/// A request to read the Raft log entries `from..=to`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadRequest {
     pub(crate) from: raft::LogIndex,

@@ -6,7 +6,8 @@ use dstore_raft::Configuration;
 #[derive(Debug)]
 pub(crate) struct MemberChanges {
     current: Configuration,
-    /// The old and the new membership, if the node has yet to log a change for the operator. Consecutive changes are merged into one.
+    /// The membership before and after a change that the node has not yet reported to the operator. Consecutive changes are merged into
+    /// one.
     unreported: Option<(Configuration, Configuration)>,
 }
 

@@ -63,7 +63,7 @@ use crate::format::spans::SYSTEM_RANGE;
 use crate::job::RangeJob;
 use crate::output::{Event, Output};
 
-/// Counters since the start or the last reset.
+/// A range's activity counters, such as proposed entries and consistency checks, since startup or the last reset.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RangeCounts {
     /// Entries proposed.
@@ -103,7 +103,8 @@ pub(crate) struct Replica<E> {
     registration: Option<LeaseRegistration>,
     /// The estimate of this node's clock skew against the other voters.
     verdict: ClockEstimate,
-    /// The first entry of the latest term, once it is committed.
+    /// The position of the last committed no-op, the entry with which a leader begins its term. A new leader has caught up once it has
+    /// applied its own no-op.
     opening: Option<Position>,
     /// The id and the log position of the consistency check whose checksum is being computed.
     checksumming: Option<(u64, Position)>,
@@ -291,8 +292,8 @@ impl<E: Engine> Replica<E> {
     /// Gives up the leader lease if the wall clock has jumped, because the machine may have been paused beyond the lease's end. Call this
     /// before each use of the lease.
     fn drop_lease_on_clock_step(&mut self, now: Now) {
-        // ReadIndex mode tolerates clock drift, so it ignores jumps. Otherwise they would keep ending the lease, which the node needs to
-        // confirm that its ACL users are current.
+        // Only lease reads depend on the clock. In ReadIndex mode, keep the lease despite jumps: the node needs it to confirm that its ACL
+        // users are current.
         if self.pauses.detect_wall_clock_jump(now) && self.lease_reads {
             self.invalidate_raft_lease();
         }
@@ -314,7 +315,8 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// The current period of contact with the leader; none if it has ended.
+    /// Returns the period during which this follower has kept hearing from its leader. Returns `None` after an election timeout of silence,
+    /// or a change of term.
     pub(crate) fn leader_contact(&self, now: Time) -> Option<LeaderContact> {
         self.contact.filter(|contact| contact.is_ongoing(now, self.raft.term()))
     }
@@ -454,14 +456,16 @@ impl<E: Engine> Replica<E> {
         Ok(())
     }
 
-    /// Truncates the log after an engine flush, which has made the data durable up to `persisted`.
+    /// Records that the storage engine has flushed its data up to log index `persisted`, and drops the Raft log entries that are no longer
+    /// needed.
     pub(crate) fn handle_engine_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
         self.retention.set_log_archiving_active(is_archived);
         self.retention.record_engine_flush(persisted);
         self.trim_log(now);
     }
 
-    /// Records the leader's report that no member needs the log up to `index`. True if the log is truncated.
+    /// Records the leader's report that no member needs the log up to `index`, and truncates the log as far as is safe. Returns true if
+    /// there was anything to truncate.
     pub(crate) fn set_truncatable_index(&mut self, now: Time, index: LogIndex) -> bool {
         self.retention.set_truncatable_index(index);
         self.trim_log(now)

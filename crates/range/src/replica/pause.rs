@@ -11,7 +11,7 @@ use dstore_wire::Now;
 /// noise, because the clocks are read one after the other.
 const CLOCK_STEP_US_MIN: u64 = 1000;
 
-/// Detects steps of the wall clock relative to the monotonic clock.
+/// Detects jumps of the wall clock by comparing it with the monotonic clock.
 #[derive(Clone, Debug)]
 pub(crate) struct PauseDetector {
     /// The wall clock minus the monotonic clock in microseconds, when the detector last compared the two.

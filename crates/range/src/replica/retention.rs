@@ -14,8 +14,7 @@ use std::time::Duration;
 use dstore_raft::{ProgressState, Status, Time};
 use dstore_storage::LogIndex;
 
-/// The maximum age of the Raft log entries that a replica keeps, counted in flushes of the storage engine. The replica truncates older
-/// entries even without a leader's permission.
+/// After this many flushes of the storage engine, a replica may drop an already flushed Raft log entry without the leader's permission.
 pub const LOG_RETENTION_FLUSHES_MAX: usize = 52;
 
 /// A replica that was silent for this long counts as absent, so less log is kept for it.
@@ -88,7 +87,7 @@ impl LogRetention {
         if self.is_archived { released.min(self.durable_index_flushes_ago(FLUSHES_KEPT_FOR_BACKUP)) } else { released }
     }
 
-    /// The applied index that an earlier engine flush made durable, where `flushes` is 1 for the latest flush. Returns 0 if fewer flushes
+    /// The log index up to which the data was on disk `flushes` engine flushes ago, where 1 is the latest flush. Returns 0 if fewer flushes
     /// are recorded.
     fn durable_index_flushes_ago(&self, flushes: usize) -> LogIndex {
         let at = self.flushed.len().checked_sub(flushes);

@@ -25,7 +25,7 @@ use crate::output::Output;
 /// The state of an incoming snapshot.
 #[derive(Debug, Default)]
 pub(crate) enum SnapshotInstallState {
-    /// No snapshot.
+    /// No snapshot is being installed, or waiting to be.
     #[default]
     None,
     /// The snapshot has arrived completely; Raft has not accepted it yet.

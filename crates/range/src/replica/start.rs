@@ -76,7 +76,7 @@ pub(super) fn raft_config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Co
         lease_reads: limits.lease_reads,
         entry_bytes_max: log.payload_bytes_max() as u64,
         log_cache_bytes_max: limits.log_cache_bytes_max as u64,
-        // Disable Raft's limit, because the node enforces its own.
+        // The node limits uncommitted bytes itself.
         uncommitted_bytes_max: u64::MAX,
         ..Config::default()
     }

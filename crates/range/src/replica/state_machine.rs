@@ -233,7 +233,7 @@ impl<E: Engine> StateMachine<E> {
         &self.engine
     }
 
-    /// A read view of the applied state, without span or lock checks.
+    /// Returns a view of the applied data. It does not check whether a key is locked or belongs to this range.
     pub(crate) fn view(&self, io: IoMode) -> OverlayView<'_, Cached<E>> {
         OverlayView { range: Some(self.range()), engine: &self.engine, overlay: None, io, ownership: None }
     }
@@ -262,7 +262,7 @@ impl<E: Engine> StateMachine<E> {
         index <= self.replays_until
     }
 
-    /// Returns and clears the flag that says the cluster's settings or the range's feature level (cluster format version) may have changed.
+    /// Whether the cluster's settings or the range's feature level (cluster format version) may have changed since the last call.
     pub(crate) fn take_settings_changed_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_new_settings)
     }
@@ -295,7 +295,7 @@ impl<E: Engine> StateMachine<E> {
         self.append(position, Vec::from_iter(op), self.last_stamp, 0);
     }
 
-    /// Advances the commit index to an appended entry.
+    /// Marks the log entries up to `position` as committed. They must already have been appended.
     pub(super) fn commit(&mut self, position: Position) {
         let at = position.index.0 - self.applied.position.index.0 - 1;
         let entry = usize::try_from(at).ok().and_then(|at| self.unapplied.get(at));

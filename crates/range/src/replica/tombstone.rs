@@ -63,7 +63,7 @@ pub fn read_moved_away_entry(data: &dyn Reader, range: RangeId) -> Result<Option
     Ok(Tombstone::read(data, range)?.and_then(Tombstone::moved_away_at_entry))
 }
 
-/// Whether a replica with this tombstone must ignore a message.
+/// Whether this node must ignore a Raft message for a range that moved away from it at log entry `departed`.
 pub(super) fn tombstone_ignores_message(departed: EntryId, message: &Message) -> bool {
     message.term < departed.term
         || match &message.body {

@@ -41,9 +41,8 @@ const ENTRIES_WITH_KNOWN_AUTHORS_MAX: usize = 64;
 pub(crate) struct ChangeTracker {
     /// The changes applied since the last call of [`ChangeTracker::take_applied_changes`]; none while tracking is off.
     changes: Option<AppliedChanges>,
-    /// A node must tell the other nodes about the keys of every entry that it committed as leader, even if it steps down before applying
-    /// the entry. This field tracks that duty as of the last `take_applied_changes`: whether the node was the leader, and the last such
-    /// entry that was still unapplied.
+    /// Whether this node was the leader at the last `take_applied_changes`, and the last entry that it had committed as leader but not yet
+    /// applied. The node must tell the other nodes which keys such entries change, even after it steps down.
     led: (bool, Option<LogIndex>),
     /// The writer of each key that an unapplied entry changes, by log index and key. The value is `None` if the key has several writers in
     /// that entry, or an unknown one.
@@ -86,8 +85,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Records that the client `writer` wrote a key, but only if the author recorded so far equals `known`. `change` holds the log index of
-    /// the write, and the key.
+    /// Changes the recorded author of a write from `known` to the client `writer`. Does nothing if the author is not `known`. `change` is
+    /// the write's log index and key.
     pub(crate) fn replace_change_author(
         &mut self,
         change: (LogIndex, Bytes),
@@ -101,8 +100,8 @@ impl ChangeTracker {
             .for_each(|it| *it = Some(ChangeAuthor::Client(writer)));
     }
 
-    /// Returns the index of the next unreported log entry, and which client wrote each of its keys, so that the leader can tell those
-    /// clients' nodes. Entries after `last` are left for a later call.
+    /// Returns the index of the next log entry, up to `last`, and which client wrote each of its keys. Each entry is returned once, so that
+    /// the leader can tell those clients' nodes.
     pub(crate) fn poll_writers(&mut self, last: LogIndex) -> Option<(LogIndex, Vec<(Bytes, Origin)>)> {
         let untold = self.writers.range((self.told.next(), Bytes::new())..);
         self.told = untold.clone().next().map(|((index, _), _)| *index).filter(|index| *index <= last)?;
@@ -161,12 +160,12 @@ impl ChangeTracker {
         }
     }
 
-    /// Records that the replica skips entries, so that the collected changes are incomplete.
+    /// Marks the list of changed keys as incomplete. Call this when the replica skips log entries.
     pub(crate) fn mark_changes_incomplete(&mut self) {
         self.changes.iter_mut().for_each(|changes| changes.has_gap = true);
     }
 
-    /// Collects the changed keys of an applied entry.
+    /// Notes which keys an applied log entry has changed, for `CLIENT TRACKING`.
     pub(crate) fn record_applied_entry(&mut self, entry: AppliedEntry) {
         let is_news = entry.touched != Touched::default() || !entry.finished.is_empty();
         if let Some(changes) = self.changes.as_mut().filter(|_| is_news) {
@@ -209,8 +208,8 @@ fn take_committed_changes(
     let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
     let parts =
         record.part.participants.iter().filter(|participant| participant.range != METADATA_RANGE).count() as u32;
-    // If a transaction's prepare and commit are applied together, its keys are unknown here. Their invalidations then go out without
-    // waiting for its other ranges.
+    // The keys are unknown if Prepare and commit are applied together. Client caches are then invalidated without waiting for the other
+    // ranges.
     let unknown = KeySet::default();
     let writes = ownership.prepared_write_keys(id).unwrap_or(&unknown);
     let keys = Vec::from_iter(before.keys.extract_if(.., |(key, _)| writes.has(key)));

@@ -18,7 +18,8 @@ use crate::format::{entry, transaction_record};
 /// The highest valid timestamp, in the year 2248. No sane clock reaches it, and it leaves room for further timestamps.
 pub const TIMESTAMP_MAX: u64 = u64::MAX / 2;
 
-/// Validates the entries for one range.
+/// Checks the Raft log entries that a replica receives before it accepts them. For example, an entry must not write keys that the range can
+/// never own.
 #[derive(Debug)]
 pub(crate) struct EntryValidator {
     range: RangeId,

@@ -79,7 +79,7 @@ pub trait Documents: PageSource {
     /// Calls `each` with the document at `key`, if there is one, with `fields` loaded. Fails if these fields exceed the limits of the
     /// command.
     fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
-    /// Exchanges the local scoring statistics for those of the whole index.
+    /// Returns the scoring statistics of the whole index, given those of this node's part.
     ///
     /// On the node that coordinates a search, this sends [shard requests](crate::execute_shard_request()) and also returns the shards'
     /// merged results, whose documents can then be loaded. A second call reuses these results. Returns `None` if the whole index is local.

@@ -271,9 +271,8 @@ impl CandidateFinder<'_> {
         })
     }
 
-    /// Returns the rows of `among` that pass a numeric or geo filter. If there are few rows, it tests each row's stored values with
-    /// `in_items`. Otherwise it tests each indexed value whose term ordinal is in `terms` with `in_term`, and reads the postings of those
-    /// that pass.
+    /// Returns the rows of `among` that pass a numeric or geo filter. With few rows, `in_items` tests each row's stored values. With many,
+    /// `in_term` tests the indexed values at the positions `terms` of the term dictionary.
     fn filter_numeric_or_geo_rows(
         &self,
         field: usize,

@@ -315,8 +315,8 @@ fn inkeys_to_load_directly<'a>(
     document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == TermDetail::Verdict)
 }
 
-/// Fetches the remote shards' results with [`DocumentMatcher::exchange_corpus_stats`]. Skips that if the keys of INKEYS are loaded
-/// directly instead.
+/// Fetches the search results of the shards on other nodes. Returns an empty result if the search loads the documents that INKEYS names
+/// directly.
 fn fetch_remote_results(document_matcher: &mut DocumentMatcher<'_>) -> Result<PartialResult, Error> {
     if inkeys_to_load_directly(document_matcher).is_some() {
         Ok(PartialResult::default())
@@ -372,10 +372,10 @@ fn buffer_unindexed_matches(
 struct MatchEmitter<'a, 'r> {
     wanted: CollectOptions,
     each: &'a mut MatchCallback<'r>,
-    /// The matching keys that remote shards have returned, and that have not yet been passed to `each`.
+    /// The matching keys from remote shards that are still to be emitted.
     listed: &'a [Bytes],
-    /// The inputs of the merge by key. Each holds one segment's row matcher, its key column, and the candidate rows that have not yet
-    /// entered `heap`.
+    /// One stream of candidates per segment, to be merged in key order. Each holds the segment's row matcher, its key column, and the rows
+    /// not yet pushed to `heap`.
     streams: Vec<(RowMatcher<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
     /// A min-heap for the k-way merge by key: `(key, row, index in streams)` of each segment's next candidate.
     heap: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,

@@ -49,8 +49,8 @@ impl<'a> KnnCollector<'a> {
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
         let (scope, documents) = (ScopedBudget::new(self.budget), document_matcher.documents);
         let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.distance_estimator());
-        // Use quantized vectors to rule out candidates only if their documents need JSON parsing or tokenizing. Otherwise loading the exact
-        // vector is as cheap, and evicts no IVF lists from the cache.
+        // Check the quantized vector first only if that may save JSON parsing or tokenizing. Otherwise the exact vector is as cheap to
+        // load, and evicts no IVF lists from the cache.
         let tries_codes =
             document_matcher.index.document_type() == DocumentType::Json || document_matcher.needs_tokenizing();
         for KnnCandidate { low, at, row, is_from_list } in

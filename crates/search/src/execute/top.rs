@@ -144,6 +144,6 @@ fn score_bounds(
         }
         scope.spend(POSTING_COST * steps)?;
     }
-    // A sum of at most two unweighted term scores does not depend on their order, so the bound needs no safety factor.
+    // No margin for rounding is needed with at most two unweighted terms: their sum is the same in either order.
     Ok((score_bounds, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { SCORE_BOUND_SAFETY_FACTOR }))
 }

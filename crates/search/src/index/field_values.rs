@@ -40,8 +40,8 @@ type FieldValueList<'a> = SmallVec<[FieldValue<'a>; 1]>;
 pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<FieldValueList<'a>>>,
-    /// The version of the last SKIPINITIALSCAN command at or before the document's last write, or 0 if there is none. Synonyms added later
-    /// with that option do not apply to this document.
+    /// Decides which synonyms apply to the document: those added with SKIPINITIALSCAN after its last write do not. It is the version of the
+    /// last index change with that option up to that write, or 0 if there is none.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,

@@ -51,8 +51,8 @@ pub struct IndexDefinition {
     /// The synonym groups of each word.
     pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
     pub(crate) skips: InitialScanSkips,
-    /// What the last command added with SKIPINITIALSCAN: the index itself, fields or synonyms. They wait here until
-    /// `set_initial_scan_cutoff` supplies the first document version that they apply to, and moves them to `skips`.
+    /// The index, fields or synonyms that the last command added with SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them to `skips` once
+    /// it knows the version that separates existing documents from new ones.
     pending_skips: Option<Vec<DefinitionPartId>>,
 }
 
@@ -224,7 +224,7 @@ impl IndexDefinition {
         let mut changed = self.clone();
         apply(&mut changed, args)?;
         if changed.pending_skips.is_none() {
-            // As in Redis, a change without SKIPINITIALSCAN also indexes the documents that earlier commands skipped.
+            // As in Redis, altering an index without SKIPINITIALSCAN also indexes the documents skipped earlier.
             changed.skips = InitialScanSkips::default();
         }
         check_definition_size(changed.encode().len())?;

@@ -14,8 +14,8 @@ pub(crate) struct InitialScanSkips {
     /// For each index, field or synonym that was added with SKIPINITIALSCAN: the lowest document version that it applies
     /// to.
     since: BTreeMap<DefinitionPartId, u64>,
-    /// The versions at which commands with SKIPINITIALSCAN ran. These are the values of `since`, sorted so that `skip_cutoff_for_version` can
-    /// search them.
+    /// The version at which each command with SKIPINITIALSCAN ran. It repeats the values of the `since` map in sorted order, for fast
+    /// lookups.
     versions: BTreeSet<u64>,
 }
 

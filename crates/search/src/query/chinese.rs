@@ -17,7 +17,7 @@ impl Parser<'_> {
 
     /// Tokenizes a text in the same way as a Chinese document.
     fn tokenize_chinese<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
-        // Charge for two query terms per bigram, since the query may use it twice.
+        // A bigram may be used twice, so it costs two terms of the query budget.
         word_ranges(text, Language::Chinese)
             .map(|word| self.charge_budget_for_leaf(0).and(self.charge_budget_for_leaf(0)).map(|()| &text[word]))
             .collect()

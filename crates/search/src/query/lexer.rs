@@ -33,7 +33,7 @@ pub(super) enum Token<'a> {
 pub(super) struct Lexer<'a> {
     text: &'a [u8],
     is_dialect_1: bool,
-    /// The next token of the parser.
+    /// The token that the parser will consume next.
     pub(super) token: Token<'a>,
     start: usize,
     end: usize,

@@ -36,7 +36,7 @@ impl Definition {
         }
         commands.push(last);
         for (group, words) in &self.synonyms {
-            // A first synonym spelled SKIPINITIALSCAN would be parsed as the option, so the option is written before it.
+            // If the first synonym is the word SKIPINITIALSCAN, write it twice: the first is parsed as the option.
             let option = words.first().filter(|word| uppercase_keyword(word) == "SKIPINITIALSCAN");
             commands.push(command(
                 "FT.SYNUPDATE",

@@ -131,7 +131,7 @@ impl Schema {
         self.fields.iter().filter(passes).fold(0, |mask, field| mask | field.mask)
     }
 
-    /// Reads fields up to the end of the arguments.
+    /// Parses all remaining arguments as field definitions, and adds the fields to the schema.
     pub(crate) fn add_fields(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
         let mut text_fields = self.text_field_mask(|_, _| true).count_ones() as usize;
         while let Some(identifier) = args.next() {

@@ -33,8 +33,8 @@ pub(super) enum CacheKey {
     Footer,
     /// The rows whose keys a user is not allowed to read. The entry is keyed by the digest of the user's ACL permissions.
     Forbidden(ContentHash),
-    /// The term ordinal of the earliest expiry time among the segment's live documents. The key holds a hash of the live-row bitmap,
-    /// because deleting documents can change that ordinal.
+    /// Caches which term holds the earliest expiry time of the segment's live documents. Deleting documents can change the answer, so the
+    /// cache key includes a hash of the live-row bitmap.
     FirstDeadline(ContentHash),
 }
 

@@ -84,7 +84,7 @@ pub(super) struct StoredIvfGroup {
     refinements: Vec<Extent>,
 }
 
-/// Buffers 8-bit vector codes, then clusters them and writes one IVF index.
+/// Builds one IVF index: collects vectors that are quantized to 8 bits per element, clusters them, and writes the clusters.
 #[derive(Debug)]
 pub(crate) struct IvfGroupWriter {
     pub(crate) ivf_field: IvfField,
@@ -226,7 +226,7 @@ pub(crate) struct IvfListReader<'a> {
     file: FileReader<'a>,
     extents: &'a [Extent],
     first_page: u32,
-    /// The lists' pages, starting at `first_page`, as a single cache entry. This is set only if all of those pages are cached.
+    /// The pages that hold the IVF lists, from `first_page` on. `None` unless all of them are cached.
     bundle: Option<Arc<PageBundle>>,
 }
 

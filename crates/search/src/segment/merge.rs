@@ -120,7 +120,7 @@ impl SegmentMerger {
         Ok(false)
     }
 
-    /// Writes at most one IVF index (centroids and their lists) per field. Returns whether all fields are done.
+    /// Does one step of rebuilding the merged segment's vector indexes. Returns whether all vector fields are done.
     fn write_ivf_groups(&mut self, until: usize, step_bytes: usize, pages: &dyn PageSource) -> Result<bool, Error> {
         let rows = self.row_maps.iter().enumerate().flat_map(|(input, row_maps)| {
             (0..).zip(row_maps).filter(|(_, new_row)| **new_row != DELETED_ROW).map(move |(row, &new_row)| LiveRow {

@@ -179,8 +179,8 @@ impl Segment {
         Ok(rows & &*self.visible)
     }
 
-    /// Returns the first of the expiry-time `terms` that still has a live document, counting only persisted deletions; 0 if there are no
-    /// such deletions. The result is cached, so that searches need not skip the terms of long-expired keys again and again.
+    /// Returns where to start reading the expiry-time `terms`: past the leading ones whose documents are all marked as deleted on disk.
+    /// Returns 0 if the segment has no deletions on disk. The result is cached, so that each search need not skip those terms again.
     fn first_live_expiry_term(&self, terms: Range<u32>, pages: &dyn PageSource) -> Result<u32, Error> {
         let Some(mask) = &self.stored.mask else { return Ok(0) };
         let first = self.file_reader(pages).get_or_load(CacheKey::FirstDeadline(mask.digest()?), || {

@@ -23,8 +23,8 @@ pub(super) struct TableDirectory {
     ends: Vec<u32>,
     #[prost(message, repeated, tag = 2)]
     extents: Vec<Extent>,
-    /// For binary search in a sorted table: the shortest prefix of each chunk's first string that is greater than all
-    /// earlier strings.
+    /// One separator per chunk, for binary search in a sorted table. It is the chunk's first string, cut to the shortest prefix that still
+    /// sorts after all earlier strings.
     #[prost(bytes = "vec", repeated, tag = 3)]
     separators: Vec<Vec<u8>>,
 }

@@ -25,7 +25,7 @@ pub(super) struct LogFileEnd {
     pub(super) covered_ms: u64,
 }
 
-/// Builds the name of a log file. The name of an immutable file includes its `end`.
+/// Builds the name of an archived log file. `end` is `None` for a file that can still be appended to.
 pub(super) fn log_file_name(directory: &str, after: u64, writer: u64, end: Option<LogFileEnd>) -> String {
     let end = end.map(|LogFileEnd { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
     format!("{directory}/{after:020}-{writer:016x}{end}")
@@ -37,7 +37,7 @@ pub(super) struct LogFile {
     /// The log index just before the file's first entry.
     pub(super) after: u64,
     pub(super) writer: u64,
-    /// The end position in the file's name. None for an appendable file, whose name has no end.
+    /// The log index and time at which the file ends, taken from its name. `None` for an appendable file, whose name omits them.
     pub(super) end: Option<LogFileEnd>,
     /// The log index after which the same archiver's next file begins, or `None` if this is that archiver's latest file.
     pub(super) next_after: Option<u64>,

@@ -149,7 +149,7 @@ struct ReplaySegment {
     end: RestorePoint,
 }
 
-/// Whether a restore can reach a later restore point by also replaying one archiver's consecutive log files.
+/// What a sequence of archived log files adds to a restore plan.
 enum ReplayContinuation {
     Nothing,
     ReplaySegment(ReplaySegment),
@@ -236,7 +236,7 @@ impl Store {
         loop {
             let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.snapshot_time_ms()));
             route.gap = None;
-            // Each run holds one archiver's consecutive files. A run that has nothing to replay now never will, so drop it.
+            // A run is one archiver's consecutive files. Drop runs with nothing to replay: later rounds cannot use them.
             for run in std::mem::take(&mut runs) {
                 match self.find_replay_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
                     ReplayContinuation::Nothing => continue,
@@ -263,9 +263,9 @@ impl Store {
         Ok(route)
     }
 
-    /// Finds what to replay next from `run`, one archiver's consecutive files, once the restore has reached `state` at time `now_ms`. The
-    /// result ends at the last complete restore point up to `until_ms`. If a partial one follows, a segment that ends there is added to
-    /// `partial_ends`.
+    /// Finds the next stretch of log to replay from `run`, one archiver's consecutive files. The restore has so far reached `state` and the
+    /// time `now_ms`. The stretch ends at the last complete restore point up to `until_ms`. If a partial restore point follows, a stretch
+    /// that ends there is added to `partial_ends`.
     fn find_replay_segment(
         &self,
         run: &[LogFile],
@@ -318,9 +318,8 @@ impl Store {
         })
     }
 
-    /// Finds where a restore that has reached `state` should start reading the archive files in `run`. It picks the last restore point that
-    /// is consistent across all ranges, no later than `now_ms`, and not ahead of `state`. Returns that restore point's file index and frame
-    /// number.
+    /// Returns the file index and frame number in `run` at which to start replaying. This is the last restore point that is consistent
+    /// across ranges, and is after neither the log positions in `state` nor the time `now_ms`.
     fn find_replay_start(
         &self,
         run: &[LogFile],
@@ -382,8 +381,8 @@ impl Store {
         .map(drop)
     }
 
-    /// Decides the transactions that [`Store::replay`] leaves open if the plan ends at a partial restore point, and lists the ranges whose
-    /// archived logs end early. Returns `None` for any other plan.
+    /// Decides whether to commit the transactions that [`Store::replay`] leaves unfinished, and lists the ranges whose archived logs end
+    /// early. Returns `None` if the plan ends at a point where all ranges are consistent.
     ///
     /// # Errors
     ///
@@ -536,7 +535,7 @@ impl Store {
     fn count_obsolete_leading_files(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
         let state @ RestorePoint { at_ms, .. } = &backup.restore_point();
         let Some(last) = run.last() else { return Ok(0) };
-        // Object storage has no open file to check, so judge the archiver by its last file's age.
+        // A bucket has no open files, so use the last file's age to tell if the archiver stopped.
         let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
         if has_writer_stopped
             && self.find_last_restore_point(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms)

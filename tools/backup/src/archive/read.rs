@@ -82,7 +82,7 @@ impl Store {
             let flow = self.for_each_log_frame(file, &content, |covered_ms, entries| {
                 end.covered_ms = end.covered_ms.max(covered_ms);
                 for (index, payload) in entries {
-                    // Two processes may have archived the same entries.
+                    // Skip duplicates: two archivers may overlap.
                     if index > end.last {
                         end.last = index;
                         if take(payload)?.is_break() {

@@ -244,7 +244,7 @@ impl StoreLock for BucketLease {
 
 impl Drop for BucketLease {
     fn drop(&mut self) {
-        // Keep the lease until all S3 requests finish, as they may be deleting files.
+        // Keep the store locked until all S3 requests end: they may delete files.
         let _ = self.running.wait_until_fewer_in_flight(1);
         self.stop_sender = None;
         if let Some(thread) = self.thread.take() {

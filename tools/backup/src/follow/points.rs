@@ -51,8 +51,8 @@ pub(super) struct MultiRangeArchiverState {
     failing_since: Option<Instant>,
     /// The earliest time at which the archiver asks again for consistent log positions of all ranges.
     retry_at: Instant,
-    /// After the archiver resumes, it must check that each range's log matches the archive's last restore point. This is that restore
-    /// point, reduced to the ranges that are still unchecked.
+    /// The last archived log position of each range that the archiver has not checked since it resumed. It must confirm that each range's
+    /// log still matches the archive at that position.
     unconfirmed: Option<RestorePoint>,
     /// Whether the archiver can try a later backup if it fails to continue the current backup's archive. The flag is cleared once all
     /// ranges have been archived up to a consistent restore point.

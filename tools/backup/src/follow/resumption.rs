@@ -88,7 +88,8 @@ impl ArchiveResumePosition {
         Ok(ArchiveResumePosition { backup, tail, gaps })
     }
 
-    /// Archives the log from this position until `should_stop` is set. Passes [`BackupProgress::Resumed`] to `show` once it has caught up.
+    /// Resumes archiving the Raft log, and runs until `should_stop` is set. Passes [`BackupProgress::Resumed`] to `show` once it has caught
+    /// up with the cluster.
     ///
     /// # Errors
     ///

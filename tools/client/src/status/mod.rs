@@ -89,7 +89,8 @@ pub struct NodeStatus {
     /// Whether the node is a Raft `voter`, a `learner` or neither (`none`) in the cluster-wide ranges, such as the one that stores the
     /// member list.
     pub part: String,
-    /// The Raft membership shown to operators: `voter` if the node votes in any range, and otherwise `learner` or `none`, as in `part`.
+    /// The Raft membership shown to operators: `voter` if the node votes in any range, and otherwise its membership in the cluster-wide
+    /// ranges.
     pub overall_part: String,
     /// `ok`, or a description of the node's problem.
     pub state: String,

@@ -31,7 +31,7 @@ use super::relay;
 pub(crate) struct NodeSelector {
     /// The node's full id; 0 if the user gave an id prefix or an address.
     id: u64,
-    /// If `id` is 0: the id prefix, or the address as typed and as resolved by DNS.
+    /// The id prefix that the user gave, or the address both as typed and as resolved by DNS. Unused if the user gave a full id.
     names: Vec<String>,
 }
 

@@ -39,7 +39,7 @@ pub struct Options {
     pub port: u16,
     /// Whether to keep the data when the demo ends.
     pub keep: bool,
-    /// The directory for the data.
+    /// The directory for the demo's data. If `None`, the demo uses a temporary directory.
     pub dir: Option<PathBuf>,
     /// Whether clients connect with TLS.
     pub tls: bool,

@@ -18,12 +18,12 @@ use crate::connection::{Connection, info_field};
 use crate::preflight::cluster_time_ms;
 use crate::target::Target;
 
-/// The names of all temporary keys begin with this.
+/// The prefix of the temporary keys that an undo creates in the cluster.
 pub const TEMPORARY_KEY_PREFIX: &str = "dstore:undo:";
 
 /// The options of an undo, which decide the keys that it may change.
 pub struct UndoOptions {
-    /// Whether keys that have changed are overwritten with their old values.
+    /// Whether the undo may overwrite an existing key with its old value.
     pub overwrites: bool,
     /// Whether this is a dry run, which writes nothing.
     pub is_dry: bool,
@@ -51,7 +51,7 @@ pub enum KeyOutcome {
     Added,
     /// The key had changed, and has its old value again.
     Replaced,
-    /// The key did not exist in the earlier state, and is deleted.
+    /// The undo deletes the key, because it did not exist at the undo's target time.
     Removed,
     /// The key already matches the earlier state.
     Same,

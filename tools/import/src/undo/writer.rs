@@ -182,7 +182,7 @@ impl<'a> KeyReverter<'a> {
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
         for (task, written) in tasks.into_iter().zip(conditional::create_keys_if_absent(&mut self.cluster, &commands)?)
         {
-            // `NotExecuted` means that a client created the key first. Never restore it, even if it is deleted again.
+            // `NotExecuted`: a client created the key first. Leave the key alone, even if it is deleted again.
             task.has_moved |= written == ConditionalWriteOutcome::NotExecuted;
             task.record_write_outcome(written);
         }

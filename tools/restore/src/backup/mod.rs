@@ -340,7 +340,7 @@ fn finish_or_retake_backup(
         match store.commit_backup(name, &taken.manifest) {
             Ok(()) => return Ok(unconfirmed.take().expect("it was just stored")),
             Err(error @ StoreError::Unavailable { .. }) => return Err(error.into()),
-            // The unconfirmed backup may be missing data, so take a new one.
+            // The earlier attempt may lack data, so take a new backup.
             Err(_) => {}
         }
     }

@@ -7,8 +7,8 @@ use dstore_backup::{AccessMode, Store, StoreError, StoreLocation};
 use dstore_config::Period;
 use dstore_config::terminal::say;
 
-/// When `--follow` prunes, at most one of its own backups per day counts towards `--keep`. If none counted, a store that holds only such
-/// backups would never be pruned.
+/// The minimum time between two backups taken by `--follow` for both to count towards `--keep` when it prunes. Some must count, or a store
+/// that holds only such backups would never be pruned.
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A backup stays if any of the given rules keeps it.

@@ -297,8 +297,8 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(None)
     }
 
-    /// Tracks which keys each range of the backed-up cluster owns, when log replay reaches a split or merge. The key counts of `range` stay
-    /// as they are, because earlier writes in the same log entry have updated them.
+    /// Replays a split or merge, by updating which keys each backed-up range owns. The key counts of `range` need no change: earlier writes
+    /// in the same log entry have updated them.
     fn apply_split_or_merge(&mut self, range: RangeId, shape: LocalDescriptor) -> Result<(), RestoreError> {
         match (&shape.phase, shape.split_child()) {
             (Some(SplitMergePhase::Divided(divided)), Some((child, LocalDescriptor { span, .. }))) => {

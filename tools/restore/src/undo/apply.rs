@@ -54,7 +54,7 @@ impl UndoWritePhase<'_> {
         let mut writer = KeyReverter::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
         self.run_batches_in_parallel(|send| self.send_keys_to_restore(send))?;
-        // Delete newer keys only if all restores succeeded: after a RENAME, a newer key may hold the only copy of an old value.
+        // Delete keys created after the cutoff only if no restore failed: after a RENAME, one may hold a value's only copy.
         if removes_newer && lock(self.tally).failed_key_count() == 0 {
             self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }

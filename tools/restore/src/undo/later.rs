@@ -22,7 +22,7 @@ const PAUSE_TO_POLL_TIME_RATIO: u32 = 4;
 pub(super) struct ArchiveWatcher<'a> {
     pub(super) store: &'a Store,
     pub(super) state: &'a KeyspaceAtCutoff,
-    /// A reader of the running cluster's log archive, and a second reader if the backup is of another cluster.
+    /// One log archive reader for each cluster involved: the running cluster and, if different, the one that was backed up.
     pub(super) tails: Vec<ChangeReader>,
 }
 

@@ -31,8 +31,8 @@ pub struct Digest {
     now_ms: i64,
     /// Lets the caller adjust each hash field's expiry time before it is added to the digest.
     deadline: fn(i64) -> i64,
-    /// `group` and `consumer` identify the stream consumer group and the consumer that are being added, by the hashes of their names.
-    /// `consumer` is `None` if its name is empty.
+    /// The hashed names of the current stream consumer group (`group`) and consumer (`consumer`). `consumer` is `None` if its name is
+    /// empty.
     group: u64,
     consumer: Option<u64>,
     vectors: u64,

@@ -70,7 +70,7 @@ pub struct BackedUpValue<'a> {
     pub past: &'a dyn BackupReader,
     /// The key to read.
     pub key: &'a Key,
-    /// The key's metadata in `past`.
+    /// The key's metadata in the backup, such as its type and size.
     pub old: BackedUpKeyMetadata,
 }
 

@@ -32,7 +32,7 @@ pub(in crate::commit) struct BatchMember {
     pub(in crate::commit) deadline: Time,
     /// How many times this request's batch was refused, or could not lock one of the request's keys.
     pub(in crate::commit) refusals: u32,
-    /// The number of failed scatter-gather attempts of this read.
+    /// How many times this read was sent to all its ranges in parallel, and failed.
     pub(in crate::commit) rounds: u32,
     /// Whether the request is too expensive to batch: a batch that held only this request still exceeded the limits.
     pub(in crate::commit) is_long: bool,

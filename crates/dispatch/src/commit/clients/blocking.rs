@@ -33,14 +33,16 @@ pub(super) struct BlockingClient {
     until: Time,
     /// Whether the wait ends with an error, after CLIENT UNBLOCK.
     fails: bool,
-    /// Whether an earlier attempt found no data. Its side effects, such as a new stream consumer, are committed.
+    /// Whether the command has already run and found no data. If so, any side effects of that run, such as creating a stream consumer, are
+    /// already committed.
     has_found_nothing: bool,
     /// Whether a leader has woken the client for a key of the right type since the client last began to wait.
     was_woken: bool,
     /// The reply to send if the command times out. It is known if the command first ran in a batch, and saves running the command again at
     /// the timeout.
     nothing: Option<Done>,
-    /// The client renews its wait queue entries at multiples of this duration.
+    /// The times at which the client renews its places in the leaders' wait queues are rounded up to a multiple of this duration. Many
+    /// clients' renewals can then share one message.
     renewal_step: Duration,
 }
 
@@ -171,7 +173,7 @@ impl BlockingClient {
                 &mut context.outbox,
             );
         }
-        // The command stopped at a key of the wrong type without reading its later keys, so register for those too.
+        // A key of the wrong type kept the command from reading its later keys. Join their wait queues too.
         if wait.is_unchecked {
             self.register_remaining_waits(&keys, &wait, transaction, context);
         }

@@ -132,7 +132,7 @@ enum FeedAction {
 struct FeedCatchUp {
     /// The id of the `FeedEnd` messages, which ask each range's leader for its latest version. It is `None` until these messages are sent.
     id: Option<Id>,
-    /// The ranges that have not reported their last version yet.
+    /// The ranges whose leaders have not answered the `FeedEnd` message yet.
     pending: Vec<RangeId>,
     /// The ranges that were asked for their latest version, each with its generation, which reveals a later split or merge.
     asked: Vec<(RangeId, u64)>,
@@ -150,7 +150,7 @@ impl FeedCatchUp {
         name: TransactionName,
         outbox: &mut Outbox<'_>,
     ) -> FeedAction {
-        // Start over after a split or merge, which this node may first learn of from the generations in `read`.
+        // Start over if `read` shows that a range has split or merged since the leaders were asked.
         let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
         if asked != self.asked {
             *self = FeedCatchUp { asked, ..FeedCatchUp::default() };
@@ -199,8 +199,8 @@ impl FeedCatchUp {
         self.id == Some(subject.id)
     }
 
-    /// Records the latest version that the leader of `range` has reported. `goal`, which every range must reach, is the highest version
-    /// reported.
+    /// Records the latest change feed version that the leader of `range` has reported. Every range must catch up to the highest such
+    /// version, `goal`.
     fn record_last_version(&mut self, range: RangeId, version: u64) {
         if let Some(at) = self.pending.iter().position(|pending| *pending == range) {
             self.pending.remove(at);

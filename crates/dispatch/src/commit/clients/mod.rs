@@ -48,13 +48,13 @@ enum TransactionDriver {
     Point(UnbatchedClient),
 }
 
-/// A transaction's state machine, with the request-specific driver that handles its events.
+/// A running transaction, together with the logic for the kind of request that it serves.
 #[derive(Debug)]
 pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     client: TransactionDriver,
-    /// The time up to which this transaction's waits have been added to its requests' latency breakdowns. `FAR_FUTURE` until the
-    /// transaction starts.
+    /// When this transaction last recorded its waiting time in the latency breakdowns of its requests. `FAR_FUTURE` until the transaction
+    /// starts.
     noted_until: Time,
     /// Whether a participant's leader has changed while votes are outstanding. The new leader answers only when it is
     /// asked again.
@@ -95,8 +95,8 @@ impl ActiveTransaction {
         })
     }
 
-    /// Creates the transaction for one request. `client` builds the handler of the transaction's events; its second argument is the timeout
-    /// if the command is a blocking one.
+    /// Creates the transaction for one request. `client` builds its `TransactionDriver`, and is given the command's timeout if it is a
+    /// blocking command.
     fn for_request(
         name: TransactionName,
         member: BatchMember,
@@ -225,8 +225,8 @@ impl ActiveTransaction {
         if let TransactionDriver::Batch(batch) = self.client { Some(batch) } else { None }
     }
 
-    /// For a forwarded blocking command, returns the range that it was forwarded to, and the request. Returns `None` for any other
-    /// transaction.
+    /// If this transaction runs a blocking command that a range's leader has passed on to the coordinator, returns that range and the
+    /// request.
     pub(super) fn forwarded_request(&self) -> Option<(RangeId, Member)> {
         if let TransactionDriver::Blocking(blocking) = &self.client { blocking.forwarded_request() } else { None }
     }
@@ -271,7 +271,7 @@ impl ActiveTransaction {
         }
     }
 
-    /// Ends the wait of a blocking command early: CLIENT UNBLOCK.
+    /// Handles CLIENT UNBLOCK: makes this transaction's blocking command stop waiting for data.
     pub(super) fn unblock(&mut self, with_error: bool, context: &Context<'_>) {
         if let TransactionDriver::Blocking(blocking) | TransactionDriver::Feed(FeedClient { blocking, .. }) =
             &mut self.client

@@ -77,7 +77,8 @@ impl SearchClient {
         }
     }
 
-    /// Whether recent conflicts on the index predict that an optimistic attempt would fail. If so, sets `keys` to the index's spans.
+    /// Whether the search should skip its attempt to read without locks, because recent searches of the index conflicted with writes. If
+    /// so, sets `keys` to the index's key spans.
     fn try_skip_optimistic_attempt(&mut self, context: &mut Context<'_>) -> bool {
         let is_plain = self.shared_snapshots == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
         let index = self.index.as_ref().filter(|_| is_plain);

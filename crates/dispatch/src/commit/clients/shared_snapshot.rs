@@ -22,7 +22,7 @@ use crate::evaluation::{EvaluationRequest, SharedSnapshot, SnapshotUse};
 pub(super) enum SnapshotOutcome {
     /// All leaders have validated the snapshot, and have logged its timestamp.
     Confirmed,
-    /// The attempt was refused, so the waiting searches retry.
+    /// The transaction that takes the snapshot was refused. The searches that wait for the snapshot must retry.
     Refused,
     /// Taking the snapshot has failed, and every search that waits for it gets this error.
     Failed(Done),

@@ -8,7 +8,7 @@ use crate::commit::outbox::Output;
 use crate::commit::transaction::{Event, StallCause, Transaction};
 use crate::evaluation::EvaluationRequest;
 
-/// Drives the transaction of one unbatched request, with the default reaction to each event.
+/// Runs a single client request as its own transaction, and sends the reply.
 #[derive(Debug)]
 pub(super) struct UnbatchedClient {
     pub(super) request: Request,

@@ -36,7 +36,7 @@ impl ActiveTransaction {
         }
     }
 
-    /// Attributes the current wait to a leader change, if the transaction was waiting for that range.
+    /// If the transaction is waiting for `range`, records in its latency statistics that a leader change caused the wait.
     pub(in crate::commit) fn note_leader_change(&mut self, range: RangeId, context: &Context<'_>) {
         if self.transaction.awaits_range(range, context.commits) {
             self.has_lost_leader = true;

@@ -51,13 +51,15 @@ enum Phase {
         is_long: bool,
     },
     Staging(LargeValueStaging),
-    /// The leaders are checking that the reads are still valid. A background read that holds locks gets here before it finishes.
+    /// The leaders are checking that the transaction's reads are still valid. A background read that holds locks enters this phase while
+    /// its commands are still running.
     Validating {
         id: Id,
         pending: Vec<Participant>,
     },
     Voting(Id),
-    /// No attempt is running, for example because the client is blocked. The driver handles answers and timeouts.
+    /// No attempt is running, for example because the client is blocked. Answers and timeouts are passed on as events to the transaction's
+    /// owner.
     Idle,
     Ended,
 }
@@ -83,15 +85,16 @@ pub(super) enum Event {
     Refused(Refusal),
     /// The transaction cannot proceed, because a range or a key that it needs is unavailable. Next: [`Transaction::back_off`].
     Obstructed(StallCause),
-    /// The attempt has waited too long for a lagging local replica. Next: [`Transaction::back_off`].
+    /// The transaction has waited too long for a replica on this node to catch up with its leader. Next: [`Transaction::back_off`].
     Lagged,
-    /// A range has split or merged. Next, if that invalidates the attempt (`is_void`): [`Transaction::begin_attempt`].
+    /// A range has split or merged. If `is_void` is set, the current attempt is no longer valid, and the driver usually starts over with
+    /// [`Transaction::begin_attempt`].
     Reshaped { is_void: bool },
     /// The transaction has failed without changing anything, and this is its reply.
     Failed(Done),
     /// The votes did not arrive before the deadline, so the outcome is ambiguous.
     Lost,
-    /// A range's leader has sent an answer. Only an idle transaction emits this event.
+    /// A range's leader has sent an answer while no attempt was running (`Phase::Idle`).
     Answer(Subject, Verdict),
     /// A local replica has applied more log entries. Only an idle transaction emits this event.
     Applied,
@@ -114,7 +117,7 @@ pub(super) enum StallCause {
 /// The coordinator's state machine for one transaction across ranges.
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// The commands to run. For a batch, only those of its first request.
+    /// The commands to run. If several requests share this transaction, these are only the first request's commands.
     pub(super) work: Arc<Batch>,
     phase: Phase,
     event: Option<Event>,
@@ -174,7 +177,7 @@ impl Transaction {
         self.locking.transaction_name()
     }
 
-    /// Stores an event for the driver, which must have polled the previous one.
+    /// Stores an event for `poll_event` to return. Panics if the previous event has not been taken.
     fn emit(&mut self, event: Event) {
         let untaken = self.event.replace(event);
         assert!(untaken.is_none(), "the client has not taken {untaken:?}");
@@ -201,7 +204,8 @@ impl Transaction {
         matches!(self.phase, Phase::Backoff | Phase::Locking(_))
     }
 
-    /// Whether the transaction's Prepares are sent, so that it may commit whatever happens on this node.
+    /// Whether the transaction has sent its Prepare messages and is waiting for the votes. From then on, it may commit even if this node
+    /// fails.
     pub(super) fn is_voting(&self) -> bool {
         matches!(self.phase, Phase::Voting(_))
     }
@@ -210,7 +214,8 @@ impl Transaction {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Leaves answers and timeouts to the driver. If the transaction later times out, the error names `obstacle` as the cause.
+    /// Pauses the transaction, so that its `TransactionDriver` handles replies and timeouts instead. A later timeout error names `obstacle`
+    /// as the cause.
     pub(super) fn go_idle(&mut self, obstacle: Option<StallCause>) {
         self.phase = Phase::Idle;
         if let Some(obstacle) = obstacle {
@@ -336,7 +341,8 @@ impl Transaction {
         }
     }
 
-    /// Checks that the attempt is worth sending: all its ranges have leaders, and no conflict is known. Replicates large values first.
+    /// Checks, before asking the range leaders to vote, that all of the transaction's ranges have a leader and that no conflict is known.
+    /// Any large values are replicated first.
     pub(super) fn precheck_evaluation(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let participants = evaluation.parts.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range));
         let participants: Vec<Participant> = match participants.collect() {
@@ -348,7 +354,7 @@ impl Transaction {
             return self.begin_staging_large_values(evaluation, context);
         }
         let lock_number = self.locking.lock_request_number();
-        // A metadata change left undecided would block all later ones, so it first takes locks to show that all leaders answer.
+        // A metadata change locks first, to check that all leaders answer. If stuck, it would block all later ones.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
         self.changes_metadata = locks_all;
         if let Some(keys) =
@@ -390,7 +396,8 @@ impl Transaction {
         self.evaluation = Some(evaluation);
     }
 
-    /// Returns `Some` if this node already knows that a leader would report a conflict, with any keys known to cause it.
+    /// Checks for a conflict that this node already knows of, without asking the range leaders. Returns `None` if there is none. Otherwise
+    /// returns the keys known to conflict, which may be an empty list.
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
         // Skip the ranges where this transaction has locks: a conflict that this node still sees there may already be over.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_cross_range_batch() {
@@ -405,7 +412,8 @@ impl Transaction {
         })
     }
 
-    /// Begins to replicate large values. Only locks protect them from garbage collection, so an attempt without locks is retried.
+    /// Starts replicating the transaction's large values ahead of its commit. Aborts the attempt if it lacks locks, because only locks keep
+    /// these values from being garbage collected.
     fn begin_staging_large_values(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let is_locked = self.locking.lock_request_number() != 0 && self.locking.wanted_locks_cover(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
@@ -458,7 +466,8 @@ impl Transaction {
             (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
 
-    /// Handles a leader's answer, unless it belongs to an earlier attempt. An idle transaction passes every answer to its driver.
+    /// Handles a range leader's answer, and ignores answers to earlier attempts. An idle transaction only passes the answer on, as
+    /// `Event::Answer`.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
@@ -523,7 +532,7 @@ impl Transaction {
         }
     }
 
-    /// Reports an aborted attempt to the driver, and counts it if it was a conflict.
+    /// Emits `Event::Refused` for an aborted attempt, and increments the conflict counter if a conflict caused the abort.
     fn report_aborted_attempt(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         self.emit(Event::Refused(refusal));
@@ -642,7 +651,7 @@ impl Transaction {
         self.emit(Event::Failed(Done::Reply(Reply::error(error.to_owned()))));
     }
 
-    /// Ends a transaction that the leaders have confirmed, and returns its evaluation. `requests` is used only for statistics.
+    /// Ends a successful transaction, and returns the result of running its commands. `requests` is used only for statistics.
     pub(super) fn finish_and_take_evaluation<'a>(
         &mut self,
         has_written: bool,
@@ -678,7 +687,7 @@ impl Transaction {
         self.locking.release_wait_queue_priority(&mut context.outbox);
     }
 
-    /// Drops the evaluation and the locks of this attempt.
+    /// Ends the current attempt: cancels its commands if they are still running, discards their results, and releases its locks.
     fn end_attempt(&mut self, context: &mut Context<'_>) {
         if self.awaits_evaluation() {
             let name = self.name();

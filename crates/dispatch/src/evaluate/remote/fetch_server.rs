@@ -148,7 +148,7 @@ impl FetchServer {
         }
     }
 
-    /// Records that a background job has finished reading this response.
+    /// Marks a fetch as finished, once a background job has read its response, `page`, from storage.
     pub(crate) fn handle_read_job_done(&mut self, page: &Page) {
         self.jobs -= 1;
         self.open.remove(&(transaction_and_range(page.subject), page.number));

@@ -1,4 +1,4 @@
-//! [`FetchedRecords`]: the records that an evaluation has fetched from one applied state of a range.
+//! [`FetchedRecords`]: the records of one range that a transaction has fetched from another node.
 //!
 //! The records may not fit in memory, so they are kept in sorted runs called *layers*, as in an LSM tree. The newest layer is in memory,
 //! and older ones are [spilled](super::spill) to disk. All layers were read at the same log index, so none overrides another.
@@ -127,7 +127,7 @@ impl FetchedRecords {
         let Some(mut gap) = UnfetchedSpan::remainder_after_scan(&self.latest, span, direction, visit) else {
             return Ok(None);
         };
-        // Try each layer in turn, on disk and then in memory, until none can continue the scan.
+        // The next records may be on disk or in memory. Try each layer until none has more.
         let (mut at, mut stuck) = (0, 1);
         while stuck <= self.spilled.len() {
             let block = self

@@ -1,4 +1,4 @@
-//! [`Fetcher`]: fills the [`FetchedRecords`] of one range for one evaluation, with one fetch in flight.
+//! [`Fetcher`]: reads the records that a transaction needs from one remote range, one request at a time.
 //!
 //! The range keeps applying writes between fetches, but a transaction must read it at a single log index. So at first, each fetch asks for
 //! all the records again and replaces the earlier ones. When that gets too costly, the fetcher asks the leader to keep (*pin*) a snapshot,
@@ -22,7 +22,7 @@ use crate::evaluate::source::Location;
 /// costs the leader a copy of its write buffer.
 const PIN_SNAPSHOT_AFTER_FETCHES: u64 = 6;
 
-/// A fetch fails if the leader is silent for more than this many ticks.
+/// A fetch fails if the leader is silent for more than this many ticks of the resend timer. Together they last one election timeout.
 pub(super) const LEADER_SILENCE_TICKS_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(super) struct Fetcher {
     node: NodeId,
     /// The template for the current fetch request; keys and scans are added when it is sent.
     fetch: Fetch,
-    /// The keys to fetch, each with whether its header and value length are enough.
+    /// The keys to fetch. The flag is true if only the key's header and the length of its value are needed.
     keys: Vec<(Bytes, bool)>,
     scans: Vec<Scan>,
     phase: Phase,
@@ -62,7 +62,7 @@ impl Fetcher {
         }
     }
 
-    /// A fetcher for another evaluation, which reads the snapshot that this fetcher has pinned.
+    /// Creates a fetcher with which another transaction reads the same remote snapshot as this one.
     pub(super) fn share_pinned_snapshot(&self, subject: Subject) -> Fetcher {
         let fetch = Fetch { subject, pinned_by: Some(self.fetch.subject.id.number), ..self.fetch.clone() };
         Fetcher { fetch, ..self.clone() }
@@ -152,7 +152,7 @@ impl Fetcher {
         let Some(state) = page.state.filter(is_sound) else {
             return Phase::Failed;
         };
-        // A different applied state means that the leader has lost the pinned snapshot and taken a new one.
+        // If the data's version differs, the leader has lost the snapshot that our earlier fetches read.
         let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.applied_state() != state);
         if (is_other && !planted!(self, MixFetchedStates)) || keys > self.keys.len() || scans > self.scans.len() {
             return Phase::Failed;

@@ -32,11 +32,11 @@ const INLINE_FETCH_ROUNDS_MAX: u32 = 24;
 /// A transaction restarts on a background thread once its remote reads add up to more than this many full-size responses.
 const INLINE_FETCH_RESPONSES_MAX: u64 = 4;
 
-/// After this many rounds of fetches, an evaluation also prefetches the neighbours of the last key that it lacked.
+/// Once a transaction has stopped this many times to fetch remote records, it also prefetches the records next to the last missing key.
 const PREFETCH_AFTER_ROUNDS: u32 = 5;
 
-/// Limits how much a transaction prefetches when it continues scanning remote ranges. If the transaction has already fetched more than this
-/// in total, that total is the limit instead.
+/// The maximum bytes that a transaction reads ahead when it scans ranges on other nodes. Once it has fetched more than this, it may read
+/// ahead as much as it has fetched so far.
 const SCAN_READ_AHEAD_BYTES_MAX: u64 = 256 << 20;
 
 /// A new scan of a remote range prefetches generously until its transaction has both fetched this many bytes and filled its memory budget.
@@ -57,7 +57,7 @@ pub(crate) enum EvaluationOutput {
     Job(Job<JobDone>),
 }
 
-/// The outcome of a round of fetches.
+/// The outcome of asking remote ranges for the records that a transaction's commands were missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchRoundOutcome {
     /// Every range has answered, or counts as unreachable.
@@ -67,7 +67,7 @@ pub(crate) enum FetchRoundOutcome {
     TooMuch,
 }
 
-/// The fetches of one evaluation.
+/// What one transaction has read, and is still reading, from ranges on other nodes.
 #[derive(Debug, Default)]
 struct FetchState {
     id: Id,
@@ -82,7 +82,7 @@ struct FetchState {
     spill: Option<SpillFileHandle>,
     spilled_bytes: u64,
     index_bytes: usize,
-    /// Set while a job spills the fetched records to disk. Meanwhile no fetch is sent, and the round does not end.
+    /// Set while a background job writes the fetched records to disk. Until it ends, the transaction waits and sends no remote reads.
     spilling: Option<SpillResult>,
 }
 
@@ -154,7 +154,8 @@ impl Fetches {
         self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
     }
 
-    /// Attaches an evaluation's fetched records to its sources. Returns how many further ranges a scan should prefetch when it misses.
+    /// Gives each remote range in `sources` the records fetched from it so far for `request`. Returns how many further ranges a scan should
+    /// prefetch when it reaches data that is not fetched yet.
     pub(crate) fn attach_fetched_records(&self, request: &EvaluationRequest, sources: &mut [RangeSource]) -> usize {
         let fetching = self.all.get(&request.name);
         for source in sources {
@@ -235,7 +236,8 @@ impl Fetches {
         }
     }
 
-    /// Handles the end of the spill job of evaluation `id`.
+    /// Resumes fetching after a job has moved a transaction's fetched records to a temporary file. If the job failed, reports that the
+    /// transaction reads too much.
     pub(crate) fn handle_spill_done(&mut self, id: Id) {
         let Some((&name, fetching)) = self.all.iter_mut().find(|(_, it)| it.id == id) else { return };
         let result = fetching.spilling.take().unwrap_or_default();
@@ -280,7 +282,7 @@ impl Fetches {
         }
     }
 
-    /// The ranges that an evaluation fetches from.
+    /// Returns the remote ranges from which transaction `name` reads records.
     pub(crate) fn source_ranges_of(&self, name: TransactionName) -> impl Iterator<Item = RangeId> {
         self.all.get(&name).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
     }
@@ -341,7 +343,7 @@ impl Fetches {
         self.all.is_empty() && self.outputs.is_empty()
     }
 
-    /// The next transaction whose round of fetches has ended.
+    /// Takes the next transaction that has finished waiting for records from other nodes, with the outcome of the fetch.
     #[inline]
     pub(crate) fn poll_finished_round(&mut self) -> Option<(TransactionName, FetchRoundOutcome)> {
         self.ended.pop_front()

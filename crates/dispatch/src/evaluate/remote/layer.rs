@@ -26,7 +26,7 @@ pub(super) struct RecordLayer {
 struct StoredLayer {
     #[prost(message, repeated, tag = "1")]
     records: Vec<StoredRecord>,
-    /// Start and end of each span.
+    /// The key spans whose records were all fetched, as alternating start and end keys.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     bounds: Vec<Bytes>,
 }
@@ -91,8 +91,8 @@ impl RecordLayer {
         self.records.get(key).cloned().or_else(|| self.fetched_span_at(key).filter(|span| key < span.end).map(|_| None))
     }
 
-    /// Scans the span up to the first part that is not fetched yet. Unless `visit` stops the scan, returns the remainder, which may be
-    /// empty.
+    /// Visits the records of a span, and stops where the fetched data ends. Returns the part of the span that is left to scan, which may be
+    /// empty, or `Break` if `visit` stopped the scan.
     pub(super) fn scan<'a>(
         &'a self,
         Range { start, end }: Range<&'a [u8]>,

@@ -1,4 +1,4 @@
-//! Reads the records for one response to a remote read (a [`Page`]) from a view, on any thread.
+//! Answers another node's read of a range: collects the requested records into one response, a [`Page`]. This can run on any thread.
 
 use std::ops::ControlFlow;
 
@@ -74,7 +74,8 @@ impl PageReader<'_> {
         self.cost < self.cost_max
     }
 
-    /// Answers a search's shard request. Also adds the top-k documents while the response has room, which saves a round trip.
+    /// Runs this node's part of a search for another node. Also sends the best matching documents while the response has room, which saves
+    /// a round trip.
     fn answer_shard_search(
         &mut self,
         shard_executor: &ShardExecutor,
@@ -153,7 +154,7 @@ impl PageReader<'_> {
         Ok(())
     }
 
-    /// The stub (header and value length) of a main record; none if the value should be sent whole.
+    /// Returns a short stand-in for a key's long value: only its header and its length. Returns `None` if the record should be sent whole.
     fn value_stub_for(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
         let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
         let (head, value) = record.split_at(decoded.encoded_len());

@@ -133,7 +133,8 @@ impl SpilledLayer {
         }
     }
 
-    /// The block in which a scan resumes at `key`; `None` if this sorted run has no fully fetched span there.
+    /// Returns the block from which a scan continues at `key`. Returns `None` unless the scan continues in a span whose records are all in
+    /// this layer.
     pub(super) fn block_to_scan(
         &self,
         key: &[u8],

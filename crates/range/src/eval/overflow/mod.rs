@@ -51,7 +51,7 @@ pub struct SpillingMemoryBudget {
     buffer_bytes_max: usize,
     block_max: ChunkSize,
     portion_max: ChunkSize,
-    /// Total bytes of the completed new values that stay in memory instead of spilling.
+    /// The total size of the new values that were small enough to stay in memory. It never exceeds `buffer_bytes_max`.
     unspilled_bytes: Cell<usize>,
     /// The values that have spilled to the temporary file, by generation: a number that identifies each value created by this command or
     /// MULTI block.
@@ -73,8 +73,8 @@ pub(super) fn element_prefix_and_generation(data_key: &[u8]) -> Option<(&[u8], u
     Some((&data_key[..data_key.len() - rest.len()], generation.number))
 }
 
-/// If `change` writes a key's head (metadata) record that points to elements created at `stamp` or later, returns the
-/// key prefix of these elements.
+/// If `change` sets a key to a value whose elements are stored as separate records, returns the common prefix of these records. Returns
+/// `None` for a value created before `stamp`.
 pub(crate) fn referenced_new_value_prefix(change: &Change, stamp: Stamp) -> Option<Bytes> {
     let Change::Key { key, record: Some(record), .. } = change else { return None };
     let generation = Head::decode(record).ok()?.sub_records()?;
@@ -136,7 +136,7 @@ impl SpillingMemoryBudget {
         Ok(true)
     }
 
-    /// Splits the spilled records under `prefixes` into chunks, one per log entry.
+    /// Divides the temporary file's records whose keys start with one of `prefixes` into chunks, one per log entry.
     pub(super) fn spilled_chunks_under(&self, prefixes: &[Bytes]) -> Result<Vec<StagedPortion>, ViewError> {
         let (mut portions, mut locations, mut size) = (Vec::new(), Vec::new(), ChunkSize::default());
         for prefix in prefixes {

@@ -23,8 +23,8 @@ use crate::job::{JobOutput, Token};
 use crate::leader::sweep::SWEEP_INTERVAL;
 use crate::shares::{EvictionAllowance, divide_eviction_bytes};
 
-/// The memory limit for the eviction candidates of all leaders on a node. Each quota of each range gets a share of at least
-/// `CANDIDATE_POOL_BYTES_MIN`. A small cache lowers these limits.
+/// The memory that all leaders on a node may use for eviction candidates, unless a quarter of `cache_bytes_max` is less. Each quota of each
+/// range gets at least `CANDIDATE_POOL_BYTES_MIN`, or less if the node's cache is small.
 const CANDIDATE_POOL_BYTES_MAX: usize = 8 << 20;
 const CANDIDATE_POOL_BYTES_MIN: usize = 64 << 10;
 
@@ -38,7 +38,7 @@ const CANDIDATES_PER_SCAN_MIN: u64 = 16;
 /// policy, so it survives only until the next scan. Scanning less often gives clients time to read such a key.
 const VOLATILE_TTL_RESCAN_SLOWDOWN: u64 = 2;
 
-/// The next scan begins when only 1/N of the candidates are left.
+/// The next scan for keys to evict begins when the remaining candidates drop to their original number divided by this value.
 const RESCAN_LOW_WATERMARK_DIVISOR: usize = 4;
 
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
@@ -70,7 +70,7 @@ pub(super) struct QuotaUsage {
     pub(super) keys: u64,
     /// The number of keys in the applied data, which is all that a scan sees.
     pub(super) applied_keys: u64,
-    /// The keys that the policy may evict; none if the range has not counted them yet.
+    /// The number of keys that the eviction policy may evict. `None` if the range has not counted them yet.
     pub(super) eligible: Option<u64>,
 }
 
@@ -99,7 +99,8 @@ struct ScanStart {
 struct CompletedSample {
     sample: Sample,
     began: ScanStart,
-    /// After this time, any write since the scan makes the sample stale. Ignored if the range's candidates exceed their memory budget.
+    /// When the sample becomes too old, if there were writes since its scan. A sample does not age while the range's eviction candidates
+    /// exceed their memory budget.
     fresh_until: Time,
     /// The number of keys evicted since the sample was taken.
     evicted: u64,
@@ -128,8 +129,8 @@ pub(super) struct Evictor {
     /// The keys evicted since the last scan ended. They must be removed from the next scan's sample.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
-    /// Set while the next scan waits for a burst of writes to be applied, so that it sees the new keys. Holds the lowest key count,
-    /// including unapplied writes, since the wait began. The scan starts when the applied count comes close to it.
+    /// Delays the next scan until the range has applied about this many keys, so that the scan sees a recent burst of writes. The number is
+    /// the lowest key count since the wait began, including unapplied writes.
     awaited_keys: Option<u64>,
     /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
     allowance: Option<EvictionAllowance>,
@@ -143,8 +144,7 @@ pub(super) struct Evictor {
 
 impl Evictor {
     /// Creates an evictor for a quota. `is_late` means that other ranges may have been evicting for a long time, as when this leader was
-    /// just elected. Under a random policy, the evictor then waits for the cluster's lowest eviction score, so that its keys rank fairly
-    /// against theirs.
+    /// just elected. Random eviction then waits to learn how far they have got, so that this range loses only its fair share of keys.
     pub(super) fn new(quota: Quota, is_split: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
@@ -174,8 +174,8 @@ impl Evictor {
         self.usage = usage;
     }
 
-    /// Forgets the evicted collections whose garbage collection was due by `now`. Call this after the expiry sweep has deleted their
-    /// members.
+    /// Stops counting evicted collections as space that is about to be freed, if their deletion was due by `now`. Call this after the
+    /// expiry sweep has deleted their members.
     pub(super) fn record_expiry_sweep(&mut self, now: Time) {
         self.orphans.retain(|(_, due)| now < *due);
     }
@@ -197,9 +197,8 @@ impl Evictor {
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
     }
 
-    /// Returns the remaining candidates, their ranking, and whether eviction should skip candidates that were accessed since the scan. The
-    /// flag is false if all candidates of the previous scan were skipped. In that case every key is in use, so even recently accessed keys
-    /// must be evicted.
+    /// Returns the keys left to evict, their ranking, and whether to spare those accessed since the scan. None are spared if the previous
+    /// scan led to no eviction, since all keys may be in constant use.
     pub(super) fn remaining_candidates(&self) -> Option<(&[Candidate], Ranking, bool)> {
         let left = Some(&self.candidates[self.passed..]).filter(|left| !left.is_empty())?;
         Some((left, self.ranking?, self.had_evicted))
@@ -355,7 +354,7 @@ impl Evictor {
         self.running.as_ref().is_some_and(|running| running.token == token)
     }
 
-    /// Stores the result of the scan that this evictor [awaits](Self::awaits_scan).
+    /// Stores the eviction candidates that the background scan has found.
     pub(super) fn store_scan_result(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
         let Some(RunningScan { began, is_whole, .. }) = self.running.take() else { return };
         self.evicted.drain(..).for_each(|key| lap.sample.remove(key));

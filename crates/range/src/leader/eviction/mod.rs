@@ -36,8 +36,8 @@ use crate::shares::EvictionAllowance;
 /// eviction takes so long that writes would otherwise time out.
 pub const THROTTLE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A range starts to rank its keys for eviction when less than `1 / QUOTA_HEADROOM_DIVISOR` of the quota is free. The leader creates the
-/// evictor earlier, when less than `1 / EARLY_RANKING_HEADROOM_DIVISOR` is free. Large ranges start to rank at that earlier threshold.
+/// A range starts choosing keys to evict when less than `1 / QUOTA_HEADROOM_DIVISOR` of the quota is free. A large range starts earlier, at
+/// `1 / EARLY_RANKING_HEADROOM_DIVISOR`.
 pub const QUOTA_HEADROOM_DIVISOR: u64 = 64;
 const EARLY_RANKING_HEADROOM_DIVISOR: u64 = 8;
 
@@ -53,10 +53,10 @@ const LOG_ENTRY_BYTES_PER_KEY_BYTE: usize = 256;
 pub(crate) struct Eviction {
     /// One evictor for each quota that has an eviction policy and is near its limit.
     evictors: Vec<Evictor>,
-    /// Whether the node has suspended expiry sweeps, which also suspends eviction.
+    /// Whether eviction is paused. It is paused whenever the node pauses the deletion of expired keys.
     is_held: bool,
-    /// Whether this leader has checked the quotas at least once. If a quota is nearly full at the very first check, the leader must assume
-    /// that other ranges began to evict long before it.
+    /// Whether this leader has checked the size limits at least once. If a limit is nearly reached at the first check, other ranges may
+    /// have been evicting since before this leader was elected.
     has_checked_quotas: bool,
     prefetches: PrefetchState,
 }
@@ -69,7 +69,7 @@ pub fn may_grow_databases(batch: &Batch, databases: DatabaseSet) -> bool {
 }
 
 impl Eviction {
-    /// Notes that an expiry sweep has run. `has_more` is true if it has left due records for the next sweep.
+    /// Tells the evictors that a sweep has deleted the expired keys. Does nothing if the sweep has more to delete (`has_more`).
     pub(super) fn record_expiry_sweep(&mut self, now: Time, has_more: bool) {
         self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.record_expiry_sweep(now));
     }
@@ -267,7 +267,7 @@ impl Leader {
 
 /// Returns the leading eviction candidates whose deletions fit into one log entry. Always returns at least one candidate.
 fn candidates_to_evict_now(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
-    // Usually only a few keys must be evicted, so avoid summing the key lengths of a thousand candidates.
+    // Look at fewer candidates when only a few bytes must be freed, which is the usual case.
     let keys_max = EVICTED_KEYS_PER_STEP_MAX.min(64 + (bytes_wanted / 32) as usize);
     let mut bytes = 0;
     let fitting = candidates.iter().take(keys_max).take_while(|candidate| {

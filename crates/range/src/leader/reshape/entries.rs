@@ -27,7 +27,7 @@ pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -
     Ok(ops)
 }
 
-/// The operations for a split: they subtract the child's key counts and sizes from the parent's.
+/// Returns the writes that subtract the new range's key counts and sizes, `child`, from those of the range being split.
 pub(super) fn split_ops(range: RangeId, child: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, (keys, bytes)) in (0..).zip(child.key_counts().into_iter().zip(child.bytes())) {
@@ -69,8 +69,7 @@ pub(super) fn merge_ops(
     let prefixes: BTreeSet<&Bytes> = ours.keys().chain(theirs.keys()).collect();
     let first = versions.start;
     for prefix in prefixes.into_iter().filter(|prefix| prefix_overlaps_span(prefix, right_span)) {
-        // After the merge, a feed is complete only from the version at which every range that overlaps its prefix had begun to record
-        // changes.
+        // The merged feed starts at the first version from which every range that overlaps its prefix has recorded changes.
         let merged = match (ours.get(prefix), theirs.get(prefix), prefix_overlaps_span(prefix, left_span)) {
             (Some(ours), Some(theirs), is_shared) => Feed {
                 from: if is_shared { ours.from.max(theirs.from) } else { theirs.from },

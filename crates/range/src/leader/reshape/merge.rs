@@ -29,7 +29,7 @@ use crate::replica::applied::AppliedState;
 /// How long the right range of a merge waits for background writes, long transactions and lagging replicas, in election timeouts.
 const MERGE_WAIT_ELECTION_TIMEOUTS: u32 = 3;
 
-/// The progress of the right range of a merge.
+/// How far the right range of a merge has got with freezing, so that its left neighbour can absorb it.
 #[derive(Debug)]
 pub(super) enum MergeFreeze {
     /// Before the merge, the range waits for its background writes and long transactions to end, and for lagging replicas to catch up.

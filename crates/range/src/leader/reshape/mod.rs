@@ -60,8 +60,7 @@ enum SplitMergeJob {
     Split(Box<Split>),
     /// The right range of a merge stops serving, so that the left one can absorb it.
     Seal(MergeFreeze),
-    /// The left range of a merge waits until it can absorb the right range, which requires answers from its own replicas. The field is the
-    /// deadline for this wait.
+    /// The left range of a merge waits, until this deadline, for its own replicas to answer before it takes over the right range's keys.
     Absorb(Time),
     /// The leader waits until the last log entry of the split or merge is applied. It then rebuilds its state and resumes serving.
     Resume,
@@ -167,7 +166,7 @@ impl SplitMergeDriver {
     fn may_abort_plan(&self, plan: u64, context: &Context<'_, impl Engine>) -> bool {
         let is_undecided = |shape: &LocalDescriptor| match &shape.phase {
             None => true,
-            // Compare the plan numbers: this node's list of planned splits and merges may lag, so a newer plan may be running.
+            // Abort only if the running split or merge is `plan`: it may be a newer one that this node has not heard of yet.
             Some(SplitMergePhase::Dividing(child)) => *child == plan,
             Some(SplitMergePhase::Sealed(sealed)) => sealed.plan == plan && sealed.seal.is_none(),
             Some(SplitMergePhase::Divided(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Absorbed(_)) => false,
@@ -176,8 +175,8 @@ impl SplitMergeDriver {
             && context.replica.state().descriptor().is_some_and(is_undecided)
     }
 
-    /// Aborts a split or merge, and returns the driver's next state. Logs a range descriptor with the same key span and with `plan` as its
-    /// generation, which tells later leaders not to run that plan again.
+    /// Aborts a split or merge, and returns the driver's next state. The plan's number `plan` is written to the Raft log, so that later
+    /// leaders do not run it again.
     fn log_split_or_merge_abort(
         &mut self,
         plan: u64,
@@ -346,8 +345,7 @@ impl Leader {
         }
     }
 
-    /// Rebuilds the leader's state after a split or merge. Keeps what lasts for the term: the highest transaction ids voted on,
-    /// the gateway table and the consistency checks.
+    /// Rebuilds the leader's state after a split or merge, keeping only the parts that must last for the whole Raft term.
     fn resume_after_split_merge(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         context.replica.state_mut().end_split_tracking();
         let before = std::mem::replace(

@@ -23,7 +23,8 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Whether a `RecordMover` copies, deletes or moves the records that it scans.
 #[derive(Clone, Debug)]
 enum MoveMode {
-    /// Before a split: copies the records of the keys at or after `split_key` to the child, and deletes stale copies.
+    /// Before a split: gives the new range `child` a copy of the range-local records about the keys from `split_key` on, and deletes
+    /// outdated copies.
     Copy { child: RangeId, split_key: Bytes },
     /// After a split: deletes the expiry index records for the keys from `end` on.
     Trim { end: Bytes },
@@ -56,8 +57,8 @@ impl RecordMover {
         RecordMover { range, purpose: MoveMode::Trim { end }, left: [local::expiry_span(range)].into() }
     }
 
-    /// Creates a mover that transfers the records of range `annex` to `range`. The mover handles the definitions of change feeds last,
-    /// because it needs them to map the feed id of each recorded change to a key prefix.
+    /// Creates a mover that takes the records still stored under the old range id `annex`, and stores them under `range`. Change feed
+    /// definitions move last, because they are needed to find the key prefix of each recorded change.
     pub(super) fn for_inherited_records(range: RangeId, annex: RangeId) -> RecordMover {
         let stored = |span: Range<[u8; 2]>| {
             feed_record_engine_key(annex, &span.start).into()..feed_record_engine_key(annex, &span.end).into()

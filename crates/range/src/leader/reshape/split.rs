@@ -30,7 +30,7 @@ use crate::tally::KeyStats;
 /// to restart. The wait is bounded because new ones may keep arriving, and later splits and merges wait for this split.
 const SPLIT_WAIT_ELECTION_TIMEOUTS: u32 = 30;
 
-/// The state of a split whose entry is not logged yet.
+/// A split that the leader is preparing. The Raft entry that creates the new range is not in the log yet.
 #[derive(Debug)]
 pub(super) struct Split {
     plan: u64,
@@ -155,7 +155,7 @@ impl SplitMergeDriver {
         Ok(SplitMergeJob::Split(split))
     }
 
-    /// Drains the prepared transactions on the child range's keys, and pauses the range for the split once none is left.
+    /// Waits for the prepared transactions on the new range's keys to finish, and then pauses this range for the split.
     fn drain_for_split(
         &mut self,
         split: &mut Split,

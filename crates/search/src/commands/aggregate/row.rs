@@ -28,7 +28,7 @@ impl Row {
         self.0.capacity() * size_of::<Value>() + self.0.iter().flatten().map(Value::bytes_len).sum::<usize>()
     }
 
-    /// Copies the properties that have a value, and charges their memory to `budget`.
+    /// Returns this row's values for `properties` as name-value pairs, skipping the missing ones. Their memory is charged to `budget`.
     pub(super) fn project(
         &self,
         properties: &[(Bytes, Slot)],

@@ -21,7 +21,7 @@ const FILTER_OPTION_NAMES: [&str; 2] = ["POLICY", "BATCH_SIZE"];
 pub(super) struct VectorSubquery<'a> {
     field: &'a [u8],
     parameter: &'a [u8],
-    /// The query of FILTER.
+    /// The query text after FILTER, which restricts the documents that the vector search may return.
     pub(super) filter: Option<&'a Bytes>,
     /// The clause's options. They contain RADIUS if and only if the clause uses RANGE.
     settings: ClauseOptions<'a>,

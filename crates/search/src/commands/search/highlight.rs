@@ -103,7 +103,7 @@ pub(super) struct Highlighter<'a> {
     markup: &'a HighlightOptions<'a>,
     budget: &'a dyn Budget,
     matcher: Matcher<'a>,
-    /// The language of the current document. `matched` holds the query terms that this document matches.
+    /// The language of the document being highlighted.
     language: Language,
     matched: BTreeSet<TermId>,
 }

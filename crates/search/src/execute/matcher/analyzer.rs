@@ -25,7 +25,7 @@ const STEMMED_WORD_BYTES_MIN: usize = 4;
 const PHONETIC_WORD_BYTES_MIN: usize = 3;
 /// The position gap between the strings of a JSON array, so that no phrase spans two. This is Redis's MULTI_TEXT_SLOP.
 const ARRAY_ELEMENT_POSITION_GAP: u32 = 100;
-/// A word's stem adds this fraction of the field's weight to its term frequency, but at least 1.
+/// How much a word's stem counts towards term frequency, relative to the word itself. Each occurrence still counts as at least 1.
 const STEM_WEIGHT: f64 = 0.2;
 
 /// One of the terms that a word produces: the word itself, its stem, its phonetic code or a synonym group.
@@ -46,8 +46,7 @@ pub(crate) struct Analyzer<'a> {
     cache: BytesMap<Range<usize>>,
     forms: Vec<WordTerm>,
     word: Vec<u8>,
-    /// Decides which synonyms apply to the current document: those added with SKIPINITIALSCAN after this version do not. Copied from
-    /// `FieldValues::epoch`.
+    /// The document's version, for choosing its synonyms. A synonym that was added with SKIPINITIALSCAN does not apply to older documents.
     epoch: u64,
 }
 

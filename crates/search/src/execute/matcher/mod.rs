@@ -70,7 +70,7 @@ impl HitTree {
 pub(crate) enum TermDetail {
     /// Only whether the document matches.
     Verdict,
-    /// The document's length, and the frequencies of the query's terms.
+    /// Also collect the document's length, and how often each of the query's terms occurs in it.
     Frequencies,
     /// Also collect the word positions at which the query's terms occur.
     Positions,

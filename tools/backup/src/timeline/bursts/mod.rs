@@ -98,13 +98,13 @@ impl BurstDetector {
         found
     }
 
-    /// Searches the last deletions, and returns the bursts that have not been reported yet.
+    /// Looks for bursts among the deletions still in the sliding window, and returns those not reported yet.
     pub(super) fn finish(mut self) -> Vec<DeletionBurst> {
         self.find_unreported_bursts(usize::MAX, u64::MAX)
     }
 
-    /// Searches the buffered deletions, which end at `end_ms`, for bursts that have not been reported yet. Returns only bursts whose first
-    /// deletion has a sequence number less than `below`.
+    /// Returns the bursts among the buffered deletions that start before deletion number `below` and have not been reported yet. `end_ms`
+    /// is the time at which the buffer ends.
     fn find_unreported_bursts(&mut self, below: usize, end_ms: u64) -> Vec<DeletionBurst> {
         let mut left = Vec::from_iter(self.window.iter().inspect(|deletion| deletion.is_taken.set(false)));
         left.sort_by(|one, other| (one.db, &one.name).cmp(&(other.db, &other.name)));

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 pub(super) const SECOND_MS: u64 = 1000;
-/// A pause between deletions that is longer than this ends a peak in the deletion rate. Such pauses also divide the deletions into *runs*,
-/// whose normal rates are measured separately.
+/// The longest pause within one *run* of deletions. Each run has its own normal deletion rate, and a peak in that rate cannot span a longer
+/// pause.
 pub(super) const DELETION_GAP_MS_MAX: u64 = 10_000;
 /// To count as a peak, the deletion rate must exceed this multiple of the baseline rate. It must also exceed
 /// `PEAK_DELETIONS_PER_SECOND_MIN`.
@@ -33,8 +33,8 @@ pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64)
     all
 }
 
-/// If the deletions at `times_ms` begin with the application's routine deletions, returns the time of the last deletion before the first
-/// long pause. Otherwise returns `None`.
+/// Returns the time at which the application's routine deletions first pause, or `None` if `times_ms` does not begin with routine
+/// deletions.
 pub(super) fn steady_load_end_ms(times_ms: &[u64], start_ms: u64) -> Option<u64> {
     split_at_pauses(times_ms).next().filter(|run| is_steady_load_run(run, start_ms))?.last().copied()
 }

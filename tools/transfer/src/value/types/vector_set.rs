@@ -29,7 +29,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     digest_pages,
     digest_old: digest_old_value,
     small_bytes_max: Some(SINGLE_PAYLOAD_SET_BYTES_MAX),
-    // Unlike DUMP, KV.VDUMP builds no HNSW graph.
+    // Avoid DUMP, which builds an HNSW graph.
     payload: |value| value.run_read_command("KV.VDUMP", &[b"0"]),
     pieces: emit_create_commands,
 };
@@ -91,7 +91,7 @@ fn emit_create_commands(
 /// An incremental decoder of the elements of one vector set.
 pub struct VectorSetDecoder {
     bytes: Vec<u8>,
-    /// The length of the prefix of `bytes` that is decoded.
+    /// How many bytes at the start of `bytes` have already been decoded.
     read: usize,
     /// The parser for the vector set's elements; `None` until the set's header has been received in full.
     reader: Option<VectorSetReader>,
