@@ -123,7 +123,7 @@ pub(crate) struct Evaluation {
     pub(crate) done: Vec<Done>,
     /// The results of a batch. The requests that fitted into the batch (at least one) come first, followed by the blocked clients in
     /// `woken`.
-    pub(crate) results: Vec<MemberResult>,
+    pub(crate) results: Vec<BatchedRequestResult>,
     /// The clients, blocked in commands such as BLPOP, for which this transaction has popped elements.
     pub(crate) woken: Vec<Waiter>,
     /// The locks and changes for each range that the evaluation has read or changed. Not empty, unless `feed` is set.
@@ -161,7 +161,7 @@ pub(crate) struct Evaluation {
 
 /// The result of one request in a batch, to be sent once the batch is committed or validated.
 #[derive(Debug, Default)]
-pub(crate) struct MemberResult {
+pub(crate) struct BatchedRequestResult {
     /// The result of each command or MULTI block in the request.
     pub(crate) done: Vec<Done>,
     /// The commands that the request's scripts have called.

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use dstore_raft::Time;
-use dstore_range::UncommittedCounts;
+use dstore_range::UncommittedWriteCounts;
 
 /// Larger entries gain little from more commands.
 const GROUP_BYTES_MAX: usize = 256 << 10;
@@ -74,7 +74,7 @@ impl GroupCommit {
     }
 
     /// Whether to seal the open entries now. `load` is the sum over all ranges. Ask in every turn, and at the [deadline](Self::deadline).
-    pub(crate) fn should_seal(&mut self, now: Time, load: UncommittedCounts) -> bool {
+    pub(crate) fn should_seal(&mut self, now: Time, load: UncommittedWriteCounts) -> bool {
         self.writers = self.writers.max(load.open_writers + load.sealed_writers);
         if self.is_committing && load.sealed_entries == 0 {
             (self.is_committing, self.delay_from, self.waits_since) = (false, now, None);
@@ -129,10 +129,10 @@ mod tests {
 
     const DELAY: Duration = Duration::from_millis(2);
 
-    fn load(open_writers: usize, sealed_writers: usize) -> UncommittedCounts {
+    fn load(open_writers: usize, sealed_writers: usize) -> UncommittedWriteCounts {
         let (open_entries, sealed_entries) = (open_writers.min(1), sealed_writers.min(1));
         let open_bytes = 100 * open_writers;
-        UncommittedCounts {
+        UncommittedWriteCounts {
             open_entries,
             unawaited_entries: 0,
             open_bytes,
@@ -144,7 +144,7 @@ mod tests {
 
     /// An entry of so many writers is committed.
     fn commit(policy: &mut GroupCommit, now: Time, writers: usize) {
-        assert!(!policy.should_seal(now, UncommittedCounts { sealed_writers: writers, ..load(0, 0) }));
+        assert!(!policy.should_seal(now, UncommittedWriteCounts { sealed_writers: writers, ..load(0, 0) }));
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn the_end_of_a_transaction_waits_for_the_next_writer_or_the_delay() {
         let (mut policy, at) = (GroupCommit::new(DELAY), Time::from_millis);
-        let patient = UncommittedCounts { open_entries: 1, unawaited_entries: 1, ..load(0, 0) };
+        let patient = UncommittedWriteCounts { open_entries: 1, unawaited_entries: 1, ..load(0, 0) };
         assert!(!policy.should_seal(at(10), patient) && policy.should_seal(at(11), load(1, 0)));
         assert!(!policy.should_seal(at(12), patient) && !policy.should_seal(at(13), patient));
         assert_eq!(policy.deadline(), Some(at(22)));
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(policy.deadline(), Some(at(12)));
         assert!(policy.should_seal(at(12), load(5, 1)));
         assert_eq!(policy.deadline(), None);
-        assert!(policy.should_seal(at(12), UncommittedCounts { open_bytes: GROUP_BYTES_MAX, ..load(1, 6) }));
+        assert!(policy.should_seal(at(12), UncommittedWriteCounts { open_bytes: GROUP_BYTES_MAX, ..load(1, 6) }));
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub use replica::RangeCounts;
 pub use replica::applied::AppliedState;
 pub use replica::boundary::{boundary_change_ops as boundary_ops, tombstone_ops};
 pub use replica::clock_skew::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_wall_clock_offset_ms};
-pub use replica::commits::UncommittedCounts;
+pub use replica::commits::UncommittedWriteCounts;
 pub use replica::contact::LeaderContact;
 pub use replica::leases::Leases;
 pub use replica::log::{check_no_log_gap, to_raft_entry_id, to_storage_position};

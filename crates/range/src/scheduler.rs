@@ -69,7 +69,7 @@ impl Task {
     /// Whether these commands may block on disk reads when they run. They may only after several attempts to load their data in the
     /// background.
     pub(crate) fn io_mode(&self) -> IoMode {
-        IoMode::for_prefetch_count(self.prefetches)
+        IoMode::after_prefetch_attempts(self.prefetches)
     }
 }
 

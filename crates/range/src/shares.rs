@@ -7,7 +7,7 @@
 use dstore_wire::eviction::ScoreStep;
 
 /// Beyond what they must evict now, the ranges collect spare eviction candidates: 1/N of all the bytes in their score histograms.
-const SPARE_EVICTION_BYTES_DIVISOR: u64 = 5;
+const EVICTION_RESERVE_DIVISOR: u64 = 5;
 
 /// One range's share of the data that the cluster must evict to get below `maxmemory`. It is valid until the shares are next computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub fn divide_eviction_bytes(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<Evictio
     let sum = |steps: &[(ScoreStep, usize)]| steps.iter().fold(0, |sum: u64, (step, _)| sum.saturating_add(step.bytes));
     let (mut shares, mut left) = (vec![0_u64; ranges.len()], bytes);
     let (mut ceiling, mut left_below_ceiling) =
-        (u64::MAX, bytes.saturating_add(sum(&steps) / SPARE_EVICTION_BYTES_DIVISOR));
+        (u64::MAX, bytes.saturating_add(sum(&steps) / EVICTION_RESERVE_DIVISOR));
     for equal in steps.chunk_by(|(a, _), (b, _)| a.score == b.score) {
         let (all, taken) = (sum(equal), sum(equal).min(left));
         for (step, range) in equal.iter().filter(|_| taken > 0) {

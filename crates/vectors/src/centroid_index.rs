@@ -17,7 +17,7 @@ use crate::scan::{IvfScan, ListId, PREFETCH_DISTANCE_BLOCKS, wide_cluster_penalt
 
 /// A vector search picks its next IVF list from at least this many unread candidates. The number grows by one for every three lists that
 /// the search has read.
-const UNREAD_LISTS_QUEUED_MIN: usize = 32;
+const CANDIDATE_LISTS_MIN: usize = 32;
 /// The coarse quantizer hands a vector search about this many more centroids at a time, or a quarter of the number handed over so far if
 /// that is larger.
 const CENTROIDS_PER_QUEUE_REFILL_MIN: usize = 80;
@@ -96,9 +96,7 @@ impl<'a> CoarseQuantizer<'a> {
     /// Returns the next IVF list that `scan` should read, or `None` once the search is finished. First supplies `scan` with more centroids
     /// if it has too few to choose from.
     pub fn next_list(&mut self, scan: &mut IvfScan) -> Option<ListId> {
-        while self.waiting > 0
-            && self.given < self.used + UNREAD_LISTS_QUEUED_MIN + self.used / 3
-            && !scan.can_stop_early()
+        while self.waiting > 0 && self.given < self.used + CANDIDATE_LISTS_MIN + self.used / 3 && !scan.can_stop_early()
         {
             let threshold = self.take_next_distance_cutoff();
             let batch = dispatch!(Level::new(), simd => self.take_centroids_within_distance(simd, threshold, code_bytes(scan.dimensions())));

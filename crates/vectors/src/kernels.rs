@@ -20,14 +20,14 @@ pub(crate) const LOOKUP_TABLE_VALUE_MAX: u8 = 127;
 pub(crate) fn prefetch<S: Simd>(simd: S, bytes: &[u8]) {
     #[cfg(target_arch = "x86_64")]
     if let Some(sse2) = simd.level().as_sse2() {
-        prefetch_lines(sse2, bytes);
+        prefetch_cache_lines(sse2, bytes);
     }
 }
 
 #[cfg(target_arch = "x86_64")]
 fearless_simd::kernel!(
     #[inline]
-    fn prefetch_lines(_sse2: Sse2, bytes: &[u8]) {
+    fn prefetch_cache_lines(_sse2: Sse2, bytes: &[u8]) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         for line in bytes.chunks(64) {
             _mm_prefetch::<_MM_HINT_T0>(line.as_ptr().cast());

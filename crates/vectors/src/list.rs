@@ -112,7 +112,7 @@ impl ListWriter {
     }
 
     /// Appends a vector's 1-bit entry to `list`, and a second quantization bit per element to `refinements`.
-    pub fn push_with_two_bit_code(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
+    pub fn push_with_refinement(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
         let ListWriter { metric, rotated_centroid, residual, scratch, .. } = self;
         dispatch!(Level::new(), simd => Refinement::encode_residual(simd, (residual, rotated_centroid), *metric, scratch, refinements));

@@ -115,7 +115,7 @@ mod tests {
             crate::cluster_codes(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centroid;
         let (mut writer, mut list, mut refinements) = (ListWriter::new(&centroid, metric), Vec::new(), Vec::new());
         for (id, code) in (0..).zip(&codes) {
-            writer.push_with_two_bit_code(id, code, &mut list, &mut refinements);
+            writer.push_with_refinement(id, code, &mut list, &mut refinements);
         }
         [centroid, list, refinements]
     }

@@ -145,7 +145,7 @@ impl Store {
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
         let mut divider = CutoffWriteSplitter { end, spans, prepared: BTreeMap::new() };
-        let route = self.plan_replay_past_time(backup, end.ms())?;
+        let route = self.plan_replay_beyond(backup, end.ms())?;
         self.replay::<E>((backup, &route), |range, entry| {
             take(divider.split_entry_at_cutoff(range, entry).map_err(damaged)?)
         })?;
@@ -166,7 +166,7 @@ impl Store {
 
     /// Plans a replay of the log archive up to a restore point, soon after `time_ms`, at which all ranges are consistent. If there is no
     /// such restore point, the plan goes as far as the archive has no gap.
-    pub(crate) fn plan_replay_past_time(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
+    pub(crate) fn plan_replay_beyond(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
         let whole = self.plan_replay_until_gap(backup, u64::MAX)?;
         let Some(last_ms) = whole.last_complete_restore_point_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
         let mut ahead_ms = RESTORE_POINT_LOOK_AHEAD_MS;

@@ -138,13 +138,9 @@ fn run_archiver_from_state(
             Err(error) if has_error_code(&error, LOG_GONE_ERROR_CODE) => {
                 session.deprioritize_node(&node);
                 let is_new = lacking.insert((node.clone(), end));
-                if is_new {
-                    session.count_node_failure_on_error(&node, Err(error))
-                } else {
-                    Ok(Some(ArchiverOutcome::Lost))
-                }
+                if is_new { session.count_if_node_failed(&node, Err(error)) } else { Ok(Some(ArchiverOutcome::Lost)) }
             }
-            Err(error) => session.count_node_failure_on_error(&node, Err(error)),
+            Err(error) => session.count_if_node_failed(&node, Err(error)),
         }
     });
     // Store the entries that were read, also after an error.

@@ -180,7 +180,7 @@ impl MultiRangeArchiver {
             let is_readable = |range: &u64| self.reached.contains_key(range) && !exhausted.contains(range);
             let Some(range) = self.transactions.ranges_with_awaited_records().find(is_readable) else { return Ok(lag) };
             self.archive_range_to_commit_index(range, LogReadLimit::Awaited, &mut lag, source)?;
-            exhausted.extend(self.transactions.awaits_txn_record_from_range(range).then_some(range));
+            exhausted.extend(self.transactions.needs_more_log(range).then_some(range));
         }
     }
 
@@ -245,7 +245,7 @@ impl MultiRangeArchiver {
                     self.written_ms = self.written_ms.max(entry.last_stamp.ms());
                     self.transactions.track_entry(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
                 }
-                if extent == LogReadLimit::Awaited && !self.transactions.awaits_txn_record_from_range(range) {
+                if extent == LogReadLimit::Awaited && !self.transactions.needs_more_log(range) {
                     break 'log;
                 }
             }
@@ -261,14 +261,14 @@ impl MultiRangeArchiver {
 
     /// Returns the ranges whose logs were not fully archived at the last restore point, each with the time up to which it is archived.
     /// Returns `None` if that restore point is consistent across all ranges.
-    pub(crate) fn lagging_ranges_archived_ms(&self) -> Option<&BTreeMap<u64, u64>> {
+    pub(crate) fn progress_of_lagging_ranges(&self) -> Option<&BTreeMap<u64, u64>> {
         self.last_point.behind.as_ref()
     }
 
     /// Whether `lag` names different ranges from those that lagged at the last restore point. Always true if that restore point was
     /// consistent across all ranges.
     pub(crate) fn have_lagging_ranges_changed(&self, lag: &LaggingRanges) -> bool {
-        self.lagging_ranges_archived_ms()
+        self.progress_of_lagging_ranges()
             .is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.contains(**range))))
     }
 
@@ -282,7 +282,7 @@ impl MultiRangeArchiver {
     /// Writes the current log positions to the archive as a partial restore point, at which the ranges may be inconsistent with each other.
     /// For each range in `lag`, it records the earlier time up to which that range is archived.
     pub(crate) fn add_partial_restore_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
-        let end_ms = |range: &u64| match self.lagging_ranges_archived_ms().and_then(|behind| behind.get(range)) {
+        let end_ms = |range: &u64| match self.progress_of_lagging_ranges().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
             None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
             // A new range may have split off a lagging one, so use the time that all archives reach.

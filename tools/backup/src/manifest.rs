@@ -22,7 +22,7 @@ pub(crate) const FORMAT_SINGLE_RANGE: u32 = 1;
 pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
 /// The limit for log indexes, timestamps and sizes in a manifest. Real values are far lower; the limit keeps additions
 /// from overflowing.
-const NUMERIC_FIELD_MAX: u64 = 1 << 62;
+const MANIFEST_NUMBER_MAX: u64 = 1 << 62;
 
 /// Separates a cluster's id from its recovery epoch, which counts the cluster's disaster recoveries. The separator is a word because older
 /// releases accept only letters and digits in an id.
@@ -121,7 +121,7 @@ impl Manifest {
         let manifest: Manifest = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let numbers = |range: &RangeBackup| [range.index, range.stamp, range.keys, range.records, range.bytes];
         if !is_cluster_id(&manifest.cluster)
-            || manifest.ranges.iter().flat_map(numbers).any(|number| number > NUMERIC_FIELD_MAX)
+            || manifest.ranges.iter().flat_map(numbers).any(|number| number > MANIFEST_NUMBER_MAX)
         {
             return Err("no cluster has such a state".to_owned());
         }
@@ -247,7 +247,7 @@ mod tests {
             start: String::new(),
             index: 7,
             term: 2,
-            stamp: NUMERIC_FIELD_MAX,
+            stamp: MANIFEST_NUMBER_MAX,
             spans: vec![["03".to_owned(), "04".to_owned()]],
             keys: 1,
             records: 2,

@@ -88,11 +88,11 @@ impl RestorePoint {
     /// Whether the two restore points belong to different histories, because disaster recovery discarded entries of a range between them.
     /// Raft terms never decrease along one log, so a higher term at the same or a lower index proves the divergence.
     pub(crate) fn diverges_from(&self, other: &RestorePoint) -> bool {
-        self.supersedes_after_recovery(other) || other.supersedes_after_recovery(self)
+        self.has_discarded_entries_of(other) || other.has_discarded_entries_of(self)
     }
 
     /// Whether this restore point was taken after a disaster recovery that discarded log entries included in the restore point `old`.
-    pub(crate) fn supersedes_after_recovery(&self, old: &RestorePoint) -> bool {
+    pub(crate) fn has_discarded_entries_of(&self, old: &RestorePoint) -> bool {
         self.terms.iter().any(|(range, new)| {
             let old = old.terms.get(range).zip(old.indexes.get(range));
             old.is_some_and(|(old, index)| (1..new.term).contains(&old.term) && new.since <= *index)

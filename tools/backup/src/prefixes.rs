@@ -42,7 +42,7 @@ pub struct ConsistentLogPrefixes {
 /// The state of one scan over the log entries around the restore's target time. The scan finds the entries that the restore must leave out,
 /// which are called *late*.
 #[derive(Default)]
-struct EntriesAfterCutoffScan {
+struct LateEntryScan {
     end: RestorePoint,
     first_late: LastLogIndexByRange,
     /// The transactions whose timestamp is at or before the target time, but which have a Prepare entry that the restore leaves out. Later
@@ -67,8 +67,8 @@ fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
     Ok(records)
 }
 
-impl EntriesAfterCutoffScan {
-    fn classify_entry(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
+impl LateEntryScan {
+    fn include_or_exclude_entry(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
         let records = transaction_records(entry)?;
         if !self.is_after_cutoff(range, entry, &records) {
             self.end.indexes.insert(range, index);
@@ -97,7 +97,7 @@ impl EntriesAfterCutoffScan {
                 .iter()
                 .any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_id_of_record_op(op) == Some(id))
         };
-        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.txn_whose_commit_starts_with(range, op));
+        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.find_commit_starting_with(range, op));
         let mut finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
         entry.last_stamp.ms() > self.end.at_ms
             || self.first_late.contains_key(&range)
@@ -141,7 +141,7 @@ impl Store {
         if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()) >= at_ms {
             return Ok(None);
         }
-        let route = self.plan_replay_past_time(backup, at_ms)?;
+        let route = self.plan_replay_beyond(backup, at_ms)?;
         let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
         let mut start = backup.clone();
         if before.last_complete_restore_point_ms() > Some(backup.snapshot_time_ms()) {
@@ -160,17 +160,17 @@ impl Store {
         &self,
         (start, route): (&Manifest, &ReplayPlan),
         at_ms: u64,
-    ) -> Result<EntriesAfterCutoffScan, StoreError> {
+    ) -> Result<LateEntryScan, StoreError> {
         let mut late_transactions = BTreeSet::new();
         loop {
             let known = late_transactions.len();
-            let mut pass = EntriesAfterCutoffScan {
+            let mut pass = LateEntryScan {
                 end: RestorePoint { at_ms, ..start.restore_point() },
                 late_transactions,
-                ..EntriesAfterCutoffScan::default()
+                ..LateEntryScan::default()
             };
             self.replay_with_log_positions((start, route), |at, entry| {
-                pass.classify_entry(at, &entry).map_err(|why| self.damaged_file_error("", why))
+                pass.include_or_exclude_entry(at, &entry).map_err(|why| self.damaged_file_error("", why))
             })?;
             if pass.late_transactions.len() == known {
                 return Ok(pass);
@@ -185,7 +185,7 @@ impl Store {
     /// # Errors
     ///
     /// A file cannot be read, entries are missing, or `take` has failed.
-    pub fn replay_log_prefixes<E: From<StoreError>>(
+    pub fn replay_logs_to_cutoff<E: From<StoreError>>(
         &self,
         (backup, prefixes): (&Manifest, &ConsistentLogPrefixes),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,

@@ -31,7 +31,7 @@ const SPOOLED_BATCHES_MAX: usize = 1 << 20;
 const FULL_LOG_FETCH_BYTES_MIN: usize = 64 << 10;
 /// If the archiver copies all new log entries within this time, it has caught up with the cluster. The temporary file that buffered the
 /// logs during the backup is then dropped.
-const CAUGHT_UP_POLL_DURATION_MAX: Duration = Duration::from_secs(5);
+const CAUGHT_UP_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Creates a temporary file, and returns it with its size limit.
 type TempFileFactory = fn() -> std::io::Result<(File, u64)>;
@@ -104,7 +104,7 @@ impl Spool {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);
             let was_read = std::mem::take(&mut file.was_read);
-            took < CAUGHT_UP_POLL_DURATION_MAX || (file.is_full && !was_read)
+            took < CAUGHT_UP_THRESHOLD || (file.is_full && !was_read)
         });
     }
 }

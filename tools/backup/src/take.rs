@@ -135,7 +135,7 @@ pub fn take_backup(
             check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
         });
-        session.count_node_failure_on_error(&node, manifest)
+        session.count_if_node_failed(&node, manifest)
     })?;
     Ok(CompletedBackup { manifest, written_bytes: session.written_bytes })
 }
@@ -357,11 +357,7 @@ impl<'a> BackupSession<'a> {
     }
 
     /// Increments the failure count of `node` if `result` is an error. Errors from the backup store do not count against the node.
-    pub(crate) fn count_node_failure_on_error<T>(
-        &mut self,
-        node: &str,
-        result: anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
+    pub(crate) fn count_if_node_failed<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if let Err(error) = &result {
             if error.is::<StoreError>() {
                 return result;

@@ -87,7 +87,7 @@ pub(crate) fn transaction_id_of_record_op(op: &WriteOp) -> Option<Id> {
 impl TransactionTracker {
     /// Updates the unfinished transactions from the next log entry of `range`. Fails on a malformed transaction record.
     pub(crate) fn track_entry(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
-        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.txn_whose_commit_starts_with(range, op)));
+        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.find_commit_starting_with(range, op)));
         for op in &entry.ops {
             let Some(id) = transaction_id_of_record_op(op) else { continue };
             self.remove_prepared_part(range, id);
@@ -116,7 +116,7 @@ impl TransactionTracker {
     }
 
     /// If `op` is the first write of a prepared transaction's commit in `range`, returns that transaction's id.
-    pub(crate) fn txn_whose_commit_starts_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
+    pub(crate) fn find_commit_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),
@@ -176,14 +176,14 @@ impl TransactionTracker {
 
     /// Whether the caller must read more of the log of `range`. That is the case while a transaction has committed in another range, but
     /// its record has not yet appeared in this range's log.
-    pub(crate) fn awaits_txn_record_from_range(&self, range: u64) -> bool {
+    pub(crate) fn needs_more_log(&self, range: u64) -> bool {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
 
     /// Returns the ranges whose logs must be read further, because they have not yet shown their part of a transaction that another range
     /// has committed.
     pub(crate) fn ranges_with_awaited_records(&self) -> impl Iterator<Item = u64> {
-        self.awaited.keys().copied().filter(|range| self.awaits_txn_record_from_range(*range))
+        self.awaited.keys().copied().filter(|range| self.needs_more_log(*range))
     }
 
     /// Stops waiting for transaction records from a range whose log cannot be read further. Otherwise the transactions that involve this

@@ -75,7 +75,7 @@ impl ConnectArgs {
     /// fails with LOADING, which means that the node lacks a quorum to confirm its ACL users. `dstore cluster` then retries its request.
     pub fn target_ignoring_loading_error(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
-        let dial = credentials.dialer_with_login_error_handler(ignore_loading_error);
+        let dial = credentials.dialer_with_error_handler(ignore_loading_error);
         Ok(Target { addresses: addresses_or_local_node(addresses), login: Login::default(), dial })
     }
 
@@ -184,11 +184,11 @@ pub struct Credentials {
 impl Credentials {
     /// Returns a function that opens and authenticates connections.
     pub fn dialer(self) -> Dial {
-        self.dialer_with_login_error_handler(Err)
+        self.dialer_with_error_handler(Err)
     }
 
     /// Returns a function that opens and authenticates connections. A login error goes to `on_login_error`, which may ignore the error.
-    fn dialer_with_login_error_handler(self, on_login_error: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
+    fn dialer_with_error_handler(self, on_login_error: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
         Arc::new(move |address, timeout| {
             let mut client = self.connect(address, timeout)?;
             self.log_in(&mut client).or_else(on_login_error)?;

@@ -10,11 +10,11 @@ pub const PROBLEM_PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 
 /// If two health polls are further apart than this, a problem that both find counts as new, because they may have seen two separate short
 /// problems.
-const CONTINUOUS_POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
+const GAP_BETWEEN_POLLS_MAX: Duration = Duration::from_secs(5);
 
 /// A long pause between polls normally resets a problem's age. After this many such pauses, the age counts from when the problem was first
 /// seen. Otherwise callers that poll rarely would never see a persistent problem.
-const PERSISTENT_AFTER_SLOW_POLLS: u32 = 2;
+const POLL_GAPS_UNTIL_PERSISTENT: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.
 #[derive(Clone, Copy)]
@@ -37,10 +37,8 @@ impl ProblemDebouncer {
     /// Records the problems that one poll has found, and forgets all others.
     pub fn record_poll(&mut self, now: Instant, problems: impl IntoIterator<Item = String>) {
         let before = std::mem::take(&mut self.streaks);
-        let is_gap = self
-            .polled_at
-            .replace(now)
-            .is_some_and(|at| now.saturating_duration_since(at) > CONTINUOUS_POLL_INTERVAL_MAX);
+        let is_gap =
+            self.polled_at.replace(now).is_some_and(|at| now.saturating_duration_since(at) > GAP_BETWEEN_POLLS_MAX);
         for problem in problems {
             let streak = match before.get(&problem) {
                 Some(streak) if is_gap => {
@@ -56,7 +54,7 @@ impl ProblemDebouncer {
     /// How long `problem` had existed at the last poll; zero if that poll did not find it.
     pub fn age(&self, problem: &str) -> Duration {
         let Some((now, streak)) = self.polled_at.zip(self.streaks.get(problem)) else { return Duration::ZERO };
-        now.saturating_duration_since(if streak.gaps >= PERSISTENT_AFTER_SLOW_POLLS {
+        now.saturating_duration_since(if streak.gaps >= POLL_GAPS_UNTIL_PERSISTENT {
             streak.first
         } else {
             streak.resumed

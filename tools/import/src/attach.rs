@@ -19,7 +19,7 @@ use dstore_transfer::command::Key;
 use crate::applier::TransactionApplier;
 use crate::checkpoint::{Checkpoint, ReplicationCursor, check_not_cut_over};
 use crate::connection::info_field;
-use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
+use crate::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use crate::follow::ReplicationFollower;
 use crate::moves::SlotMigrations;
 use crate::options::{ExistingDataPolicy, Options};
@@ -111,7 +111,7 @@ pub(crate) fn start_replication<'a>(
     options: &Options,
     source: &mut Primaries,
     applier: &'a mut TransactionApplier,
-    deadlines: &'a DeadlinePostponer,
+    deadlines: &'a ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<(ReplicationFollower<'a>, Option<u64>)> {
     let (was_interrupted, earlier) =
@@ -147,7 +147,7 @@ pub(crate) fn load_rdb_without_replicating(
     options: &Options,
     source: &mut Primaries,
     applier: &mut TransactionApplier,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<u64> {
     applier.begin_import(options)?;
@@ -172,7 +172,7 @@ fn resume_replication<'a>(
     options: &Options,
     source: &Primaries,
     applier: &'a mut TransactionApplier,
-    deadlines: &'a DeadlinePostponer,
+    deadlines: &'a ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<ReplicationFollower<'a>> {
     operator.show(&ImportPhase::Continuing);
@@ -197,7 +197,7 @@ fn resume_replication<'a>(
         });
     }
     let mut follower = ReplicationFollower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
-    start_replicating_new_primaries(links.transfers, &mut follower, source, options, operator)?;
+    replicate_new_primaries(links.transfers, &mut follower, source, options, operator)?;
     Ok(follower)
 }
 
@@ -211,7 +211,7 @@ pub(crate) fn update_replication_links(
 ) -> anyhow::Result<()> {
     for at in 0..follower.upstreams().len() {
         if source.index_of_node_id(&follower.upstreams()[at].id).is_none() {
-            follower.apply_upstream_backlog(at)?;
+            follower.apply_backlog_from_source(at)?;
         }
     }
     let mut links = ReplicationLinks::default();
@@ -234,12 +234,12 @@ pub(crate) fn update_replication_links(
     if let Some(moves) = &mut follower.unverified_keys().moves {
         moves.renumber_primaries(&links.numbers);
     }
-    start_replicating_new_primaries(links.transfers, follower, source, options, operator)?;
+    replicate_new_primaries(links.transfers, follower, source, options, operator)?;
     follower.apply_with_checkpoint(Vec::new())
 }
 
 /// Loads the RDB of each new primary, and adds its replication stream to `follower`.
-fn start_replicating_new_primaries(
+fn replicate_new_primaries(
     transfers: Vec<FullResync>,
     follower: &mut ReplicationFollower<'_>,
     source: &Primaries,
@@ -277,7 +277,7 @@ impl FullResync {
         progress: &mut RdbLoadProgress,
         options: &Options,
         applier: &mut TransactionApplier,
-        deadlines: &DeadlinePostponer,
+        deadlines: &ExpiryPostponer,
         operator: &mut dyn ImportOperator,
         note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
     ) -> anyhow::Result<ReplicationUpstream> {

@@ -99,7 +99,7 @@ impl ChangeDecoder {
             };
             self.consume_input(length);
             self.is_in_command = false;
-            if let Some(commands) = self.accumulate_command_into_change(args)? {
+            if let Some(commands) = self.process_command(args)? {
                 return Ok(Some(SourceChange { commands, end: self.offset, database: self.database }));
             }
         }
@@ -131,7 +131,7 @@ impl ChangeDecoder {
 
     /// Processes one decoded command, and returns the commands that are now ready to apply. A write outside MULTI is ready immediately. The
     /// commands of a transaction are ready at EXEC, or once they reach `TRANSACTION_BYTES_MAX`.
-    fn accumulate_command_into_change(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
+    fn process_command(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
         let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         Ok(match &name[..] {
             b"PING" | b"REPLCONF" => None,

@@ -109,7 +109,7 @@ impl KeyComparer {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
         let theirs = self.source.read_keys_with_redirects(database, names, |client, lookup| {
             let mut seen = read_key_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
-            mark_dumps_lacking_vector_attrs(client, lookup, &mut seen)?;
+            mark_incomplete_vector_dumps(client, lookup, &mut seen)?;
             match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
                 Some(refusal) => Err(unexpected_reply_error(refusal)),
                 None => Ok(seen),
@@ -327,7 +327,7 @@ fn read_key_digests(
 
 /// Marks the vector sets whose DUMP payload lacks their attributes, so that the import neither copies these sets nor reports them as equal.
 /// Redis 8.8 fails to count the attributes that `VADD ... CAS` adds, and DUMP omits all attributes when that count is zero.
-fn mark_dumps_lacking_vector_attrs(
+fn mark_incomplete_vector_dumps(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
     seen: &mut [Option<KeyDigest>],

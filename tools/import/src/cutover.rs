@@ -85,8 +85,7 @@ fn check_source_took_no_writes(
     is_over: bool,
 ) -> anyhow::Result<Vec<anyhow::Error>> {
     let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
-    let mut ask =
-        |primary: &mut Primary| renew_write_pause_and_inspect(primary, is_over, is_cluster.then_some(&mut views));
+    let mut ask = |primary: &mut Primary| pause_and_inspect_server(primary, is_over, is_cluster.then_some(&mut views));
     let states: Vec<anyhow::Result<PausedServer>> = source.members().iter_mut().map(&mut ask).collect();
     ensure!(
         views.is_empty() || SlotMap::merge(&views).primaries().iter().all(|id| source.index_of_node_id(id).is_some()),
@@ -112,7 +111,7 @@ fn check_source_took_no_writes(
 }
 
 /// Renews a source server's write pause, and reads its state. For a Redis Cluster, adds the primary's CLUSTER NODES reply to `views`.
-fn renew_write_pause_and_inspect(
+fn pause_and_inspect_server(
     primary: &mut Primary,
     is_over: bool,
     views: Option<&mut Vec<ClusterNodesReply>>,

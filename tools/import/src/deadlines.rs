@@ -1,4 +1,4 @@
-//! [`DeadlinePostponer`]: shifts the expiry times (deadlines) of imported keys and hash fields into the far future, so that only the source
+//! [`ExpiryPostponer`]: shifts the expiry times (deadlines) of imported keys and hash fields into the far future, so that only the source
 //! Redis decides what expires during an import.
 //!
 //! The cluster lags behind the source. If it expired a key by its own clock, an EXPIRE or PERSIST that is still on its way would find no
@@ -20,7 +20,7 @@ use crate::report::ImportReport;
 const POSTPONE_OFFSET_MS: i64 = 0x5D57 << 48;
 /// The import shifts an expiry time into the far future only if the time is below this limit, which lies after the year 10,000. Redis has
 /// the same limit for the expiry times of hash fields.
-const POSTPONABLE_DEADLINE_MS_MAX: i64 = 1 << 48;
+const POSTPONABLE_EXPIRY_MS_MAX: i64 = 1 << 48;
 
 /// The kinds of expiry times that the import may have shifted into the far future and not yet restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,16 +32,16 @@ pub(crate) enum PostponedExpiryKinds {
 
 /// Shifts imported expiry times into the far future, so that the target cluster expires nothing during a live import. Also tracks whether
 /// any shifted times remain to be restored.
-pub(crate) struct DeadlinePostponer {
+pub(crate) struct ExpiryPostponer {
     report: ImportReport,
     postpones: Cell<bool>,
     postponed: Cell<PostponedExpiryKinds>,
 }
 
-impl DeadlinePostponer {
+impl ExpiryPostponer {
     /// Creates a postponer that is switched off. It shifts expiry times into the far future only after `set_postponing(true)`.
-    pub(crate) fn new(report: &ImportReport) -> DeadlinePostponer {
-        DeadlinePostponer {
+    pub(crate) fn new(report: &ImportReport) -> ExpiryPostponer {
+        ExpiryPostponer {
             report: report.clone(),
             postpones: false.into(),
             postponed: PostponedExpiryKinds::Nothing.into(),
@@ -63,7 +63,7 @@ impl DeadlinePostponer {
 
     pub(crate) fn set_postponed_expiry_kinds(&self, postponed: PostponedExpiryKinds) {
         if self.postponed.replace(postponed) != postponed {
-            self.report.set_postponing_deadlines(postponed != PostponedExpiryKinds::Nothing);
+            self.report.set_postponing_expiries(postponed != PostponedExpiryKinds::Nothing);
         }
     }
 
@@ -80,7 +80,7 @@ impl DeadlinePostponer {
     }
 
     fn deadline_to_write(&self, ms: i64, what: PostponedExpiryKinds) -> i64 {
-        if !self.is_postponing() || ms >= POSTPONABLE_DEADLINE_MS_MAX {
+        if !self.is_postponing() || ms >= POSTPONABLE_EXPIRY_MS_MAX {
             return to_storable_deadline(ms);
         }
         self.set_postponed_expiry_kinds(self.postponed_expiry_kinds().max(what));
@@ -107,11 +107,11 @@ impl DeadlinePostponer {
 /// Recovers the real expiry time from one that the import has shifted into the far future. Returns `None` if `stored_ms` is not such a
 /// shifted time.
 pub(crate) fn original_deadline_ms(stored_ms: i64) -> Option<i64> {
-    stored_ms.checked_sub(POSTPONE_OFFSET_MS).filter(|ms| (0..POSTPONABLE_DEADLINE_MS_MAX).contains(ms))
+    stored_ms.checked_sub(POSTPONE_OFFSET_MS).filter(|ms| (0..POSTPONABLE_EXPIRY_MS_MAX).contains(ms))
 }
 
 /// Adjusts an expiry time so that it is positive and cannot be mistaken for one that the import has postponed. The import would otherwise
 /// subtract `POSTPONE_OFFSET_MS` from it later.
 pub(crate) fn to_storable_deadline(ms: i64) -> i64 {
-    if original_deadline_ms(ms).is_some() { POSTPONE_OFFSET_MS + POSTPONABLE_DEADLINE_MS_MAX } else { ms.max(1) }
+    if original_deadline_ms(ms).is_some() { POSTPONE_OFFSET_MS + POSTPONABLE_EXPIRY_MS_MAX } else { ms.max(1) }
 }

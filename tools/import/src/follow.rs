@@ -10,7 +10,7 @@ use dstore_transfer::command::{Command, Key};
 use crate::applier::{CHECKPOINT_KEY, TRANSACTION_TARGET_BYTES, TransactionApplier};
 use crate::checkpoint::Checkpoint;
 use crate::connection::FailedSide;
-use crate::deadlines::DeadlinePostponer;
+use crate::deadlines::ExpiryPostponer;
 use crate::definitions;
 use crate::moves::{add_replace_option, fails_if_repeated};
 use crate::progress::ReplicationProgress;
@@ -38,7 +38,7 @@ pub(crate) struct ReplicationFollower<'a> {
     /// The checkpoint that was last written to the cluster.
     checkpoint: Checkpoint,
     applier: &'a mut TransactionApplier,
-    deadlines: &'a DeadlinePostponer,
+    deadlines: &'a ExpiryPostponer,
     applied: u64,
     unverified: UnverifiedKeys,
     /// The keys that the import is about to repair, once it has caught up with the source. A key is dropped from this set if the source
@@ -54,7 +54,7 @@ impl<'a> ReplicationFollower<'a> {
         unverified: UnverifiedKeys,
         is_switched: bool,
         applier: &'a mut TransactionApplier,
-        deadlines: &'a DeadlinePostponer,
+        deadlines: &'a ExpiryPostponer,
     ) -> anyhow::Result<ReplicationFollower<'a>> {
         let checkpoint =
             Checkpoint { is_switched, keeps_keys: Some(applier.keeps_existing_keys()), ..Checkpoint::default() };
@@ -82,7 +82,7 @@ impl<'a> ReplicationFollower<'a> {
     /// Borrows the fields that loading an RDB needs.
     pub(crate) fn borrow_for_rdb_load(
         &mut self,
-    ) -> (&mut TransactionApplier, &'a DeadlinePostponer, &mut UnverifiedKeys) {
+    ) -> (&mut TransactionApplier, &'a ExpiryPostponer, &mut UnverifiedKeys) {
         (self.applier, self.deadlines, &mut self.unverified)
     }
 
@@ -138,7 +138,7 @@ impl<'a> ReplicationFollower<'a> {
     }
 
     /// Applies all commands received so far from the source server with the index `at`, even if the connection to that server has closed.
-    pub(crate) fn apply_upstream_backlog(&mut self, at: usize) -> anyhow::Result<()> {
+    pub(crate) fn apply_backlog_from_source(&mut self, at: usize) -> anyhow::Result<()> {
         let mut left = self.upstreams[at].unread_bytes();
         self.apply_received_changes()?;
         while left > 0 {

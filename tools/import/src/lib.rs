@@ -90,7 +90,7 @@ pub use self::source::SourceServer;
 pub use self::target::Target;
 
 use self::applier::TransactionApplier;
-use self::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
+use self::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use self::report::ImportReport;
 use self::target::FIRST_CONNECT_TIMEOUT;
 
@@ -108,7 +108,7 @@ pub fn import(
 ) -> anyhow::Result<ImportSummary> {
     let report = ImportReport::new(observer);
     let mut applier = TransactionApplier::new(&options.target, &report)?;
-    let deadlines = DeadlinePostponer::new(&report);
+    let deadlines = ExpiryPostponer::new(&report);
     let result = match &options.source {
         Source::File(path) => replay::import_files(options, path, &mut applier, &deadlines, operator),
         Source::Server(server) if options.existing == ExistingDataPolicy::Prefer => {

@@ -28,7 +28,7 @@ use crate::checkpoint::Checkpoint;
 use crate::compare::KeyComparer;
 use crate::connection::{FailedSide, is_permanent_error};
 use crate::cutover::await_cutover;
-use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
+use crate::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use crate::expiry::{ExpiryRestorer, restore_postponed_expiries};
 use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::indexes;
@@ -55,7 +55,7 @@ const RETRY_TIMEOUT_RESET_AFTER: Duration = Duration::from_secs(150);
 
 struct LiveImport<'a> {
     options: &'a Options,
-    deadlines: &'a DeadlinePostponer,
+    deadlines: &'a ExpiryPostponer,
     operator: &'a mut dyn ImportOperator,
     report: ImportReport,
     sides: KeyComparer,
@@ -71,7 +71,7 @@ pub(crate) fn run_live_import(
     options: &Options,
     server: &SourceServer,
     applier: &mut TransactionApplier,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<ImportSummary> {
     let report = applier.report().clone();
@@ -103,7 +103,7 @@ pub(crate) fn run_live_import(
         || live.follower.unverified_keys().has_moved_slots();
     let compares_all = can_compare && (options.compares || has_doubts);
     let (hold, summary) = live.with_retries(|live| live.cut_over(compares_all))?;
-    let source = &mut live.sides.source.clone_with_fail_fast_connections();
+    let source = &mut live.sides.source.clone_fail_fast();
     let source_goes_on =
         await_cutover(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
             live.report.print_message(&format!("not ready: {error:#}"));
@@ -116,7 +116,7 @@ pub(crate) fn copy_snapshot(
     options: &Options,
     server: &SourceServer,
     applier: &mut TransactionApplier,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<ImportSummary> {
     let (report, mut sides) =

@@ -23,12 +23,12 @@ use crate::target::is_permanent_error_reply;
 const HASHES_PER_BUCKET: usize = 64;
 const FIRST_HASH_TABLE_BUCKETS: u64 = 1 << 10;
 /// Each hash table in the file of written keys is this many times as large as the table before it.
-const TABLE_GROWTH_FACTOR: u64 = 4;
+const HASH_TABLE_GROWTH_FACTOR: u64 = 4;
 /// Maximum number of EXISTS commands in one pipeline.
 const EXISTS_PIPELINE_MAX: usize = 1000;
 
 /// For each key that the import is about to write for the first time: whether the cluster has it.
-pub(crate) type KeyExistedBeforeImport = BTreeMap<Key, bool>;
+pub(crate) type ExistenceByKey = BTreeMap<Key, bool>;
 
 /// Tracks the keys that the import has written, to detect first writes to existing keys. All threads of an import share it.
 pub(crate) struct OverwriteDetector(Mutex<WrittenKeys>);
@@ -54,7 +54,7 @@ impl WrittenKeys {
                 return Ok((bucket[at] == [0; 8]).then_some((offset + 8 * at as u64, hash.to_le_bytes())));
             }
             first += buckets;
-            buckets *= TABLE_GROWTH_FACTOR;
+            buckets *= HASH_TABLE_GROWTH_FACTOR;
         }
     }
 
@@ -77,7 +77,7 @@ impl OverwriteDetector {
         })))
     }
 
-    fn lock_written_hashes(&self) -> MutexGuard<'_, WrittenKeys> {
+    fn lock_written_keys(&self) -> MutexGuard<'_, WrittenKeys> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -87,10 +87,10 @@ impl OverwriteDetector {
         &self,
         commands: &[Command],
         cluster: &mut Connection,
-    ) -> anyhow::Result<KeyExistedBeforeImport> {
-        let (mut new, mut first_writes) = (Vec::new(), KeyExistedBeforeImport::new());
+    ) -> anyhow::Result<ExistenceByKey> {
+        let (mut new, mut first_writes) = (Vec::new(), ExistenceByKey::new());
         for key in commands.iter().flat_map(written_keys_of) {
-            if self.lock_written_hashes().find_free_slot_for_key(&key)?.is_some() {
+            if self.lock_written_keys().find_free_slot_for_key(&key)?.is_some() {
                 new.push(key);
             }
         }
@@ -116,15 +116,11 @@ impl OverwriteDetector {
 
     /// Records the keys that an executed command has written. Returns those that the import has written for the first time and that already
     /// existed in the cluster.
-    pub(crate) fn record_written_keys(
-        &self,
-        command: &Command,
-        first_writes: &KeyExistedBeforeImport,
-    ) -> io::Result<Vec<Key>> {
+    pub(crate) fn record_written_keys(&self, command: &Command, first_writes: &ExistenceByKey) -> io::Result<Vec<Key>> {
         let mut overwritten = Vec::new();
         for key in written_keys_of(command) {
             if let Some(existed) = first_writes.get(&key)
-                && self.lock_written_hashes().insert(&key)?
+                && self.lock_written_keys().insert(&key)?
                 && *existed
             {
                 overwritten.push(key);
@@ -144,7 +140,7 @@ mod tests {
         for is_new in [true, false] {
             for at in 0..FIRST_HASH_TABLE_BUCKETS * HASHES_PER_BUCKET as u64 + 100 {
                 let key = Key { database: at % 2, name: (at / 2).to_string().into() };
-                assert_eq!(overwrites.lock_written_hashes().insert(&key).unwrap(), is_new);
+                assert_eq!(overwrites.lock_written_keys().insert(&key).unwrap(), is_new);
             }
         }
     }

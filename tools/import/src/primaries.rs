@@ -159,7 +159,7 @@ impl Primaries {
     }
 
     /// Returns the same primaries with new connections that retry only once, and so fail quickly if a server is down.
-    pub(crate) fn clone_with_fail_fast_connections(&self) -> Primaries {
+    pub(crate) fn clone_fail_fast(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }
     }

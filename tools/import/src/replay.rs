@@ -9,7 +9,7 @@ use crate::applier::TransactionApplier;
 use crate::changes::ChangeDecoder;
 use crate::checkpoint::check_not_cut_over;
 use crate::connection::Connection;
-use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
+use crate::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use crate::expiry::restore_postponed_expiries;
 use crate::files::{InputFile, missing_aof_manifest_path, open_input_files};
 use crate::missing::AOF_UNSUPPORTED_ERROR;
@@ -24,7 +24,7 @@ pub(crate) fn import_files(
     options: &Options,
     path: &Path,
     applier: &mut TransactionApplier,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<ImportSummary> {
     let (mut parts, report) = (open_input_files(path)?, applier.report().clone());
@@ -74,7 +74,7 @@ fn import_file(
     progress: &mut RdbLoadProgress,
     options: &Options,
     applier: &mut TransactionApplier,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
     let (start, mut rest) = (progress.bytes, Vec::new());

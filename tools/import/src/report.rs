@@ -10,7 +10,7 @@ use dstore_transfer::command::{Command, Key, format_key_name};
 
 use crate::connection::Connection;
 use crate::counts::{ImportCounters, SkipReason};
-use crate::overwrites::{KeyExistedBeforeImport, OverwriteDetector};
+use crate::overwrites::{ExistenceByKey, OverwriteDetector};
 use crate::progress::{CappedListing, ImportEventObserver, ImportSummary};
 
 /// After this many messages of one kind, only one message per [`THROTTLED_LINE_INTERVAL`] is printed.
@@ -93,7 +93,7 @@ impl ImportReport {
         }
     }
 
-    pub(crate) fn set_postponing_deadlines(&self, is_postponing: bool) {
+    pub(crate) fn set_postponing_expiries(&self, is_postponing: bool) {
         self.observer.set_postponing(is_postponing);
     }
 
@@ -233,17 +233,17 @@ impl ImportReport {
         &self,
         commands: &[Command],
         cluster: &mut Connection,
-    ) -> anyhow::Result<KeyExistedBeforeImport> {
-        self.overwrites.get().map_or(Ok(KeyExistedBeforeImport::new()), |overwrites| {
-            overwrites.probe_keys_before_first_write(commands, cluster)
-        })
+    ) -> anyhow::Result<ExistenceByKey> {
+        self.overwrites
+            .get()
+            .map_or(Ok(ExistenceByKey::new()), |overwrites| overwrites.probe_keys_before_first_write(commands, cluster))
     }
 
     /// Notes the keys of the cluster that a command has overwritten.
     pub(crate) fn record_overwritten_keys(
         &self,
         command: &Command,
-        first_writes: &KeyExistedBeforeImport,
+        first_writes: &ExistenceByKey,
     ) -> anyhow::Result<()> {
         let Some(overwrites) = self.overwrites.get() else { return Ok(()) };
         for key in overwrites.record_written_keys(command, first_writes)? {

@@ -11,7 +11,7 @@ use dstore_transfer::command::{Command, Key};
 
 use crate::applier::TransactionApplier;
 use crate::counts::SkipReason;
-use crate::deadlines::DeadlinePostponer;
+use crate::deadlines::ExpiryPostponer;
 use crate::indexes::{self, UndecodableSearchIndexes};
 use crate::load::{ParallelKeyLoader, QUEUED_COMMAND_BYTES_MAX};
 use crate::missing;
@@ -38,7 +38,7 @@ pub(crate) fn load_rdb_snapshot(
     progress: &mut RdbLoadProgress,
     options: &Options,
     applier: &mut TransactionApplier,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     operator: &mut dyn ImportOperator,
     note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
 ) -> anyhow::Result<LoadedRdb> {

@@ -142,7 +142,7 @@ impl RdbTransferEnd {
 
     /// Tracks the progress towards the end of the RDB as `bytes` arrive. Returns how many of these bytes come after the RDB, and so belong
     /// to the command stream.
-    fn consume_and_count_bytes_after_rdb(&mut self, bytes: &[u8]) -> u64 {
+    fn count_bytes_after_rdb(&mut self, bytes: &[u8]) -> u64 {
         match self {
             RdbTransferEnd::After(left) => {
                 let of_snapshot = (*left).min(bytes.len() as u64);
@@ -283,7 +283,7 @@ impl ReplicationReceiver {
                 Ok(0) => bail!("the source has closed the link"),
                 Ok(count) => {
                     writer.write(&chunk[..count]).map_err(SpoolWriteError)?;
-                    self.received.offset += self.snapshot_end.consume_and_count_bytes_after_rdb(&chunk[..count]);
+                    self.received.offset += self.snapshot_end.count_bytes_after_rdb(&chunk[..count]);
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
                 Err(error) => return Err(error).context("the link to the source was lost"),

@@ -7,7 +7,7 @@ use dstore_resp::{CommandFlags, Group, resolve};
 use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
 
 use crate::applier::TransactionApplier;
-use crate::deadlines::DeadlinePostponer;
+use crate::deadlines::ExpiryPostponer;
 use crate::definitions;
 
 pub(crate) const DELETES_KEPT_KEYS_ERROR: &str = "it would delete the keys that --existing keep keeps";
@@ -15,7 +15,7 @@ pub(crate) const DELETES_KEPT_KEYS_ERROR: &str = "it would delete the keys that 
 /// Rewrites a replicated command into commands for the cluster. A command that cannot be copied is reported as refused, and yields none.
 pub(crate) fn translate_replicated_command(
     mut command: Command,
-    deadlines: &DeadlinePostponer,
+    deadlines: &ExpiryPostponer,
     applier: &TransactionApplier,
 ) -> Vec<Command> {
     if let Some(mut commands) = definitions::translate_search_definition(&command) {
@@ -51,11 +51,7 @@ pub(crate) fn translate_replicated_command(
         .map_or(Vec::new(), |()| vec![command])
 }
 
-fn rewrite_restore_payload(
-    command: &mut Command,
-    deadlines: &DeadlinePostponer,
-    bytes_max: usize,
-) -> Result<(), String> {
+fn rewrite_restore_payload(command: &mut Command, deadlines: &ExpiryPostponer, bytes_max: usize) -> Result<(), String> {
     if command.has_name_in(&["RESTORE"])
         && let Some(payload) = command.args.get_mut(3)
     {
@@ -74,7 +70,7 @@ fn rewrite_restore_payload(
     Ok(())
 }
 
-fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &DeadlinePostponer) -> Option<()> {
+fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &ExpiryPostponer) -> Option<()> {
     let (of_key, of_field) = (&|ms| deadlines.key_deadline_to_write(ms), &|ms| deadlines.field_deadline_to_write(ms));
     match &args[0].to_ascii_uppercase()[..] {
         b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
@@ -202,7 +198,7 @@ mod tests {
 
     #[test]
     fn every_form_of_a_deadline_is_postponed_and_nothing_else() {
-        let deadlines = DeadlinePostponer::new(&ImportReport::new(Arc::new(Nobody)));
+        let deadlines = ExpiryPostponer::new(&ImportReport::new(Arc::new(Nobody)));
         deadlines.set_postponing(true);
         // A postponed time is shown with a plus.
         for (line, expected) in [

@@ -11,7 +11,7 @@ use dstore_transfer::types::vector_set::{VectorElementBatch, VectorSetDecoder};
 
 use crate::applier::{CHECKPOINT_KEY, TransactionApplier};
 use crate::counts::SkipReason;
-use crate::deadlines::DeadlinePostponer;
+use crate::deadlines::ExpiryPostponer;
 
 /// A value whose encoded or decoded size reaches this limit is created by ordinary write commands instead of one RESTORE.
 const LARGE_VALUE_BYTES_MIN: usize = 4 << 20;
@@ -55,7 +55,7 @@ pub(crate) struct PendingRdbValue<'a> {
     /// The RDB version of the value's encoding.
     pub(crate) version: u16,
     pub(crate) kind: Kind,
-    pub(crate) deadlines: &'a DeadlinePostponer,
+    pub(crate) deadlines: &'a ExpiryPostponer,
     pub(crate) directory: &'a Path,
 }
 

@@ -28,7 +28,7 @@ use dstore_transfer::command_file::create_scratch_file;
 use crate::applier::CHECKPOINT_KEY;
 use crate::compare::{FetchedValue, KeyComparer, KeyComparisonResult, KeyDifference, rdb_version_for_type};
 use crate::connection::KeyspaceScan;
-use crate::deadlines::DeadlinePostponer;
+use crate::deadlines::ExpiryPostponer;
 use crate::follow::ReplicationFollower;
 use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use crate::moves::SlotMigrations;
@@ -40,7 +40,7 @@ use crate::value::PendingRdbValue;
 pub(crate) struct KeyVerificationRound<'r, 'a> {
     pub(crate) sides: &'r mut KeyComparer,
     pub(crate) follower: &'r mut ReplicationFollower<'a>,
-    pub(crate) deadlines: &'r DeadlinePostponer,
+    pub(crate) deadlines: &'r ExpiryPostponer,
     pub(crate) directory: &'r Path,
     pub(crate) operator: &'r mut dyn ImportOperator,
     /// Keys that were found only in the cluster. Somebody else may have written them, so they are never deleted.

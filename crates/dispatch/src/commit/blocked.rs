@@ -111,7 +111,7 @@ impl Coordinator {
 
     /// Cancels the forwarded blocking commands that may no longer commit. Each needs permission from the leader that it was forwarded to,
     /// and `is_valid` says whether that permission still holds.
-    pub(crate) fn cancel_unpermitted_requests(
+    pub(crate) fn cancel_revoked_requests(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,

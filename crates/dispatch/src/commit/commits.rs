@@ -36,7 +36,7 @@ use crate::evaluation::Evaluation;
 
 /// The assumed speed at which a transaction's writes reach its participants. They wait longer before they start to recover a large
 /// transaction, to allow for sending its writes.
-const TRANSFER_BYTES_PER_MS: u64 = 5_000;
+const ASSUMED_BYTES_PER_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -200,7 +200,7 @@ impl Commits {
         let bytes: u64 = evaluation.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
         for (participant, (locks, part)) in commit.participants.iter().zip(evaluation.parts.values_mut()) {
             (part.participants, part.timeout_ms) =
-                (commit.participants.clone(), timeout.as_millis() as u64 + bytes / TRANSFER_BYTES_PER_MS);
+                (commit.participants.clone(), timeout.as_millis() as u64 + bytes / ASSUMED_BYTES_PER_MS);
             part.is_revocable = outbox.has_isolation && commit.participants.len() > 1;
             commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
             (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.assumptions.is_batch);

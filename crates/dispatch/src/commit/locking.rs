@@ -23,7 +23,7 @@ const LOCK_SET_GROWTHS_MAX: u32 = 4;
 
 /// A transaction's normal timeout allows for taking this many locks. Each further lock that it gets extends the timeout, because each may
 /// cost a round trip.
-const GRANTS_BEFORE_TIMEOUT_EXTENSION: usize = 2;
+const LOCKS_WITHIN_BASE_TIMEOUT: usize = 2;
 
 /// How many times a transaction that is stuck on a lock in one range promptly gives up its locks in the others. Beyond that, it holds on
 /// through twice as many stalls each time, so that it cannot starve.
@@ -369,8 +369,8 @@ impl TransactionLocks {
 
     /// Updates the highest number of locks that this transaction has held at once, and returns true if it has grown. Only a new peak counts
     /// as progress, so a transaction that keeps failing at the same range times out.
-    pub(super) fn update_held_locks_peak(&mut self) -> bool {
-        let before = self.grants_max.max(GRANTS_BEFORE_TIMEOUT_EXTENSION);
+    pub(super) fn record_locking_progress(&mut self) -> bool {
+        let before = self.grants_max.max(LOCKS_WITHIN_BASE_TIMEOUT);
         self.grants_max = before.max(self.grants().count());
         self.grants_max > before
     }
@@ -391,7 +391,7 @@ impl TransactionLocks {
 
     /// Records that the transaction has waited another retry interval for the local replica of `range` to catch up. Returns true if it
     /// should give up and release its locks, which happens at exponentially growing intervals.
-    pub(super) fn record_lag_and_check_limit(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
+    pub(super) fn should_unlock_after_wait(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
             return false;

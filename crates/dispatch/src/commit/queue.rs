@@ -40,7 +40,7 @@ const CONTENDED_KEYS_MAX: usize = 64;
 
 /// After this many consecutive batches have each used only one range, the leader stops redirecting single-range writes to the queue. It is
 /// then cheaper for the leader to execute these writes directly.
-const SINGLE_RANGE_BATCH_STREAK_MAX: u32 = 4;
+const SINGLE_RANGE_STREAK_MAX: u32 = 4;
 
 /// A queue of contending requests, with the conflict history that decides which keys its next batch locks.
 #[derive(Debug, Default)]
@@ -173,7 +173,7 @@ impl BatchQueue {
         BatchLocks {
             wanted,
             is_reservation,
-            inviting: id.contended_range().filter(|_| self.single_batches < SINGLE_RANGE_BATCH_STREAK_MAX),
+            inviting: id.contended_range().filter(|_| self.single_batches < SINGLE_RANGE_STREAK_MAX),
             after: std::mem::take(&mut self.ranges).iter().filter_map(heard).collect(),
         }
     }

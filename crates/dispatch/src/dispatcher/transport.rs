@@ -189,7 +189,7 @@ impl Dispatcher {
     pub fn deliver_buffered_answers(&mut self, now: Time) {
         self.pages.retry_waiting_fetches(now);
         if !self.answers.is_empty() {
-            self.deliver_answers_from_index(now, 0);
+            self.deliver_answers_skipping(now, 0);
         }
     }
 
@@ -200,7 +200,7 @@ impl Dispatcher {
 
     /// Delivers the buffered answers to the coordinator, except for the first `count`, which stay buffered. The node uses this to deliver
     /// only the answers that its own ranges have just produced.
-    pub fn deliver_answers_from_index(&mut self, now: Time, count: usize) {
+    pub fn deliver_answers_skipping(&mut self, now: Time, count: usize) {
         for answer in self.answers.drain(count..) {
             self.coordinator.handle_answer(now, self.sender.ranges_mut(), answer);
         }
@@ -211,7 +211,7 @@ impl Dispatcher {
     pub fn renew_commit_permits(&mut self, now: Now, ranges: &mut impl LocalRanges) {
         let is_valid =
             |home, forwarded: &_| ranges.replica(home).is_some_and(|home| home.renew_commit_ticket(now, forwarded));
-        self.coordinator.cancel_unpermitted_requests(now.mono, self.sender.ranges_mut(), is_valid);
+        self.coordinator.cancel_revoked_requests(now.mono, self.sender.ranges_mut(), is_valid);
     }
 
     /// Whether [`Dispatcher::poll`] certainly has no work.
@@ -241,7 +241,7 @@ impl Dispatcher {
             if let Some(subject) = self.pacers.poll_admitted_snapshot() {
                 let earlier = self.buffered_answer_count();
                 self.route_answer_to_coordinator(subject.id.node, Answer::new(subject, Verdict::YES), out);
-                self.deliver_answers_from_index(now.mono, earlier);
+                self.deliver_answers_skipping(now.mono, earlier);
                 continue;
             }
             let spawn = |job| out.push_back(Output::Job(job).into());

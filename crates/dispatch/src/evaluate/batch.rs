@@ -24,9 +24,9 @@ use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::ClusterView;
 use super::metadata::{MetadataReadTracker, must_bump_metadata_version};
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE, forwarded_request_record};
+use super::sources::{EvaluationInputs, MISSING_SOURCE_MESSAGE, forwarded_request_record};
 use super::wakeup_keys::WakeupKeys;
-use crate::evaluation::{BatchRequests, Evaluation, EvaluationStatus, MemberResult, Regroup};
+use crate::evaluation::{BatchRequests, BatchedRequestResult, Evaluation, EvaluationStatus, Regroup};
 
 /// A batch takes no further request once its changes and replies have this size.
 const BATCH_RESULT_BYTES_MAX: usize = 512 << 10;
@@ -61,11 +61,11 @@ struct BatchPass<'a, 'b> {
     reply_bytes: usize,
     messages: Vec<Outgoing>,
     forwarded_requests: Vec<ForwardedRequest>,
-    woken: Vec<(Waiter, MemberResult)>,
+    woken: Vec<(Waiter, BatchedRequestResult)>,
     /// The blocking commands that have found no data so far, each with its position in `results`.
     blocked: Vec<(usize, Member)>,
     /// The results of the requests so far.
-    results: Vec<MemberResult>,
+    results: Vec<BatchedRequestResult>,
     /// The keys that some command of the batch has deleted.
     deleted: Vec<Bytes>,
     /// Maps each changed key to the client that wrote it, if that client is the key's only writer and uses `CLIENT TRACKING ... NOLOOP`.
@@ -107,7 +107,7 @@ impl EvaluationInputs {
             is_batch: true,
             ..self.assumptions().clone()
         };
-        let mut shares = self.partition_by_range(read.keys(), changes).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+        let mut shares = self.partition_by_range(read.keys(), changes).expect(MISSING_SOURCE_MESSAGE);
         self.ensure_nonempty_read_set(
             members.all.iter().flat_map(|member| member.request.batch.commands()),
             &mut shares,
@@ -135,22 +135,17 @@ impl EvaluationInputs {
     ) {
         let (reused, served) = filled.into_reused_and_awaited_keys();
         for key in reused {
-            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].1.reused.push(key);
+            shares[self.owner_position(&key).expect(MISSING_SOURCE_MESSAGE)].1.reused.push(key);
         }
         // Tell the other ranges which keys served blocked clients. Skip `home`: all clients blocked there were already considered.
-        for (at, key) in
-            served.into_iter().map(|key| (self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE), key))
-        {
+        for (at, key) in served.into_iter().map(|key| (self.owner_position(&key).expect(MISSING_SOURCE_MESSAGE), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
                 shares[at].1.home = home.map(|home| home.0);
             }
         }
         for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?))) {
-            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)]
-                .1
-                .writers
-                .push(Writer { origin, key });
+            shares[self.owner_position(&key).expect(MISSING_SOURCE_MESSAGE)].1.writers.push(Writer { origin, key });
         }
     }
 }
@@ -198,7 +193,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         &mut self,
         members: &[Member],
         after_first: impl FnOnce(),
-    ) -> Result<ControlFlow<EvaluationStatus, Vec<MemberResult>>, ViewError> {
+    ) -> Result<ControlFlow<EvaluationStatus, Vec<BatchedRequestResult>>, ViewError> {
         let mut leaving = Vec::new();
         let mut after_first = Some(after_first);
         for (at, member) in members.iter().enumerate() {
@@ -231,10 +226,10 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         })
     }
 
-    fn evaluate_member(&mut self, member: &Member) -> Result<Result<MemberResult, ExclusionReason>, ViewError> {
+    fn evaluate_member(&mut self, member: &Member) -> Result<Result<BatchedRequestResult, ExclusionReason>, ViewError> {
         let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.result_bytes()));
         let (mut result, mut has_changed) =
-            (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
+            (BatchedRequestResult { done: Vec::with_capacity(items.len()), ..BatchedRequestResult::default() }, false);
         let was_due = self.filled.has_unserved_waiters();
         for item in items {
             let item_result = self.evaluate(item)?;
@@ -315,7 +310,12 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     }
 
     /// Merges a command's changes into the batch, and its reply into `result`. True if it has written or published anything.
-    fn merge_item_result(&mut self, member: &Member, item_result: ItemResult, result: &mut MemberResult) -> bool {
+    fn merge_item_result(
+        &mut self,
+        member: &Member,
+        item_result: ItemResult,
+        result: &mut BatchedRequestResult,
+    ) -> bool {
         let (ItemResult { done, mut outcome, script_calls }, at) = (item_result, result.done.len());
         let (request, first_message) = (&member.request, self.messages.len());
         let has_changed = !outcome.changes.is_empty() || !outcome.messages.is_empty();
@@ -393,8 +393,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(item_result.filter(|it| !overtook_waiter && !matches!(it.done, Done::Reply(Reply::Error(_)))))
     }
 
-    fn merge_served_waiter_result(&mut self, member: &Member, item_result: ItemResult) -> MemberResult {
-        let mut result = MemberResult::default();
+    fn merge_served_waiter_result(&mut self, member: &Member, item_result: ItemResult) -> BatchedRequestResult {
+        let mut result = BatchedRequestResult::default();
         self.merge_item_result(member, item_result, &mut result);
         self.add_forwarded_dedup_record(member, &result.done);
         result

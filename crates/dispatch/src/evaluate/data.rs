@@ -22,7 +22,7 @@ use prost::Message as _;
 use super::job::PassOutcome;
 use super::remote::fetched_records::{FetchedRecords, UnfetchedSpan};
 use super::source::{Location, RangeSource};
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE};
+use super::sources::{EvaluationInputs, MISSING_SOURCE_MESSAGE};
 use crate::evaluate::misses::Misses;
 use crate::evaluation::EvaluationStatus;
 
@@ -256,7 +256,7 @@ impl RemoteRanges for ClusterView<'_> {
     /// response only if it makes an identical request, so the request uses time 0 instead of the current time. If the response shows that a
     /// key has expired, the commands restart on a snapshot and use its fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
-        let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)];
+        let source = &self.sources.all[self.sources.owner_position(start).expect(MISSING_SOURCE_MESSAGE)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
         let shard_request = ShardRequest { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..shard_request };
         let stored =

@@ -90,7 +90,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
         let ranges = self
             .sources_of_prefix(&prefix)
-            .filter_map(|source| Some((source.range()?, source.applied_state_for_feed(Some(&prefix)))))
+            .filter_map(|source| Some((source.range()?, source.state_with_feed_version(Some(&prefix)))))
             .collect();
         Some(FeedRead { complete_to: self.resolved_version(&prefix), prefix, cursor, ranges })
     }
@@ -106,7 +106,8 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     /// The resolved version of a prefix: all its changes up to this version are readable, and no further one can appear.
     fn resolved_version(&self, prefix: &Bytes) -> u64 {
-        let each = self.sources_of_prefix(prefix).map(|source| source.applied_state_for_feed(Some(prefix)).complete_to);
+        let each =
+            self.sources_of_prefix(prefix).map(|source| source.state_with_feed_version(Some(prefix)).complete_to);
         if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
     }
 

@@ -16,7 +16,7 @@ use super::data::ClusterView;
 use super::job::PassOutcome;
 use super::metadata::MetadataLockScope;
 use super::remote::fetches::Fetches;
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE};
+use super::sources::{EvaluationInputs, MISSING_SOURCE_MESSAGE};
 use crate::evaluation::{EvaluationRequest, EvaluationStatus, SharedSnapshot};
 
 struct FrozenSnapshot {
@@ -61,7 +61,7 @@ impl FrozenSnapshots {
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
         reads.join(&snapshot.keys);
-        let shares = sources.partition_by_range(&reads, Vec::new()).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+        let shares = sources.partition_by_range(&reads, Vec::new()).expect(MISSING_SOURCE_MESSAGE);
         let extent = if snapshot.keys.meets(&metadata_span().into()) {
             MetadataLockScope::All
         } else {

@@ -108,13 +108,13 @@ impl RangeSource {
     /// Returns how far the range has applied its log. All fields are zero if that is not known.
     #[inline]
     pub(super) fn applied_state(&self) -> State {
-        self.applied_state_for_feed(None)
+        self.state_with_feed_version(None)
     }
 
     /// Returns how far the range has applied its log. Given a `KV.WATCH` prefix in `feed`, also reports the version up to which the changes
     /// under that prefix are complete.
     #[inline]
-    pub(super) fn applied_state_for_feed(&self, feed: Option<&Bytes>) -> State {
+    pub(super) fn state_with_feed_version(&self, feed: Option<&Bytes>) -> State {
         match &self.location {
             Location::Local(ownership, applied) => local_replica_state(ownership, *applied, feed),
             Location::Fetched(excerpt) => excerpt.applied_state(),

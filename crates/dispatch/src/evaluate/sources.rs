@@ -39,7 +39,7 @@ use crate::evaluation::{
     BatchRequests, Evaluation, EvaluationRequest, EvaluationStatus, Regroup, is_restore_point_request,
 };
 
-pub(super) const SOURCES_COVER_ALL_KEYS_MESSAGE: &str = "the sources have all keys and the library";
+pub(super) const MISSING_SOURCE_MESSAGE: &str = "the sources have all keys and the library";
 
 /// What a transaction's commands run on: the data of each range, the settings, and assumptions, such as the current time, that the leaders
 /// check later.
@@ -260,12 +260,12 @@ impl EvaluationInputs {
         data.read_spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
         let removed = removed_script_and_index_keys(&changes, all_data)?;
-        let mut shares = self.partition_by_range(&reads, changes).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+        let mut shares = self.partition_by_range(&reads, changes).expect(MISSING_SOURCE_MESSAGE);
         if let Some((home, member)) = forwarded {
             let Some(home) = self.source_position_for_range(*home) else { return Ok(EvaluationStatus::Unavailable) };
             shares[home].1.forwarded_requests.extend(forwarded_request_record(member, &evaluation.done));
         }
-        self.add_watched_keys(&first.work, &mut shares).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+        self.add_watched_keys(&first.work, &mut shares).expect(MISSING_SOURCE_MESSAGE);
         self.ensure_nonempty_read_set(first.work.commands().iter(), &mut shares);
         evaluation.staged = assumptions
             .is_staged
@@ -302,7 +302,7 @@ impl EvaluationInputs {
         extent: MetadataLockScope,
         data: &ClusterView<'a>,
     ) -> EvaluationStatus {
-        let code = used_script_and_index_keys(&shares.last().expect(SOURCES_COVER_ALL_KEYS_MESSAGE).0.reads);
+        let code = used_script_and_index_keys(&shares.last().expect(MISSING_SOURCE_MESSAGE).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
                 // If no other range takes part, the metadata range checks that the metadata is unchanged.
@@ -414,7 +414,7 @@ impl EvaluationInputs {
             && let Some(key) =
                 commands.filter(|it| it.spec.group == Group::Scripting).flat_map(Command::data_keys).next()
         {
-            of_users[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].0.reads.add_record(&key);
+            of_users[self.owner_position(&key).expect(MISSING_SOURCE_MESSAGE)].0.reads.add_record(&key);
         }
     }
 

@@ -6,7 +6,7 @@ use dstore_range::eval::{NewValueRecords, SpillingMemoryBudget};
 use dstore_transaction::Locks;
 use dstore_transaction::messages::Part;
 
-use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS_MESSAGE};
+use super::sources::{EvaluationInputs, MISSING_SOURCE_MESSAGE};
 use crate::evaluation::StagedRecords;
 
 impl EvaluationInputs {
@@ -21,11 +21,11 @@ impl EvaluationInputs {
         let mut owned = vec![NewValueRecords::default(); shares.len()];
         // The keys of values spilled to disk are already in the lock sets.
         for name in records.spilled {
-            owned[self.owner_position(&name).expect(SOURCES_COVER_ALL_KEYS_MESSAGE)].spilled.push(name);
+            owned[self.owner_position(&name).expect(MISSING_SOURCE_MESSAGE)].spilled.push(name);
         }
         for change in records.changes {
             let Change::Sub { key, .. } = &change else { unreachable!("only sub-records have generations") };
-            let at = self.owner_position(key).expect(SOURCES_COVER_ALL_KEYS_MESSAGE);
+            let at = self.owner_position(key).expect(MISSING_SOURCE_MESSAGE);
             shares[at].0.writes.add(key);
             owned[at].changes.push(change);
         }

@@ -12,7 +12,7 @@ use dstore_transaction::messages::{Pause, Subject};
 
 /// After search snapshots have blocked writers, the next snapshots wait this many times as long as the writers did. Writers are thus
 /// blocked at most a quarter of the time.
-const COOLDOWN_TO_WRITE_STALL_RATIO: u32 = 3;
+const COOLDOWN_FACTOR: u32 = 3;
 
 /// The maximum number of active rate limiters, and of snapshot requests that wait at each limiter. A request beyond either limit is
 /// admitted without waiting.
@@ -50,8 +50,7 @@ impl SnapshotRateLimiters {
             Some(pacer) if has_ended => {
                 pacer.waiting.retain(|other| *other != subject);
                 if pacer.pausing.extract_if(.., |other| *other == subject).count() > 0 && pacer.pausing.is_empty() {
-                    pacer.opens_at =
-                        now + self.patience.min(now.since(pacer.opened_at) * COOLDOWN_TO_WRITE_STALL_RATIO);
+                    pacer.opens_at = now + self.patience.min(now.since(pacer.opened_at) * COOLDOWN_FACTOR);
                 }
             }
             Some(pacer) if pacer.waiting.len() < WAITING_SNAPSHOTS_MAX => pacer.waiting.push(subject),

@@ -578,7 +578,7 @@ impl Sender {
 
     /// A session's unsent command, if there is exactly one and it would execute on this node.
     #[inline]
-    pub fn sole_unsent_local_work(&self, id: SessionId) -> Option<&Work> {
+    pub fn single_unsent_local_command(&self, id: SessionId) -> Option<&Work> {
         let (item, _) = Some(self.queues.own.get(id)?.unsent()).filter(|unsent| unsent.len() == 1)?.front()?;
         let is_here = match self.router.target_of(&item.work) {
             Target::Range(range) => self.ranges().route(range).is_served_here,

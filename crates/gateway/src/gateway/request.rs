@@ -337,7 +337,7 @@ impl Gateway {
     /// The commands for ranges led by this node that will be alone in their batches, if there are several such batches.
     pub fn single_commands(&self) -> impl Iterator<Item = &Command> {
         let ready = if self.sessions.ready().len() > 1 { self.sessions.ready().iter() } else { Default::default() };
-        ready.filter_map(|id| self.dispatcher.sender.sole_unsent_local_work(*id)).flat_map(Work::commands)
+        ready.filter_map(|id| self.dispatcher.sender.single_unsent_local_command(*id)).flat_map(Work::commands)
     }
 
     /// Shows a session's command to the monitors.

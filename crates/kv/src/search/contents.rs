@@ -159,7 +159,7 @@ impl Opening<'_, '_> {
         for mut segment in reader.open(section, manifest.segments, end)? {
             segment.mark_keys_deleted(keys.iter().map(Vec::as_slice), reader)?;
             if let Some(restriction) = &self.restriction {
-                segment.hide_acl_denied_rows(restriction, |key| rights.may_read(key), reader)?;
+                segment.hide_forbidden_rows(restriction, |key| rights.may_read(key), reader)?;
             }
             let keep = |key: &[u8]| reader.hold(KEY_BYTES + key.len()).map(|()| uncertain.push(key.to_vec()));
             let next = segment.hide_oversized_and_expired_rows(reader.evaluation.time_ms(), keep, reader)?;

@@ -159,7 +159,7 @@ impl<'a, 'e> Reader<'a, 'e> {
         let open = |stored: StoredSegment| {
             self.rows.update(|rows| rows + u64::from(stored.rows));
             let mut segment = Segment::open(stored, place, self)?;
-            end.iter().try_for_each(|end| segment.mark_keys_deleted_at_or_after(end, self)).map(|()| segment)
+            end.iter().try_for_each(|end| segment.mark_deleted_from_key(end, self)).map(|()| segment)
         };
         stored.into_iter().map(open).collect()
     }

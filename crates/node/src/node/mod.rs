@@ -361,7 +361,7 @@ impl<E: Engine> Node<E> {
                 FromDispatcher::Asked(range) => {
                     let count = self.gateway.dispatcher.buffered_answer_count();
                     self.drain_range(now, range);
-                    self.gateway.dispatcher.deliver_answers_from_index(now.mono, count);
+                    self.gateway.dispatcher.deliver_answers_skipping(now.mono, count);
                 }
                 FromDispatcher::Point(origin) => self.backups.freeze(origin.lane.client(), &self.ranges),
                 FromDispatcher::PointOf(origin, range) => {

@@ -25,7 +25,7 @@ use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
     LeaseReader, Leases, METADATA_RANGE, NodeError, NodeResources, Output, Range, RangeCommand, RangeOpenArgs,
-    SYSTEM_RANGE, UncommittedCounts, WriteBacklog,
+    SYSTEM_RANGE, UncommittedWriteCounts, WriteBacklog,
 };
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
@@ -446,11 +446,11 @@ impl<E: Engine> Ranges<E> {
         self.writing.extend(&self.touched);
         self.writing.sort_unstable();
         self.writing.dedup();
-        let mut sum = UncommittedCounts::default();
+        let mut sum = UncommittedWriteCounts::default();
         self.writing.retain(|id| {
             let load = self.all.get(*id).map(|resident| resident.range.uncommitted_counts()).unwrap_or_default();
             sum += load;
-            load != UncommittedCounts::default()
+            load != UncommittedWriteCounts::default()
         });
         if sum.open_entries > 0 && self.key_space().has_split() {
             // The least, so that a range with a slow follower delays no other.

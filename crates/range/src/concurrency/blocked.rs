@@ -156,7 +156,7 @@ impl BlockedClients {
 
     /// Schedules the XREADGROUP CLAIM clients for re-evaluation when their timer is due, by marking their keys as ready. The round is
     /// skipped if any ready key is still unprocessed. Otherwise the clients at the end of a long queue could starve.
-    pub(crate) fn signal_due_stream_claims(&mut self, now: Time) {
+    pub(crate) fn wake_claiming_readers(&mut self, now: Time) {
         if self.next_stream_claim_at().is_none_or(|next| now < next) {
             return;
         }

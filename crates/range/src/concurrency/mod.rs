@@ -254,7 +254,7 @@ impl ConcurrencyManager {
 
     /// Whether a request for `locks` would have to wait for another unreplicated lock, granted or queued. The holder of such a lock may
     /// itself be waiting for locks in other ranges, whereas a prepared transaction is not.
-    pub(crate) fn is_behind_unreplicated_lock(&self, locks: &Locks) -> bool {
+    pub(crate) fn blocked_by_unreplicated_lock(&self, locks: &Locks) -> bool {
         let mut held = self.locks.owners().filter(|(owner, _)| !matches!(owner, LockOwner::Prepared(_)));
         self.unreplicated.conflicts_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
     }
@@ -323,7 +323,7 @@ impl ConcurrencyManager {
         };
         self.locks.lock(LockOwner::Unreplicated(id.into()), locks);
         self.unreplicated.set_state(id.into(), LockState::Granted(changed_at));
-        self.unreplicated.set_required_timestamp(id, needs);
+        self.unreplicated.require_applied_up_to(id, needs);
         needs
     }
 

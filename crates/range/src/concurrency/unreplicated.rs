@@ -26,7 +26,7 @@ const LOCKS_MAX: usize = 1 << 20;
 
 /// How many times a queued lock request may step aside for others while it waits for a long-running lock owner. The limit keeps it from
 /// starving.
-const LOCK_WAITER_YIELDS_MAX: u32 = 4;
+const TIMES_PARKED_MAX: u32 = 4;
 
 /// The state of an unreplicated lock.
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl UnreplicatedLocks {
     }
 
     /// Records that the commands of transaction `id` may run only after the log is applied up to `stamp`.
-    pub(super) fn set_required_timestamp(&mut self, id: Id, stamp: Stamp) {
+    pub(super) fn require_applied_up_to(&mut self, id: Id, stamp: Stamp) {
         self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
     }
 
@@ -171,7 +171,7 @@ impl UnreplicatedLocks {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),
             parked_behind: None,
-            parkings: ..LOCK_WAITER_YIELDS_MAX,
+            parkings: ..TIMES_PARKED_MAX,
             ..
         }) = self.all.get(&id.into())
             && let owner @ Some(_) = self.long_running_blocker(locks, table)

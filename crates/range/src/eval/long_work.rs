@@ -61,7 +61,7 @@ impl BackgroundEvaluation {
 
     /// Gives a command that has no read limit the same limit as a write command. Otherwise a read-only command could hold up the background
     /// writes queued behind it for too long.
-    pub(crate) fn with_write_command_read_limit(self) -> BackgroundEvaluation {
+    pub(crate) fn with_default_read_limit(self) -> BackgroundEvaluation {
         BackgroundEvaluation {
             read_bytes_max: if self.read_bytes_max == u64::MAX {
                 WRITE_COMMAND_READ_BYTES_MAX

@@ -127,11 +127,11 @@ pub(crate) struct OrphanCleanup {
 }
 
 impl OrphanCleanup {
-    pub(crate) fn to_scheduling_write_op(self, prefix: &[u8]) -> WriteOp {
+    pub(crate) fn schedule_op(self, prefix: &[u8]) -> WriteOp {
         WriteOp::Put { key: local::expiry_key(self.range, self.due_ms, prefix), value: Bytes::new() }
     }
 
-    pub(crate) fn to_cancelling_write_op(self, prefix: &[u8]) -> WriteOp {
+    pub(crate) fn cancel_op(self, prefix: &[u8]) -> WriteOp {
         WriteOp::Delete { key: local::expiry_key(self.range, self.due_ms, prefix) }
     }
 }
@@ -187,15 +187,13 @@ impl StagedValues {
         }
         let next = OrphanCleanup { range, due_ms: now_ms.saturating_add(timeout_ms.max(1)) };
         let before = self.cleanup.replace(next);
-        let withdrawn = self.generations.iter().filter_map(|prefix| Some(before?.to_cancelling_write_op(prefix)));
-        withdrawn.chain(self.generations.iter().map(|prefix| next.to_scheduling_write_op(prefix))).collect()
+        let withdrawn = self.generations.iter().filter_map(|prefix| Some(before?.cancel_op(prefix)));
+        withdrawn.chain(self.generations.iter().map(|prefix| next.schedule_op(prefix))).collect()
     }
 
     /// Returns the operations that cancel the scheduled deletion of the completed values. They belong in the write's last log entry, which
     /// makes those values visible.
     pub(crate) fn ops_to_cancel_cleanup(&self) -> impl Iterator<Item = WriteOp> {
-        self.generations
-            .intersection(&self.referenced)
-            .filter_map(|prefix| Some(self.cleanup?.to_cancelling_write_op(prefix)))
+        self.generations.intersection(&self.referenced).filter_map(|prefix| Some(self.cleanup?.cancel_op(prefix)))
     }
 }

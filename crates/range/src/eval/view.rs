@@ -36,7 +36,7 @@ impl IoMode {
     /// After this many prefetches have failed to cache a command's data, the command reads from disk on the event loop.
     const PREFETCHES_MAX: u8 = 3;
 
-    pub(crate) fn for_prefetch_count(count: u8) -> IoMode {
+    pub(crate) fn after_prefetch_attempts(count: u8) -> IoMode {
         if count < Self::PREFETCHES_MAX { IoMode::NonBlocking } else { IoMode::Blocking }
     }
 }

@@ -146,7 +146,7 @@ impl Executor {
 
     /// Adds a random sample of cross-range transactions to the load statistics. A transaction can be sampled when it validates its reads or
     /// prepares its writes in this range.
-    pub(crate) fn sample_transaction_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
+    pub(crate) fn sample_transaction_load(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
             && self.hot_keys.should_sample()
         {

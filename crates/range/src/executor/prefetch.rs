@@ -65,7 +65,7 @@ impl PrefetchState {
 
     /// The I/O mode for the next attempt: non-blocking at first, and blocking once several prefetches have not helped.
     pub(crate) fn next_io_mode(&self) -> IoMode {
-        IoMode::for_prefetch_count(self.count)
+        IoMode::after_prefetch_attempts(self.count)
     }
 
     /// Resets the count of prefetches. Call it once the task has read the data that it needs.

@@ -48,7 +48,7 @@ impl DeferredCommitAcks {
 
 /// Returns the keys on which serving one blocked client wakes further clients in this range. For example, a woken BLMOVE may push to a list
 /// that a BLPOP waits for.
-pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+pub(super) fn keys_with_further_waiters(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     // If this range forwarded requests to the transaction, then the transaction has already served the clients blocked here.
     if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked_clients().is_empty() {
         return Vec::new();

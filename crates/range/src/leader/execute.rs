@@ -219,7 +219,7 @@ impl Leader {
                         if !has_changed && has_flushed_database(&item.work, &done) {
                             context.scheduler.notify_gateway(Told::FlushedNothing);
                         }
-                        self.proposals.link_pubsub_to_command(task, at);
+                        self.proposals.order_pubsub_after_reply(task, at);
                         run.needs_dedup_record |= has_changed;
                         run.done.push(done);
                         if self.concurrency.blocked_clients().has_ready_keys() {

@@ -78,7 +78,7 @@ impl ForwardedRequests {
 
     /// Drops old tickets (permissions to commit a forwarded request), because the client's node no longer waits for those requests. Most
     /// such tickets were never used, since the request wrote nothing or was rerouted.
-    pub(super) fn expire_tickets(&mut self, now: Time, timeout: Duration) {
+    pub(super) fn expire_commit_tickets(&mut self, now: Time, timeout: Duration) {
         let timeout = timeout.max(COMMIT_TICKET_TTL);
         if !self.tickets.is_empty() && now >= self.expires_at {
             self.expires_at = now + timeout;
@@ -99,7 +99,7 @@ impl ForwardedRequests {
         if let Some(tickets) = self.invalid_tickets(part).filter(|_| !planted!(replica, IgnoreTickets)) {
             return Some(Response::Now(RefusalReason::Dismissed(tickets).into()));
         }
-        let awaited = keys_owed_to_blocked_clients(id.node, part, concurrency);
+        let awaited = keys_with_skipped_waiters(id.node, part, concurrency);
         (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
             .then(|| refusal_response(Some(RefusalReason::Observed(())), awaited))
     }
@@ -292,7 +292,7 @@ pub(super) fn owns_declared_script_keys(batch: &Batch, proposals: &Proposals) ->
 
 /// Returns the keys on which a cross-range transaction would jump the queue of blocked clients. `part` holds the transaction's reads and
 /// changes in this range, and `node` is its coordinator.
-fn keys_owed_to_blocked_clients(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+fn keys_with_skipped_waiters(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node =
         |token| concurrency.blocked_clients().remote_wait(token).is_some_and(|(subject, ..)| subject.id.node == node);
     let is_forwarded_by_it = |token| {

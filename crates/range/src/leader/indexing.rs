@@ -244,7 +244,7 @@ impl Leader {
     }
 
     /// Whether a transaction's Prepare writes a key whose search index lags too far behind the writes.
-    pub(crate) fn prepare_writes_lagging_index(&self, step: &Step) -> bool {
+    pub(crate) fn writes_to_lagging_index(&self, step: &Step) -> bool {
         let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
         !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
     }

@@ -14,7 +14,7 @@ use dstore_wire::Now;
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
-use super::steps::{CONFLICT_RESPONSE, Response, answer_output, refusal_response};
+use super::steps::{CONFLICT_RESPONSE, Response, answer_to_coordinator, refusal_response};
 use super::{Leader, validation};
 use crate::blocking::{StillBlockedReason, WakeCondition};
 use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, WakeOutcome};
@@ -58,7 +58,7 @@ impl Leader {
             self.forwarded_requests.set_joinable_batch(subject.id);
         }
         let tells_wait =
-            blocker.is_some() || (request.is_parallel && self.concurrency.is_behind_unreplicated_lock(&locks));
+            blocker.is_some() || (request.is_parallel && self.concurrency.blocked_by_unreplicated_lock(&locks));
         let writes_wait = || {
             context
                 .scheduler
@@ -97,7 +97,7 @@ impl Leader {
                 &mut self.concurrency,
                 context.replica,
             ));
-            context.scheduler.push_output(answer_output(subject.id.node, subject, granted));
+            context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, granted));
         }
     }
 }
@@ -193,7 +193,7 @@ pub(super) fn wake_client_at_coordinator(
     let (subject, kind, keys) = concurrency.blocked_clients().remote_wait(token).expect("it waits at a coordinator");
     if kind == WakeCondition::Feed {
         concurrency.unlock(subject.id);
-        context.scheduler.push_output(answer_output(subject.id.node, subject, Verdict::CONFLICT));
+        context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, Verdict::CONFLICT));
         return Ok(WakeOutcome::Done);
     }
     let (mut offered, mut are_absent) = (KeySet::default(), true);
@@ -217,6 +217,6 @@ pub(super) fn wake_client_at_coordinator(
         return Ok(WakeOutcome::Locked);
     }
     let granted = Verdict::Granted(grant_lock(context.now, subject, locks, proposals, concurrency, context.replica));
-    context.scheduler.push_output(answer_output(subject.id.node, subject, granted));
+    context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, granted));
     Ok(WakeOutcome::Done)
 }

@@ -244,7 +244,7 @@ impl BackgroundWrites {
         #[cfg(feature = "planted")]
         super::planted::report_script_killed(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
         let Some(Outcome { versions_used, .. }) = written.outcome else {
-            return Ok(refusal_step(limit_exceeded_message(&write.batch.items[0].work)));
+            return Ok(refuse_with_error(limit_exceeded_message(&write.batch.items[0].work)));
         };
         // Propose the open entry first, so that this write gets an empty log entry with a later timestamp.
         proposals.propose_open_entry(context.replica);
@@ -302,7 +302,7 @@ impl BackgroundWrites {
         if StillBlockedReason::from_result(&task.batch().items[0].work, &done, false).is_some() {
             waking::block_client(task, timeout_reply(&done), proposals, concurrency, context);
         } else {
-            proposals.link_pubsub_to_command(&task, 0);
+            proposals.order_pubsub_after_reply(&task, 0);
             proposals.answer_first_batch_item(task, (done, has_changed), context);
         }
         Ok(())
@@ -318,7 +318,7 @@ impl BackgroundWrite {
         #[cfg(feature = "planted")]
         let batch = super::planted::suppress_script_kill(replica.planted, batch);
         let (long, pool) = (
-            BackgroundEvaluation::new(work, self.claim.clone(), &handle).with_write_command_read_limit(),
+            BackgroundEvaluation::new(work, self.claim.clone(), &handle).with_default_read_limit(),
             executor.node_resources().clone(),
         );
         let (range, settings, now_ms) =
@@ -422,7 +422,7 @@ impl BackgroundWrite {
             // The write changes different keys each time, and keeps hitting read locks of transactions. Let a coordinator rerun it as a
             // transaction.
             BACKGROUND_WRITE_ATTEMPTS_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
-            BACKGROUND_WRITE_ATTEMPTS_MAX.. => return refusal_step(READ_KEYS_EXPIRE_TOO_FAST),
+            BACKGROUND_WRITE_ATTEMPTS_MAX.. => return refuse_with_error(READ_KEYS_EXPIRE_TOO_FAST),
             LOCK_ALL_KEYS_AFTER_ATTEMPTS.. => KeySet::everything(),
             _ => locks.reads,
         };
@@ -442,6 +442,6 @@ fn outcome_memory_bytes(outcome: &Outcome) -> usize {
     outcome.reply.bytes_len() + outcome.changes.iter().map(Change::bytes_len).chain(messages).sum::<usize>()
 }
 
-fn refusal_step(why: &str) -> Step {
+fn refuse_with_error(why: &str) -> Step {
     Step::Refuse(Done::Reply(rejection_reply(why)))
 }

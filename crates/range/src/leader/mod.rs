@@ -229,7 +229,7 @@ impl Leader {
 
     /// Checks that a client's suspended commands may still run. This leader must still be serving, and the client's node must not have
     /// restarted or reconnected meanwhile.
-    pub(crate) fn readmit_parked_task(
+    pub(crate) fn check_task_may_resume(
         &self,
         waiter: &ParkedTask,
         replica: &Replica<impl Engine>,
@@ -337,7 +337,8 @@ impl Leader {
             context.executor.settings().limits.election_timeout,
             in_doubt,
         );
-        self.forwarded_requests.expire_tickets(context.now.mono, context.executor.settings().limits.request_timeout);
+        self.forwarded_requests
+            .expire_commit_tickets(context.now.mono, context.executor.settings().limits.request_timeout);
         self.detect_apply_stall(context.now.mono, context.replica, context.executor);
         metadata::catch_up_metadata(&mut self.proposals, context)?;
         self.eviction.set_suspended(suspends_sweeps);
@@ -359,7 +360,7 @@ impl Leader {
                 self.sweeper.schedule_soon(context.now.mono);
             }
         }
-        self.concurrency.blocked_clients_mut().signal_due_stream_claims(context.now.mono);
+        self.concurrency.blocked_clients_mut().wake_claiming_readers(context.now.mono);
         let until = if planted!(context.replica, EndWaitsEarly) { Time::FAR_FUTURE } else { context.now.mono };
         while let Some(token) = self.concurrency.blocked_clients().next_timed_out(until) {
             self.unblock_client(token, None, context);
@@ -410,7 +411,7 @@ impl Leader {
         match step {
             Step::Wait => {}
             Step::Validate(written) => {
-                let next = match self.readmit_parked_task(
+                let next = match self.check_task_may_resume(
                     &context.scheduler.parked_tasks(WaitReason::LongWrite)[&token],
                     context.replica,
                 ) {

@@ -25,7 +25,7 @@ use prost::Message as _;
 
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::proposals::Proposals;
-use super::steps::{Response, answer_output};
+use super::steps::{Response, answer_to_coordinator};
 use super::{forwarded_requests, portions};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
@@ -35,7 +35,7 @@ use crate::eval::view::IoMode;
 use crate::format::transaction_record;
 use crate::output::Output;
 use crate::replica::Replica;
-use crate::replica::commits::UncommittedCounts;
+use crate::replica::commits::UncommittedWriteCounts;
 use crate::scheduler::{Scheduler, Task};
 
 /// The maximum number of coordinators in `vote_floors`. No term sees this many, so a peer that names more is faulty.
@@ -94,7 +94,7 @@ impl ParticipantState {
 
     /// Takes over from `before` the highest transaction id that this leader has voted on for each coordinator. These ids must last for the
     /// whole term, even when a split or merge rebuilds the leader's state.
-    pub(super) fn inherit_highest_voted_txn_ids(&mut self, before: ParticipantState) {
+    pub(super) fn inherit_latest_votes(&mut self, before: ParticipantState) {
         self.vote_floors = before.vote_floors;
     }
 
@@ -187,7 +187,7 @@ impl ParticipantState {
 
     /// Records that this leader has voted on transaction `id`. Returns true if it had not yet voted on this transaction, or on a later one
     /// from the same coordinator.
-    pub(super) fn raise_highest_voted_txn_id(&mut self, id: Id) -> bool {
+    pub(super) fn record_vote_if_newer(&mut self, id: Id) -> bool {
         let is_first = self.is_newer_than_voted_txns(id);
         if is_first {
             self.vote_floors.insert(id.node, id);
@@ -219,7 +219,7 @@ impl ParticipantState {
 
     /// Tells group commit how many transaction responses clients are waiting for, by adding them to `load`. `sealed` is the timestamp of
     /// the last proposed log entry. Returns true if the entry being built holds a transaction commit or cleanup that no client waits for.
-    pub(super) fn count_pending_answers(&self, sealed: Stamp, load: &mut UncommittedCounts) -> bool {
+    pub(super) fn count_pending_answers(&self, sealed: Stamp, load: &mut UncommittedWriteCounts) -> bool {
         let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
         load.open_writers += self.answers.len() - sealed_answers;
@@ -277,7 +277,7 @@ impl ParticipantState {
     ) {
         match response {
             Response::Nothing => {}
-            Response::Now(verdict) => context.scheduler.push_output(answer_output(from, subject, verdict)),
+            Response::Now(verdict) => context.scheduler.push_output(answer_to_coordinator(from, subject, verdict)),
             Response::AfterCommit(verdict) => {
                 self.answer_after_commit(context.now, (from, subject), verdict, true, proposals, context.replica)
             }
@@ -306,7 +306,7 @@ impl ParticipantState {
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     pub(super) fn handle_recovery_probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
         if !planted!(replica, PrepareBehindFence) {
-            self.raise_highest_voted_txn_id(id);
+            self.record_vote_if_newer(id);
         }
         Response::AfterCommit(if self.has_record(id) { Verdict::YES } else { Verdict::CONFLICT })
     }
@@ -382,7 +382,7 @@ impl ParticipantState {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
-        self.raise_highest_voted_txn_id(id);
+        self.record_vote_if_newer(id);
         let Some(record) = self.take_record(id, false) else {
             return Ok(Response::Receipt(Verdict::Finished(())));
         };

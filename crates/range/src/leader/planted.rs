@@ -41,14 +41,14 @@ const SORTED_SET_HEAD_BYTES: usize = 14;
 fn drop_deferred_counts(op: &mut WriteOp) {
     if let WriteOp::Put { key, value } = op
         && let Some(head) =
-            decode_key_head(key, value).filter(|head| head.kind == Kind::SortedSet && head.generation.is_some())
+            decode_main_record(key, value).filter(|head| head.kind == Kind::SortedSet && head.generation.is_some())
     {
         value.truncate(head.encoded_len() + SORTED_SET_HEAD_BYTES);
     }
 }
 
 /// Decodes a record as a user key's head (its main record). None for any other record.
-fn decode_key_head(key: &[u8], value: &[u8]) -> Option<Head> {
+fn decode_main_record(key: &[u8], value: &[u8]) -> Option<Head> {
     let is_head = key::is_users(key) && key::decode(key).is_ok_and(|decoded| decoded.sub.is_empty());
     is_head.then(|| Head::decode(value).ok())?
 }
@@ -65,7 +65,7 @@ fn collection_table_of(key: &[u8]) -> Option<u8> {
 /// An injected bug: a write that schedules the live chunks of a string, or members of a collection, for garbage collection.
 fn schedule_gc_of_live_records(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
     let WriteOp::Put { key, value } = op else { return None };
-    let head = decode_key_head(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
+    let head = decode_main_record(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
     let living = head.sub_records().filter(|_| head.generation != Some(head.version))?;
     let key = local::expiry_key(range, stamp.ms() + 1, &living.prefix(key));
     Some(WriteOp::Put { key, value: Bytes::new() })

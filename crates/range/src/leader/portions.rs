@@ -51,18 +51,18 @@ fn staged_value_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanClea
 
 /// Returns the operations that cancel the garbage collection of the large values in `changes`. A transaction logs such values in advance,
 /// and marks them as garbage in case it never commits. The caller must log these operations together with `changes`.
-pub(super) fn cancel_staged_value_gc_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
+pub(super) fn keep_staged_values_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
         .iter()
         .filter_map(|wire| referenced_new_value_prefix(&wire.to_change()?, Stamp::from_u64(part.assumptions.stamp)));
-    names.map(|name| staged_value_cleanup(range, &part.assumptions).to_cancelling_write_op(&name)).collect()
+    names.map(|name| staged_value_cleanup(range, &part.assumptions).cancel_op(&name)).collect()
 }
 
 /// Returns the combined out-of-space state of this range and a transaction, if it refuses more writes than the transaction assumed when it
 /// ran. Full databases are ignored if the transaction has already logged large values (`has_staged`), because those values may be what
 /// filled them.
-pub(super) fn stricter_quota_state(
+pub(super) fn quota_state_if_stricter(
     assumptions: &Assumptions,
     has_staged: bool,
     executor: &Executor,
@@ -108,7 +108,7 @@ pub(super) fn commit_bytes_upper_bound(
         return Ok(None);
     };
     let (view, mut effects) =
-        (proposals.view(IoMode::Blocking, replica), cancel_staged_value_gc_ops(replica.id(), part, &part.changes));
+        (proposals.view(IoMode::Blocking, replica), keep_staged_values_ops(replica.id(), part, &part.changes));
     // Leave room in the log entry for the range's size and all its key counts, since they may change before the commit.
     let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
@@ -141,13 +141,11 @@ pub(super) fn stage_chunk(
     else {
         return Ok(CONFLICT_RESPONSE);
     };
-    if let Some(quota_state) = stricter_quota_state(assumptions, portion.has_begun, context.executor) {
+    if let Some(quota_state) = quota_state_if_stricter(assumptions, portion.has_begun, context.executor) {
         return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
     }
-    let filed: Vec<_> = names
-        .iter()
-        .map(|name| staged_value_cleanup(context.replica.id(), assumptions).to_scheduling_write_op(name))
-        .collect();
+    let filed: Vec<_> =
+        names.iter().map(|name| staged_value_cleanup(context.replica.id(), assumptions).schedule_op(name)).collect();
     let bytes = changes.iter().map(encoded_change_bytes).chain(filed.iter().map(entry::encoded_len)).sum::<usize>();
     if bytes > context.executor.settings().limits.entry_bytes_max {
         return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
@@ -225,7 +223,7 @@ pub(super) fn log_committed_changes(
             (Some(_), false) if portion.len() == 1 => return Ok(false),
             (Some(_), false) => count_max = portion.len() / 2,
             (Some(_), true) => {
-                for op in cancel_staged_value_gc_ops(replica.id(), part, portion) {
+                for op in keep_staged_values_ops(replica.id(), part, portion) {
                     if proposals.open_entry_bytes() + entry::encoded_len(&op) > bytes_max {
                         proposals.propose_open_entry(replica);
                     }

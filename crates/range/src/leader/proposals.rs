@@ -30,7 +30,7 @@ use crate::format::entry::Entry;
 use crate::format::feeds::LocalFeeds;
 use crate::format::{entry, request_record};
 use crate::replica::Replica;
-use crate::replica::commits::UncommittedCounts;
+use crate::replica::commits::UncommittedWriteCounts;
 use crate::replica::tracking::ChangeAuthor;
 use crate::replica::validator::TIMESTAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
@@ -121,10 +121,10 @@ impl Proposals {
     }
 
     /// Counts the log entries, bytes and requests that wait for a Raft commit, so that group commit can decide when to propose.
-    pub(crate) fn uncommitted_counts(&self, replica: &Replica<impl Engine>) -> UncommittedCounts {
+    pub(crate) fn uncommitted_counts(&self, replica: &Replica<impl Engine>) -> UncommittedWriteCounts {
         let (open_writers, sealed_writers) = self.results.open_and_proposed_counts();
         let sealed_entries = (replica.raft().last_index().0 - replica.raft().commit().0) as usize;
-        UncommittedCounts {
+        UncommittedWriteCounts {
             open_entries: self.has_entry_to_propose().into(),
             unawaited_entries: 0,
             open_bytes: self.open_entry_bytes(),
@@ -182,7 +182,7 @@ impl Proposals {
     }
 
     /// Returns a timestamp that is below the version of every future write, and that is logged already or about to be.
-    pub(super) fn timestamp_below_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
+    pub(super) fn timestamp_before_future_writes(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.must_be_logged());
         open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
     }
@@ -335,7 +335,7 @@ impl Proposals {
     /// Links the newest Pub/Sub messages to command `at` of `task`, so that its client receives them after the command's reply. Call this
     /// only once the command has a result, or a blocked command would hold the messages back.
     #[inline]
-    pub(super) fn link_pubsub_to_command(&mut self, task: &Task, at: usize) {
+    pub(super) fn order_pubsub_after_reply(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
             let first = open.messages.len() - std::mem::take(&mut open.untagged);
             task.request.sign(at, &mut open.messages[first..]);
@@ -548,7 +548,7 @@ impl Proposals {
     /// Updates the leader's log position for entries that Raft has appended by itself. No command reads what those entries write, so they
     /// are left out of the in-memory overlay of unapplied writes.
     fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
-        while let Some(index) = replica.adopt_next_config_entry() {
+        while let Some(index) = replica.queue_next_membership_change() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
                 // Raft's own entry took this index, so the entry being filled moves to the next one.
                 mark!(OwnEntryBeforeOpen);

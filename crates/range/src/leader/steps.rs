@@ -21,13 +21,13 @@ use dstore_wire::planted;
 use prost::Message as _;
 
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
-use super::portions::stricter_quota_state;
+use super::portions::quota_state_if_stricter;
 
 use super::{Leader, deferred_finishes, feeds, locking, portions, reads, validation, versions};
 use crate::context::Context;
 use crate::output::Output;
 use crate::replica::Replica;
-use crate::replica::commits::UncommittedCounts;
+use crate::replica::commits::UncommittedWriteCounts;
 use crate::replica::tracking::ChangeAuthor;
 use crate::scheduler::{Scheduler, WaitReason};
 
@@ -50,10 +50,10 @@ pub(super) const CONFLICT_RESPONSE: Response = Response::Now(Verdict::CONFLICT);
 
 /// The answer to a transaction message for a range that this node does not lead.
 pub(crate) fn not_leader_answer(to: NodeId, subject: Subject) -> Output {
-    answer_output(to, subject, Verdict::NotLeader(()))
+    answer_to_coordinator(to, subject, Verdict::NotLeader(()))
 }
 
-pub(super) fn answer_output(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
+pub(super) fn answer_to_coordinator(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
     Output::Answer(to, Box::new(Answer::new(subject, verdict)))
 }
 
@@ -149,7 +149,7 @@ impl Leader {
     ) -> Result<Response, ViewError> {
         let mut chained = Vec::new();
         if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
-            chained = deferred_finishes::chained_wakeup_keys(part, &self.concurrency);
+            chained = deferred_finishes::keys_with_further_waiters(part, &self.concurrency);
             // The expiry times that the transaction sets may have passed since its commands ran.
             self.sweeper.rewind_expiry_cursor(Stamp::from_u64(part.assumptions.stamp).ms());
         }
@@ -180,22 +180,22 @@ impl Leader {
     ) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
-            Action::Probe(()) if is_stalled => return Some(answer_output(from, subject, Verdict::Waiting(()))),
+            Action::Probe(()) if is_stalled => return Some(answer_to_coordinator(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
-                self.participant.raise_highest_voted_txn_id(id)
+                self.participant.record_vote_if_newer(id)
             }
             // Under mere overload, accept a Prepare that holds an in-memory lock: it was admitted when it took the lock. Remember a
             // refusal, so that a retry cannot get a Yes vote.
             Action::Prepare(part) => {
-                part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_highest_voted_txn_id(id)
+                part.lock_number == 0 && !part.changes.is_empty() && self.participant.record_vote_if_newer(id)
             }
             Action::Lock(locks) => {
                 (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.can_accept_lock_request(id)
             }
             action => matches!(action, Action::Stage(_)),
         };
-        is_refused.then(|| answer_output(from, subject, RefusalReason::Busy(range.0).into()))
+        is_refused.then(|| answer_to_coordinator(from, subject, RefusalReason::Busy(range.0).into()))
     }
 
     /// Counts the log entries that are not committed yet and the writers that wait for them, including transactions.
@@ -204,7 +204,7 @@ impl Leader {
         &self,
         replica: &Replica<impl Engine>,
         scheduler: &Scheduler,
-    ) -> UncommittedCounts {
+    ) -> UncommittedWriteCounts {
         let mut load = self.proposals.uncommitted_counts(replica);
         if self.proposals.ownership().is_some() {
             let sealed = replica.state().last_timestamp();
@@ -225,7 +225,7 @@ impl Leader {
         Context { now, replica, executor, .. }: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
-        if participant.has_record(id) || !participant.raise_highest_voted_txn_id(id) {
+        if participant.has_record(id) || !participant.record_vote_if_newer(id) {
             // Answer a repeated or late Prepare only after the pending log entries commit: one of them may abort the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.handle_recovery_probe(id, replica));
@@ -249,7 +249,7 @@ impl Leader {
         if let Some(refusal) = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency, replica) {
             return Ok(refusal);
         }
-        if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, executor)
+        if let Some(quota_state) = quota_state_if_stricter(&part.assumptions, part.assumptions.is_staged, executor)
             .filter(|_| !part.changes.is_empty())
         {
             return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
@@ -267,7 +267,7 @@ impl Leader {
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
-        let continues_chain = !deferred_finishes::chained_wakeup_keys(&part, concurrency).is_empty();
+        let continues_chain = !deferred_finishes::keys_with_further_waiters(&part, concurrency).is_empty();
         let mut record = prepared_record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {

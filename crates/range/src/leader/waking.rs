@@ -106,7 +106,7 @@ impl Leader {
             }
             Attempt::Done(done, has_changed) => {
                 mark!(ClientServedInLine);
-                self.proposals.link_pubsub_to_command(&task, 0);
+                self.proposals.order_pubsub_after_reply(&task, 0);
                 if !planted!(context.replica, ServeAgain) {
                     self.concurrency.blocked_clients_mut().take(token, context.scheduler);
                 }

@@ -24,7 +24,7 @@ pub(super) fn with_key_versions<T>(
     let stamp = proposals.next_command_timestamp(now, replica);
     let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { stamp };
     let view = &proposals.view(io, replica).restricted_to(proposals.ownership());
-    let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| proposals.timestamp_below_next_version(replica));
+    let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| proposals.timestamp_before_future_writes(replica));
     read(KeyVersions { view, absent: Some(concurrency.absent_key_versions()), at, seen, meter })
 }
 

@@ -75,7 +75,7 @@ impl AbsentKeyVersions {
         AbsentKeyVersions { creations, ..self }
     }
 
-    fn create_delete_count(&self) -> u64 {
+    fn creation_and_deletion_count(&self) -> u64 {
         self.turnover.count.load(Relaxed)
     }
 
@@ -86,7 +86,7 @@ impl AbsentKeyVersions {
             self.logged.pop_front();
         }
         if self.logged.back().is_none_or(|(stamp, _)| *stamp < entry) {
-            self.logged.push_back((entry, self.create_delete_count()));
+            self.logged.push_back((entry, self.creation_and_deletion_count()));
         }
     }
 
@@ -100,7 +100,7 @@ impl AbsentKeyVersions {
             let head = record.and_then(|record| Head::decode(record).ok());
             return head.into_iter().for_each(|head| creations.record_creation(data_key, head.version.max(entry)));
         }
-        let count = self.create_delete_count() + 1;
+        let count = self.creation_and_deletion_count() + 1;
         self.turnover.count.store(count, Relaxed);
         self.turnover.last.slot(data_key).store(count, Relaxed);
     }
@@ -116,8 +116,12 @@ impl AbsentKeyVersions {
     /// Returns a copy for a background read of the applied data. The copy treats all key creations and deletions after this call as not yet
     /// applied.
     pub(crate) fn snapshot(&self) -> AbsentKeyVersions {
-        let logged =
-            self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.create_delete_count())]).collect();
+        let logged = self
+            .logged
+            .iter()
+            .copied()
+            .chain([(Stamp::from_u64(u64::MAX), self.creation_and_deletion_count())])
+            .collect();
         AbsentKeyVersions { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
     }
 

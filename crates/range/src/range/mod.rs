@@ -36,7 +36,7 @@ use crate::leader::results::InDoubtResults;
 use crate::leader::{Leader, unsplit};
 use crate::output::{Event, Output};
 use crate::replica::Replica;
-use crate::replica::commits::UncommittedCounts;
+use crate::replica::commits::UncommittedWriteCounts;
 use crate::replica::start::RangeOpenArgs;
 use crate::scheduler::{Scheduler, WaitReason};
 
@@ -194,7 +194,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Counts of the writes that are not committed yet; all zero unless this node is the serving leader.
-    pub fn uncommitted_counts(&self) -> UncommittedCounts {
+    pub fn uncommitted_counts(&self) -> UncommittedWriteCounts {
         self.serving_leader()
             .map(|leader| leader.uncommitted_counts(&self.replica, &self.scheduler))
             .unwrap_or_default()

@@ -97,7 +97,7 @@ impl<E: Engine> Range<E> {
         is_congested: bool,
     ) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
-        executor.sample_transaction_step(now, &step, replica);
+        executor.sample_transaction_load(now, &step, replica);
         let Some(leader) =
             serving_leader_mut(leader, replica).filter(|leader| leader.proposals().ownership().is_some())
         else {
@@ -105,7 +105,7 @@ impl<E: Engine> Range<E> {
             return Ok(());
         };
         let is_stalled = leader.detect_apply_stall(now.mono, replica, executor);
-        let is_congested = is_congested || leader.prepare_writes_lagging_index(&step);
+        let is_congested = is_congested || leader.writes_to_lagging_index(&step);
         match (is_congested || is_stalled)
             .then(|| leader.refuse_txn_step_for_overload(from, &step, is_stalled))
             .flatten()
@@ -318,7 +318,7 @@ impl<E: Engine> Range<E> {
                     .leader
                     .as_ref()
                     .expect("a step-down cancels waiting writes")
-                    .readmit_parked_task(&waiter, &self.replica)
+                    .check_task_may_resume(&waiter, &self.replica)
                 {
                     Ok(()) => self.write(now, waiter.task, Some(waited))?,
                     Err(why) => {

@@ -25,7 +25,7 @@ const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 const LOAD_SPLIT_SAMPLES_MIN: usize = 32;
 /// A busy range is split only where at most one in this many requests would need both halves, because a cross-range request costs several
 /// times as much.
-const CROSS_RANGE_SHARE_DIVISOR: usize = 20;
+const REQUESTS_PER_CROSSING_MIN: usize = 20;
 
 /// How suitable a key is for splitting the range. Lower is better, and earlier fields take priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,7 +128,7 @@ pub(super) fn split_key_by_load(requests: &[(Bytes, Bytes)], groups: Vec<Range<B
     };
     let (older, newer) = keys.split_at(keys.len() / 2);
     let crossing = requests.iter().filter(|(first, last)| *first < split_key && split_key <= *last).count();
-    let helps = divides(older) && divides(newer) && crossing * CROSS_RANGE_SHARE_DIVISOR <= keys.len();
+    let helps = divides(older) && divides(newer) && crossing * REQUESTS_PER_CROSSING_MIN <= keys.len();
     if keys.len() >= LOAD_SPLIT_SAMPLES_MIN && helps { split_key } else { Bytes::new() }
 }
 

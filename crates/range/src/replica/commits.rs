@@ -18,7 +18,7 @@ const BASE_LATENCY_DRIFT_DIVISOR: u32 = 4096;
 /// Counts of a leader's uncommitted writes. The node uses them to decide when to *seal* (close and propose) the log entries that are still
 /// collecting writes. A *writer* is a batch or a transaction vote that waits for an entry to commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UncommittedCounts {
+pub struct UncommittedWriteCounts {
     /// Entries that still collect writes; a range has at most one.
     pub open_entries: usize,
     /// The number of log entries that are not proposed yet and that no client waits for. They only commit or clean up transactions.
@@ -33,8 +33,8 @@ pub struct UncommittedCounts {
     pub sealed_writers: usize,
 }
 
-impl std::ops::AddAssign for UncommittedCounts {
-    fn add_assign(&mut self, other: UncommittedCounts) {
+impl std::ops::AddAssign for UncommittedWriteCounts {
+    fn add_assign(&mut self, other: UncommittedWriteCounts) {
         self.open_entries += other.open_entries;
         self.unawaited_entries += other.unawaited_entries;
         self.open_bytes += other.open_bytes;

@@ -352,7 +352,7 @@ impl<E: Engine> Replica<E> {
 
     /// Keeps the leader's state machine in step with the log when Raft itself appends a membership change. Queues the next such entry in
     /// the state machine and returns its index, or returns `None` if there is none.
-    pub(crate) fn adopt_next_config_entry(&mut self) -> Option<LogIndex> {
+    pub(crate) fn queue_next_membership_change(&mut self) -> Option<LogIndex> {
         let index = Some(self.state.last_index().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
         self.state.append_raft_entry(Position { index, term }, Some(members));

@@ -18,7 +18,7 @@ use dstore_storage::LogIndex;
 pub const LOG_RETENTION_FLUSHES_MAX: usize = 52;
 
 /// A replica that was silent for this long counts as absent, so less log is kept for it.
-const PEER_ABSENT_AFTER: Duration = Duration::from_secs(10);
+const PEER_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the leader keeps log entries for an unresponsive member, counted in flushes of the storage engine. The delay gives the member
 /// time to restart.
@@ -63,7 +63,7 @@ impl LogRetention {
     pub(crate) fn truncatable_index(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {
-                _ if now.since(peer.heard_at) > PEER_ABSENT_AFTER => (peer.matched, FLUSHES_KEPT_FOR_ABSENT_PEER),
+                _ if now.since(peer.heard_at) > PEER_SILENCE_TIMEOUT => (peer.matched, FLUSHES_KEPT_FOR_ABSENT_PEER),
                 ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_KEPT_FOR_SNAPSHOT),
                 _ => (peer.matched, FLUSHES_KEPT_FOR_LAGGING_PEER),
             };

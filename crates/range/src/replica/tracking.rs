@@ -34,7 +34,7 @@ impl ChangeAuthor {
 }
 
 /// The maximum number of log entries for which a follower remembers which client wrote each key.
-const ENTRIES_WITH_KNOWN_AUTHORS_MAX: usize = 64;
+const REMEMBERED_ENTRIES_MAX: usize = 64;
 
 /// Collects a range's changed keys and their writers, for CLIENT TRACKING.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ impl ChangeTracker {
     /// Stores the leader's report of which client wrote each key of a log entry.
     pub(crate) fn record_reported_change_authors(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
         self.heard.insert((entry.index, entry.term), writers);
-        if self.heard.len() > ENTRIES_WITH_KNOWN_AUTHORS_MAX {
+        if self.heard.len() > REMEMBERED_ENTRIES_MAX {
             self.heard.pop_last();
         }
     }

@@ -20,7 +20,7 @@ impl Filter {
         for name in self.0.properties.iter().filter(|name| *name != KEY_PROPERTY) {
             match schema.field(name) {
                 Some(field) => field.locator.add_to_load_list(fields),
-                None => FieldLocator::new(DocumentType::Hash, name).add_to_load_list_unparsed(fields),
+                None => FieldLocator::new(DocumentType::Hash, name).request_unparsed_value(fields),
             }
         }
     }

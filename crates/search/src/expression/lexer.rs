@@ -96,15 +96,15 @@ fn scan_token(text: &[u8]) -> Option<(Token<'_>, usize)> {
             Some((Token::Number(str::from_utf8(&text[..len]).ok()?.parse().ok()?), len))
         }
         [quote @ (b'"' | b'\''), rest @ ..] => {
-            let inside = allowed_or_escaped_prefix(rest, |byte| byte != *quote);
+            let inside = take_while_with_escapes(rest, |byte| byte != *quote);
             (inside.len() < rest.len()).then_some((Token::Quoted(inside), inside.len() + 2))
         }
         [b'@', rest @ ..] => {
-            let name = allowed_or_escaped_prefix(rest, is_in_name);
+            let name = take_while_with_escapes(rest, is_in_name);
             (!name.is_empty()).then_some((Token::Property(name), name.len() + 1))
         }
         [b'a'..=b'z' | b'A'..=b'Z', ..] => {
-            let name = allowed_or_escaped_prefix(text, is_in_name);
+            let name = take_while_with_escapes(text, is_in_name);
             Some((Token::Symbol(name), name.len()))
         }
         _ => {
@@ -131,7 +131,7 @@ fn starts_with_escape(text: &[u8]) -> bool {
 }
 
 /// Returns the longest prefix of `text` in which every byte passes `is_allowed` or belongs to a backslash escape.
-fn allowed_or_escaped_prefix(text: &[u8], is_allowed: impl Fn(u8) -> bool) -> &[u8] {
+fn take_while_with_escapes(text: &[u8], is_allowed: impl Fn(u8) -> bool) -> &[u8] {
     let mut len = 0;
     loop {
         match &text[len..] {

@@ -130,7 +130,7 @@ impl<'a> FieldValues<'a> {
                 Err(reason) => return Ok(IndexingOutcome::Failed { field: fields.len(), reason }),
             }
         }
-        let epoch = index.skips.skip_cutoff_for_version(document.version);
+        let epoch = index.skips.last_skipped_scan_version(document.version);
         let mut field_values =
             FieldValues { fields, epoch, language: options.language, score: options.score, payload: None };
         if let Some(field) = &options.language_field {

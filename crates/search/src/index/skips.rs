@@ -31,7 +31,7 @@ impl InitialScanSkips {
 
     /// For a document written at `version`, returns the version of the last command with SKIPINITIALSCAN up to then, or 0 if there was
     /// none. Documents with the same result are indexed with the same fields and synonyms.
-    pub(crate) fn skip_cutoff_for_version(&self, version: u64) -> u64 {
+    pub(crate) fn last_skipped_scan_version(&self, version: u64) -> u64 {
         self.versions.range(..=version).next_back().copied().unwrap_or(0)
     }
 

@@ -19,7 +19,7 @@ const NO_TEXT_FIELD_ID: u64 = 0xFFFF;
 /// Redis's default for the initial capacity and block size of a vector index.
 const VECTOR_INDEX_INITIAL_CAPACITY: u64 = 1024;
 /// Redis sets MAXTEXTFIELDS automatically on an index with more TEXT fields than this.
-const NARROW_MASK_TEXT_FIELDS_MAX: u32 = 32;
+const DEFAULT_TEXT_FIELDS_MAX: u32 = 32;
 
 /// Checks that an index with these aliases can be written to an RDB file.
 ///
@@ -81,7 +81,7 @@ fn combine_flags<const N: usize>(flags: [(u64, bool); N]) -> u64 {
 fn index_flags(IndexDefinition { options, schema, synonyms, .. }: &IndexDefinition) -> u64 {
     let any = |test: fn(&Field) -> bool| schema.fields.iter().any(test);
     let has_many_texts =
-        options.max_text_fields || schema.text_field_mask(|_, _| true).count_ones() > NARROW_MASK_TEXT_FIELDS_MAX;
+        options.max_text_fields || schema.text_field_mask(|_, _| true).count_ones() > DEFAULT_TEXT_FIELDS_MAX;
     combine_flags([
         (index::STORES_TERM_OFFSETS, !options.no_offsets),
         (index::STORES_FIELD_MASKS, !options.no_fields),

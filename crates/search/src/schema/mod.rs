@@ -59,7 +59,7 @@ impl FieldLocator {
 
     /// Adds this field, which is not in the schema, to the fields to load from a document. Its JSON arrays and objects are loaded without
     /// being parsed. A JSON path that does not begin with `$` selects nothing.
-    pub(crate) fn add_to_load_list_unparsed(&self, fields: &mut FieldsToLoad) {
+    pub(crate) fn request_unparsed_value(&self, fields: &mut FieldsToLoad) {
         let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
         fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
     }

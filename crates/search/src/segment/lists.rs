@@ -25,9 +25,9 @@ const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
 const IVF_LISTS_MIN: usize = 4;
 /// The maximum number of vectors that are clustered together in memory. Their total quantized size is limited too, to
-/// `INDEXING_BATCHES_PER_KMEANS_MAX` times the bytes of one indexing step (`step_bytes`).
+/// `STEPS_PER_CLUSTERING_MAX` times the bytes of one indexing step (`step_bytes`).
 const VECTORS_PER_CLUSTERING_MAX: usize = 1 << 17;
-const INDEXING_BATCHES_PER_KMEANS_MAX: usize = 8;
+const STEPS_PER_CLUSTERING_MAX: usize = 8;
 /// A segment with few vectors in a field gets no IVF index for it, and is searched by brute force. The threshold for the vectors' quantized
 /// size is the bytes of one indexing step (`step_bytes`) divided by this number.
 const IVF_SIZE_THRESHOLD_DIVISOR: usize = 32;
@@ -48,7 +48,7 @@ impl IvfField {
 
     pub(super) fn bytes_per_clustering_max(self, step_bytes: usize) -> usize {
         step_bytes
-            .saturating_mul(INDEXING_BATCHES_PER_KMEANS_MAX)
+            .saturating_mul(STEPS_PER_CLUSTERING_MAX)
             .clamp(1, VECTORS_PER_CLUSTERING_MAX * code_bytes(self.dimensions))
     }
 
@@ -132,7 +132,7 @@ impl IvfGroupWriter {
             let (mut writer, mut list) = (ListWriter::new(&centroid, metric), Vec::new());
             let mut own = Vec::with_capacity(members.len() * refinement_bytes(dimensions));
             for member in members {
-                writer.push_with_two_bit_code(rows[member as usize], codes[member as usize], &mut list, &mut own);
+                writer.push_with_refinement(rows[member as usize], codes[member as usize], &mut list, &mut own);
             }
             lists.push(file.append_with_page_size(&list, LIST_PAGE_BYTES));
             refinements.push(own);

@@ -215,7 +215,7 @@ impl Segment {
     }
 
     /// Marks all documents whose keys are `key` or greater as deleted.
-    pub fn mark_keys_deleted_at_or_after(&mut self, key: &[u8], pages: &dyn PageSource) -> Result<(), Error> {
+    pub fn mark_deleted_from_key(&mut self, key: &[u8], pages: &dyn PageSource) -> Result<(), Error> {
         self.mark_rows_deleted(
             &bitmap_from_range(self.column(KEYS_TABLE, pages)?.lower_bound(key)?..self.stored.rows),
             pages,
@@ -224,7 +224,7 @@ impl Segment {
 
     /// Hides from this reader the documents that a user's ACL forbids, which are those whose keys `allows` rejects. The result is cached by
     /// the user's permissions, `rights`, so `allows` must depend on nothing else.
-    pub fn hide_acl_denied_rows(
+    pub fn hide_forbidden_rows(
         &mut self,
         rights: &[u8],
         allows: impl Fn(&[u8]) -> bool,

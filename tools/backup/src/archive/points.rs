@@ -106,7 +106,7 @@ impl MultiRangeArchiveWriter {
         Records::push(&mut self.records, RESTORE_POINT_DETAILS_KEY, &point.encode_with_terms_and_lag());
         if point.is_complete() {
             Records::push(&mut self.records, RESTORE_POINT_KEY, &point.encode());
-            self.archive.set_next_complete_point_ms(point.at_ms);
+            self.archive.mark_next_append_consistent(point.at_ms);
         }
         self.write_frame(point.at_ms)
     }
@@ -303,7 +303,7 @@ impl Store {
         (state, now_ms): (&RestorePoint, u64),
     ) -> Result<ReplayContinuation, StoreError> {
         if end.diverges_from(state) {
-            return Ok(if end.supersedes_after_recovery(state) && end.at_ms > now_ms {
+            return Ok(if end.has_discarded_entries_of(state) && end.at_ms > now_ms {
                 ReplayContinuation::AfterGap
             } else {
                 ReplayContinuation::Nothing

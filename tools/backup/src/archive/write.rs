@@ -80,7 +80,7 @@ impl ArchiveWriter {
     }
 
     /// Records that the next append makes the archive consistent across all ranges at the time `at_ms`.
-    pub(super) fn set_next_complete_point_ms(&mut self, at_ms: u64) {
+    pub(super) fn mark_next_append_consistent(&mut self, at_ms: u64) {
         self.complete_ms = Some(at_ms);
     }
 

@@ -55,12 +55,12 @@ pub(crate) struct Bucket {
 /// Tracks the S3 uploads and deletions that run on background threads.
 #[derive(Debug, Default)]
 struct InFlightRequests {
-    state: Mutex<InFlightState>,
+    state: Mutex<InFlightRequestState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct InFlightState {
+struct InFlightRequestState {
     count: usize,
     /// The first error of a background S3 request, kept until it is returned to a caller.
     failure: Option<StoreError>,

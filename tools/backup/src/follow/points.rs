@@ -27,7 +27,7 @@ use crate::take::{BackupProgress, BackupSession, NODE_CATCH_UP_TIMEOUT, request_
 
 /// Asking the cluster for a restore point may block writers. To limit that cost, the archiver then pauses for this multiple of the
 /// request's duration, up to `RESTORE_POINT_INTERVAL_MAX`.
-const RESTORE_POINT_INTERVAL_FACTOR: u32 = 10;
+const PAUSE_TO_REQUEST_TIME_RATIO: u32 = 10;
 const RESTORE_POINT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// If the cluster cannot give consistent log positions for all ranges for this long, the archiver writes partial restore points, in which
 /// some ranges may lag. The delay allows for an election, or for a switch to another node.
@@ -160,7 +160,7 @@ impl BackupSession<'_> {
             };
             points.failing_since = None;
             let pause =
-                (asked.elapsed() * RESTORE_POINT_INTERVAL_FACTOR).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_INTERVAL_MAX);
+                (asked.elapsed() * PAUSE_TO_REQUEST_TIME_RATIO).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_INTERVAL_MAX);
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= DISASTER_RECOVERY_TIME_MIN);
             points.verify_resume_position(client)?;
             self.archive_restore_point(client, (&point, after_pause || ends), points, control)?;
@@ -194,7 +194,7 @@ impl BackupSession<'_> {
             is_forced,
             &mut NodeLogSource { client, saved, timeout: NODE_CATCH_UP_TIMEOUT, make_room },
         )?;
-        let was_partial = points.logs.lagging_ranges_archived_ms().is_some();
+        let was_partial = points.logs.progress_of_lagging_ranges().is_some();
         if is_forced || was_partial || points.is_restore_point_due(point.at_ms) {
             points.logs.add_complete_restore_point(point.at_ms)?;
         }
@@ -233,13 +233,13 @@ impl BackupSession<'_> {
             "{LOG_GONE_ERROR_CODE} the log of a range does not continue the archive"
         );
         let (has_lag_changed, is_first) =
-            (points.logs.have_lagging_ranges_changed(&lag), points.logs.lagging_ranges_archived_ms().is_none());
+            (points.logs.have_lagging_ranges_changed(&lag), points.logs.progress_of_lagging_ranges().is_none());
         if has_lag_changed || points.is_restore_point_due(now_ms) {
             points.logs.add_partial_restore_point(now_ms, &lag)?;
         }
         if let Some(behind) = points
             .logs
-            .lagging_ranges_archived_ms()
+            .progress_of_lagging_ranges()
             .filter(|behind| is_first || (has_lag_changed && !behind.is_empty()))
         {
             (self.show)(&BackupProgress::Behind(behind));

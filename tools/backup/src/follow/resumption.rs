@@ -101,7 +101,7 @@ impl ArchiveResumePosition {
         show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<ArchiverOutcome> {
         if let ArchiverState::Ranges(points) = &self.tail
-            && let Some(behind) = points.logs.lagging_ranges_archived_ms()
+            && let Some(behind) = points.logs.progress_of_lagging_ranges()
         {
             show(&BackupProgress::Behind(behind));
         }

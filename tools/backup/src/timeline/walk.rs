@@ -88,7 +88,7 @@ fn replay_after_backup(
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     if backup.uses_restore_points() {
-        let route = store.plan_replay_past_time(backup, until_ms)?;
+        let route = store.plan_replay_beyond(backup, until_ms)?;
         store.replay((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
         return Ok(route.last_complete_restore_point_ms().unwrap_or(0));
     }

@@ -340,7 +340,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let replicas = ReplicasByRangeAndNode::from_replies(asked);
     // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
-        Some(metadata) => with_replica_raft_state(asked, Some(metadata)),
+        Some(metadata) => node_info_for_replica(asked, Some(metadata)),
         None => asked.clone(),
     }));
     let (view, overview) = (MembershipView::from_replies(&core), newest_placement(asked));
@@ -382,9 +382,8 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         if range != USER_RANGE.0 && replicas.is_being_created_or_removed(range, &members, placed.get(&range).copied()) {
             continue;
         }
-        let answers = Vec::from_iter(
-            members.iter().map(|asked| with_replica_raft_state(asked, replicas.get(range, &asked.node))),
-        );
+        let answers =
+            Vec::from_iter(members.iter().map(|asked| node_info_for_replica(asked, replicas.get(range, &asked.node))));
         status.merge_range_status(
             range,
             evaluate_range_health(
@@ -474,7 +473,7 @@ impl<'a> ReplicasByRangeAndNode<'a> {
 
 /// Copies a node's INFO reply, but with the role, term, leader and log indexes of `replica`, so that the reply describes that replica's
 /// range.
-fn with_replica_raft_state(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> NodeQueryResult {
+fn node_info_for_replica(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> NodeQueryResult {
     let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
     let answer = asked.answer.as_ref().map_err(Clone::clone).map(|info| NodeInfo {
         node: info.node.clone(),

@@ -92,7 +92,7 @@ impl Bench {
             result.map(|stats| results.extend(stats.map(|stats| (kind.name(), stats))))
         });
         // Delete the benchmark's keys even after an error or Ctrl-C.
-        let removed = self.run_bulk_key_job(&target, || Ok(PreloadOrDeleteJob::new_delete(&keys)));
+        let removed = self.preload_or_delete_keys(&target, || Ok(PreloadOrDeleteJob::new_delete(&keys)));
         outcome?;
         removed.with_context(|| format!("keys that begin with {} may be left", keys.prefix))?;
         say(&format_results_table(&results));
@@ -113,7 +113,9 @@ impl Bench {
         }
         let value_bytes = self.value_bytes.map_or(kind.default_value_bytes(), |bytes| bytes as usize);
         say(&format!("\n{}: {}; values of {value_bytes} bytes\n", kind.name(), kind.describe()));
-        self.run_bulk_key_job(target, || PreloadOrDeleteJob::new_preload(kind, keys, value_bytes, stop_flag.clone()))?;
+        self.preload_or_delete_keys(target, || {
+            PreloadOrDeleteJob::new_preload(kind, keys, value_bytes, stop_flag.clone())
+        })?;
         if stop_flag.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -123,7 +125,7 @@ impl Bench {
     }
 
     /// Runs a job that preloads or deletes keys, and repeats the job if a connection broke.
-    fn run_bulk_key_job(
+    fn preload_or_delete_keys(
         &self,
         target: &Target,
         new: impl Fn() -> anyhow::Result<PreloadOrDeleteJob>,

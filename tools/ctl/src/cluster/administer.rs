@@ -438,7 +438,7 @@ impl AdminClient {
                 // `ClusterConnection` has already retried the request.
                 (Err(error), _) if matches!(self.0, Transport::User(_)) => return Err(error),
                 (Err(_), Some(rounds)) if rounds < FAILED_POLLS_MAX => silent = Some(rounds + 1),
-                (Err(error), Some(_)) if !relay::completes_without_client_polls(&request) => {
+                (Err(error), Some(_)) if !relay::completes_without_polling(&request) => {
                     return Err(error.context("the command has not finished, because no node answers: run it again"));
                 }
                 (Err(error), Some(_)) => {

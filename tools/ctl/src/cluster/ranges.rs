@@ -273,7 +273,7 @@ impl ShardingClient {
             std::thread::sleep(MERGE_RETRY_INTERVAL);
             result = self.try_merge_once(split_key, true);
         }
-        result.map_err(|error| self.add_unreachable_nodes_to_error(split_key, error))
+        result.map_err(|error| self.explain_merge_failure(split_key, error))
     }
 
     fn try_merge_once(&mut self, split_key: &SplitKey, existed: bool) -> anyhow::Result<String> {
@@ -290,7 +290,7 @@ impl ShardingClient {
 
     /// Extends the error of a failed range merge with the list of unreachable nodes, which may be the cause. Leaves the error unchanged if
     /// the ranges have merged after all.
-    fn add_unreachable_nodes_to_error(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
+    fn explain_merge_failure(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
         if !self.link.is_open() || !self.has_range_starting_at(split_key).unwrap_or(false) {
             return error;
         }

@@ -8,7 +8,7 @@ use dstore_resp::Reply;
 use prost::Message as _;
 
 /// Whether the cluster completes the request even if the client stops polling.
-pub(super) fn completes_without_client_polls(request: &Administer) -> bool {
+pub(super) fn completes_without_polling(request: &Administer) -> bool {
     request.check.is_none() && request.operations.is_none() && request.recover.is_none()
 }
 
@@ -27,7 +27,7 @@ pub(super) fn send_admin_request(link: &mut ClusterConnection, request: &Adminis
         _ => bail!("this request needs the cluster's secret"),
     };
     let reply =
-        link.call_with_retries(&[b"KV.CLUSTER", operation.as_bytes(), &body], completes_without_client_polls(request))?;
+        link.call_with_retries(&[b"KV.CLUSTER", operation.as_bytes(), &body], completes_without_polling(request))?;
     let parts = if let Reply::Array(parts) = &reply { &parts[..] } else { std::slice::from_ref(&reply) };
     let [Reply::Bulk(answer)] = parts else { bail!("the node has answered {reply:?}") };
     Administered::decode(&answer[..]).context("the node's answer is malformed")

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key, parse_number};
-use dstore_transfer::old_value::{ARGUMENT_LIMIT_BYTES_MIN, BackedUpValue, STRING_BYTES_MAX};
+use dstore_transfer::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
 use dstore_transfer::reply::{parse_array, parse_strings};
 
 use super::{BackedUpKeyMetadata, BackupReader, KeyOutcome, TEMPORARY_KEY_PREFIX, UndoOptions};
@@ -134,7 +134,7 @@ impl<'a> KeyReverter<'a> {
     }
 
     fn payload_bytes_max(&self) -> usize {
-        RESTORE_PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(ARGUMENT_LIMIT_BYTES_MIN) / 2)
+        RESTORE_PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(ALWAYS_ACCEPTED_ARGUMENT_BYTES) / 2)
     }
 
     /// Compares the keys in the cluster with their earlier state, and sets the outcome of each key that needs no write. Compares versions

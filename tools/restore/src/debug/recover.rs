@@ -36,7 +36,7 @@ const TORN_TRANSACTION_ERROR: &str = "this node has only a part of at least one 
     Nothing was changed. Choose another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 
 /// The error message for a recovery from several nodes that would keep only part of a cross-range transaction.
-const JOINT_TORN_TRANSACTION_ERROR: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
+const INCOMPLETE_TRANSACTION_ERROR: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
     Add another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 const LOST_RANGES_ERROR: &str = "no survivor has the keys that are marked LOST. Nothing was changed. \
     Add another survivor, or restore a backup; or accept that with --i-know-that-ranges-are-lost";
@@ -148,7 +148,7 @@ impl RecoverOptions {
         let recovery = JointRecovery::plan(&all)?;
         say(&survivors::describe_joint_recovery(&recovery, &all, cluster));
         ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST_RANGES_ERROR);
-        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, JOINT_TORN_TRANSACTION_ERROR);
+        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, INCOMPLETE_TRANSACTION_ERROR);
         let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
         if !self.check_confirmation_flags(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
             return Ok(ExitCode::FAILURE);

@@ -76,7 +76,7 @@ pub(crate) struct BackupSelection {
     at: Option<String>,
 
     /// Restore what was written until this time, in UTC unless it has an offset. It must be archived: see `dstore backup --follow`
-    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse_cutoff_floor_ms)]
+    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse_last_included_ms)]
     to: Option<u64>,
 
     /// Go on even if some ranges end earlier in the archive, and lack their parts of transactions
@@ -202,7 +202,7 @@ impl RestorePlan {
                 settlement.iter().try_for_each(|settlement| partial::roll_forward_transactions(settlement, merged))?;
             }
             LogReplayExtent::BetweenPoints(prefixes) => {
-                store.replay_log_prefixes((&self.manifest, prefixes), apply)?;
+                store.replay_logs_to_cutoff((&self.manifest, prefixes), apply)?;
                 partial::roll_forward_transactions(&prefixes.settlement, merged)?;
             }
             LogReplayExtent::Nothing | LogReplayExtent::ToTime(_) => {}

@@ -58,7 +58,7 @@ fn split_logical_counter(text: &str) -> Option<(&str, u64)> {
 }
 
 /// Parses a [`TimestampCutoff`], and returns the last millisecond whose timestamps all precede the cutoff.
-pub(super) fn parse_cutoff_floor_ms(text: &str) -> Result<u64, String> {
+pub(super) fn parse_last_included_ms(text: &str) -> Result<u64, String> {
     match split_logical_counter(text) {
         Some(_) => Ok(text.parse::<TimestampCutoff>()?.end.ms().saturating_sub(1)),
         None => parse_datetime_ms(text),
@@ -118,7 +118,7 @@ mod tests {
             ("2026-12-22T23:29:04-03:30", "02:59:04.000"),
             ("2026-12-23", "00:00:00.000"),
         ] {
-            assert_eq!(parse_cutoff_floor_ms(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
+            assert_eq!(parse_last_included_ms(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
         }
     }
 
@@ -127,7 +127,7 @@ mod tests {
         for (counter, text) in [(0, "1970-01-01 00:00:01.999"), (7, "1970-01-01 00:00:02.000#7")] {
             let moment = TimestampCutoff::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
             assert_eq!(
-                (moment.to_string(), text.parse(), parse_cutoff_floor_ms(text)),
+                (moment.to_string(), text.parse(), parse_last_included_ms(text)),
                 (text.to_owned(), Ok(moment), Ok(1999))
             );
         }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn nothing_is_guessed() {
         for text in ["", "2026-12-23 4:29 PM", "2026-12-23 16:29 CET", "01/02/2026", "2026-02-30", "2026-12-23 16+01"] {
-            assert!(parse_cutoff_floor_ms(text).is_err(), "{text}");
+            assert!(parse_last_included_ms(text).is_err(), "{text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`CutoffKeyspaceLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup
+//! [`OldStateLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup
 //! and the log archive, never the cluster.
 
 use std::ops::Range;
@@ -25,7 +25,7 @@ use crate::restore::{RestoreError, TimestampCutoff, show_replay_progress};
 const ENGINE_WRITE_BATCH_BYTES: usize = 1 << 20;
 
 /// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
-pub(super) struct CutoffKeyspaceLoader<'a> {
+pub(super) struct OldStateLoader<'a> {
     store: &'a Store,
     /// The storage key spans to load: the selected user keys, and the search definitions.
     spans: Vec<Range<Bytes>>,
@@ -52,8 +52,8 @@ fn may_write_uncommitted_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::R
     Ok(head.and_then(|head| head.sub_records()).is_none_or(|current| !record.starts_with(&current.prefix(name))))
 }
 
-impl<'a> CutoffKeyspaceLoader<'a> {
-    pub(super) fn new(store: &'a Store, scope: &UndoKeyFilter, is_stopped: &'a AtomicBool) -> CutoffKeyspaceLoader<'a> {
+impl<'a> OldStateLoader<'a> {
+    pub(super) fn new(store: &'a Store, scope: &UndoKeyFilter, is_stopped: &'a AtomicBool) -> OldStateLoader<'a> {
         let mut spans = Vec::from_iter(scope.databases.clone().map(|db| scope.storage_key_span(db)));
         if scope.databases.contains(&0) {
             spans.extend(
@@ -61,7 +61,7 @@ impl<'a> CutoffKeyspaceLoader<'a> {
                     .map(|span| Bytes::copy_from_slice(&span.start)..Bytes::copy_from_slice(&span.end)),
             );
         }
-        CutoffKeyspaceLoader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
+        OldStateLoader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
     }
 
     /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.

@@ -40,7 +40,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::apply::UndoWritePhase;
 use self::later::ArchiveWatcher;
-use self::load::CutoffKeyspaceLoader;
+use self::load::OldStateLoader;
 use self::old_state::KeyspaceAtCutoff;
 use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
@@ -147,7 +147,7 @@ impl Undo {
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
-        let origin = self.choose_undo_source(&cluster)?;
+        let origin = self.choose_backup_and_cutoff(&cluster)?;
         let scope = UndoKeyFilter::new(self.db, self.pattern.clone().map(OsString::into_vec));
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
@@ -156,7 +156,7 @@ impl Undo {
             .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
 
         let now = end_of_millisecond(now_ms);
-        let keep_after = self.save_start_and_choose_keep_after(&work, now)?;
+        let keep_after = self.init_keep_after_time(&work, now)?;
         let rules = UndoOptions {
             overwrites: self.overwrite,
             is_dry: self.dry_run,
@@ -168,11 +168,7 @@ impl Undo {
         let is_same_cluster = origin.backup.cluster_id() == cluster;
         let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
         let state = KeyspaceAtCutoff::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
-        self.load_keyspace_at_cutoff(
-            &origin,
-            CutoffKeyspaceLoader::new(&origin.store, &scope, &rules.is_stopped),
-            &state,
-        )?;
+        self.load_keyspace_at_cutoff(&origin, OldStateLoader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
         let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
         let tails = clusters.into_iter().map(|cluster| ChangeReader::new(cluster, keep_after.end)).collect();
         self.revert_cluster_keys(
@@ -192,11 +188,7 @@ impl Undo {
 
     /// Returns the time after which the undo must keep all client writes: `--keep-after`, or else the time when this undo was first
     /// started. Except in a dry run, saves that start time so that a rerun after an interruption uses it too.
-    fn save_start_and_choose_keep_after(
-        &self,
-        work: &WorkDir,
-        now: TimestampCutoff,
-    ) -> anyhow::Result<TimestampCutoff> {
+    fn init_keep_after_time(&self, work: &WorkDir, now: TimestampCutoff) -> anyhow::Result<TimestampCutoff> {
         let began = work.read_undo_start_time().unwrap_or(now);
         if !self.dry_run {
             work.save_undo_start_time(began)?;
@@ -208,7 +200,7 @@ impl Undo {
         Ok(keep_after)
     }
 
-    fn choose_undo_source(&self, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
+    fn choose_backup_and_cutoff(&self, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
         let store = Store::open(&self.place, AccessMode::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
@@ -239,7 +231,7 @@ impl Undo {
     fn load_keyspace_at_cutoff(
         &self,
         origin: &UndoBackupAndCutoff,
-        mut loader: CutoffKeyspaceLoader<'_>,
+        mut loader: OldStateLoader<'_>,
         state: &KeyspaceAtCutoff,
     ) -> anyhow::Result<()> {
         let UndoBackupAndCutoff { name, backup, moment, .. } = origin;

@@ -23,7 +23,7 @@ use crate::restore::{OfflineView, TimestampCutoff};
 
 /// The prefix of the records that tell the undo to leave a key alone, because a client has recently changed the key. These records cannot
 /// collide with restored data, since no storage key begins with this byte.
-const PRESERVED_CHANGE_KEY_PREFIX: &[u8] = &[0xfe];
+const KEEP_MARKER_PREFIX: &[u8] = &[0xfe];
 
 /// The earlier values that `dstore undo` writes back to the cluster. Also records which keys the undo must leave alone, because clients
 /// have recently changed them.
@@ -68,7 +68,7 @@ impl KeyspaceAtCutoff {
         };
         Ok(write_batch_with_retries(
             &self.engine,
-            &[WriteOp::Put { key: [PRESERVED_CHANGE_KEY_PREFIX, data_key].concat().into(), value: Bytes::new() }],
+            &[WriteOp::Put { key: [KEEP_MARKER_PREFIX, data_key].concat().into(), value: Bytes::new() }],
         )?)
     }
 
@@ -77,7 +77,7 @@ impl KeyspaceAtCutoff {
     pub(super) fn has_change_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
         let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
-            || self.engine.get(&[PRESERVED_CHANGE_KEY_PREFIX, data_key].concat())?.is_some())
+            || self.engine.get(&[KEEP_MARKER_PREFIX, data_key].concat())?.is_some())
     }
 
     fn was_unexpired_at_cutoff(&self, head: &Head) -> bool {

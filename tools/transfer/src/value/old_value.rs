@@ -17,7 +17,7 @@ use crate::reply::parse_string;
 use crate::{module_value, types};
 
 /// Every node accepts command arguments up to this size, because its limit cannot be configured any lower.
-pub const ARGUMENT_LIMIT_BYTES_MIN: usize = 1 << 20;
+pub const ALWAYS_ACCEPTED_ARGUMENT_BYTES: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
 pub const STRING_BYTES_MAX: usize = 1 << 30;
 

@@ -17,7 +17,7 @@ use crate::commit::context::Context;
 use crate::commit::outbox::{Outbox, Output};
 use crate::commit::queue::QueueId;
 use crate::commit::transaction::{Event, Transaction};
-use crate::evaluation::{BatchRequests, Evaluation, EvaluationRequest, MemberResult, Regroup};
+use crate::evaluation::{BatchRequests, BatchedRequestResult, Evaluation, EvaluationRequest, Regroup};
 
 /// A batch counts as slow after one retry interval, plus one more interval for each group of this many commands. Large batches get more
 /// time because, on a saturated node, they take long even when nothing has failed.
@@ -115,7 +115,7 @@ impl BatchClient {
         let outdated = BatchFailure::Regroup(Regroup::Outdated);
         match event {
             Event::Begun => transaction.advance_locks(context),
-            Event::Reserved(range, reserved) => self.handle_partial_try_lock(range, reserved, transaction, context),
+            Event::Reserved(range, reserved) => self.handle_partly_granted_locks(range, reserved, transaction, context),
             Event::Locked => {
                 let members = Some(self.requests_to_evaluate(context.commits).into());
                 transaction.begin_evaluation(
@@ -166,7 +166,7 @@ impl BatchClient {
 
     /// Handles a leader's answer that it could try-lock only some of the batch's keys. The requests that need the other keys are postponed,
     /// and the batch continues without them.
-    fn handle_partial_try_lock(
+    fn handle_partly_granted_locks(
         &mut self,
         range: RangeId,
         Reserved { grant, taken }: Reserved,
@@ -265,7 +265,7 @@ impl BatchClient {
 
 fn send_member_result(
     Member { request, .. }: Member,
-    MemberResult { done, script_calls, .. }: MemberResult,
+    BatchedRequestResult { done, script_calls, .. }: BatchedRequestResult,
     outbox: &mut Outbox<'_>,
 ) {
     outbox.outputs.extend(script_calls.map(|calls| Output::Tell(Told::ScriptCalls(request.reply_to, calls))));

@@ -74,9 +74,7 @@ impl BlockingClient {
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
-            Event::Begun if self.should_rejoin_without_running(context) => {
-                self.rejoin_wait_queues(transaction, context)
-            }
+            Event::Begun if self.should_keep_waiting(context) => self.rejoin_wait_queues(transaction, context),
             Event::Locked => {
                 let request = EvaluationRequest {
                     forwarded: self.forwarded_request(),
@@ -181,7 +179,7 @@ impl BlockingClient {
 
     /// Whether the client should rejoin the wait queues without running its command again, after a split, a merge or a leader change.
     /// Running the command could pop an element that is due to a client that has waited longer.
-    fn should_rejoin_without_running(&self, context: &Context<'_>) -> bool {
+    fn should_keep_waiting(&self, context: &Context<'_>) -> bool {
         let BlockingClient { has_found_nothing, was_woken, until, .. } = *self;
         has_found_nothing
             && !was_woken

@@ -492,7 +492,7 @@ impl Transaction {
             }
             (Verdict::Granted(grant), Phase::Locking(_) | Phase::Idle) => {
                 self.locking.record_grant(context.now, range, grant);
-                if self.locking.update_held_locks_peak() {
+                if self.locking.record_locking_progress() {
                     self.extend_deadline(context);
                 }
                 self.advance_locks(context);
@@ -618,7 +618,7 @@ impl Transaction {
             Phase::Backoff => self.begin_attempt(context),
             Phase::Idle => self.emit(Event::Timeout),
             &Phase::Locking(LockWait::Replica(range))
-                if self.locking.record_lag_and_check_limit(range, &mut context.outbox) =>
+                if self.locking.should_unlock_after_wait(range, &mut context.outbox) =>
             {
                 self.emit(Event::Lagged)
             }

@@ -223,7 +223,7 @@ impl Fetches {
             fetcher.planted.clone_from(&self.planted);
             fetcher.queue_misses(wanted);
         }
-        self.advance_round(name);
+        self.advance_remote_reads(name);
     }
 
     pub(crate) fn handle_response(&mut self, from: NodeId, page: &Page) {
@@ -232,7 +232,7 @@ impl Fetches {
             && fetching.ranges.get_mut(&range).is_some_and(|fetcher| fetcher.handle_response(from, page))
         {
             fetching.cost += u64::from(page.cost);
-            self.advance_round(name);
+            self.advance_remote_reads(name);
         }
     }
 
@@ -251,12 +251,12 @@ impl Fetches {
                 excerpt.add_spilled(layer.clone());
             }
         }
-        self.advance_round(name);
+        self.advance_remote_reads(name);
     }
 
     /// Sends a transaction's next remote reads, or spills its fetched records to disk if they use too much memory. Ends the transaction's
     /// wait once all reads have finished or a limit is exceeded.
-    fn advance_round(&mut self, name: TransactionName) {
+    fn advance_remote_reads(&mut self, name: TransactionName) {
         let (bytes_max, page_bytes) = (self.fetched_bytes_max(), fetch_response_bytes_max(&self.limits));
         let Some(fetching) = self.all.get_mut(&name).filter(|it| it.is_waiting && it.spilling.is_none()) else {
             return;
@@ -321,7 +321,7 @@ impl Fetches {
                 fetcher.snapshot_pin_message(true).map(|pin| EvaluationOutput::Pin(fetcher.target_node(), pin)),
             );
         }
-        Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance_round(name));
+        Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance_remote_reads(name));
     }
 
     #[inline]

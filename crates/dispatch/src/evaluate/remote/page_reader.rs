@@ -15,7 +15,7 @@ use crate::search::shard_executor::ShardExecutor;
 use dstore_range::eval::ReadBarrier;
 
 /// A value up to this size is sent even if only its length is needed. It costs about as much as its key.
-const ALWAYS_SENT_VALUE_BYTES_MAX: usize = 32;
+const TINY_VALUE_BYTES_MAX: usize = 32;
 
 /// A remote read for a script includes string values up to this size, even if only their length was requested. This saves a round trip if
 /// the script then reads the value.
@@ -160,7 +160,7 @@ impl PageReader<'_> {
         let (head, value) = record.split_at(decoded.encoded_len());
         let is_long = match is_for_script {
             true => decoded.kind == Kind::String && value.len() > PREFETCHED_STRING_BYTES_MAX,
-            false => value.len() > ALWAYS_SENT_VALUE_BYTES_MAX,
+            false => value.len() > TINY_VALUE_BYTES_MAX,
         };
         (is_long && value.len() <= Stub::VALUE_BYTES_MAX).then(|| {
             self.cost += value.len() as u64 / 8;

@@ -45,9 +45,9 @@ const RESCAN_LOW_WATERMARK_DIVISOR: usize = 4;
 const RESAMPLE_KEY_CHURN_DIVISOR: u64 = 4;
 
 /// The minimum time before a sample of keys is replaced because of its age. After a slow scan, the sample lasts longer:
-/// `SAMPLE_TTL_TO_SCAN_TIME_RATIO` times the scan's duration.
+/// `SAMPLE_LIFETIME_FACTOR` times the scan's duration.
 const SAMPLE_LIFETIME_MIN: Duration = Duration::from_secs(2);
-const SAMPLE_TTL_TO_SCAN_TIME_RATIO: u32 = 50;
+const SAMPLE_LIFETIME_FACTOR: u32 = 50;
 
 /// The minimum pause before the next scan, if no candidate of the last scan was evicted.
 const RESCAN_DELAY_MIN: Duration = Duration::from_millis(10);
@@ -369,7 +369,7 @@ impl Evictor {
         (self.candidates, self.passed, self.ranking) = (found, 0, Some(lap.sample.ranking));
         self.pauses_until = now + RESCAN_DELAY_MIN.max(now.since(began.at));
         if lap.is_complete() {
-            let fresh_until = now + SAMPLE_LIFETIME_MIN.max(SAMPLE_TTL_TO_SCAN_TIME_RATIO * now.since(began.at));
+            let fresh_until = now + SAMPLE_LIFETIME_MIN.max(SAMPLE_LIFETIME_FACTOR * now.since(began.at));
             let (sample, passed_score) = (lap.sample, is_whole.then_some(0));
             self.sampled = Some(CompletedSample { sample, began, fresh_until, evicted: 0, passed_score });
         } else {

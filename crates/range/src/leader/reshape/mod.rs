@@ -270,7 +270,7 @@ impl SplitMergeDriver {
             proposals.propose_entry_if_half_full(context.replica);
             proposals.append_internal_op(context.now, op, context.replica);
         }
-        self.propose_step_entry(proposals, context);
+        self.propose_and_track_entry(proposals, context);
     }
 
     /// Adds the range's new descriptor to the current log entry, and proposes the entry.
@@ -281,18 +281,18 @@ impl SplitMergeDriver {
         context: &mut Context<'_, impl Engine>,
     ) {
         proposals.append_internal_op(context.now, shape.to_write_op(context.replica.id()), context.replica);
-        self.propose_step_entry(proposals, context);
+        self.propose_and_track_entry(proposals, context);
     }
 
-    fn propose_step_entry(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
+    fn propose_and_track_entry(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         proposals.propose_open_entry(context.replica);
         self.logged = context.replica.state().last_index();
     }
 
-    /// Stops the range from serving requests, for a split or merge. `return_requests_if_just_paused` later cancels the client requests that are
+    /// Stops the range from serving requests, for a split or merge. `cancel_waiting_if_paused` later cancels the client requests that are
     /// still waiting.
     fn pause_serving(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
-        self.propose_step_entry(proposals, context);
+        self.propose_and_track_entry(proposals, context);
         (self.is_paused, self.has_more) = (true, true);
     }
 }
@@ -310,7 +310,7 @@ impl Leader {
         let activity =
             &InFlightWork { participant: &self.participant, has_long_work: self.has_background_write_or_txn() };
         let has_stepped = self.reshaper.advance_plan(plan, left, activity, &mut self.proposals, context)?;
-        self.return_requests_if_just_paused(was_paused, context.scheduler);
+        self.cancel_waiting_if_paused(was_paused, context.scheduler);
         Ok(has_stepped)
     }
 
@@ -327,7 +327,7 @@ impl Leader {
         let activity =
             &InFlightWork { participant: &self.participant, has_long_work: self.has_background_write_or_txn() };
         self.reshaper.step(activity, &mut self.sweeper, &mut self.proposals, context)?;
-        self.return_requests_if_just_paused(was_paused, context.scheduler);
+        self.cancel_waiting_if_paused(was_paused, context.scheduler);
         Ok(())
     }
 
@@ -337,7 +337,7 @@ impl Leader {
 
     /// If the range has just paused for a split or merge, returns the waiting batches to the nodes that sent them. Batches that have
     /// already run still get their replies when their log entries are applied.
-    fn return_requests_if_just_paused(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
+    fn cancel_waiting_if_paused(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
         if self.reshaper.is_paused && !was_paused {
             scheduler.cancel_writes();
             self.long_writes = BackgroundWrites::default();
@@ -352,7 +352,7 @@ impl Leader {
             self,
             Leader::new(context.now.mono, self.proposals.term(), context.replica, context.executor)?,
         );
-        self.participant.inherit_highest_voted_txn_ids(before.participant);
+        self.participant.inherit_latest_votes(before.participant);
         (self.gateways, self.check) = (before.gateways, before.check);
         self.index_checker = before.index_checker;
         Ok(())

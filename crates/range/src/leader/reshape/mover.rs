@@ -96,13 +96,13 @@ impl RecordMover {
         for (key, value) in records {
             match &self.purpose {
                 MoveMode::Copy { .. } if local::range_of(&key) == Some(self.range) => {
-                    ops.extend(self.child_copy_op(&key, Some(value), &prefixes))
+                    ops.extend(self.copy_to_child_op(&key, Some(value), &prefixes))
                 }
                 MoveMode::Copy { .. } if view.get(&local::moved_to(self.range, &key))?.is_some() => {}
                 MoveMode::Trim { end } if local::decode_expiry(&key).is_some_and(|(_, named)| *named < **end) => {}
                 MoveMode::Copy { .. } | MoveMode::Trim { .. } => ops.push(WriteOp::Delete { key }),
                 MoveMode::Inherit { .. } => {
-                    ops.extend(self.inherit_record_op(&key, value, &prefixes, view)?);
+                    ops.extend(self.copy_inherited_record(&key, value, &prefixes, view)?);
                     ops.push(WriteOp::Delete { key });
                 }
             }
@@ -112,14 +112,14 @@ impl RecordMover {
     }
 
     /// During a split, returns the writes that update the new range's copies of the records in `changed`.
-    pub(super) fn refresh_child_copies_ops(
+    pub(super) fn ops_to_update_child(
         &self,
         changed: &BTreeSet<Bytes>,
         view: &dyn View,
     ) -> Result<Vec<WriteOp>, ViewError> {
         let (prefixes, mut ops) = (self.feed_prefixes(view)?, Vec::new());
         for key in changed {
-            ops.extend(self.child_copy_op(key, view.get(key)?, &prefixes));
+            ops.extend(self.copy_to_child_op(key, view.get(key)?, &prefixes));
         }
         Ok(ops)
     }
@@ -132,7 +132,7 @@ impl RecordMover {
 
     /// Returns the operation that updates the child range's copy of the record `own`, or deletes the copy if `value` is `None`. Returns
     /// `None` if the child does not need the record.
-    fn child_copy_op(&self, own: &[u8], value: Option<Bytes>, prefixes: &FeedPrefixes) -> Option<WriteOp> {
+    fn copy_to_child_op(&self, own: &[u8], value: Option<Bytes>, prefixes: &FeedPrefixes) -> Option<WriteOp> {
         let MoveMode::Copy { child, split_key } = &self.purpose else { return None };
         if local::decode_expiry(own).is_some_and(|(_, named)| *named < **split_key) {
             return None;
@@ -150,7 +150,7 @@ impl RecordMover {
 
     /// Returns the write that copies a record under this range's id, after a merge or the cluster's first split. Returns `None` if the
     /// record is not needed, or if this range already has the same or a newer one.
-    fn inherit_record_op(
+    fn copy_inherited_record(
         &self,
         key: &[u8],
         value: Bytes,

@@ -64,7 +64,7 @@ impl Split {
 
 /// Begins to count the keys and copy the records that a split gives to the new range. The count runs in the background, on a snapshot of
 /// the applied data.
-fn begin_child_count_and_copy(split: &mut Split, context: &mut Context<'_, impl Engine>) {
+fn begin_counting_and_copying(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let (range, token) = (context.replica.id(), context.scheduler.next_token());
     let data = context.replica.state().engine().freeze(Caching::Pass);
     let (division, count) = SplitTracker::begin((range, token), split.counted.clone(), data);
@@ -127,15 +127,14 @@ impl SplitMergeDriver {
     ) -> Result<SplitMergeJob, NodeError> {
         let Some(division) = context.replica.state_mut().pending_split_mut() else {
             // Start to count and copy the child's records, or start over after a database flush.
-            begin_child_count_and_copy(&mut split, context);
+            begin_counting_and_copying(&mut split, context);
             self.has_more = true;
             return Ok(SplitMergeJob::Split(split));
         };
         let (changed, tally) = (std::mem::take(division.keys_to_recopy_mut()), division.child_key_stats().cloned());
         if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(context.replica, CopyNothing)) {
             if !changed.is_empty() && !planted!(context.replica, CopyOnce) {
-                let ops =
-                    mover.refresh_child_copies_ops(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
+                let ops = mover.ops_to_update_child(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
                 self.log_moved_records(ops, proposals, context);
             }
             if !mover.is_done() {

@@ -55,7 +55,7 @@ pub(super) fn fields_for_inputs(inputs: &[(Slot, SlotSource<'_>)]) -> FieldsToLo
             SlotSource::Field(field) | SlotSource::Verbatim(field) | SlotSource::Sortable(field) => {
                 field.locator.add_to_load_list(&mut fields)
             }
-            SlotSource::Other(locator) => locator.add_to_load_list_unparsed(&mut fields),
+            SlotSource::Other(locator) => locator.request_unparsed_value(&mut fields),
             SlotSource::Hash => fields.add_whole_hash(),
             SlotSource::Key
             | SlotSource::Version

@@ -17,7 +17,7 @@ use crate::schema::Schema;
 
 /// The worst-case cost of parsing one byte of an expression or a JSONPath. The command's budget is charged this many units of CPU time, and
 /// as many bytes of memory.
-const COST_OF_PARSED_BYTE: usize = 64;
+const PARSE_COST_PER_BYTE: usize = 64;
 
 /// The name under which a row exposes its relevance score.
 pub(super) const SCORE_PROPERTY: &[u8] = b"__score";
@@ -61,7 +61,7 @@ impl BoundExpression {
 
 fn charge_parsing_to_budget(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
     // Cap the cost: an overlong text is rejected unparsed.
-    let cost = COST_OF_PARSED_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
+    let cost = PARSE_COST_PER_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
     budget.spend(cost)?;
     budget.hold(cost)
 }

@@ -128,7 +128,7 @@ impl<'a> Request<'a> {
             return refuse("NOSORT is not allowed with SORTBY");
         }
         if request.cursor.is_none() {
-            request.get_or_add_sort_limit_clause().window.get_or_insert(LimitWindow::SORT_DEFAULT);
+            request.ensure_sort_limit().window.get_or_insert(LimitWindow::SORT_DEFAULT);
         }
         Ok(request)
     }
@@ -148,7 +148,7 @@ impl<'a> Request<'a> {
                 self.clauses.push(Clause::Filter(args.next_value().map_err(|bad| bad.for_option("APPLY/FILTER"))?))
             }
             "GROUPBY" => self.parse_groupby(args)?,
-            "LIMIT" => self.get_or_add_sort_limit_clause().window = Some(LimitWindow::parse(args)?),
+            "LIMIT" => self.ensure_sort_limit().window = Some(LimitWindow::parse(args)?),
             "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
             "FORMAT" if args.accept("STRING") => {}
             "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),
@@ -207,7 +207,7 @@ impl<'a> Request<'a> {
     }
 
     fn parse_sortby(&mut self, args: &mut Arguments<'a>, takes_bare_names: bool) -> Result<(), Error> {
-        let sort_limit = self.get_or_add_sort_limit_clause();
+        let sort_limit = self.ensure_sort_limit();
         if sort_limit.order.is_some() {
             return refuse("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
         }
@@ -220,7 +220,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn get_or_add_sort_limit_clause(&mut self) -> &mut SortLimit {
+    fn ensure_sort_limit(&mut self) -> &mut SortLimit {
         let at = *self.sort_limit_at.get_or_insert_with(|| {
             self.clauses.push(Clause::SortLimit(SortLimit::default()));
             self.clauses.len() - 1

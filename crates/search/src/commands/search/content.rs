@@ -82,7 +82,7 @@ impl<'a> Projection<'a> {
         for (_, column) in &self.columns {
             match column {
                 ReturnedFieldSource::Field(field) => field.locator.add_to_load_list(&mut fields),
-                ReturnedFieldSource::Other(locator) => locator.add_to_load_list_unparsed(&mut fields),
+                ReturnedFieldSource::Other(locator) => locator.request_unparsed_value(&mut fields),
                 ReturnedFieldSource::Key | ReturnedFieldSource::Distance(_) => {}
             }
         }

@@ -10,7 +10,7 @@ use dstore_resp::Reply;
 use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::old_value::{ARGUMENT_LIMIT_BYTES_MIN, BackedUpValue, STRING_BYTES_MAX};
+use crate::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 
@@ -21,14 +21,14 @@ const PAYLOAD_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
 /// A vector set whose stored size is at most this fits into one RESTORE payload.
-const SINGLE_PAYLOAD_SET_BYTES_MAX: u64 = 16 << 10;
+const SMALL_SET_BYTES_MAX: u64 = 16 << 10;
 
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
     digest_old: digest_old_value,
-    small_bytes_max: Some(SINGLE_PAYLOAD_SET_BYTES_MAX),
+    small_bytes_max: Some(SMALL_SET_BYTES_MAX),
     // Avoid DUMP, which builds an HNSW graph.
     payload: |value| value.run_read_command("KV.VDUMP", &[b"0"]),
     pieces: emit_create_commands,
@@ -76,7 +76,7 @@ fn emit_create_commands(
         })
     };
     let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-        batch.get_or_insert_with(|| VectorElementBatch::new(header, ARGUMENT_LIMIT_BYTES_MIN)).add(element)
+        batch.get_or_insert_with(|| VectorElementBatch::new(header, ALWAYS_ACCEPTED_ARGUMENT_BYTES)).add(element)
     };
     while let Some(mut elements) = dump_vectors_from(value, count)? {
         while let Some((header, element)) = elements.next_element()? {

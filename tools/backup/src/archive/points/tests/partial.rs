@@ -218,7 +218,7 @@ fn a_shortened_log_is_noticed_whatever_its_new_length_and_is_never_mixed_with_th
         assert!(has_error_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
         cluster.write(1, 4);
         let partial_ms = cluster.partial(&mut logs);
-        assert_eq!(Vec::from_iter(logs.lagging_ranges_archived_ms().unwrap().keys()), [&3]);
+        assert_eq!(Vec::from_iter(logs.progress_of_lagging_ranges().unwrap().keys()), [&3]);
         assert!(kept.written(&new, u64::MAX).iter().all(|key| *key == 4), "{new_writes}");
 
         (0..5).for_each(|_| cluster.write(3, 8));
