@@ -239,7 +239,7 @@ impl Leader {
         }
         let own = Participant { range: replica.id(), term: proposals.term() };
         if !part.participants.contains(&own)
-            || !checked
+            || !valid
                 .is_some_and(|was_locked| has_all_chunks && concurrency.may_lock_without_waiting(&locks, was_locked))
             || reshaper.refuses_prepare(&locks)
             || validation::may_have_read_expired_key(now, &part.assumptions, proposals, replica)

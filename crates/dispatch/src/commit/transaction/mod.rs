@@ -58,8 +58,7 @@ enum Phase {
         pending: Vec<Participant>,
     },
     Voting(Id),
-    /// No attempt is running, for example because the client is blocked. Answers and timeouts are passed on as events to the transaction's
-    /// owner.
+    /// No attempt is running, for example because the client is blocked. Answers and timeouts go to the transaction's owner as events.
     Idle,
     Ended,
 }
@@ -204,8 +203,7 @@ impl Transaction {
         matches!(self.phase, Phase::Backoff | Phase::Locking(_))
     }
 
-    /// Whether the transaction has sent its Prepare messages and is waiting for the votes. From then on, it may commit even if this node
-    /// fails.
+    /// Whether the transaction has sent its Prepare messages and awaits the votes. From then on, it may commit even if this node fails.
     pub(super) fn is_voting(&self) -> bool {
         matches!(self.phase, Phase::Voting(_))
     }
@@ -214,8 +212,7 @@ impl Transaction {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Pauses the transaction, so that its `TransactionDriver` handles replies and timeouts instead. A later timeout error names `obstacle`
-    /// as the cause.
+    /// Pauses the transaction, so that its `TransactionDriver` handles replies and timeouts instead. A timeout error names `obstacle`.
     pub(super) fn go_idle(&mut self, obstacle: Option<StallCause>) {
         self.phase = Phase::Idle;
         if let Some(obstacle) = obstacle {
@@ -466,8 +463,7 @@ impl Transaction {
             (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
 
-    /// Handles a range leader's answer, and ignores answers to earlier attempts. An idle transaction only passes the answer on, as
-    /// `Event::Answer`.
+    /// Handles a range leader's answer, and ignores answers to earlier attempts. An idle transaction only emits `Event::Answer`.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
