@@ -69,7 +69,11 @@ profile: test-packages
 
 # ARGS are the flags of `dstore demo`. For a node of a cluster to stay: `make build`, and `dstore start --help`.
 ARGS ?=
-run: packages
+run:
+	@[ -e $(CARGO_TARGET_DIR)/quick/dstore ] || printf '%s\n' \
+		"The first run compiles RocksDB, unless this machine has it, then compiles dstore, and starts a cluster." \
+		"On two cores, RocksDB takes about 8 minutes, and dstore 12. Later runs compile only what has changed."
+	@$(MAKE) --no-print-directory packages
 	cargo build --profile quick --locked -p dstore-server
 	@exec $(CARGO_TARGET_DIR)/quick/dstore demo $(ARGS)
 
