@@ -34,7 +34,7 @@
 //! let mut scan = IvfScan::new(&[42.1, 1.0], Metric::L2, SearchGoal::Nearest { count: 1, effort: 10 });
 //! scan.add_centroids(0, &centroids);
 //! while let Some(list) = scan.next_list() {
-//!     scan.read_list(&lists[list.number as usize], &mut |_| true);
+//!     scan.scan_ivf_list(&lists[list.number as usize], &mut |_| true);
 //! }
 //! assert!(scan.into_candidates().iter().any(|candidate| candidate.id == 42));
 //! ```
