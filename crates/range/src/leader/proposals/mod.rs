@@ -6,9 +6,12 @@
 //! 2. A result is sent only under a valid lease, or once an entry *proposed after the command ran* is committed. An earlier entry does not
 //!    prove that this node still led: followers may have acknowledged it and then elected another leader.
 
+mod background;
+mod timestamps;
+
 use dstore_cache::Cached;
-use dstore_kv::{Feeds, Indexer, Message, Mode, Outcome, ViewError};
-use dstore_storage::layout::{Stamp, local};
+use dstore_kv::{Feeds, Indexer, Mode, Outcome, ViewError};
+use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::name_of;
@@ -32,7 +35,6 @@ use crate::format::{entry, request_record};
 use crate::replica::Replica;
 use crate::replica::commits::UncommittedWriteCounts;
 use crate::replica::tracking::ChangeAuthor;
-use crate::replica::validator::TIMESTAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
 use crate::tally::{KeyStats, KeyStatsDelta};
 
@@ -74,7 +76,6 @@ impl Proposals {
             effects: Vec::new(),
             writer: None,
             feeds: Feeds::default(),
-
             shard: None,
             last_version: 0,
             prepared_versions: None,
@@ -162,50 +163,6 @@ impl Proposals {
     /// that a client has seen as expired could reappear under a leader with a slower clock.
     pub(crate) fn ensure_timestamp_is_logged(&mut self, now: Now, replica: &Replica<impl Engine>) {
         self.ensure_open_entry(now, replica).carries_time = true;
-    }
-
-    /// Advances the range's hybrid logical clock beyond `stamp`, and ensures that the new time is logged.
-    pub(super) fn advance_clock_past(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
-        let open = self.ensure_open_entry(now, replica);
-        open.carries_time = true;
-        if open.stamp <= stamp {
-            open.next_version = open.next_version.max(stamp.as_u64() + 1);
-            open.refresh_timestamp(replica.corrected_wall_clock_ms(now));
-        }
-    }
-
-    /// Starts a new log entry whose timestamps are all above `stamp`. The previous entry must already be proposed to Raft.
-    pub(super) fn begin_entry_after_timestamp(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
-        assert!(!self.has_entry_to_propose(), "the open entry was sealed");
-        let used = replica.state().last_timestamp().max(stamp);
-        self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
-    }
-
-    /// Returns a timestamp that is below the version of every future write, and that is logged already or about to be.
-    pub(super) fn timestamp_before_future_writes(&self, replica: &Replica<impl Engine>) -> Stamp {
-        let open = self.open.as_ref().filter(|open| open.must_be_logged());
-        open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
-    }
-
-    /// Advances the range's clock beyond a timestamp from another range, unless the log has already reached it.
-    pub(crate) fn advance_clock_if_behind(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
-        if replica.state().last_timestamp().as_u64() < stamp && stamp < TIMESTAMP_MAX {
-            self.advance_clock_past(now, Stamp::from_u64(stamp), replica);
-        }
-    }
-
-    /// Reserves `count` consecutive key versions, and returns the first. The log entry being built is then proposed even if it has no
-    /// writes.
-    pub(super) fn reserve_versions(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
-        let open = self.ensure_open_entry(now, replica);
-        let first = open.next_version;
-        (open.next_version, open.carries_time) = (first + count, true);
-        self.last_version = first + count - 1;
-        first
-    }
-
-    pub(super) fn last_version(&self) -> u64 {
-        self.last_version
     }
 
     pub(super) fn feeds(&self) -> &Feeds {
@@ -303,35 +260,6 @@ impl Proposals {
         Ok(Some(has_changed))
     }
 
-    /// Adds the changes of a validated background write to a new log entry. `done_at` is the timestamp at which another thread evaluated
-    /// the write. The caller must have proposed the previous entry.
-    pub(super) fn append_background_write(
-        &mut self,
-        now: Now,
-        outcome: &mut Outcome,
-        done_at: Stamp,
-        concurrency: &mut ConcurrencyManager,
-        replica: &mut Replica<impl Engine>,
-    ) -> Result<bool, ViewError> {
-        assert!(!self.has_entry_to_propose(), "work that was done elsewhere has an entry of its own");
-        // The entry's timestamp must exceed the write's key versions. Leave the replica's clock alone: an empty entry is never logged.
-        let used = replica
-            .state()
-            .last_timestamp()
-            .as_u64()
-            .max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
-        self.open = Some(OpenEntry::at(Stamp::next(used, replica.corrected_wall_clock_ms(now))));
-        let has_changed = self
-            .append_without_notifying(outcome, IoMode::Blocking, concurrency, replica)?
-            .expect("a new entry has room");
-        if has_changed {
-            self.last_version = self.last_version.max(used);
-        }
-        // Free the buffer: a background write can make it too large to keep for reuse.
-        self.effects = Vec::new();
-        Ok(has_changed)
-    }
-
     /// Links the newest Pub/Sub messages to command `at` of `task`, so that its client receives them after the command's reply. Call this
     /// only once the command has a result, or a blocked command would hold the messages back.
     #[inline]
@@ -349,36 +277,6 @@ impl Proposals {
             open.messages.extend(messages);
             open.untagged = 0;
         }
-    }
-
-    /// Adds the deletions of expired keys, and their keyspace notifications, to the log entry being built, which must be empty. Returns
-    /// false if they do not fit into one entry.
-    pub(super) fn append_expiry_sweep(
-        &mut self,
-        mut effects: Vec<WriteOp>,
-        messages: Vec<Message>,
-        concurrency: &mut ConcurrencyManager,
-        replica: &mut Replica<impl Engine>,
-    ) -> Result<bool, ViewError> {
-        let mut delta = None;
-        self.compute_size_delta(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.add_feed_and_index_records(&mut effects, 0, replica, concurrency);
-        let fits = bytes <= self.entry_bytes_max;
-        if fits {
-            // Wake consumers blocked on an expired stream, so that they get an error.
-            for op in &effects {
-                if let WriteOp::Delete { key } = op {
-                    concurrency.blocked_clients_mut().signal_key_ready(key);
-                }
-            }
-            concurrency
-                .record_logged_writes(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
-            self.update_sizes_and_indexer(delta.as_ref());
-            self.append_effects(effects.into_iter(), versions, replica)
-                .messages
-                .extend(messages.into_iter().map(Outgoing::from));
-        }
-        Ok(fits)
     }
 
     /// Computes how `effects` change the key counts and sizes, if the range tracks them. The result goes into the out parameter `delta`,
@@ -422,22 +320,6 @@ impl Proposals {
         debug_assert!(op.key().is_none_or(|key| name_of(key).is_none()), "validation would miss {op:?}");
         self.ensure_open_entry(now, replica);
         self.append_effects(std::iter::once(op), 0, replica);
-    }
-
-    /// The number of operations in the current log entry.
-    pub(super) fn open_entry_op_count(&self) -> u64 {
-        self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
-    }
-
-    /// Marks the open entry's operations from position `first` on as evictions, so that backups can tell them from deletions.
-    pub(super) fn mark_ops_as_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
-        let open = self.ensure_open_entry(now, replica);
-        open.evictions.push(first..open.ops.len() as u64);
-        let op =
-            WriteOp::Put { key: local::evictions_key(replica.id()), value: local::encode_evictions(&open.evictions) };
-        if self.open_entry_bytes() + entry::encoded_len(&op) <= self.entry_bytes_max {
-            self.append_internal_op(now, op, replica);
-        }
     }
 
     /// Extends the writes in `effects` with the change feed records and pending search index updates that they cause. Returns how many
@@ -648,54 +530,5 @@ impl Proposals {
     #[cfg(feature = "planted")]
     pub(crate) fn leak_overlay(&mut self) -> Proposals {
         Proposals { overlay: std::mem::take(&mut self.overlay), ..Proposals::new(self.term, 0, self.replies.clone()) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use dstore_cache::WriteBufferLimits;
-    use dstore_raft::{NodeId, Time};
-    use dstore_resp::Reply;
-    use dstore_storage::{MemoryEngine, MemoryLog, RangeId};
-    use dstore_wire::NodeLimits;
-
-    use super::*;
-    use crate::concurrency::KeyChangeHistory;
-    use crate::pool::NodeResources;
-    use crate::pool::absent_keys::AbsentKeyVersions;
-    use crate::replica::start::RangeOpenArgs;
-
-    /// A write without changes must not advance the leader's clock beyond the log, or the replica would refuse the next leader's entries.
-    #[test]
-    fn work_without_changes_leaves_the_stamp_as_the_log_has_it() {
-        let (now, limits) = (Now { wall_us: 1_000_000, mono: Time::from_millis(1) }, NodeLimits::default());
-        let engine =
-            Cached::new(MemoryEngine::new(), 1 << 20, WriteBufferLimits { records: 0, bytes: 0, written_bytes: 0 }, 0);
-        let (pool, log) = (NodeResources::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
-        let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
-        let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), Term(1));
-        let concurrency = &mut ConcurrencyManager::new(KeyChangeHistory::recording_only_when_pinned(), absent);
-        let parts = RangeOpenArgs {
-            range: RangeId(1),
-            me: NodeId(1),
-            founders: &[],
-            span: None,
-            engine,
-            log,
-            limits,
-            pool,
-            seed: 0,
-        };
-        let (mut replica, mut outcome) = (Replica::open(&parts, now).unwrap(), Outcome::unchanged(Reply::OK));
-        let has_changed = proposals
-            .append_background_write(now, &mut outcome, Stamp::from_ms(5000), concurrency, &mut replica)
-            .unwrap();
-        assert_eq!((outcome.reply, has_changed), (Reply::OK, false));
-        assert!(
-            proposals.next_command_timestamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_entry_to_propose()
-        );
-        assert_eq!(replica.state().last_timestamp(), Stamp::ZERO);
     }
 }

@@ -1,0 +1,120 @@
+//! What a transaction does when an attempt is refused or makes no progress: it retries, backs off or fails.
+
+use dstore_storage::RangeId;
+use dstore_transaction::messages::{Refusal, RefusalReason};
+use dstore_wire::Done;
+
+use super::{Event, IMMEDIATE_RETRIES_MAX, Phase, RETRY_BACKOFF, StallCause, Transaction};
+use crate::commit::context::Context;
+use crate::commit::locking::LockWait;
+
+impl Transaction {
+    /// Retries in a way that suits the refusal, such as with locks after a conflict. Fails the transaction if a retry cannot help.
+    pub(in crate::commit) fn retry(&mut self, refusal: Refusal, context: &mut Context<'_>) {
+        match refusal.why {
+            Some(RefusalReason::Stalled(range)) => {
+                self.was_revoked = context.outbox.ranges.participant(RangeId(range)).is_some();
+                self.emit(Event::Obstructed(StallCause::Range(RangeId(range))))
+            }
+            Some(RefusalReason::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
+            Some(RefusalReason::TooLarge(())) => {
+                self.fail("ERR the changes are too large for one log entry; nothing was done")
+            }
+            Some(RefusalReason::OverQuota(quota_state)) => {
+                self.quota_state = self.quota_state.join(&quota_state);
+                self.begin_attempt(context);
+            }
+            Some(RefusalReason::Overtaken(())) => {
+                self.evaluation
+                    .iter()
+                    .for_each(|evaluation| self.locking.lock_whole_ranges(evaluation, &context.outbox));
+                self.report_aborted_attempt(Refusal::default(), context);
+            }
+            Some(RefusalReason::Busy(range)) => {
+                mark!(TransactionBusy);
+                // Retry with locks to avoid starving: an overloaded leader still accepts a Prepare from a lock holder.
+                self.evaluation
+                    .iter()
+                    .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
+                self.emit(Event::Obstructed(StallCause::Busy(RangeId(range))));
+            }
+            Some(RefusalReason::InDoubt(in_doubt)) => {
+                mark!(TransactionInDoubt);
+                self.emit(Event::Obstructed(StallCause::InDoubt(in_doubt)));
+            }
+            // Retry as after a conflict. Callers that expect `Observed` or `Dismissed` handle those reasons themselves.
+            None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
+                mark!(TransactionHolds);
+                self.evaluation
+                    .iter()
+                    .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
+                self.conflicts += 1;
+                if self.conflicts < IMMEDIATE_RETRIES_MAX && context.now < self.deadline {
+                    self.begin_attempt(context)
+                } else {
+                    self.emit(Event::Obstructed(StallCause::Conflicts))
+                }
+            }
+        }
+    }
+
+    /// Ends the attempt, and begins the next one after a delay.
+    pub(in crate::commit) fn back_off(&mut self, obstacle: StallCause, context: &mut Context<'_>) {
+        self.end(context);
+        self.phase = Phase::Backoff;
+        self.obstacle = obstacle;
+        self.timer = context.now + RETRY_BACKOFF;
+        if self.needs_down_range(context) {
+            self.time_out(context);
+        }
+    }
+
+    pub(in crate::commit) fn handle_timeout(&mut self, context: &mut Context<'_>) {
+        self.timer = context.now + context.interval;
+        if self.awaits_evaluation() {
+            self.extend_deadline(context);
+        }
+        self.extend_commit_deadline(context);
+        let is_late = context.now >= self.deadline;
+        match &self.phase {
+            // Committed but slow to apply: reply now, even though CLIENT TRACKING invalidations will then follow the reply.
+            Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_metadata => {
+                self.handle_vote(*id, Ok(()), context)
+            }
+            Phase::Voting(_) if is_late => self.emit(Event::Lost),
+            Phase::Validating { pending, .. } if !pending.is_empty() => {
+                self.emit(Event::Obstructed(StallCause::Range(pending[0].range)))
+            }
+            _ if is_late => self.time_out(context),
+            Phase::Backoff => self.begin_attempt(context),
+            Phase::Idle => self.emit(Event::Timeout),
+            &Phase::Locking(LockWait::Replica(range))
+                if self.locking.should_unlock_after_wait(range, &mut context.outbox) =>
+            {
+                self.emit(Event::Lagged)
+            }
+            // Stuck commands give up their locks. Long-running ones keep them, except a metadata change, whose locks block everyone.
+            &Phase::Evaluating { is_long }
+                if (!is_long || self.changes_metadata) && self.is_evaluation_stuck(context) =>
+            {
+                self.stuck_evaluations += 1;
+                self.locking.release(&[], &mut context.outbox);
+            }
+            Phase::Locking(_) | Phase::Staging(_) => {
+                if !self.locking.renew(&mut context.outbox) {
+                    self.begin_attempt(context);
+                } else if matches!(self.phase, Phase::Staging(_)) {
+                    self.stage_next_chunk(context);
+                }
+            }
+            Phase::Evaluating { .. } => _ = self.locking.renew(&mut context.outbox),
+            Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
+        }
+    }
+
+    /// Whether the commands have run too long under locks. The limit doubles each time, so that a slow transaction eventually finishes.
+    fn is_evaluation_stuck(&self, context: &Context<'_>) -> bool {
+        let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_evaluations));
+        self.locking.lock_request_number() != 0 && context.now.since(self.before_evaluation.0) >= patience
+    }
+}

@@ -1,0 +1,144 @@
+//! Logs the writes of background work: commands that another thread has evaluated, expiry and eviction.
+
+use dstore_kv::{Message, Outcome, ViewError};
+use dstore_storage::layout::{Stamp, local};
+use dstore_storage::{Engine, WriteOp};
+use dstore_wire::{Now, Outgoing};
+
+use super::Proposals;
+use crate::concurrency::ConcurrencyManager;
+use crate::eval::view::IoMode;
+use crate::format::entry;
+use crate::leader::open_entry::OpenEntry;
+use crate::replica::Replica;
+
+impl Proposals {
+    /// Adds the changes of a validated background write to a new log entry. `done_at` is the timestamp at which another thread evaluated
+    /// the write. The caller must have proposed the previous entry.
+    pub(in crate::leader) fn append_background_write(
+        &mut self,
+        now: Now,
+        outcome: &mut Outcome,
+        done_at: Stamp,
+        concurrency: &mut ConcurrencyManager,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<bool, ViewError> {
+        assert!(!self.has_entry_to_propose(), "work that was done elsewhere has an entry of its own");
+        // The entry's timestamp must exceed the write's key versions. Leave the replica's clock alone: an empty entry is never logged.
+        let used = replica
+            .state()
+            .last_timestamp()
+            .as_u64()
+            .max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
+        self.open = Some(OpenEntry::at(Stamp::next(used, replica.corrected_wall_clock_ms(now))));
+        let has_changed = self
+            .append_without_notifying(outcome, IoMode::Blocking, concurrency, replica)?
+            .expect("a new entry has room");
+        if has_changed {
+            self.last_version = self.last_version.max(used);
+        }
+        // Free the buffer: a background write can make it too large to keep for reuse.
+        self.effects = Vec::new();
+        Ok(has_changed)
+    }
+
+    /// Adds the deletions of expired keys, and their keyspace notifications, to the log entry being built, which must be empty. Returns
+    /// false if they do not fit into one entry.
+    pub(in crate::leader) fn append_expiry_sweep(
+        &mut self,
+        mut effects: Vec<WriteOp>,
+        messages: Vec<Message>,
+        concurrency: &mut ConcurrencyManager,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<bool, ViewError> {
+        let mut delta = None;
+        self.compute_size_delta(&mut effects, &mut delta, replica)?;
+        let (versions, bytes) = self.add_feed_and_index_records(&mut effects, 0, replica, concurrency);
+        let fits = bytes <= self.entry_bytes_max;
+        if fits {
+            // Wake consumers blocked on an expired stream, so that they get an error.
+            for op in &effects {
+                if let WriteOp::Delete { key } = op {
+                    concurrency.blocked_clients_mut().signal_key_ready(key);
+                }
+            }
+            concurrency
+                .record_logged_writes(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
+            self.update_sizes_and_indexer(delta.as_ref());
+            self.append_effects(effects.into_iter(), versions, replica)
+                .messages
+                .extend(messages.into_iter().map(Outgoing::from));
+        }
+        Ok(fits)
+    }
+
+    /// The number of operations in the current log entry.
+    pub(in crate::leader) fn open_entry_op_count(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
+    }
+
+    /// Marks the open entry's operations from position `first` on as evictions, so that backups can tell them from deletions.
+    pub(in crate::leader) fn mark_ops_as_evictions(
+        &mut self,
+        now: Now,
+        first: u64,
+        replica: &mut Replica<impl Engine>,
+    ) {
+        let open = self.ensure_open_entry(now, replica);
+        open.evictions.push(first..open.ops.len() as u64);
+        let op =
+            WriteOp::Put { key: local::evictions_key(replica.id()), value: local::encode_evictions(&open.evictions) };
+        if self.open_entry_bytes() + entry::encoded_len(&op) <= self.entry_bytes_max {
+            self.append_internal_op(now, op, replica);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dstore_cache::{Cached, WriteBufferLimits};
+    use dstore_raft::{NodeId, Time};
+    use dstore_resp::Reply;
+    use dstore_storage::{MemoryEngine, MemoryLog, RangeId, Term};
+    use dstore_wire::{NodeLimits, ReplyBudget};
+
+    use super::*;
+    use crate::concurrency::KeyChangeHistory;
+    use crate::pool::NodeResources;
+    use crate::pool::absent_keys::AbsentKeyVersions;
+    use crate::replica::start::RangeOpenArgs;
+
+    /// A write without changes must not advance the leader's clock beyond the log, or the replica would refuse the next leader's entries.
+    #[test]
+    fn work_without_changes_leaves_the_stamp_as_the_log_has_it() {
+        let (now, limits) = (Now { wall_us: 1_000_000, mono: Time::from_millis(1) }, NodeLimits::default());
+        let engine =
+            Cached::new(MemoryEngine::new(), 1 << 20, WriteBufferLimits { records: 0, bytes: 0, written_bytes: 0 }, 0);
+        let (pool, log) = (NodeResources::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
+        let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
+        let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), Term(1));
+        let concurrency = &mut ConcurrencyManager::new(KeyChangeHistory::recording_only_when_pinned(), absent);
+        let parts = RangeOpenArgs {
+            range: RangeId(1),
+            me: NodeId(1),
+            founders: &[],
+            span: None,
+            engine,
+            log,
+            limits,
+            pool,
+            seed: 0,
+        };
+        let (mut replica, mut outcome) = (Replica::open(&parts, now).unwrap(), Outcome::unchanged(Reply::OK));
+        let has_changed = proposals
+            .append_background_write(now, &mut outcome, Stamp::from_ms(5000), concurrency, &mut replica)
+            .unwrap();
+        assert_eq!((outcome.reply, has_changed), (Reply::OK, false));
+        assert!(
+            proposals.next_command_timestamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_entry_to_propose()
+        );
+        assert_eq!(replica.state().last_timestamp(), Stamp::ZERO);
+    }
+}
