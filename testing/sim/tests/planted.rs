@@ -14,6 +14,10 @@ use dstore_sim::narrow::Narrow;
 use dstore_sim::planted::Bug;
 use dstore_sim::run::{Options, note_panic};
 
+/// The system's allocator takes a tenth of a seed's time.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Seeds within which each bug has to be caught: many times what it takes on average.
 const SEEDS_MAX: u64 = 6000;
 

@@ -11,6 +11,10 @@ use dstore_sim::narrow::Narrow;
 use dstore_sim::run::{Options, Outcome, run};
 use dstore_sim::workload::ListSearches;
 
+/// The system's allocator takes a tenth of a seed's time.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const SEEDS_DEFAULT: u64 = 300;
 const CUT_SEEDS_DEFAULT: u64 = 60;
 const CHURN_SEEDS_DEFAULT: u64 = 40;

@@ -36,7 +36,7 @@ pub(crate) fn fill(cluster: &Cluster, node: usize, name: &str, bytes: usize, see
         let count = left.min(PIPELINE);
         let mut request = Vec::new();
         for _ in 0..count {
-            let value: Vec<u8> = (0..VALUE_BYTES / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect();
+            let value = random.bytes(VALUE_BYTES);
             pack(&mut request, &[b"SET", format!("{name}:{left}").as_bytes(), &value]);
             left -= 1;
         }

@@ -41,6 +41,11 @@ impl Seeded {
     pub fn next_u64(&mut self) -> u64 {
         self.random.next_u64()
     }
+
+    /// So many random bytes, which cannot be compressed.
+    pub fn bytes(&mut self, len: usize) -> Vec<u8> {
+        std::iter::repeat_with(|| self.next_u64()).flat_map(u64::to_le_bytes).take(len).collect()
+    }
 }
 
 impl Choose for Seeded {
