@@ -133,9 +133,14 @@ pub struct Features {
     pub has_vector_sets: bool,
     /// Pages for the short members of hashes, sets and sorted sets.
     pub has_member_pages: bool,
+    /// The records, requests and settings of search that level 17 adds.
+    pub has_search_of_redis_8: bool,
 }
 
 impl Features {
+    /// The feature level of [`Features::has_search_of_redis_8`].
+    pub const SEARCH_OF_REDIS_8_LEVEL: u32 = 17;
+
     /// Whether every node knows the commands that this feature level adds.
     #[inline]
     pub fn has_commands_of(&self, level: u32) -> bool {
@@ -167,6 +172,7 @@ impl Default for Features {
             has_sections: true,
             has_vector_sets: true,
             has_member_pages: true,
+            has_search_of_redis_8: true,
         }
     }
 }

@@ -21,6 +21,7 @@
 //! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history
 //! level 15   data directories that record the level they need
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
+//! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
 //! ```
 
 use bytes::Bytes;
@@ -29,7 +30,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
-pub const LEVEL_MAX: u32 = 16;
+pub const LEVEL_MAX: u32 = 17;
 
 /// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
 /// upgrade.
@@ -110,6 +111,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_sections: level >= STORED_SEARCH_INDEXES_LEVEL,
         has_vector_sets: level >= VECTOR_SETS_LEVEL,
         has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
+        has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
     }
 }
 
