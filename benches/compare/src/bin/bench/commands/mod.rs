@@ -1,11 +1,14 @@
-//! The processor time of every command that touches data, over that of Redis. `rows.txt` has the rows, and `benches/commands.md` the method.
+//! The processor time of every command that touches data, over that of Redis. [`suite`] lists the tables, and `benches/commands.md` the method.
 
+mod host;
 mod pair;
 mod picture;
 mod results;
 mod side;
+mod suite;
 mod table;
 mod template;
+mod values;
 
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
@@ -14,9 +17,11 @@ use anyhow::{Context, ensure};
 use dstore_bench::options;
 use dstore_testkit::scratch::target_directory;
 
+use self::host::Host;
 use self::pair::{Pair, Sample};
 use self::results::Results;
 use self::side::Side;
+use self::suite::Suite;
 use self::table::{Dataset, Row};
 use crate::contender::{Contender, Setup};
 
@@ -37,37 +42,43 @@ const REPEATS_END: Duration = Duration::from_secs(13 * 60);
 const PAIRS: usize = 10;
 
 pub(crate) fn run() -> anyhow::Result<()> {
+    let suite = Suite::from_options()?;
     if options::text("TRAIN").is_some() {
-        return train();
+        return train(&suite);
     }
     let (row_ms, rounds) = if options::text("SHORT").is_some() { (SHORT_ROW_MS, 1) } else { (ROW_MS, ROUNDS) };
     let budget = Duration::from_millis(options::number("ROW_MS", row_ms)? as u64);
     let rounds = options::number("ROUNDS", rounds)?;
     let words = options::words("ROWS");
     for word in &words {
-        ensure!(!chosen(|row| row.matches(word)).is_empty(), "no row of commands/rows.txt matches `{word}`");
+        ensure!(!chosen(&suite, |row| row.matches(word)).is_empty(), "no row of this SUITE matches `{word}`");
     }
     let (begun, mut results) = (Instant::now(), Results::default());
-    let all = chosen(|row| words.is_empty() || words.iter().any(|word| row.matches(word)));
+    let all = chosen(&suite, |row| words.is_empty() || words.iter().any(|word| row.matches(word)));
     measure_round(&all, budget, None, &mut results);
     let worst = results.worst();
     for _ in 1..rounds {
-        measure_round(&chosen(|row| worst.contains(&row.name)), budget, Some(begun + REPEATS_END), &mut results);
+        measure_round(
+            &chosen(&suite, |row| worst.contains(&row.name)),
+            budget,
+            Some(begun + REPEATS_END),
+            &mut results,
+        );
     }
-    let path = options::text("PICTURE").map_or_else(|| target_directory().join("commands.svg"), Into::into);
+    let path = options::text("PICTURE").map_or_else(|| target_directory().join(suite.picture), Into::into);
     println!("measured for {:.0?}; the picture goes to {}", begun.elapsed(), path.display());
-    results.print();
+    results.print(suite.mean_bound);
     std::fs::write(&path, picture::draw(&results.medians())).with_context(|| path.display().to_string())?;
     ensure!(results.failures.is_empty(), "these rows failed:\n{}", results.failures.join("\n"));
     Ok(())
 }
 
 /// Sends every row to dstore and measures nothing: `scripts/profile` records which code runs.
-fn train() -> anyhow::Result<()> {
-    for dataset in table::datasets() {
-        let mut side = Side::filled(Contender::dstore("dstore", None, Setup::Roomy, &[])?, &dataset)?;
+fn train(suite: &Suite) -> anyhow::Result<()> {
+    for dataset in &suite.datasets {
+        let mut side = Side::filled(Host::Tcp(Contender::dstore("dstore", None, Setup::Roomy, &[])?), dataset)?;
         for row in &dataset.rows {
-            side.turn(&row.ours, row.is_ordered, TRAINING_TURN).with_context(|| row.name.clone())?;
+            side.turn(&row.ours, row, TRAINING_TURN).with_context(|| row.name.clone())?;
         }
         // An instrumented program writes its counts when it exits.
         side.stop()?;
@@ -76,8 +87,8 @@ fn train() -> anyhow::Result<()> {
 }
 
 /// The datasets with their wanted rows. Those with most rows come first, so that all pairs end at about the same time.
-fn chosen(is_wanted: impl Fn(&Row) -> bool) -> Vec<Dataset> {
-    let mut datasets = table::datasets();
+fn chosen(suite: &Suite, is_wanted: impl Fn(&Row) -> bool) -> Vec<Dataset> {
+    let mut datasets = suite.datasets.clone();
     for dataset in &mut datasets {
         dataset.rows.retain(&is_wanted);
     }

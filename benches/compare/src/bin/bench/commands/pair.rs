@@ -5,11 +5,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_bench::servers::call;
 
+use super::host::Host;
 use super::side::{Counts, Side};
 use super::table::{Dataset, Row};
-use crate::contender::{Contender, Setup, UNPRIVILEGED};
 
 /// dstore empties its write buffer within two seconds of the last write.
 const WRITE_BACK_DELAY: Duration = Duration::from_secs(2);
@@ -54,11 +53,7 @@ pub(super) struct Pair<'a> {
 
 impl Pair<'_> {
     pub(super) fn start(dataset: &Dataset) -> anyhow::Result<Pair<'_>> {
-        let flags = [UNPRIVILEGED, ["--io-threads", "0"]].concat();
-        let dstore = Contender::dstore("dstore", None, Setup::Roomy, &flags)?;
-        let redis = Contender::redis(Setup::Plain, 1);
-        // A rewrite would charge one row for all earlier ones, in dstore's favour.
-        call(&mut redis.connect()?, "CONFIG SET auto-aof-rewrite-percentage 0")?;
+        let (dstore, redis) = (Host::dstore(dataset)?, Host::redis(dataset)?);
         let load = exclusive_load();
         let (ours, theirs) = (Side::filled(dstore, dataset)?, Side::filled(redis, dataset)?);
         drop(load);
@@ -74,10 +69,10 @@ impl Pair<'_> {
         let load = exclusive_load();
         let theirs_us = self.measure_redis(row, budget)?;
         if row.is_warmed {
-            self.ours.turn(&row.ours, row.is_ordered, Duration::ZERO)?;
+            self.ours.turn(&row.ours, row, Duration::ZERO)?;
         }
         let (counted, before) = (self.ours.counts()?, self.ours.cpu()?);
-        let requests = self.ours.turn(&row.ours, row.is_ordered, budget)? as f64;
+        let requests = self.ours.turn(&row.ours, row, budget)? as f64;
         let mut spent = self.ours.cpu()? - before;
         let after_turn = self.ours.counts()?;
         drop(load);
@@ -94,19 +89,22 @@ impl Pair<'_> {
 
     fn measure_redis(&mut self, row: &Row, budget: Duration) -> anyhow::Result<f64> {
         let before = self.theirs.cpu()?;
-        let requests = self.theirs.turn(&row.theirs, row.is_ordered, budget)?;
+        let requests = self.theirs.turn(&row.theirs, row, budget)?;
         while self.theirs.is_freeing()? {
             sleep(LOOK);
+        }
+        if self.dataset.needs_oracle && row.is_single {
+            self.theirs.wait_for_indexes()?;
         }
         Ok((self.theirs.cpu()? - before).as_secs_f64() * 1e6 / requests as f64)
     }
 
-    /// Waits for dstore's write-back, sweep and compactions. Returns their processor time.
+    /// Waits for dstore's write-back, sweep, indexing and compactions. Returns their processor time.
     fn deferred_work(&mut self, after_turn: Counts) -> anyhow::Result<Duration> {
         let (begun, before, loop_before) = (Instant::now(), self.ours.cpu()?, self.ours.loop_cpu()?);
         self.rest()?;
         let (all, on_loop) = (self.ours.cpu()? - before, self.ours.loop_cpu()? - loop_before);
-        // The timers' cost varies, so it is only estimated if the loop had other work: a sweep, which writes to the log.
+        // The timers' cost varies, so it is only estimated if the loop had other work: a sweep or indexing, which write to the log.
         let has_swept = self.ours.counts()?.last() != after_turn.last();
         let timers = if has_swept { begun.elapsed().mul_f64(self.idle_share).min(on_loop) } else { on_loop };
         Ok(all.saturating_sub(timers))

@@ -7,9 +7,6 @@ use dstore_bench::report::print_ratios;
 use super::pair::Sample;
 use super::table::Row;
 
-/// The bound of the geometric mean of all factors.
-const MEAN_BOUND: f64 = 1.75;
-
 /// Rows above this share of their bound are measured again, and at least so many rows.
 const REPEATED_SHARE_MIN: f64 = 0.8;
 const REPEATED_ROWS_MIN: usize = 30;
@@ -76,24 +73,27 @@ impl Results {
         worst.map(|(_, row)| row.name.to_owned()).collect()
     }
 
-    pub(super) fn print(&self) {
+    pub(super) fn print(&self, mean_bound: f64) {
         let medians = self.medians();
         let Some(worst) = medians.first() else { return };
         let heads = ["dstore us", "Redis us", "read", "written", "iterators", "log bytes"];
         let heads = heads.map(|head| format!("{head:>12}")).concat();
-        println!("\n{:<36}{:>9} bound      rounds{heads}", "for one request", "factor");
+        println!("\n{:<44}{:>9} bound      rounds{heads}", "for one request", "factor");
+        for name in &self.failures {
+            println!("{name:<44}{:>9}", "FAILED");
+        }
         for row @ Median { name, bound, sample, rounds } in &medians {
             let cell = |number: Option<f64>| number.map_or(format!("{:>12}", "-"), |number| format!("{number:>12.1}"));
             let times = [Some(sample.ours_us), Some(sample.theirs_us)];
             let cells = String::from_iter(times.into_iter().chain(sample.counts).map(cell));
             let mark = if row.is_over() { "OVER" } else { "" };
-            println!("{name:<36}{:>9.2}{bound:>6}{mark:>5}{rounds:>7}{cells}", sample.factor());
+            println!("{name:<44}{:>9.2}{bound:>6}{mark:>5}{rounds:>7}{cells}", sample.factor());
         }
         let (mean, over) = (geometric_mean(&medians), medians.iter().filter(|row| row.is_over()).count());
         println!("\n{over} of {} rows are over their bound; {} failed", medians.len(), self.failures.len());
         println!(
-            "geometric mean {mean:.2}, {} its bound of {MEAN_BOUND}\n",
-            if mean > MEAN_BOUND { "OVER" } else { "within" }
+            "geometric mean {mean:.2}, {} its bound of {mean_bound}\n",
+            if mean > mean_bound { "OVER" } else { "within" }
         );
         // In the closing lines of all benchmarks, higher is better.
         let factors = medians.iter().map(|row| (row.name, row.sample.factor()));
@@ -105,11 +105,12 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::{picture, table};
+    use crate::commands::picture;
+    use crate::commands::suite::Suite;
 
     #[test]
     fn rows_are_ranked_judged_and_drawn_by_their_medians() {
-        let (rows, mut results) = (table::datasets().remove(0).rows, Results::default());
+        let (rows, mut results) = (Suite::core().datasets.remove(0).rows, Results::default());
         for (row, ours_us) in [(0, 90.0), (0, 1.0), (0, 2.0), (1, 8.0)] {
             results.add(&rows[row], Ok(Sample { ours_us, theirs_us: 1.0, counts: [None; 4] }));
         }

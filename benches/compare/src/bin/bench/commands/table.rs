@@ -1,11 +1,14 @@
-//! Reads `rows.txt`. A line `[NAME] SIZE ...` begins a section, which gives one [`Dataset`] for each size. Its other lines are:
+//! Reads a table, such as `rows.txt`. A line `[NAME] SIZE ...` begins a section, which gives one [`Dataset`] for each size. Its other lines are:
 //!
 //! | line | meaning |
 //! |---|---|
 //! | `once: REQUEST` | prepares the data |
-//! | `fill: REQUEST` | the same, repeated until `%s` has had every value below the size |
+//! | `fill: REQUEST` | the same, repeated until `%s` has had the number of every member |
 //! | `size: REQUEST` | returns a number that no row may change much |
-//! | `NAME [bulk] [ordered] [warm] [SIZE ...]: REQUEST` | a [`Row`], for these sizes or for all |
+//! | `members: NUMBER` | the number of members, if the size stands for something else |
+//! | `memory: BYTES` | dstore's memory limit |
+//! | `use: NAME` | inserts the lines of another section, which needs no sizes |
+//! | `NAME [bulk] [ordered] [warm] [single] [SIZE ...]: REQUEST` | a [`Row`], for these sizes or for all |
 //!
 //! If Redis lacks a command, its nearest request follows a vertical bar.
 
@@ -17,10 +20,17 @@ pub(super) const BOUND: f64 = 4.0;
 pub(super) const BULK_BOUND: f64 = 12.0;
 const BULK_SIZE_MIN: usize = 1_000;
 
+/// By default, all data fits in dstore's cache.
+const MEMORY: &str = "4GiB";
+
 /// The data that a pair of servers gets, and the rows that run on it.
 #[derive(Clone, Default)]
 pub(super) struct Dataset {
     pub(super) size: usize,
+    pub(super) members: usize,
+    pub(super) memory: &'static str,
+    /// Redis needs its modules for JSON and search.
+    pub(super) needs_oracle: bool,
     pub(super) steps: Vec<Step>,
     pub(super) size_request: Option<Template>,
     pub(super) rows: Vec<Row>,
@@ -45,6 +55,8 @@ pub(super) struct Row {
     pub(super) is_ordered: bool,
     /// One request precedes dstore's turn, because it would use up the turn before the steady state.
     pub(super) is_warmed: bool,
+    /// The request is sent only once, because it uses up its data or starts work that a second request would cancel.
+    pub(super) is_single: bool,
 }
 
 impl Row {
@@ -55,24 +67,43 @@ impl Row {
     }
 }
 
-pub(super) fn datasets() -> Vec<Dataset> {
-    let mut datasets = Vec::new();
-    for section in include_str!("rows.txt").split("\n[").skip(1) {
-        let (head, lines) = section.split_once('\n').expect("a section has lines");
-        let (name, sizes) = head.split_once("] ").expect("a section has sizes");
-        datasets.extend(sizes.split(' ').map(|size| dataset(name, size.parse().expect("a size is a number"), lines)));
-    }
-    datasets
+struct Section {
+    name: &'static str,
+    sizes: Vec<usize>,
+    lines: Vec<&'static str>,
 }
 
-fn dataset(section: &str, size: usize, lines: &'static str) -> Dataset {
-    let mut dataset = Dataset { size, ..Dataset::default() };
-    for line in lines.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+pub(super) fn datasets(table: &'static str) -> Vec<Dataset> {
+    let mut sections: Vec<Section> = Vec::new();
+    for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if let Some((name, sizes)) = line.strip_prefix('[').and_then(|head| head.split_once(']')) {
+            let sizes = sizes.split_whitespace().map(|size| size.parse().expect("a size is a number")).collect();
+            sections.push(Section { name, sizes, lines: Vec::new() });
+            continue;
+        }
+        let (current, earlier) = sections.split_last_mut().expect("a table begins with a section");
+        match line.strip_prefix("use: ") {
+            Some(name) => {
+                let used = earlier.iter().find(|section| section.name == name).expect("`use` names an earlier section");
+                current.lines.extend(&used.lines);
+            }
+            None => current.lines.push(line),
+        }
+    }
+    sections.iter().flat_map(|section| section.sizes.iter().map(move |size| dataset(section, *size))).collect()
+}
+
+fn dataset(section: &Section, size: usize) -> Dataset {
+    let needs_oracle = section.lines.iter().any(|line| line.contains("FT.") || line.contains("JSON."));
+    let mut dataset = Dataset { size, members: size, memory: MEMORY, needs_oracle, ..Dataset::default() };
+    for &line in &section.lines {
         match line.split_once(": ").expect("a line has a request") {
             ("once", request) => dataset.steps.push(Step::Once(Template::parse(request, size))),
             ("fill", request) => dataset.steps.push(Step::Fill(Template::parse(request, size))),
             ("size", request) => dataset.size_request = Some(Template::parse(request, size)),
-            (head, request) => dataset.rows.extend(row(section, size, head, request)),
+            ("members", number) => dataset.members = number.parse().expect("`members` has a number"),
+            ("memory", bytes) => dataset.memory = bytes,
+            (head, request) => dataset.rows.extend(row(section.name, size, head, request)),
         }
     }
     dataset
@@ -80,7 +111,7 @@ fn dataset(section: &str, size: usize, lines: &'static str) -> Dataset {
 
 fn row(section: &str, size: usize, head: &str, request: &'static str) -> Option<Row> {
     let words = Vec::from_iter(head.split(' '));
-    let sizes = words[1..].iter().filter(|word| !["bulk", "ordered", "warm"].contains(word));
+    let sizes = words[1..].iter().filter(|word| !["bulk", "ordered", "warm", "single"].contains(word));
     let sizes: Vec<usize> = sizes.map(|word| word.parse().expect("other options are sizes")).collect();
     let (ours, theirs) = request.split_once(" | ").unwrap_or((request, request));
     let short_size = match size {
@@ -95,53 +126,19 @@ fn row(section: &str, size: usize, head: &str, request: &'static str) -> Option<
         bound: if words.contains(&"bulk") && size >= BULK_SIZE_MIN { BULK_BOUND } else { BOUND },
         is_ordered: words.contains(&"ordered"),
         is_warmed: words.contains(&"warm"),
+        is_single: words.contains(&"single"),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use dstore_resp::CommandSpec;
-
     use super::*;
 
-    /// JSON, search with its suggestions, and vector sets.
-    const EXEMPT_MODULES: [&str; 3] = ["ReJSON", "search", "vectorset"];
-
-    /// Transfers of vector sets; administration and debugging; and the change feed, to which Redis has no counterpart.
-    const EXEMPT_COMMANDS: &str =
-        "kv.vdump kv.vrestore script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
-
-    fn rows() -> Vec<Row> {
-        datasets().into_iter().flat_map(|dataset| dataset.rows).collect()
-    }
-
-    fn needs_row(spec: &CommandSpec) -> bool {
-        let is_exempt = spec.module().is_some_and(|module| EXEMPT_MODULES.contains(&module))
-            || EXEMPT_COMMANDS.split(' ').any(|name| spec.full_name.split('|').next() == Some(name));
-        spec.is_evaluated() && !spec.is_container() && spec.name() != "help" && !is_exempt
-    }
-
     #[test]
-    fn every_command_that_touches_data_has_a_row() {
-        let mut missing =
-            BTreeSet::from_iter(CommandSpec::all().iter().filter(|spec| needs_row(spec)).map(|spec| spec.full_name));
-        for command in rows().iter().flat_map(|row| &row.ours.commands) {
-            let mut words = command.text.split(' ').map(str::as_bytes);
-            let spec = CommandSpec::lookup(words.next().unwrap()).expect(command.text);
-            let spec = if spec.is_container() { spec.subcommand(words.next().unwrap()).unwrap() } else { spec };
-            missing.remove(spec.full_name);
-        }
-        assert!(missing.is_empty(), "add rows to commands/rows.txt for {missing:?}");
-    }
-
-    #[test]
-    fn rows_have_distinct_names_by_which_they_are_chosen() {
-        let rows = rows();
-        assert_eq!(BTreeSet::from_iter(rows.iter().map(|row| &row.name)).len(), rows.len());
-        let row = rows.iter().find(|row| row.name == "sunionstore.set.100k").unwrap();
-        assert!(["sunion", ".set", ".100k", ".set.100k"].iter().all(|word| row.matches(word)));
-        assert!(!["set", ".10"].iter().any(|word| row.matches(word)));
+    fn sections_share_the_lines_of_a_section_without_sizes() {
+        let datasets = datasets("[shared]\nget 10: GET k\n[a] 10 1000\nmembers: 7\nuse: shared\nset: JSON.SET k $ 1\n");
+        let names = Vec::from_iter(datasets.iter().flat_map(|dataset| &dataset.rows).map(|row| row.name.as_str()));
+        assert_eq!(names, ["get.a.10", "set.a.10", "set.a.1k"]);
+        assert!(datasets.iter().all(|dataset| dataset.members == 7 && dataset.needs_oracle));
     }
 }

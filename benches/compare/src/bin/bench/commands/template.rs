@@ -1,31 +1,17 @@
-//! [`Template`]: a request of one or more commands, joined by semicolons. [`Values`] fills in its placeholders.
+//! [`Template`]: a request of one or more commands, joined by semicolons. [`super::values`] lists its placeholders.
 //!
-//! `{20 WORDS }` repeats words 20 times, `{n` as often as the dataset's size, and `{*` for one chunk of a fill.
-//! A command after `?` may answer with null, zero or an empty array.
-//!
-//! | placeholder | value |
+//! | syntax | meaning |
 //! |---|---|
-//! | `%n`, `%h`, `%c` | the size, half of it, and the length of a chunk |
-//! | `%r`, `%b` | a random number below the size, and below eight times the size |
-//! | `%s` | one such number for the whole request; repetitions count on from it |
-//! | `%e`, `%t` | `%s` plus nine, and plus half the size |
-//! | `%u`, `%o` | a number that no earlier request had, counting from the size; that number less the size |
-//! | `%R`, `%S` and so on | the name of the member with that number |
-//! | `%v`, `%V`, `%f` | 100 random bytes; as many as the size; six random digits |
-//! | `%d` | the last string that a `once` line returned |
-//! | `%_`, `%/` | a space, a newline |
-
-use std::sync::LazyLock;
-
-use dstore_bench::load::noise;
-use dstore_testkit::client::pack;
-use dstore_testkit::powerloss::{Choose, Seeded};
+//! | `{20 WORDS }` | repeats words 20 times; `{n` as often as the dataset's size, and `{*` for one chunk of a fill |
+//! | `%(20,TEXT%)`, `%(n,TEXT%)` | repeats text inside a word. The character after the count separates the repetitions |
+//! | `20*COMMAND`, `n*COMMAND` | repeats a command |
+//! | `?COMMAND` | the command may answer with null, zero or an empty array |
+//! | backticks | enclose a word that has spaces or begins with a brace |
+//!
+//! The cursor of a command with `WITHCURSOR` is read to its end.
 
 /// Members in one command of a fill. It divides all larger sizes.
-const CHUNK_MAX: usize = 500;
-
-/// Each value is a part of these bytes.
-static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| noise(4 << 20, 1));
+pub(super) const CHUNK_MAX: usize = 500;
 
 /// See the [module](self).
 #[derive(Clone)]
@@ -39,129 +25,104 @@ pub(super) struct Template {
 pub(super) struct Command {
     pub(super) text: &'static str,
     pub(super) may_be_empty: bool,
+    pub(super) repetitions: usize,
+    /// The index on which the command opens a cursor.
+    pub(super) cursor_index: Option<&'static str>,
     /// Runs of words, each with its number of repetitions.
-    runs: Vec<(usize, Vec<&'static str>)>,
+    pub(super) runs: Vec<(usize, Vec<Word>)>,
+}
+
+pub(super) type Word = Vec<Piece>;
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Piece {
+    Text(&'static str),
+    Placeholder { letter: u8, number: Option<usize> },
+    Repeated { count: usize, separator: u8, pieces: Vec<Piece> },
 }
 
 impl Template {
     pub(super) fn parse(text: &'static str, size: usize) -> Template {
         let commands = Vec::from_iter(text.split("; ").map(|command| Command::parse(command, size)));
         let least = if text.contains("%c") { size.min(CHUNK_MAX) } else { 1 };
-        let stride = commands.iter().flat_map(|command| &command.runs).map(|run| run.0).fold(least, usize::max);
+        let counts = commands.iter().flat_map(|command| command.runs.iter().map(|run| run.0 * command.repetitions));
+        let stride = counts.fold(least, usize::max);
         Template { commands, stride }
     }
 
-    pub(super) fn has_word(&self, word: &str) -> bool {
+    pub(super) fn has_word(&self, text: &'static str) -> bool {
+        let word = vec![Piece::Text(text)];
         self.commands.iter().flat_map(|command| &command.runs).any(|(_, words)| words.contains(&word))
+    }
+
+    /// The command for each reply to one request, with its position in [`Template::commands`].
+    pub(super) fn replies(&self) -> impl Iterator<Item = (usize, &Command)> {
+        self.commands
+            .iter()
+            .enumerate()
+            .flat_map(|(at, command)| std::iter::repeat_n((at, command), command.repetitions))
     }
 }
 
 impl Command {
     fn parse(marked: &'static str, size: usize) -> Command {
-        let text = marked.trim_start_matches('?');
+        let mut text = marked.trim_start_matches('?');
+        let repetitions = take_count(&mut text, size).unwrap_or(1);
+        let text = text.trim_start_matches('*');
         let mut runs = vec![(1, Vec::new())];
-        for word in text.split(' ') {
-            match word.strip_prefix('{') {
+        let mut rest = text;
+        while !rest.is_empty() {
+            let quoted = rest.strip_prefix('`').map(|quoted| quoted.split_once('`').expect("backticks come in pairs"));
+            let (mut word, after) = quoted.or_else(|| rest.split_once(' ')).unwrap_or((rest, ""));
+            rest = after.trim_start();
+            match word.strip_prefix('{').filter(|_| quoted.is_none()) {
                 Some("n") => runs.push((size, Vec::new())),
                 Some("*") => runs.push((size.min(CHUNK_MAX), Vec::new())),
                 Some(count) => runs.push((count.parse().expect("a count follows a brace"), Vec::new())),
                 None if word == "}" => runs.push((1, Vec::new())),
-                None => runs.last_mut().expect("there is a first run").1.push(word),
+                None => runs.last_mut().expect("there is a first run").1.push(take_pieces(&mut word, size)),
             }
         }
-        Command { text, may_be_empty: text != marked, runs }
+        let cursor_index = text.split(' ').nth(1).filter(|_| text.contains(" WITHCURSOR"));
+        Command { text, may_be_empty: marked.starts_with('?'), repetitions, cursor_index, runs }
     }
 }
 
-/// The state of the placeholders for one server.
-pub(super) struct Values {
-    size: usize,
-    random: Seeded,
-    unused: usize,
-    /// The value of `%d`.
-    pub(super) kept: Vec<u8>,
+/// Parses `rest` to its end, or to the `%)` that closes the current repetition.
+fn take_pieces(rest: &mut &'static str, size: usize) -> Vec<Piece> {
+    let mut pieces = Vec::new();
+    while let Some((text, after)) = rest.split_once('%') {
+        pieces.push(Piece::Text(text));
+        *rest = after;
+        let number = take_number(rest);
+        match take_byte(rest) {
+            b')' => return pieces,
+            b'(' => {
+                let count = take_count(rest, size).expect("a count follows `%(`");
+                let separator = take_byte(rest);
+                pieces.push(Piece::Repeated { count, separator, pieces: take_pieces(rest, size) });
+            }
+            letter => pieces.push(Piece::Placeholder { letter, number }),
+        }
+    }
+    pieces.push(Piece::Text(std::mem::take(rest)));
+    pieces
 }
 
-impl Values {
-    pub(super) fn new(size: usize) -> Values {
-        Values { size, random: Seeded::new(1), unused: size, kept: Vec::new() }
-    }
-
-    /// Appends the next request of a row.
-    pub(super) fn write_next(&mut self, output: &mut Vec<u8>, template: &Template) {
-        let first = self.random.choose(self.size);
-        self.write(output, template, first);
-        self.unused += template.stride;
-    }
-
-    /// Appends a request in which `%s` counts from `first`.
-    pub(super) fn write(&mut self, output: &mut Vec<u8>, template: &Template, first: usize) {
-        for command in &template.commands {
-            let mut arguments = Vec::new();
-            for (count, words) in &command.runs {
-                for at in 0..*count {
-                    let (same, unused) = ((first + at) % self.size, self.unused + at);
-                    arguments.extend(words.iter().map(|word| self.expand(word, same, unused)));
-                }
-            }
-            pack(output, &Vec::from_iter(arguments.iter().map(Vec::as_slice)));
-        }
-    }
-
-    fn expand(&mut self, word: &str, same: usize, unused: usize) -> Vec<u8> {
-        let mut parts = word.split('%').map(str::as_bytes);
-        let mut output = parts.next().unwrap_or_default().to_vec();
-        for part in parts {
-            match part[0] {
-                b'_' => output.push(b' '),
-                b'/' => output.push(b'\n'),
-                b'd' => output.extend(&self.kept),
-                b'v' => output.extend(self.noise(100)),
-                b'V' => output.extend(self.noise(self.size)),
-                b'f' => output.extend(format!("{:06}", self.random.choose(1_000_000)).as_bytes()),
-                letter @ b'A'..=b'Z' => {
-                    output.extend(format!("member:{:09}", self.number(letter, same, unused)).as_bytes());
-                }
-                letter => output.extend(self.number(letter, same, unused).to_string().as_bytes()),
-            }
-            output.extend(&part[1..]);
-        }
-        output
-    }
-
-    fn noise(&mut self, bytes: usize) -> &'static [u8] {
-        &NOISE[self.random.choose(NOISE.len() - bytes)..][..bytes]
-    }
-
-    fn number(&mut self, letter: u8, same: usize, unused: usize) -> usize {
-        match letter.to_ascii_lowercase() {
-            b'n' => self.size,
-            b'h' => self.size / 2,
-            b'c' => self.size.min(CHUNK_MAX),
-            b'r' => self.random.choose(self.size),
-            b'b' => self.random.choose(self.size * 8),
-            b's' => same,
-            b'e' => same + 9,
-            b't' => same + self.size / 2,
-            b'u' => unused,
-            b'o' => unused - self.size,
-            _ => panic!("%{} is no placeholder", char::from(letter)),
-        }
-    }
+fn take_count(rest: &mut &str, size: usize) -> Option<usize> {
+    let Some(after) = rest.strip_prefix('n') else { return take_number(rest) };
+    *rest = after;
+    Some(size)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn take_number(rest: &mut &str) -> Option<usize> {
+    let (digits, after) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+    *rest = after;
+    digits.parse().ok()
+}
 
-    #[test]
-    fn commands_of_a_request_share_new_members_and_requests_do_not() {
-        let template = Template::parse("A {2 %u } %h; ?B [%O", 10);
-        let (mut values, mut output) = (Values::new(10), Vec::new());
-        values.write_next(&mut output, &template);
-        values.write_next(&mut output, &template);
-        let text = String::from_utf8(output).unwrap();
-        let words = Vec::from_iter(text.lines().filter(|line| !line.starts_with(['*', '$'])));
-        assert_eq!(words.join(" "), "A 10 11 5 B [member:000000000 A 12 13 5 B [member:000000002");
-    }
+fn take_byte(rest: &mut &str) -> u8 {
+    let (first, after) = rest.split_at_checked(1).expect("a placeholder is complete");
+    *rest = after;
+    first.as_bytes()[0]
 }
