@@ -19,7 +19,7 @@
 //! assert_eq!(check(request("SET app:1 x")), Err(Denied::Command));
 //! ```
 //!
-//! The command table of `dstore-resp` knows the commands, their categories and what they do to which keys. Nothing here names a command,
+//! The command table of `dstore-resp` knows the commands, their categories and what they do to which keys. No check names a command,
 //! except SORT, whose options may read any key, and COPY, whose refusal has a form of its own.
 //!
 //! # Cost
@@ -33,6 +33,7 @@ mod denied;
 mod line;
 mod load;
 mod modifiers;
+mod redis;
 mod selector;
 mod user;
 mod users;
@@ -41,6 +42,7 @@ pub use answers::{categories, dry_run, password};
 pub use denied::{Denied, SCRIPT_REFUSAL};
 pub use load::{guarded, objection_to_loading};
 pub use modifiers::{RuleError, is_name, merge_selectors};
+pub use redis::{ConvertedUser, convert_redis_users};
 pub use selector::Selector;
 pub use user::{PasswordHash, User};
 pub use users::{USERS_MAX, Users};

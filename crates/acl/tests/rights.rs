@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_acl::{Denied, User, Users, categories, dry_run, password};
+use dstore_acl::{Denied, User, Users, categories, convert_redis_users, dry_run, password};
 use dstore_resp::{CommandSpec, Reply, resolve};
 
 fn words(line: &str) -> Vec<Bytes> {
@@ -367,4 +367,37 @@ fn the_right_to_all_keys_counts_only_in_the_databases_of_its_selector() {
     let spec = resolve(&backup).unwrap();
     assert!(!mixed.may_read_all(spec, &backup) && !mixed.may_write_all(spec, &backup));
     assert_eq!(User::from_record(mixed.name().clone(), &mixed.record()), mixed);
+}
+
+#[test]
+fn a_converted_user_gains_no_command_and_its_losses_are_named() {
+    let create = "FT.CREATE i SCHEMA a TAG";
+    for (rules, kept, forbidden) in [
+        ("~* +@read +@write -@dangerous", "FT.SEARCH i x;JSON.SET k $ 1;FT.SUGADD k a 1;GET k", create),
+        ("~* +@write", "FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD a TAG;FT.ALIASDEL a;FT.DICTADD d a;VREM k a"),
+        ("~* +@read", "JSON.DEBUG MEMORY k;FT.AGGREGATE i x", "FT.INFO i;FT._LIST;FT.SUGLEN k;VCARD k"),
+        ("~* +@WRITE +FT.Create", create, "FT.ALIASDEL a"),
+        ("~* +@search +@write", create, "VREM k a"),
+        ("~* allcommands -@admin", "VCARD k;FT.INFO i", "FT._LIST"),
+        ("~* +@all -@search +@write", "VREM k a", create),
+        ("+@all reset ~* +@write", "SET k v", create),
+        ("~* +@slow +json.debug", "FT._LIST;JSON.DEBUG MEMORY k", "JSON.GET k;FT.SEARCH i x"),
+        ("+ft.config|get +@dangerous", "FT.CONFIG GET a", "FT.CONFIG SET a b"),
+        ("~a +vcard (~b +@read) (~c +@all) # +@all", "VCARD a;GET b;VCARD c", "VCARD b"),
+    ] {
+        let text = format!("\u{feff}user u {rules}\r\n");
+        let load = |text: &[u8]| Users::parse(text).unwrap().get(b"u").unwrap().clone();
+        let plain = load(text.as_bytes());
+        let converted = load(&convert_redis_users(text.as_bytes()).unwrap()[0].user.line());
+        for request in kept.split(';') {
+            assert_eq!(check(&converted, request), Ok(()), "{rules}: {request}");
+        }
+        for request in forbidden.split(';') {
+            assert!(check(&plain, request).is_ok() && check(&converted, request).is_err(), "{rules}: {request}");
+        }
+    }
+    assert!(convert_redis_users(b"user u ~* &* +@all").unwrap()[0].user.is_unrestricted());
+    let lost = &convert_redis_users(b"user u +@all -@write").unwrap()[0].lost;
+    assert!(lost.contains("ft.create") && lost.contains("vadd") && !lost.contains("json.set"), "{lost:?}");
+    assert!(convert_redis_users(b"user u (+@read").is_err());
 }

@@ -9,8 +9,8 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use dstore_config::terminal::say;
 use dstore_config::tls::issue::issue;
-use dstore_config::{ByteSize, RedisConf, Settings, private};
-use dstore_ctl::{Bench, ClusterCommand, Doctor, Import, demo};
+use dstore_config::{ByteSize, Settings, private};
+use dstore_ctl::{Bench, ClusterCommand, Convert, Doctor, Import, demo};
 use dstore_restore::{Backup, DebugCommand, Export, Restore, Undo};
 
 use crate::{VERSION, audit, logging, run};
@@ -146,13 +146,10 @@ enum Command {
     )]
     Export(Export),
 
-    /// Print the configuration that corresponds to a redis.conf
-    #[command(after_help = "Example:\n  dstore convert /etc/redis/redis.conf > dstore.toml")]
-    Convert {
-        /// The configuration of a Redis or Valkey
-        #[arg(value_name = "redis.conf")]
-        file: PathBuf,
-    },
+    /// Print the configuration that corresponds to a redis.conf, or the users of an ACL file
+    #[command(after_help = "Examples:\n  dstore convert /etc/redis/redis.conf > dstore.toml\n  \
+        dstore convert --users users.acl | redis-cli -x KV.LOADUSERS")]
+    Convert(Convert),
 
     /// Print completions for a shell, or write man pages
     Describe {
@@ -261,10 +258,7 @@ pub fn main() -> anyhow::Result<ExitCode> {
         Command::Restore(restore) => restore.run(),
         Command::Undo(undo) => undo.run(),
         Command::Export(export) => export.run(),
-        Command::Convert { file } => {
-            say(&RedisConf::read(&file)?.toml());
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Convert(convert) => convert.run(),
         Command::Describe { form, directory } => describe(form, directory).map(|()| ExitCode::SUCCESS),
         Command::Cert(Cert { dir, name, drop_name }) => {
             say(&issue(&dir, &name, &drop_name)?.text());

@@ -119,7 +119,10 @@ pub(crate) fn missing_users_warning(
     let names = missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name)).collect::<Vec<_>>().join(", ");
     let count = missing.len();
     Ok((count > 0).then(|| {
-        format!("not copied: {count} ACL users of the source ({names}). Create them with ACL SETUSER or KV.LOADUSERS")
+        format!(
+            "not copied: {count} ACL users of the source ({names}). Some categories allow more here, so save its ACL LIST to a file, \
+             and run: dstore convert --users FILE | redis-cli -h NODE -x KV.LOADUSERS"
+        )
     }))
 }
 

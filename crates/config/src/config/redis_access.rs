@@ -78,7 +78,8 @@ impl Access {
         let (file, mut users) = (directives.take_path("aclfile")?, directives.take_all("user"));
         let has_users = file.is_some() || users.iter().any(|user| !is_stock_default(user));
         if has_users {
-            self.note("aclfile, user: the cluster stores its users. Load their lines once: redis-cli -x KV.LOADUSERS < users.acl");
+            self.note("aclfile, user: the cluster stores its users. Some categories allow more here, so convert and load their lines once:");
+            self.note("  dstore convert --users users.acl | redis-cli -h NODE -x KV.LOADUSERS");
         }
         if let Some(file) = &file {
             let read = lines(Path::new(file)).inspect_err(|error| self.note(format!("aclfile: {error:#}")));

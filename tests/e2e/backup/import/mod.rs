@@ -13,6 +13,7 @@ mod redis_cluster;
 mod round_trip;
 mod sources;
 mod switch;
+mod users;
 mod vector_sets;
 
 use std::fs::File;

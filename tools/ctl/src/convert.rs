@@ -1,0 +1,71 @@
+//! `dstore convert`: translates the configuration or the users of a Redis.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use dstore_acl::{ConvertedUser, convert_redis_users};
+use dstore_config::RedisConf;
+use dstore_config::terminal::say;
+
+/// The arguments of `dstore convert`.
+#[derive(Args)]
+pub struct Convert {
+    /// The redis.conf of a Redis or Valkey; with --users, an ACL file or the output of ACL LIST
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    /// Print users for KV.LOADUSERS, without the commands that their rules allow here but not in Redis 8
+    #[arg(long)]
+    users: bool,
+}
+
+impl Convert {
+    /// Prints the translation.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read or is invalid.
+    pub fn run(self) -> anyhow::Result<ExitCode> {
+        if self.users {
+            self.print_users()?;
+        } else {
+            say(&RedisConf::read(&self.file)?.toml());
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints the users on standard output, and the differences on standard error, where the operator sees them despite a pipe.
+    fn print_users(&self) -> anyhow::Result<()> {
+        let path = self.file.display();
+        let text = std::fs::read(&self.file).with_context(|| format!("cannot read {path}"))?;
+        let users = convert_redis_users(&text)
+            .map_err(anyhow::Error::msg)
+            .with_context(|| format!("{path} is not a valid ACL file"))?;
+        ensure!(!users.is_empty(), "{path} has no users");
+        let mut lines = Vec::new();
+        for ConvertedUser { user, forbidden, lost } in users {
+            let name = user.name().escape_ascii();
+            if !forbidden.is_empty() {
+                let rules = Vec::from_iter(forbidden).join(" -");
+                writeln!(
+                    std::io::stderr(),
+                    "user {name}: its categories allow more here than in Redis 8, so it gets -{rules}"
+                )?;
+            }
+            if !lost.is_empty() {
+                let rules = Vec::from_iter(lost).join(" +");
+                writeln!(
+                    std::io::stderr(),
+                    "user {name}: its categories allow less here than in Redis 8. Add what it needs of +{rules}"
+                )?;
+            }
+            lines.extend(user.line());
+            lines.push(b'\n');
+        }
+        // Names and patterns must keep their bytes, which `say` would escape.
+        std::io::stdout().write_all(&lines).context("cannot print the users")
+    }
+}
