@@ -107,7 +107,8 @@ impl UndecodableSearchIndexes {
     /// definitions that it cannot decode.
     pub(crate) fn report_not_copied(&self, applier: &TransactionApplier) {
         applier.report().report_uncopied_data(&format!(
-            "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",
+            "the search indexes: their saved form (version {}) is unknown. Create them with FT.CREATE, or start the Redis that wrote \
+             this file on a copy of it, and run: dstore import redis://HOST:PORT --existing prefer",
             self.version
         ));
     }
@@ -120,7 +121,8 @@ impl UndecodableSearchIndexes {
     ) -> anyhow::Result<()> {
         let (mut source, report) = (Connection::to_source(server, RETRY_TIMEOUT), applier.report().clone());
         report.print_message_once(
-            "warning: search indexes are copied as FT.INFO shows them, so a TEMPORARY index becomes permanent",
+            "warning: search indexes are copied as FT.INFO shows them, so a TEMPORARY index becomes permanent, and a vector field may \
+             lose tuning such as EF_RUNTIME",
         );
         let described = self.fetch_index_commands(&mut |args| {
             report.check_interrupt()?;
@@ -138,7 +140,9 @@ impl UndecodableSearchIndexes {
     fn fetch_index_commands(&self, ask: &mut SourceCommandFn<'_>) -> anyhow::Result<IndexCreationCommands> {
         let mut described = IndexCreationCommands::default();
         let Ok(names) = parse_strings(&ask(&[b"FT._LIST"])?) else {
-            described.losses.push("the search indexes: the source refuses FT._LIST".to_owned());
+            described.losses.push(
+                "the search indexes: the source refuses FT._LIST. Its user needs +@search after any -@admin".to_owned(),
+            );
             return Ok(described);
         };
         for name in &names {

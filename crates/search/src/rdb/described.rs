@@ -5,6 +5,7 @@ use dstore_resp::Reply;
 
 use super::definition::{Definition, field_keywords_from_flags, keyword_with_count_and_values};
 use super::numbers::field;
+use crate::index::IndexDefinition;
 
 /// The commands that create an index, from Redis's replies to FT.INFO and FT.SYNDUMP in RESP2. `None` if the replies have an unknown form.
 ///
@@ -46,16 +47,17 @@ fn field_args_from_attribute(reply: &Reply) -> Option<Vec<Bytes>> {
     let mut named = |name: &str| rest.next().filter(|found| found == name).and_then(|_| rest.next());
     let mut words = vec![named("identifier")?, "AS".into(), named("attribute")?, named("type")?];
     let algorithm = if words[3] == "VECTOR" { Some(named("algorithm")?) } else { None };
-    let (mut flags, mut parameters) = (0, Vec::new());
+    let (mut flags, mut required, mut tuning) = (0, Vec::new(), Vec::new());
     while let Some(word) = rest.next() {
         if let Some((flag, _)) = field::FLAG_KEYWORDS.iter().find(|(_, option)| word == option) {
             flags |= flag;
             continue;
         }
         match &word[..] {
-            b"data_type" if algorithm.is_some() => parameters.extend(["TYPE".into(), rest.next()?]),
-            // Other vector parameters are passed on unchecked: FT.CREATE rejects unknown ones.
-            _ if algorithm.is_some() => parameters.extend([word, rest.next()?]),
+            b"data_type" if algorithm.is_some() => required.extend(["TYPE".into(), rest.next()?]),
+            b"dim" | b"distance_metric" if algorithm.is_some() => required.extend([word, rest.next()?]),
+            // Any other word in capitals is a flag, and has no value.
+            b"M" | [b'a'..=b'z', ..] if algorithm.is_some() => tuning.push([word, rest.next()?]),
             b"CASESENSITIVE" => words.push(word),
             b"coord_system" => words.push(rest.next()?),
             b"WEIGHT" | b"SEPARATOR" => {
@@ -68,10 +70,32 @@ fn field_args_from_attribute(reply: &Reply) -> Option<Vec<Bytes>> {
         }
     }
     if let Some(algorithm) = algorithm {
-        words.extend(keyword_with_count_and_values(algorithm, parameters));
+        words.extend(vector_args(&algorithm, &required, tuning));
     }
     words.extend(field_keywords_from_flags(flags));
     Some(words)
+}
+
+/// The arguments after VECTOR, with those tuning parameters that FT.CREATE accepts.
+///
+/// FT.INFO shows some parameters under internal names. They only tune Redis's graph and its compression. DSTORE has neither, so dropping
+/// such a parameter changes no result.
+fn vector_args(algorithm: &Bytes, required: &[Bytes], tuning: Vec<[Bytes; 2]>) -> Vec<Bytes> {
+    let args_with = |tuning: &[Bytes]| {
+        Vec::from_iter(keyword_with_count_and_values(algorithm.clone(), [required, tuning].concat()))
+    };
+    let mut accepted = Vec::new();
+    for mut parameter in tuning {
+        // Without Intel's library, Redis replaces any compression by 8-bit scalar quantization. LVQ8 is the closest choice of FT.CREATE.
+        if parameter == ["compression", "GlobalSQ8"] {
+            parameter[1] = "LVQ8".into();
+        }
+        let schema = [vec!["SCHEMA".into(), "v".into(), "VECTOR".into()], args_with(&parameter)].concat();
+        if IndexDefinition::create(b"i", &schema).is_ok() {
+            accepted.extend(parameter);
+        }
+    }
+    args_with(&accepted)
 }
 
 fn reply_text(reply: &Reply) -> Option<Bytes> {

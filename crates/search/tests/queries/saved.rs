@@ -107,3 +107,38 @@ fn nofields_is_saved_without_maxtextfields() {
     let with = |options: &str| save([words(&format!("FT.CREATE i {options} SCHEMA a TEXT"))]).unwrap();
     assert_eq!(with("NOFIELDS MAXTEXTFIELDS"), with("NOFIELDS"));
 }
+
+/// Describes an index of Redis 8 whose only field is a vector with these attributes.
+fn describe_vector(attributes: &str) -> Option<Vec<Vec<Bytes>>> {
+    let field = format!("identifier v attribute v type VECTOR algorithm {attributes}");
+    describe(&format!(
+        "*2 *8 +index_name +i +index_options *0 +index_definition *4 +key_type +HASH +indexes_all +false +attributes *1 *{} +{} *0",
+        field.split(' ').count(),
+        field.replace(' ', " +")
+    ))
+}
+
+#[test]
+fn vector_fields_of_redis_8_are_created_whatever_their_tuning() {
+    for (algorithm, element, shown, kept) in [
+        (
+            "SVS-VAMANA",
+            "FLOAT32",
+            "compression GlobalSQ8 training_threshold 10240",
+            "compression LVQ8 training_threshold 10240",
+        ),
+        ("SVS-VAMANA", "FLOAT16", "compression LeanVec4x8 reduced_dim 2", "compression LeanVec4x8"),
+        ("SVS-VAMANA", "FLOAT32", "graph_max_degree 40 compression GlobalSQ4", "graph_max_degree 40"),
+        ("SVS-VAMANA", "FLOAT32", "compression NO_COMPRESSION training_threshold 0", "compression NO_COMPRESSION"),
+        ("HNSW", "INT8", "M 8 ef_runtime 30 unknown true", "M 8 ef_runtime 30"),
+    ] {
+        let common = format!("{element} dim 4 distance_metric L2");
+        let commands = describe_vector(&format!("{algorithm} data_type {common} {shown} INDEXMISSING")).unwrap();
+        let count = 6 + kept.split(' ').count();
+        let expected =
+            format!("FT.CREATE i ON HASH SCHEMA v AS v VECTOR {algorithm} {count} TYPE {common} {kept} INDEXMISSING");
+        assert_eq!(commands, [words(&expected)]);
+        IndexDefinition::create(b"i", &commands[0][2..]).unwrap();
+    }
+    assert_eq!(describe_vector("FLAT data_type FLOAT32 dim 4 distance_metric L2 UNKNOWN INDEXMISSING"), None);
+}

@@ -70,6 +70,8 @@ fn unknown_data_of_a_module_fails_the_import_unless_it_names_nothing() {
     // An RDB with nothing but these parts of a module.
     let rdb = |id: &str, parts: &str| format!("524544495330303132f7{id}630201{parts}00ff0000000000000000");
     import(&pair, &rdb(INDEXES_ID, "0200"), "delete", 0);
-    assert_has(&import(&pair, &rdb(INDEXES_ID, "020105026900"), "delete", 1), "(version 99) is unknown");
+    let output = import(&pair, &rdb(INDEXES_ID, "020105026900"), "delete", 1);
+    assert_has(&output, "(version 99) is unknown");
+    assert_has(&output, "dstore import redis://HOST:PORT --existing prefer");
     assert_has(&import(&pair, &rdb("8100000000000000", "050169"), "delete", 1), "the module AAAAAAAAA");
 }
