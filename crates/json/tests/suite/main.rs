@@ -111,3 +111,15 @@ fn the_budget_ends_a_path_that_would_take_years() {
 fn names_and_patterns_may_have_any_letter() {
     assert_eq!(select(r"$.é[' a'][?(@ =~ '(?i)^\\wÉ')]", r#"{"é":{" a":["üé","é"]}}"#).unwrap(), r#"["üé"]"#);
 }
+
+#[test]
+fn a_pattern_may_repeat_a_unicode_class() {
+    let names = format!(r#"["zoë_1","a b","{}"]"#, "a".repeat(20_000));
+    assert_eq!(select(r"$[?(@ =~ '^\\w{1,64}$')]", &names).unwrap(), r#"["zoë_1"]"#);
+}
+
+#[test]
+fn a_deeply_nested_pattern_is_an_error() {
+    let nested = |depth| select(&format!("$[?(@=~'{}a{}')]", "(".repeat(depth), ")".repeat(depth)), r#"["a"]"#);
+    assert_eq!([32, 33, 300, 511].map(|depth| nested(depth).is_ok()), [true, false, false, false]);
+}
