@@ -8,6 +8,7 @@ mod functions;
 mod lexer;
 mod parse;
 mod strings;
+mod strptime;
 #[cfg(test)]
 mod tests;
 mod time;

@@ -71,6 +71,33 @@ fn extreme_arguments_have_results() {
 }
 
 #[test]
+fn times_are_parsed_as_by_strptime() {
+    let parsed = |text, format| result(&format!("timefmt(parsetime('{text}', '{format}'))"));
+    for (text, format) in [
+        ("2024-01-05T13:04:09Z", "%FT%T%z"),
+        ("2024-01-05T13:04:09+01:00", "%FT%T%z"),
+        ("2024-01-05 -08 13:04:09", "%F%z %X"),
+        ("2024-01-05T13:04:09.25+01:00", "%FT%T%.f%:z"),
+        ("Friday, 5 JANUARY 13:04:09 CET 2024", "%a, %d %b %T %Z %Y"),
+        ("Fri Jan  5 13:04:09 2024", "%c"),
+        ("1/5/24 1:04:09 pm and more", "%x %r"),
+        ("20 24 jan 5% 130409", "%C %Ey %B %-d%% %H%M%S"),
+        ("2024 00 5 13:04:09", "%Y %U %w %T"),
+        ("2024 01 Fri 13:04:09", "%Y %W %A %T"),
+        ("2024-W01-5 13:04:09", "%G-W%V-%u %T"),
+        ("1704459849", "%s"),
+    ] {
+        assert_eq!(parsed(text, format), "2024-01-05T13:04:09Z", "{format}");
+    }
+    assert_eq!(parsed("2023-02-30 23:59:60", "%F %T"), "2023-03-03T00:00:00Z");
+    for (text, format) in
+        [("+1", "%z"), ("+01:60", "%z"), ("13", "%m"), ("Ja", "%b"), ("", "%d"), ("1", "%"), ("1", "%J")]
+    {
+        assert_eq!(parsed(text, format), "null", "{format}");
+    }
+}
+
+#[test]
 fn depth_and_length_are_limited() {
     for (open, close) in [("(", ")"), ("abs(", ")"), ("!", ""), ("-", ""), ("1^", "")] {
         let nested = |depth| result(&format!("{}1{}", open.repeat(depth), close.repeat(depth)));

@@ -7,13 +7,13 @@ use jiff::tz::TimeZone;
 
 use super::Value;
 use super::functions::Call;
+use super::strptime::parse_unix_seconds;
 use crate::error::{Error, refuse};
 
 const DEFAULT_FORMAT: &str = "%FT%TZ";
 /// The maximum length of a time format string, in bytes. This also bounds the length of the formatted time, although padding can make that
 /// longer than the format string.
 pub(super) const TIME_FORMAT_BYTES_MAX: usize = 1024;
-const DAY_S: i64 = 86_400;
 
 /// A calendar function such as `dayofweek`. It gets a Unix timestamp and that timestamp's UTC date.
 pub(super) type CalendarFn = fn(i64, Date) -> i64;
@@ -51,25 +51,6 @@ pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
 
 pub(super) fn parse(call: &Call<'_>) -> Result<Value, Error> {
     let text = call.text_argument(0)?;
-    let seconds = BrokenDownTime::parse_prefix(time_format_argument(call)?, text)
-        .ok()
-        .and_then(|(time, _)| to_unix_seconds(&time));
+    let seconds = parse_unix_seconds(text, time_format_argument(call)?);
     Ok(seconds.map_or(Value::Null, |seconds| Value::Number(seconds as f64)))
-}
-
-/// Converts a parsed time to Unix seconds, ignoring any UTC offset as C's `timegm` does. A missing year defaults to 1900, a missing month
-/// to January, and any other missing part to 0. Day 0 is the last day of the previous month.
-fn to_unix_seconds(time: &BrokenDownTime) -> Option<i64> {
-    if let Some(timestamp) = time.timestamp() {
-        return Some(timestamp.as_second());
-    }
-    let part = |part: Option<i8>| i64::from(part.unwrap_or(0));
-    let day_start = match time.to_date() {
-        Ok(date) => day_start_unix_s(date),
-        Err(_) => {
-            let month = Date::new(time.year().unwrap_or(1900), time.month().unwrap_or(1), 1).ok()?;
-            day_start_unix_s(month) + (part(time.day()) - 1) * DAY_S
-        }
-    };
-    Some(day_start + part(time.hour()) * 3600 + part(time.minute()) * 60 + part(time.second()))
 }
