@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_call::ArgumentReader;
 
 use crate::error::Error;
-use crate::numbers::{parse_float, parse_integer};
+use crate::numbers::{parse_float, parse_integer, parse_whole_number};
 
 /// What is wrong with the value of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,13 +32,16 @@ impl OptionError {
 
 /// The unread arguments of a search command.
 #[derive(Clone, Debug)]
-pub(crate) struct Arguments<'a>(ArgumentReader<'a>);
+pub(crate) struct Arguments<'a> {
+    reader: ArgumentReader<'a>,
+    parse_integer: fn(&[u8]) -> Option<i64>,
+}
 
 impl<'a> Iterator for Arguments<'a> {
     type Item = &'a Bytes;
 
     fn next(&mut self) -> Option<&'a Bytes> {
-        self.0.next()
+        self.reader.next()
     }
 }
 
@@ -46,19 +49,25 @@ impl<'a> Deref for Arguments<'a> {
     type Target = ArgumentReader<'a>;
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.reader
     }
 }
 
 impl DerefMut for Arguments<'_> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.0
+        &mut self.reader
     }
 }
 
 impl<'a> Arguments<'a> {
+    /// Reads the arguments of a request. An integer may be written as a float, such as `10.0`.
     pub(crate) fn new(args: &'a [Bytes]) -> Arguments<'a> {
-        Arguments(ArgumentReader::new(args))
+        Arguments { reader: ArgumentReader::new(args), parse_integer: parse_whole_number }
+    }
+
+    /// Reads the arguments of an index definition. They are stored verbatim and older nodes parse them, so integers must be plain.
+    pub(crate) fn of_definition(args: &'a [Bytes]) -> Arguments<'a> {
+        Arguments { reader: ArgumentReader::new(args), parse_integer }
     }
 
     pub(crate) fn next_value(&mut self) -> Result<&'a Bytes, OptionError> {
@@ -66,7 +75,7 @@ impl<'a> Arguments<'a> {
     }
 
     pub(crate) fn next_integer(&mut self) -> Result<i64, OptionError> {
-        parse_integer(self.next_value()?).ok_or(OptionError::Type)
+        (self.parse_integer)(self.next_value()?).ok_or(OptionError::Type)
     }
 
     pub(crate) fn next_unsigned(&mut self) -> Result<usize, OptionError> {

@@ -14,6 +14,15 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
     parse(text)
 }
 
+/// Parses an integer that may be written as a float, such as `500.0` or `1e3`.
+pub(crate) fn parse_whole_number(text: &[u8]) -> Option<i64> {
+    parse_integer(text).or_else(|| to_exact_integer(parse_float(text)?))
+}
+
+fn to_exact_integer(number: f64) -> Option<i64> {
+    (number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number)).then_some(number as i64)
+}
+
 /// Parses a decimal number or an infinity. Returns `None` for NaN and on overflow.
 pub(crate) fn parse_float(text: &[u8]) -> Option<f64> {
     parse::<f64>(text)
@@ -40,8 +49,7 @@ pub(crate) fn format_significant(number: f64, digits: usize) -> String {
 
 /// Formats a number for a reply: an integer in full, and any other with 12 significant digits.
 pub(crate) fn format_number(number: f64) -> String {
-    let is_integer = number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number);
-    if is_integer { (number as i64).to_string() } else { format_significant(number, 12) }
+    to_exact_integer(number).map_or_else(|| format_significant(number, 12), |integer| integer.to_string())
 }
 
 #[cfg(test)]

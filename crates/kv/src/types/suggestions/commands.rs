@@ -90,7 +90,7 @@ impl GetOptions {
                 b"WITHSCORES" => options.with_scores = true,
                 b"WITHPAYLOADS" => options.with_payloads = true,
                 b"TRIM" => options.trims = true,
-                b"MAX" => match args.next().map(|count| parse_i64(count)) {
+                b"MAX" => match args.next().map(|count| parse_i64(count.strip_suffix(b".0").unwrap_or(count))) {
                     Some(Some(count @ 1..)) => options.count_max = count as usize,
                     Some(Some(_)) => return Err(Stop::error("MAX: Value is outside acceptable bounds")),
                     Some(None) => return Err(Stop::error("MAX: Could not convert argument to expected type")),
