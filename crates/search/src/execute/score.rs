@@ -5,8 +5,10 @@ use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
 
 /// BM25's term frequency saturation, k1. It is an `f32` as in Redis, since the rounding shows in the scores.
 const BM25_K1: f32 = 1.2;
-/// BM25's length normalization parameter, b.
-const BM25_B: f64 = 0.5;
+/// The length normalization parameter, b, of BM25STD and its variants.
+const BM25STD_B: f64 = 0.75;
+/// The parameter b of the deprecated scorer BM25.
+const LEGACY_BM25_B: f64 = 0.5;
 
 /// The number of documents in an index, and their total length.
 #[derive(Clone, Copy, Debug, Default)]
@@ -101,7 +103,7 @@ impl Scoring<'_> {
     #[inline]
     pub(crate) fn length_norm(&self, length: u32) -> f64 {
         let average = self.average_document_length();
-        bm25_length_norm(if average > 0.0 { f64::from(length) / average } else { 1.0 })
+        bm25_length_norm(BM25STD_B, if average > 0.0 { f64::from(length) / average } else { 1.0 })
     }
 
     fn score_hit_tree(&self, hit: &HitTree, length: u32) -> f64 {
@@ -131,7 +133,9 @@ impl Scoring<'_> {
             Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh => {
                 bm25(idf, frequency, self.length_norm(length))
             }
-            Scorer::Bm25 => idf * frequency / (frequency + bm25_length_norm(self.average_document_length())),
+            Scorer::Bm25 => {
+                idf * frequency / (frequency + bm25_length_norm(LEGACY_BM25_B, self.average_document_length()))
+            }
             Scorer::TfIdf | Scorer::TfIdfDocNorm => idf * frequency,
             Scorer::DisMax | Scorer::DocScore | Scorer::Hamming => frequency,
         }
@@ -139,8 +143,8 @@ impl Scoring<'_> {
 }
 
 #[inline]
-fn bm25_length_norm(size: f64) -> f64 {
-    f64::from(BM25_K1) * (1.0 - BM25_B + BM25_B * size)
+fn bm25_length_norm(b: f64, size: f64) -> f64 {
+    f64::from(BM25_K1) * (1.0 - b + b * size)
 }
 
 /// One term's contribution to a BM25STD score. `idf` is the IDF, and `length_norm` the length normalization.

@@ -11,7 +11,7 @@ use crate::budget::{Budget, ScopedBudget};
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::execute::score::bm25;
-use crate::query::{Condition, Node, Scorer};
+use crate::query::{Condition, Node, Scorer, TermSetQuery};
 use crate::segment::format::{KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload};
 use crate::segment::postings::PostingsCursor;
 
@@ -30,14 +30,18 @@ struct LeafWeights {
 }
 
 impl LeafWeights {
-    fn add_subtree(&mut self, node: &Node, above: f64) {
+    fn add_subtree(&mut self, node: &Node, above: f64, probes: &[TermSetQuery]) {
         let weight = above * node.weight.abs();
         self.are_uneven |= node.weight != 1.0;
         match node.condition {
+            // A word's weight does not apply to its expansions.
+            Condition::TermSet(probe) if probes[probe].expanded_word().is_some() => {
+                self.probes[probe] += weight.max(above)
+            }
             Condition::TermSet(probe) => self.probes[probe] += weight,
             Condition::Everything => self.everything += above,
             Condition::Not(_) => {}
-            _ => node.children().iter().for_each(|child| self.add_subtree(child, weight)),
+            _ => node.children().iter().for_each(|child| self.add_subtree(child, weight, probes)),
         }
     }
 }
@@ -103,10 +107,10 @@ fn score_bounds(
     document_matcher: &DocumentMatcher<'_>,
     scope: &ScopedBudget<'_>,
 ) -> Result<(Vec<ScoreBound>, f64), Error> {
-    let (SegmentCandidates { segment, documents, candidates, terms }, scoring) =
+    let (SegmentCandidates { segment, documents, candidates, terms, .. }, scoring) =
         (selection, document_matcher.scoring());
     let mut weights = LeafWeights { probes: vec![0.0; document_matcher.query.probes.len()], ..LeafWeights::default() };
-    weights.add_subtree(&document_matcher.query.root, 1.0);
+    weights.add_subtree(&document_matcher.query.root, 1.0, &document_matcher.query.probes);
     let (mut norms, mut entries, count) = (
         segment.column(NORMS_TABLE, *documents)?,
         segment.column(POSTINGS_TABLE, *documents)?,

@@ -50,8 +50,7 @@ impl Expander<'_> {
             Condition::And(children, _) | Condition::Or(children) => {
                 children.iter_mut().try_for_each(|child| self.expand_node(child, node.fields, verbatim))
             }
-            // As in Redis, negated and optional terms are not expanded: `-dogs` does not exclude "dog".
-            Condition::Not(child) | Condition::Optional(child) => self.expand_node(child, node.fields, true),
+            Condition::Not(child) | Condition::Optional(child) => self.expand_node(child, node.fields, verbatim),
             &mut Condition::TermSet(probe) => self.expand_term_set(probe, node, verbatim),
             _ => Ok(()),
         }

@@ -104,6 +104,13 @@ pub(crate) struct TermSetQuery {
     pub(super) expands: bool,
 }
 
+impl TermSetQuery {
+    /// The word as the query has it, if query expansion has added other terms to it.
+    pub(crate) fn expanded_word(&self) -> Option<&[u8]> {
+        (self.expands && self.patterns.len() > 1).then(|| &self.patterns[0].text[..])
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bound {
     pub(crate) number: f64,

@@ -15,10 +15,12 @@ class Query:
         self.corpus, self.dialect = corpus, dialect
         self.pick, self.chance = corpus.random.choice, corpus.chance
         self._parameters: list[str | bytes] = []
+        self._has_sign = self._has_text_after_sign = False
 
     def options(self) -> list[str | bytes | int]:
         parameters = ["PARAMS", len(self._parameters), *self._parameters] if self._parameters else []
-        return [*parameters, "DIALECT", self.dialect]
+        # Unlike Redis 8, the oracle does not expand the words after `-` and `~`.
+        return [*parameters, *["VERBATIM"] * self._has_text_after_sign, "DIALECT", self.dialect]
 
     def parameter(self, value: str | bytes) -> str:
         name = f"p{len(self._parameters)}"
@@ -43,6 +45,7 @@ class Query:
         return self.pick(patterns + [f"w'{word[0]}?{word[2:3]}*'", f"w'*{word[-1]}'"] * (self.dialect > 1))
 
     def text(self) -> str:
+        self._has_text_after_sign |= self._has_sign
         word, marks = self.pick(PLAIN_WORDS), "%" * self.pick([1, 1, 2]) * (not self.corpus.has_sounds)
         if self.chance(0.55):
             return self.word()
@@ -62,7 +65,8 @@ class Query:
     def exact_clause(self) -> str:
         """A clause with one term or tag, or with none."""
         word, tag = self.pick(PLAIN_WORDS), f"@colour:{{{self.pick(['red', 'green', '7'])}}}"
-        return f"({self.pick([word, word, '@body:' + word, tag, self.numeric(), '-' + word])})"
+        negation = f'-"{word}"'
+        return f"({self.pick([word, word, '@body:' + word, tag, self.numeric(), negation])})"
 
     def tags(self) -> str:
         clause = f"@{self.pick(TAG_FIELDS)}:{{{' | '.join(self._tag() for _ in range(self.pick([1, 1, 2, 3])))}}}"
@@ -106,6 +110,7 @@ class Query:
     def tree(self, depth: int, leaf: Callable[[], str], signs: str = "--~") -> str:
         def operand() -> str:
             sign = self.pick(signs) if signs and self.chance(0.2) else ""
+            self._has_sign |= bool(sign)
             return sign + (f"({self.tree(depth - 1, leaf, signs)})" if depth > 1 and self.chance(0.3) else leaf())
 
         text, *others = (operand() for _ in range(self.pick([1, 2, 2, 3])))

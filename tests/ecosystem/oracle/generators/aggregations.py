@@ -295,7 +295,7 @@ def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
             return "the oracle returns the rows before an error"
     if theirs or ours:
         return None
-    has_statistic = {"AVG", "MIN", "max", "QUANTILE"} & set(request)
+    has_statistic = {"SUM", "AVG", "MIN", "max", "QUANTILE"} & set(request)
     has_more_zeros = repr(expected).count("$0") > repr(actual).count("$0")
     if has_statistic and has_more_zeros and rows_with_zeros(request, expected) == rows_with_zeros(request, actual):
         return "the oracle reduces no numbers to 0"

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from random import Random
 
 from generators._corpus import NUMERIC_FIELDS, TAG_FIELDS, TEXT_FIELDS, Corpus
-from generators._queries import Query
+from generators._queries import PLAIN_WORDS, Query
 from wire import Reply, Request
 
 QUERIES = 120
+EVEN_INDEX = "even"
 # The default scorer of Redis 8 is not the oracle's.
 UNSCORED = ["SCORER", "DOCSCORE"]
 ALL_KEYS = ["NOCONTENT", "LIMIT", 0, 99]
@@ -52,10 +53,10 @@ def nearness(query: Query) -> Request:
     return [query.words(), "SLOP", slop, *["INORDER"] * in_order, "VERBATIM", *UNSCORED, *ALL_KEYS]
 
 
-def scoring(query: Query) -> Request:
+def scoring(query: Query, standard_share: float = 0.5) -> Request:
     # The oracle counts a vector as a word for TFIDF.
     others = ["DISMAX", "BM25", "TFIDF.DOCNORM", "HAMMING"] + ["TFIDF"] * (not query.corpus.has_vectors)
-    scorer = "BM25STD" if query.chance(0.5) else query.pick(others)
+    scorer = "BM25STD" if query.chance(standard_share) else query.pick(others)
     first, second, *_ = query.words().split()
     choices = [[first], [f"{first} {second}", "VERBATIM"]]
     if scorer in ("BM25STD", "DISMAX"):
@@ -111,6 +112,18 @@ def mistaken(query: Query) -> Request:
     return ["dog", *query.pick(MISTAKES).split()] if query.chance(0.5) else [query.pick(BAD_QUERIES)]
 
 
+def scoring_with_even_lengths(corpus: Corpus) -> Iterator[Request]:
+    """BM25STD has b = 0.5 in the oracle and 0.75 in Redis 8. With documents of one length, b has no effect."""
+    random, schema = corpus.random, ["body", "TEXT", "colour", "TAG", "price", "NUMERIC", "year", "NUMERIC"]
+    yield ["FT.CREATE", EVEN_INDEX, "PREFIX", 1, "even:", "SKIPINITIALSCAN", "SCHEMA", *schema]
+    for number in range(5):
+        body, colour = " ".join(random.choices(PLAIN_WORDS, k=12)), random.choice(["red", "green"])
+        yield ["HSET", f"even:{number}", "body", body, "colour", colour, "price", number, "year", -number]
+    for _ in range(10):
+        query = Query(corpus, random.choice([1, 2]))
+        yield ["FT.SEARCH", EVEN_INDEX, *scoring(query, standard_share=1), *query.options()]
+
+
 def episode(random: Random) -> Iterator[Request]:
     corpus = Corpus(random)
     yield from corpus.setup()
@@ -123,6 +136,7 @@ def episode(random: Random) -> Iterator[Request]:
             yield [random.choice(["FT.EXPLAIN", "FT.EXPLAINCLI"]), "i", text, *query.options()]
         else:
             yield ["FT.SEARCH", "i", *kind(query), *query.options()]
+    yield from scoring_with_even_lengths(corpus)
 
 
 def is_read(request: Request) -> bool:
@@ -173,6 +187,14 @@ def comparable(request: Request, reply: Reply) -> object:
     return total, found
 
 
+def differs_by_length_normalization(request: Request, expected: Reply, actual: Reply) -> bool:
+    """Raising b from 0.5 to 0.75 multiplies a score by a factor between 2/3 and 2."""
+    theirs, ours = ({row["id"]: float(row["score"].text) for row in rows(request, it)[1]} for it in (expected, actual))
+    is_sorted = list(ours.values()) == sorted(ours.values(), reverse=True)
+    has_same_keys = theirs.keys() == ours.keys() and rows(request, expected)[0] == rows(request, actual)[0]
+    return is_sorted and has_same_keys and all(score * 2 / 3 <= ours[key] <= score * 2 for key, score in theirs.items())
+
+
 def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
     if "-" in (expected.kind, actual.kind):
         return None
@@ -182,6 +204,8 @@ def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
         return "the oracle prints more about parts whose fields exclude each other" if theirs == ours else None
     if request[0] != "FT.SEARCH":
         return None
+    if "BM25STD" in request and request[1] != EVEN_INDEX and differs_by_length_normalization(request, expected, actual):
+        return "the oracle's BM25STD has b = 0.5"
     # For `x -y`, the oracle may lack a document that it finds both for `x` and for `-y`. So `-(x -y)` gains it.
     text, negation = str(request[2]), r"(?<![^ (:])-(?!\d|inf)|!="
     lost = int(rows(request, actual)[0].text) - int(rows(request, expected)[0].text)

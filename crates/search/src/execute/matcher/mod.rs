@@ -193,12 +193,7 @@ impl Evaluation<'_, '_> {
         Ok(match &node.condition {
             Condition::Everything => Some(HitTree::Everything),
             Condition::Nothing => None,
-            Condition::TermSet(probe) => {
-                let is_pattern =
-                    matches!(&self.query.probes[*probe].patterns[..], [pattern] if pattern.kind != PatternKind::Exact);
-                let kind = if is_pattern { HitGroupKind::Pattern } else { HitGroupKind::Union };
-                group(kind, self.terms.hits_for_query_leaf(*probe, node.fields, self.budget)?)
-            }
+            Condition::TermSet(probe) => self.match_term_set(*probe, node)?,
             Condition::Numeric { field, interval } => self.match_any_value(
                 *field,
                 2,
@@ -225,6 +220,28 @@ impl Evaluation<'_, '_> {
                 group(HitGroupKind::Union, Vec::from_iter(self.match_node(child)?)).or(Some(HitTree::Unscored))
             }
         })
+    }
+
+    fn match_term_set(&self, probe: usize, node: &Node) -> Result<Option<HitTree>, Error> {
+        let mut hits = self.terms.hits_for_query_leaf(probe, node.fields, self.budget)?;
+        if hits.is_empty() {
+            return Ok(None);
+        }
+        let term_set = &self.query.probes[probe];
+        let is_pattern = matches!(&term_set.patterns[..], [pattern] if pattern.kind != PatternKind::Exact);
+        let kind = if is_pattern { HitGroupKind::Pattern } else { HitGroupKind::Union };
+        let Some(word) = term_set.expanded_word().filter(|_| node.weight != 1.0) else {
+            return Ok(Some(HitTree::Group { kind, weight: node.weight, hits }));
+        };
+        // As in Redis, a word's weight does not apply to its stem, phonetic code or synonyms.
+        for hit in &mut hits {
+            if let HitTree::Term { term, frequency } = *hit
+                && self.terms.get(term).text[..] == *word
+            {
+                *hit = HitTree::Group { kind, weight: node.weight, hits: vec![HitTree::Term { term, frequency }] };
+            }
+        }
+        Ok(Some(HitTree::Group { kind, weight: 1.0, hits }))
     }
 
     /// Matches an AND node against the current document, and returns one hit for each child. Returns an empty list if a child does not
@@ -270,9 +287,7 @@ impl Evaluation<'_, '_> {
     fn match_vector_clause(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
         let items = self.field_values.values(clause.field);
         self.budget.spend(clause.origin.distance_cost() * items.len())?;
-        let vectors =
-            items.iter().filter_map(|item| if let FieldValue::Vector(vector) = item { Some(*vector) } else { None });
-        let least = vectors.map(|vector| clause.origin.distance(vector)).reduce(f64::min);
+        let least = items.iter().filter_map(|item| item.distance_from(&clause.origin)).reduce(f64::min);
         let distance =
             least.filter(|&distance| radius.is_none_or(|radius| clause.origin.is_within_radius(distance, radius)));
         if let Some(name) = clause.yields {
