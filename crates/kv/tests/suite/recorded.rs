@@ -44,10 +44,10 @@ fn answer(store: &mut Store, args: &[Bytes], protocol: ProtocolVersion) -> Reply
     outcome.reply
 }
 
-/// The entries of a reply to FT.INFO, without the two that depend on how far the indexer had come.
+/// The entries of a reply to FT.INFO, without the three that depend on how far the indexer had come.
 fn lasting_info(reply: &[u8]) -> Option<[&str; 2]> {
     let (first, rest) = str::from_utf8(reply).ok()?.split_once("+index_name")?.1.split_once("+inverted_sz_mb")?;
-    Some([first, rest.split_once("+vector_index_sz_mb")?.1.split("+pending_keys").next()?])
+    Some([first, rest.split_once("+total_inverted_index_blocks")?.1.split("+pending_keys").next()?])
 }
 
 /// Describes each reply that differs.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
+use dstore_vectors::code_bytes;
 use prost::Message as _;
 
 use crate::budget::{Budget, ScopedBudget};
@@ -87,6 +88,9 @@ pub(crate) struct IndexStats {
     /// The documents that are too large for a segment. Searches still find them.
     #[prost(message, required, tag = 7)]
     oversized: IndexingFailures,
+    /// The estimated size of the quantized vectors and their IVF lists, including the vectors that are waiting to be indexed.
+    #[prost(uint64, tag = 8)]
+    vector_bytes: u64,
 }
 
 impl IndexStats {
@@ -99,6 +103,8 @@ impl IndexStats {
             let (listed, stored) = (segment.searchable_rows(documents)?.len(), segment.stored_metadata());
             stats.count += listed as i64;
             stats.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
+            let vector_bytes: u64 = vector_fields(index).map(|(field, _)| segment.vector_bytes(field)).sum();
+            stats.vector_bytes += vector_bytes * listed / u64::from(stored.rows.max(1));
             let exceeding = segment.rows_with_marker_term(TermKind::Failed, WHOLE_DOCUMENT_PSEUDO_FIELD, documents)?;
             if let Some(last) = exceeding.max() {
                 let mut keys = segment.column(KEYS_TABLE, documents)?;
@@ -133,6 +139,7 @@ impl IndexStats {
         const COUNTER_VALUE_MAX: u64 = 1 << 44;
         self.count += other.count.clamp(0, COUNTER_VALUE_MAX as i64);
         self.bytes += other.bytes.min(COUNTER_VALUE_MAX);
+        self.vector_bytes += other.vector_bytes.min(COUNTER_VALUE_MAX);
         self.changed += other.changed.min(COUNTER_VALUE_MAX);
         self.unscanned += other.unscanned.min(COUNTER_VALUE_MAX);
         self.failures.add(other.failures);
@@ -153,6 +160,9 @@ impl IndexStats {
         match FieldValues::extract_within_limits(index, document, &ScopedBudget::new(budget))? {
             IndexingOutcome::Indexed(field_values) => {
                 self.count += count;
+                for (field, dimensions) in vector_fields(index) {
+                    self.vector_bytes += (field_values.values(field).len() * code_bytes(dimensions)) as u64;
+                }
                 if is_too_large_to_index(index, &field_values) {
                     self.oversized.add(IndexingFailures::new(count, document.key, ""));
                 }
@@ -171,6 +181,14 @@ impl IndexStats {
     }
 }
 
+/// The position and the dimensions of each VECTOR field.
+fn vector_fields(index: &IndexDefinition) -> impl Iterator<Item = (usize, usize)> {
+    index.schema.fields.iter().enumerate().filter_map(|(position, field)| {
+        let FieldKind::Vector(options) = &field.kind else { return None };
+        Some((position, options.dimensions))
+    })
+}
+
 /// FT.INFO: the index's definition and statistics.
 ///
 /// # Errors
@@ -184,7 +202,7 @@ pub fn info(
 ) -> Result<Reply, Error> {
     let IndexDefinition { schema, options, .. } = index;
     documents.spend(1000 * schema.fields.len())?;
-    let IndexStats { count, failures, field_failures, bytes, changed, unscanned, oversized } =
+    let IndexStats { count, failures, field_failures, bytes, changed, unscanned, oversized, vector_bytes } =
         IndexStats::collect(index, documents)?;
 
     let awaited = if unscanned > REPORTED_INDEXING_BACKLOG_MIN { unscanned as f64 } else { 0.0 };
@@ -205,8 +223,9 @@ pub fn info(
         ("num_docs", Reply::Integer(count)),
         ("max_doc_id", Reply::Integer(count)),
     ];
-    let size = ("inverted_sz_mb", Reply::Double(bytes as f64 / f64::from(1 << 20)));
-    entries.extend(integers("num_terms num_records").chain([size]).chain(doubles("vector_index_sz_mb")));
+    let mebibytes = |bytes: u64| Reply::Double(bytes as f64 / f64::from(1 << 20));
+    entries.extend(integers("num_terms num_records"));
+    entries.extend([("inverted_sz_mb", mebibytes(bytes)), ("vector_index_sz_mb", mebibytes(vector_bytes))]);
     entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZE_STAT_NAMES)));
     entries.push(("hash_indexing_failures", Reply::Integer(failures.count)));
     entries.extend(doubles("total_indexing_time").chain([("indexing", Reply::Integer((awaited > 0.0).into()))]));

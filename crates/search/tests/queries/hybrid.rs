@@ -84,6 +84,13 @@ fn the_steps_of_an_aggregation_follow_the_fusion() {
         ("COMBINE LINEAR 2 YIELD_SCORE_AS s LIMIT 1 1", "4 __key=0 s=1"),
         ("COMBINE LINEAR 0 YIELD_SCORE_AS s LOAD 4 @n @s AS copy LIMIT 0 1", "4 s=1.04 n=1 copy=1.04"),
         ("COMBINE LINEAR 0 LOAD 2 @__score @__key FILTER @__score>=1 LIMIT 0 1", "2 __score=1.04 __key=1"),
+        (
+            "COMBINE LINEAR 0 LOAD 2 @__combined_score @vector_distance LIMIT 0 1",
+            "4 __combined_score=1.04 vector_distance=4",
+        ),
+        ("KNN 2 K 2 LOAD 4 @n @vector_distance AS d", "4 n=0 d=0 n=1 n=2 d=1 n=3"),
+        ("LOAD 1 @n SORTBY 2 @vector_distance DESC LIMIT 0 1", "4 n=3 vector_distance=9"),
+        ("YIELD_SCORE_AS vector_distance LOAD 1 @n LIMIT 0 1", "4 vector_distance=1 n=0"),
         ("LOAD * LIMIT 3 9 NOSORT", "4 t=cat g=even n=2 v=b"),
         ("LOAD 1 @n SORTBY 2 n DESC", "4 n=3 n=2 n=1 n=0"),
         ("LOAD 1 @n SORTBY 0", "4 n=0 n=1 n=3 n=2"),
@@ -98,6 +105,13 @@ fn the_steps_of_an_aggregation_follow_the_fusion() {
     }
     let reply = four().run(profile, "HYBRID", "QUERY SEARCH dog VSIM @v $v PARAMS 2 v a");
     assert!(reply.starts_with("total_results=4") && reply.contains("Shards"), "{reply}");
+}
+
+#[test]
+fn the_number_of_subqueries_may_come_first() {
+    let counted = |count| four().run(hybrid, count, "SEARCH dog VSIM @v $v PARAMS 2 v a");
+    assert!(counted("2").starts_with("total_results=4"));
+    assert_eq!(counted("3"), "FT.HYBRID supports only two subqueries");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::request::{ClauseOptions, YIELD_SCORE_AS};
-use super::subqueries::KeysRankedByScore;
+use super::subqueries::{KeysRankedByScore, RankedKey};
 use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::collector::top_k::sortable_bits;
@@ -83,11 +83,13 @@ impl<'a> Fusion<'a> {
     ) -> Result<Vec<HybridHit<'r>>, Error> {
         let mut by_key = BTreeMap::new();
         for (subquery, ranking) in rankings.iter().enumerate() {
-            for (place, (key, score)) in (1u32..).zip(ranking) {
+            for (place, RankedKey { key, score, distance }) in (1u32..).zip(ranking) {
                 // Also charge CPU time for this key's share of the final sort.
                 budget.spend((40 + key.len() / 8) * (by_key.len() + 2).ilog2() as usize)?;
                 budget.hold(4 * size_of::<HybridHit<'_>>())?;
-                let fused = by_key.entry(key).or_insert(HybridHit { key, score: 0.0, subscores: [None; 2] });
+                let fused =
+                    by_key.entry(key).or_insert(HybridHit { key, score: 0.0, subscores: [None; 2], distance: None });
+                fused.distance = fused.distance.or(*distance);
                 fused.subscores[subquery] = Some(*score);
                 fused.score += match self.method {
                     Method::ReciprocalRank { constant } => 1.0 / (constant + f64::from(place)),
@@ -107,8 +109,9 @@ pub(super) fn unfused_hits(
     rankings: &[KeysRankedByScore; 2],
     subquery: usize,
 ) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
-    rankings[subquery].iter().map(move |(key, score)| HybridHit {
+    rankings[subquery].iter().map(move |RankedKey { key, score, distance }| HybridHit {
         key,
+        distance: *distance,
         score: *score,
         subscores: [0, 1].map(|part| (part == subquery).then_some(*score)),
     })

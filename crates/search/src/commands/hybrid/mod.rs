@@ -83,7 +83,7 @@ pub(crate) fn shard_top_keys(
         query_doc_frequencies(index, &subqueries.text, documents)?;
         return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
-    let keys = subqueries.rank(index, documents)?.into_iter().flatten().map(|(key, _)| key);
+    let keys = subqueries.rank(index, documents)?.into_iter().flatten().map(|ranked| ranked.key);
     Ok(PartialResult::from_items(BTreeSet::from_iter(keys)))
 }
 

@@ -26,6 +26,9 @@ impl<'a> Request<'a> {
     pub(super) fn parse(all: &'a [Bytes]) -> Result<Request<'a>, Error> {
         aggregate::check_argument_count(all)?;
         let args = &mut Arguments::new(all);
+        if args.clone().next_integer().is_ok() && args.next_integer() != Ok(2) {
+            return refuse("FT.HYBRID supports only two subqueries");
+        }
         if !args.accept("SEARCH") {
             return refuse("SEARCH argument is required");
         }
@@ -35,7 +38,7 @@ impl<'a> Request<'a> {
         options.prefers_short_keys = true;
         while !args.accept("VSIM") {
             let Some(word) = args.peek() else { return refuse("VSIM argument is required") };
-            if matches!(uppercase_keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR") {
+            if matches!(uppercase_keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR" | "_MINPREFIX") {
                 options.accept_common_option(args)?;
             } else if !search.try_parse_option(args, &[YIELD_SCORE_AS])? {
                 return refuse_unknown_argument(word, "SEARCH");

@@ -13,7 +13,14 @@ use crate::index::IndexDefinition;
 use crate::query::{Condition, Node, Query, TermSetQuery};
 
 /// Keys with their scores, the highest first. Among equal scores, shorter keys come first.
-pub(super) type KeysRankedByScore = Vec<(Bytes, f64)>;
+pub(super) type KeysRankedByScore = Vec<RankedKey>;
+
+pub(super) struct RankedKey {
+    pub(super) key: Bytes,
+    pub(super) score: f64,
+    /// The vector distance; `None` in the text ranking.
+    pub(super) distance: Option<f64>,
+}
 
 pub(super) struct Subqueries {
     pub(super) text: Query,
@@ -76,8 +83,14 @@ impl Subqueries {
         let vector =
             lowest(&self.vector, CollectOptions::default(), |matched| matched.distances[0].unwrap_or(f64::NAN))?;
         Ok([
-            text.map(|(key, cost)| (key, -cost)).collect(),
-            vector.map(|(key, distance)| (key, similarity(self.metric, distance))).collect(),
+            text.map(|(key, cost)| RankedKey { key, score: -cost, distance: None }).collect(),
+            vector
+                .map(|(key, distance)| RankedKey {
+                    key,
+                    score: similarity(self.metric, distance),
+                    distance: Some(distance),
+                })
+                .collect(),
         ])
     }
 }
