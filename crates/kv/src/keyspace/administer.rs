@@ -10,6 +10,7 @@ use crate::eval::context::Features;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::events::Events;
+use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SearchSetting};
 use crate::eval::settings::shared::Shared;
 use crate::eval::settings::tuning::Tuning;
 use crate::eval::settings::users::{changes, read};
@@ -47,10 +48,19 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Re
         return Err(Stop::error(errors::NO_REDIS_8));
     }
     let features = evaluation.context.state.features;
-    if (name == "order-by-key" && !features.has_default_order)
-        || (name == Shared::SEARCH_DIALECT && !features.has_documents)
-    {
+    if (name == "order-by-key" && !features.has_default_order) || (name == DEFAULT_DIALECT && !features.has_documents) {
         return Err(Stop::error(errors::NO_REDIS_8));
+    }
+    if let Some(setting) = SearchSetting::named(&name) {
+        let marker = (name != DEFAULT_DIALECT).then(|| (CONFIGURED_MARKER, "yes".to_owned()));
+        if marker.is_some() && !features.has_search_of_redis_8 {
+            return Err(Stop::error(errors::NO_REDIS_8));
+        }
+        for (name, value) in [(setting.record, setting.parse(value).map_err(refuse)?)].into_iter().chain(marker) {
+            let key = key(Table::Settings, name.as_bytes());
+            evaluation.changes.push(Change::Sub { key, record: Some(value.into()) });
+        }
+        return Ok(());
     }
     let key = key(Table::Settings, Tuning::name_of(&name).unwrap_or(&name).as_bytes());
     evaluation.changes.push(Change::Sub { key, record: Some(Bytes::copy_from_slice(value)) });

@@ -1,22 +1,68 @@
-//! FT.CONFIG. Only the default dialect can be changed; it is the cluster's setting `search-default-dialect`.
+//! FT.CONFIG, and the effect of the cluster's settings on queries.
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::library::{Table, key};
 
 use crate::eval::evaluation::{Command, Evaluation};
-use crate::eval::settings::shared::Shared;
+use crate::eval::settings::search::{
+    CONFIGURED_MARKER, DEFAULT_DIALECT, DEFAULT_SCORER, MAX_AGGREGATE_RESULTS, MAX_SEARCH_RESULTS, MIN_PREFIX,
+    SEARCH_SETTINGS, SearchSetting, UNLIMITED,
+};
 use crate::eval::stop::Stop;
 use crate::keyspace::administer::put_setting;
 
-const DEFAULT_DIALECT: &str = "DEFAULT_DIALECT";
+fn stored_value(evaluation: &Evaluation<'_>, record: &str) -> Result<Option<Bytes>, Stop> {
+    Ok(evaluation.view.get(&key(Table::Settings, record.as_bytes()))?)
+}
 
-/// The options of Redis that have a fixed value here.
-const FIXED: [(&str, &str); 4] = [("MINPREFIX", "2"), ("MINSTEMLEN", "4"), ("ON_TIMEOUT", "fail"), ("TIMEOUT", "0")];
+fn current_value(evaluation: &Evaluation<'_>, setting: &SearchSetting) -> Result<Bytes, Stop> {
+    Ok(stored_value(evaluation, setting.record)?.unwrap_or(setting.default.into()))
+}
 
-/// The default dialect, if one was set.
-pub(super) fn default_dialect(evaluation: &Evaluation<'_>) -> Result<Option<Bytes>, Stop> {
-    Ok(evaluation.view.get(&key(Table::Settings, Shared::SEARCH_DIALECT.as_bytes()))?)
+/// Returns a command's arguments, with the changed settings inserted as options behind its query. Shard requests carry these arguments,
+/// so all ranges use the same settings. The client's own DIALECT and SCORER come later, and win.
+pub(super) fn with_default_options(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Vec<Bytes>, Stop> {
+    let mut args = command.args.to_vec();
+    let Some((id, query_at)) = locate_query(command).filter(|(_, at)| *at < args.len()) else { return Ok(args) };
+    let mut insert = |option: &'static str, record| -> Result<(), Stop> {
+        if let Some(value) = stored_value(evaluation, record)?
+            && SearchSetting::named(record).is_some_and(|setting| value != setting.default)
+        {
+            let value = if value == UNLIMITED { i64::MAX.to_string().into() } else { value };
+            args.splice(query_at + 1..query_at + 1, [option.into(), value]);
+        }
+        Ok(())
+    };
+    // FT.HYBRID has its own default dialect.
+    if id != CommandId::FtHybrid {
+        insert("DIALECT", DEFAULT_DIALECT)?;
+    }
+    if stored_value(evaluation, CONFIGURED_MARKER)?.is_some() {
+        insert("SCORER", DEFAULT_SCORER)?;
+        insert("_MINPREFIX", MIN_PREFIX)?;
+        if id != CommandId::FtHybrid {
+            insert(
+                "_MAXRESULTS",
+                if id == CommandId::FtAggregate { MAX_AGGREGATE_RESULTS } else { MAX_SEARCH_RESULTS },
+            )?;
+        }
+    }
+    Ok(args)
+}
+
+/// Returns the command that runs the query, which for FT.PROFILE is the profiled one, and the query's position in the arguments.
+fn locate_query(Command { spec, args }: Command<'_>) -> Option<(CommandId, usize)> {
+    use CommandId::*;
+    let behind = |word: &[u8]| Some(3 + args[2..].iter().position(|arg| arg.eq_ignore_ascii_case(word))?);
+    let profiles = |word: &[u8]| args[2].eq_ignore_ascii_case(word);
+    match spec.id {
+        FtSearch | FtAggregate | FtExplain | FtExplainCli | FtSpellCheck => Some((spec.id, 2)),
+        FtHybrid => Some((FtHybrid, behind(b"SEARCH")?)),
+        FtProfile if profiles(b"HYBRID") => Some((FtHybrid, behind(b"SEARCH")?)),
+        FtProfile => Some((if profiles(b"AGGREGATE") { FtAggregate } else { FtSearch }, behind(b"QUERY")?)),
+        _ => None,
+    }
 }
 
 /// `FT.CONFIG GET option` and `FT.CONFIG SET option value`
@@ -24,26 +70,32 @@ pub(super) fn config(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let is_named = |name: &str| command.args[2].eq_ignore_ascii_case(name.as_bytes());
     match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[3..]) {
         (b"GET", []) => {
-            let dialect = (DEFAULT_DIALECT, default_dialect(evaluation)?.unwrap_or("1".into()));
-            let all = [dialect].into_iter().chain(FIXED.map(|(name, value)| (name, value.into())));
-            let asked = all.filter(|(name, _)| is_named(name) || is_named("*"));
-            Ok(Reply::Named(asked.map(|(name, value)| (Reply::Simple(name), Reply::Bulk(value))).collect()))
-        }
-        (b"SET", [value]) if is_named(DEFAULT_DIALECT) => {
-            // It changes the meaning of everybody's queries.
-            let (spec, args) = (CommandSpec::of(CommandId::ConfigSet), ["config", "set"].map(Bytes::from));
-            if let Some(user) = evaluation.context.restricted_user() {
-                user.check(spec, &args, evaluation.context.db)
-                    .map_err(|denied| Stop::Reply(denied.reply(user.name(), spec)))?;
+            let mut entries = Vec::new();
+            for setting in SEARCH_SETTINGS.iter().filter(|setting| is_named(setting.option) || is_named("*")) {
+                let value = current_value(evaluation, setting)?;
+                let shown = if value == UNLIMITED { "unlimited".into() } else { value };
+                entries.push((Reply::Simple(setting.option), Reply::Bulk(shown)));
             }
-            put_setting(evaluation, &[Shared::SEARCH_DIALECT.into(), value.clone()]).map(|()| Reply::OK)
+            Ok(Reply::Named(entries))
         }
-        (b"SET", [value]) => match FIXED.iter().find(|(name, _)| is_named(name)) {
-            Some((_, fixed)) if value.eq_ignore_ascii_case(fixed.as_bytes()) => Ok(Reply::OK),
-            Some(_) => Err(Stop::error("Not modifiable at runtime")),
+        (b"SET", [value]) => match SEARCH_SETTINGS.iter().find(|setting| is_named(setting.option)) {
+            Some(setting) => set(evaluation, setting, value).map(|()| Reply::OK),
             None => Err(Stop::error("Invalid option")),
         },
         (b"GET" | b"SET", _) => Err(Stop::Reply(command.spec.arity_error())),
         _ => Err(Stop::error("No such configuration action")),
     }
+}
+
+/// Stores a setting. A change affects everybody's queries, so it needs the right to run CONFIG SET.
+fn set(evaluation: &mut Evaluation<'_>, setting: &SearchSetting, value: &Bytes) -> Result<(), Stop> {
+    if current_value(evaluation, setting)?.eq_ignore_ascii_case(value) {
+        return Ok(());
+    }
+    let (spec, args) = (CommandSpec::of(CommandId::ConfigSet), ["config", "set"].map(Bytes::from));
+    if let Some(user) = evaluation.context.restricted_user() {
+        user.check(spec, &args, evaluation.context.db)
+            .map_err(|denied| Stop::Reply(denied.reply(user.name(), spec)))?;
+    }
+    put_setting(evaluation, &[setting.name.into(), value.clone()])
 }

@@ -4,7 +4,7 @@ use super::lexer::{Token, unescaped};
 use super::parser::{Operator, ParseResult, Parser, join_operands, phrase_node};
 use super::{Condition, Node};
 use crate::error::{Error, refuse};
-use crate::tokenizer::{Language, PatternKind, into_lowercase, is_han, word_ranges};
+use crate::tokenizer::{Language, Pattern, PatternKind, into_lowercase, is_han, word_ranges};
 
 fn count_han_characters(word: &[u8]) -> usize {
     word.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(|&character| is_han(character)).count()
@@ -77,7 +77,10 @@ impl Parser<'_> {
     /// Chinese prefix or suffix matches anywhere in the text.
     pub(super) fn build_pattern_node(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
         if !self.is_chinese() || count_han_characters(&text) == 0 {
-            return Ok(self.add_term_node(kind, text, false));
+            return Ok(match self.options.apply_min_prefix(Pattern { kind, text }) {
+                Some(Pattern { kind, text }) => self.add_term_node(kind, text, false),
+                None => Condition::Nothing.into(),
+            });
         }
         if matches!(kind, PatternKind::Wildcard | PatternKind::Fuzzy(_)) || text.iter().any(u8::is_ascii) {
             return refuse("A Chinese pattern must be a prefix, suffix or infix of only Chinese characters");

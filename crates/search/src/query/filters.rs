@@ -98,6 +98,11 @@ impl<'a> Parser<'a> {
                 lowercase_in_place(&mut pattern.text);
             }
         }
+        let patterns =
+            Vec::from_iter(patterns.into_iter().filter_map(|pattern| self.options.apply_min_prefix(pattern)));
+        if patterns.is_empty() {
+            return Ok(Condition::Nothing.into());
+        }
         Ok(self.add_term_set_node(TermSetQuery { tag_field: Some(position), patterns, expands: false }))
     }
 

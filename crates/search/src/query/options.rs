@@ -8,7 +8,12 @@ use super::tree::{Bound, Interval, Proximity};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::{Circle, Point};
-use crate::tokenizer::Language;
+use crate::tokenizer::{Language, Pattern, PatternKind};
+
+/// The default of the setting MINPREFIX, which [`Pattern::matches`] enforces.
+const MIN_PREFIX_DEFAULT: usize = 2;
+/// The rank at which every page ends, so that arithmetic on offsets and counts cannot overflow. Memory runs out far earlier.
+const RANK_MAX: usize = 1 << 31;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scorer {
@@ -53,6 +58,10 @@ pub(crate) struct QueryOptions {
     /// Whether the shorter key wins a tie in ranking. `doc:9` then precedes `doc:10`, which approximates Redis's
     /// insertion order.
     pub(crate) prefers_short_keys: bool,
+    /// The setting MINPREFIX: the minimum length of a prefix, suffix or infix.
+    affix_bytes_min: Option<usize>,
+    /// The setting MAXSEARCHRESULTS or MAXAGGREGATERESULTS.
+    results_max: Option<usize>,
     parameters: BTreeMap<Bytes, Bytes>,
     pub(super) verbatim: bool,
     pub(super) no_stop_words: bool,
@@ -72,6 +81,8 @@ impl Default for QueryOptions {
             in_keys: None,
             proximity: Proximity::default(),
             prefers_short_keys: false,
+            affix_bytes_min: None,
+            results_max: None,
             parameters: BTreeMap::new(),
             verbatim: false,
             no_stop_words: false,
@@ -86,6 +97,41 @@ impl Default for QueryOptions {
 impl QueryOptions {
     pub(crate) fn parameter(&self, name: &[u8]) -> Option<&Bytes> {
         self.parameters.get(name)
+    }
+
+    /// Checks the arguments of LIMIT against the configured maximum, or against `default_max` if none is configured.
+    pub(crate) fn check_limit(&self, offset: usize, count: usize, default_max: usize) -> Result<(), Error> {
+        let max = self.results_max.unwrap_or(default_max);
+        if count.max(offset) > max {
+            return refuse(format!("{} exceeds maximum of {max}", if count > max { "LIMIT" } else { "OFFSET" }));
+        }
+        Ok(())
+    }
+
+    /// The number of top matches that the pages of FT.SEARCH can reach.
+    pub(crate) fn reachable_results(&self) -> usize {
+        self.results_max.map_or(RANK_MAX, |max| max.min(RANK_MAX))
+    }
+
+    /// Applies a configured MINPREFIX to a pattern. Returns `None` for an affix that is too short. An affix that only the default
+    /// would reject becomes the equivalent wildcard pattern.
+    pub(super) fn apply_min_prefix(&self, pattern: Pattern) -> Option<Pattern> {
+        let Some(bytes_min) = self.affix_bytes_min else { return Some(pattern) };
+        let (before, after) = match pattern.kind {
+            PatternKind::Prefix => ("", "*"),
+            PatternKind::Suffix => ("*", ""),
+            PatternKind::Infix => ("*", "*"),
+            PatternKind::Exact | PatternKind::Wildcard | PatternKind::Fuzzy(_) => return Some(pattern),
+        };
+        if pattern.text.len() < bytes_min {
+            return None;
+        }
+        if pattern.text.len() >= MIN_PREFIX_DEFAULT {
+            return Some(pattern);
+        }
+        let escape = pattern.text[0].is_ascii_punctuation().then_some(b'\\');
+        let text = before.bytes().chain(escape).chain(pattern.text).chain(after.bytes()).collect();
+        Some(Pattern { kind: PatternKind::Wildcard, text })
     }
 
     /// The approximate memory that a clone of the options allocates.
@@ -112,6 +158,9 @@ impl QueryOptions {
                 Err(OptionError::Missing) => return refuse("Need argument for TIMEOUT"),
                 Err(_) => return refuse("TIMEOUT requires a non negative integer"),
             },
+            // The caller passes the cluster's settings as these internal options, ahead of the client's. The first value wins.
+            "_MINPREFIX" => _ = self.affix_bytes_min.get_or_insert(rest.next_positive().map_err(invalid)?),
+            "_MAXRESULTS" => _ = self.results_max.get_or_insert(rest.next_unsigned().map_err(invalid)?),
             "VERBATIM" => self.verbatim = true,
             "NOSTOPWORDS" => self.no_stop_words = true,
             "INORDER" => self.proximity.in_order = Some(true),

@@ -2,6 +2,7 @@
 
 pub(crate) mod policy;
 pub(crate) mod quota;
+pub(crate) mod search;
 pub(crate) mod shared;
 pub(crate) mod tuning;
 pub(crate) mod users;

@@ -1,5 +1,6 @@
 //! [`Shared`]: cluster-wide persistent settings. They are stored as records of the range, so every leader has them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dstore_acl::Users;
@@ -9,6 +10,7 @@ use crate::eval::error::ViewError;
 use crate::eval::events::Events;
 use crate::eval::settings::policy::Policy;
 use crate::eval::settings::quota::{DatabaseQuotas, Quota};
+use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SEARCH_SETTINGS, SearchSetting};
 use crate::eval::settings::tuning::{Tuning, parse_bytes};
 use crate::eval::settings::users;
 use crate::eval::view::View;
@@ -35,8 +37,8 @@ pub struct Shared {
     pub protected_mode: Option<bool>,
     /// `order-by-key`: the users whose connections begin as after `KV.ORDER KEY`, separated by spaces; `*` for all.
     pub order_by_key: String,
-    /// `search-default-dialect`, if it was set.
-    pub search_dialect: Option<u8>,
+    /// The settings of search that were set, by the names of their records.
+    pub search: BTreeMap<&'static str, String>,
     /// Whether there may be an index for search.
     pub has_indexes: bool,
     /// Whether CONFIG SET has ever removed the password of `default`.
@@ -52,9 +54,6 @@ impl Shared {
     pub const NAMES_OF_ALL_RELEASES: [&str; 4] =
         ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
 
-    /// The name of [`Shared::search_dialect`].
-    pub const SEARCH_DIALECT: &str = "search-default-dialect";
-
     /// The record of [`Shared::has_removed_password`].
     pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
 
@@ -64,12 +63,11 @@ impl Shared {
     /// If the view fails.
     pub fn read(before: &Shared, view: &dyn View) -> Result<Shared, ViewError> {
         let mut shared = Shared::default();
-        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain([
-            "protected-mode",
-            "maxmemory-db",
-            "order-by-key",
-            Shared::SEARCH_DIALECT,
-        ]) {
+        let is_search_configured = view.get(&key(Table::Settings, CONFIGURED_MARKER.as_bytes()))?.is_some();
+        let search = SEARCH_SETTINGS.iter().map(|setting| setting.record);
+        let search = search.filter(|name| is_search_configured || *name == DEFAULT_DIALECT);
+        let others = ["protected-mode", "maxmemory-db", "order-by-key"];
+        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(others).chain(search) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
                 let _ = shared.set(name, &value);
@@ -101,6 +99,9 @@ impl Shared {
 
     /// Changes a setting. None if there is no such setting; an error if the value is invalid.
     pub fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
+        if let Some(setting) = SearchSetting::named(name) {
+            return Some(setting.parse(value).map(|value| _ = self.search.insert(setting.record, value)));
+        }
         match name {
             "maxmemory-db" => Some(DatabaseQuotas::parse(value).map(|quotas| self.database_quotas = quotas)),
             "maxmemory-policy" => Some(
@@ -178,13 +179,6 @@ impl Shared {
                 }
                 _ => Err("argument must be * or names of users, and at most 4096 bytes"),
             }),
-            Shared::SEARCH_DIALECT => Some(match value {
-                [digit @ b'1'..=b'4'] => {
-                    self.search_dialect = Some(digit - b'0');
-                    Ok(())
-                }
-                _ => Err("argument must be between 1 and 4 inclusive"),
-            }),
             "protected-mode" => Some(match value.to_ascii_lowercase().as_slice() {
                 word @ (b"yes" | b"no") => {
                     self.protected_mode = Some(word == b"yes");
@@ -194,6 +188,17 @@ impl Shared {
             }),
             _ => None,
         }
+    }
+
+    /// The value of a setting of search, by its name in CONFIG. Empty for an unknown name.
+    pub fn search_setting(&self, name: &str) -> &str {
+        SearchSetting::named(name)
+            .map_or("", |setting| self.search.get(setting.record).map_or(setting.default, String::as_str))
+    }
+
+    /// All settings of search with their values, for CONFIG GET.
+    pub fn list_search_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        SEARCH_SETTINGS.iter().map(|setting| (setting.name, self.search_setting(setting.name).to_owned()))
     }
 
     /// The settings of [`Shared::NAMES_OF_ALL_RELEASES`] with their values, for CONFIG GET.

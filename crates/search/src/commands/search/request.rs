@@ -9,7 +9,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
 
-/// The highest offset, and the highest count, of LIMIT: Redis's MAXSEARCHRESULTS.
+/// The highest offset, and the highest count, of LIMIT, unless MAXSEARCHRESULTS is set.
 pub const RESULTS_MAX: usize = 1_000_000;
 
 /// An entry of RETURN.
@@ -51,16 +51,18 @@ impl<'a> Request<'a> {
             let position = words.len() - args.rest().len();
             if !(options.accept_common_option(&mut args)?
                 || options.accept_filter_option(&mut args)?
-                || request.accept_option(&mut args)?)
+                || request.accept_option(&mut args, &options)?)
             {
                 return refuse(format!("Unknown argument `{}` at position {position} for <main>", excerpt(word)));
             }
         }
+        request.offset = request.offset.min(options.reachable_results());
+        request.count = request.count.min(options.reachable_results() - request.offset);
         Ok((request, Query::parse(index, text, &options, budget)?))
     }
 
     /// Parses the next FT.SEARCH option. Returns false if its keyword is not recognized.
-    fn accept_option(&mut self, args: &mut Arguments<'a>) -> Result<bool, Error> {
+    fn accept_option(&mut self, args: &mut Arguments<'a>, options: &QueryOptions) -> Result<bool, Error> {
         match args.next().map(|word| uppercase_keyword(word)).unwrap_or_default().as_str() {
             "NOCONTENT" => self.no_content = true,
             "WITHSCORES" => self.with_scores = true,
@@ -68,7 +70,7 @@ impl<'a> Request<'a> {
             "WITHSORTKEYS" => self.with_sort_keys = true,
             // Ignored: the total number of matches is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
-            "LIMIT" => self.parse_limit(args)?,
+            "LIMIT" => self.parse_limit(args, options)?,
             "SORTBY" if self.sort_by.is_some() => return refuse("Multiple SORTBY steps are not allowed"),
             "SORTBY" => {
                 self.sort_by = Some(args.next_value().or_else(|_| refuse("Bad SORTBY arguments"))?);
@@ -85,7 +87,7 @@ impl<'a> Request<'a> {
         Ok(true)
     }
 
-    fn parse_limit(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
+    fn parse_limit(&mut self, args: &mut Arguments<'_>, options: &QueryOptions) -> Result<(), Error> {
         if args.rest().len() < 2 {
             return refuse("LIMIT requires two arguments");
         }
@@ -95,12 +97,7 @@ impl<'a> Request<'a> {
         if count == 0 && offset > 0 {
             return refuse("The `offset` of the LIMIT must be 0 when `num` is 0");
         }
-        if count.max(offset) > RESULTS_MAX {
-            return refuse(format!(
-                "{} exceeds maximum of {RESULTS_MAX}",
-                if count > RESULTS_MAX { "LIMIT" } else { "OFFSET" }
-            ));
-        }
+        options.check_limit(offset, count, RESULTS_MAX)?;
         self.offset = offset;
         self.count = count;
         Ok(())
