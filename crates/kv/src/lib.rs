@@ -55,6 +55,7 @@ pub use dstore_call::{
     ArgumentReader, CallCount, Caller, Erasure, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers,
 };
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
+pub use dstore_search::RowSpool;
 pub use dstore_search::SegmentCache;
 pub use eval::block::Block;
 pub use eval::change::{Change, Changes, Owner, expiring_counts, key_count, settle};
@@ -89,7 +90,8 @@ pub use keyspace::sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use keyspace::waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
 pub use script::library::declares_no_writes;
 pub use search::indexer::{
-    Catalog, Disagreement, IndexCheck, IndexStatus, IndexStep, IndexStepDone, IndexWork, Indexer, check_indexes,
+    Catalog, Disagreement, IndexCheck, IndexStatus, IndexStep, IndexStepDone, IndexWork, Indexer, PriorData,
+    check_indexes,
 };
 pub use search::queries::answer_shard_request;
 pub use types::collection::members::{NamedMember, member_count};

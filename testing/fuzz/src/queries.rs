@@ -38,6 +38,7 @@ pub(crate) fn run(input: &[u8]) {
             &index,
             &args,
             true,
+            None,
             &documents.index_view_with_budget(&index, WORK_MAX, BYTES_MAX),
         );
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use dstore_call::{Caller, ScriptCalls};
 use dstore_resp::ProtocolVersion;
+use dstore_search::RowSpool;
 
 use crate::eval::error::ViewError;
 use crate::eval::overflow::Overflow;
@@ -31,6 +32,11 @@ pub trait Memory {
 
     /// Where large new values go. Without it they stay in memory.
     fn overflow(&self) -> Option<&dyn Overflow> {
+        None
+    }
+
+    /// Creates a temporary file for the rows of a large cursor. Without it they stay in the reply.
+    fn new_spool(&self) -> Option<Box<dyn RowSpool>> {
         None
     }
 }
@@ -106,6 +112,11 @@ impl<'a> Meter<'a> {
     /// See [`Memory::overflow`].
     pub fn overflow(&self) -> Option<&'a dyn Overflow> {
         self.memory.overflow()
+    }
+
+    /// See [`Memory::new_spool`].
+    pub(crate) fn new_spool(&self) -> Option<Box<dyn RowSpool>> {
+        self.memory.new_spool()
     }
 
     /// Counts a finished reply that stays in memory while further commands are evaluated.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_search::{CorpusStatistics, PartialResult};
+use dstore_search::{CorpusStatistics, PartialResult, RowPage};
 
 use crate::eval::error::ViewError;
 
@@ -49,6 +49,9 @@ pub struct ShardRequest {
     /// Keys expire as of this time. The view sets it.
     #[prost(uint64, tag = 7)]
     pub time_ms: u64,
+    /// Asks an aggregation for rows instead of keys. From feature level 17 on.
+    #[prost(message, optional, tag = 8)]
+    pub page: Option<RowPage>,
 }
 
 /// The answer to a [`ShardRequest`].

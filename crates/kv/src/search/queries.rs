@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, resolve};
-use dstore_search::{Documents, Error, IndexDefinition, PartialResult};
+use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage};
 use prost::Message as _;
 
 use super::contents::{Role, Share};
@@ -20,20 +20,13 @@ use crate::eval::remote::{ShardRequest, ShardResponse};
 use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
 
-/// Answers a command. `query_at` is the place of its query among the arguments behind the index.
+/// Answers a command.
 fn answer(
     evaluation: &Evaluation<'_>,
     command: Command<'_>,
-    query_at: Option<usize>,
     answer: impl Fn(&IndexDefinition, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>,
 ) -> Result<Reply, Stop> {
-    let (index, mut args) = (definitions::find(evaluation, command)?, command.args.to_vec());
-    if let Some(at) = query_at.map(|at| at + 2).filter(|at| *at < args.len())
-        && let Some(dialect) = config::default_dialect(evaluation)?
-    {
-        // The client's own option comes later, and wins.
-        args.splice(at + 1..at + 1, ["DIALECT".into(), dialect]);
-    }
+    let (index, args) = (definitions::find(evaluation, command)?, config::with_default_options(evaluation, command)?);
     let reply = StoredDocuments::run(evaluation, Command { args: &args, ..command }, &index, |documents| {
         answer(&index, &args[2..], evaluation.context.meter.protocol(), documents)
     })?;
@@ -52,9 +45,12 @@ pub fn answer_shard_request(
     view: &dyn View,
     mut context: Context<'_>,
 ) -> Result<ShardResponse, ViewError> {
-    let ShardRequest { args, definition, user, left_out, sums, listed, .. } = shard_request;
-    let (Some(Ok(spec)), Ok(index)) = ((args.len() >= 2).then(|| resolve(&args)), IndexDefinition::decode(&definition))
-    else {
+    let ShardRequest { args, definition, user, left_out, sums, listed, page, .. } = shard_request;
+    let page = page.map(|page| RowPage { bytes_max: listed_bytes_max as u64, ..page });
+    let (Some(Ok(spec)), Ok(index)) = (
+        (args.len() >= 2).then(|| resolve(&args)),
+        IndexDefinition::decode_cached(&definition, &context.state.segments, || Ok(())),
+    ) else {
         return Ok(ShardResponse::default());
     };
     let view = Metered { view, meter: context.meter };
@@ -62,7 +58,14 @@ pub fn answer_shard_request(
     let share = Share { span, left_out: left_out.into_iter().collect(), sums, counts: Default::default() };
     let rights = Rights::from_record(user.as_ref(), Command { spec, args: &args });
     let documents = StoredDocuments::in_role(Role::Answers(&share), Reader::new(&evaluation, &index), rights);
-    let found = dstore_search::execute_shard_request(spec.id, &index, &args[2..], share.sums.is_some(), &documents);
+    let found = dstore_search::execute_shard_request(
+        spec.id,
+        &index,
+        &args[2..],
+        share.sums.is_some(),
+        page.as_ref(),
+        &documents,
+    );
     let found = match documents.conclude(found) {
         Ok(found) => found,
         Err(Stop::View(ViewError::TooMuch) | Stop::Reply(_) | Stop::NeedsTime) => return Ok(ShardResponse::default()),
@@ -95,50 +98,52 @@ pub fn answer_shard_request(
 
 /// `FT.SEARCH index query [option ...]`
 pub(super) fn search(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, Some(0), dstore_search::search)
+    answer(evaluation, command, dstore_search::search)
 }
 
 /// `FT.AGGREGATE index query [option ...]`
 pub(super) fn aggregate(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, Some(0), dstore_search::aggregate)
+    let context = &evaluation.context;
+    answer(evaluation, command, |index, args, protocol, documents| {
+        let spool = context.meter.new_spool().filter(|_| context.state.features.has_search_of_redis_8);
+        dstore_search::aggregate_with_spool(index, args, protocol, documents, spool)
+    })
 }
 
 /// `FT.HYBRID index SEARCH query VSIM field vector [option ...]`. It has its own default dialect.
 pub(super) fn hybrid(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, None, dstore_search::hybrid)
+    answer(evaluation, command, dstore_search::hybrid)
 }
 
 /// `FT.EXPLAIN index query [option ...]`
 pub(super) fn explain(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, Some(0), dstore_search::explain)
+    answer(evaluation, command, dstore_search::explain)
 }
 
 /// `FT.EXPLAINCLI index query [option ...]`
 pub(super) fn explain_cli(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, Some(0), dstore_search::explain_cli)
+    answer(evaluation, command, dstore_search::explain_cli)
 }
 
 /// `FT.SPELLCHECK index query [option ...]`
 pub(super) fn spell_check(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let dictionaries = dictionaries::named_in(evaluation, &command.args[3..])?;
-    answer(evaluation, command, Some(0), |index, args, protocol, documents| {
+    answer(evaluation, command, |index, args, protocol, documents| {
         dstore_search::spell_check(index, args, protocol, documents, &dictionaries)
     })
 }
 
 /// `FT.PROFILE index SEARCH|AGGREGATE|HYBRID [LIMITED] QUERY query [option ...]`
 pub(super) fn profile(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let word_at = command.args[2..].iter().position(|arg| arg.eq_ignore_ascii_case(b"QUERY"));
-    let query_at = word_at.filter(|_| !command.args[2].eq_ignore_ascii_case(b"HYBRID")).map(|at| at + 1);
-    answer(evaluation, command, query_at, dstore_search::profile)
+    answer(evaluation, command, dstore_search::profile)
 }
 
 /// `FT.INFO index`
 pub(super) fn info(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, None, dstore_search::info)
+    answer(evaluation, command, dstore_search::info)
 }
 
 /// `FT.TAGVALS index field`
 pub(super) fn tag_values(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, None, dstore_search::tag_values)
+    answer(evaluation, command, dstore_search::tag_values)
 }

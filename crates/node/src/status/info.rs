@@ -115,11 +115,11 @@ fn search_lines(node: &NodeView<'_, impl Engine>, info: &Info<'_>) -> Result<Vec
     let kinds = metadata::scan(node.ranges.engine(), catalog::SPAN, usize::MAX, |_, record| record.first().copied())?;
     let mut lines = vec![
         format!("search_number_of_indexes:{}", kinds.iter().filter(|&&kind| kind == catalog::INDEX).count()),
-        format!("search_default_dialect:{}", info.shared.search_dialect.unwrap_or(1)),
-        "search_minimal_term_prefix:2".to_owned(),
+        format!("search_default_dialect:{}", info.shared.search_setting("search-default-dialect")),
+        format!("search_minimal_term_prefix:{}", info.shared.search_setting("search-min-prefix")),
         "search_minimal_stem_length:4".to_owned(),
-        "search_query_timeout_ms:0".to_owned(),
-        "search_timeout_policy:fail".to_owned(),
+        format!("search_query_timeout_ms:{}", info.shared.search_setting("search-timeout")),
+        format!("search_timeout_policy:{}", info.shared.search_setting("search-on-timeout")),
         format!("search_used_memory_indexes:{}", info.status.segment_cache_bytes),
         format!("dstore_index_rebuilds:{}", info.status.stats.sections_rebuilt),
     ];

@@ -4,7 +4,7 @@
 //! The evaluation reads an engine snapshot. Its result is valid if nothing in its read set has changed since the
 //! snapshot.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -75,13 +75,15 @@ pub struct RecordingView<'a> {
     view: &'a dyn View,
     granularity: Granularity,
     read: RefCell<ReadSet>,
+    /// Whether a search has read the span of its index.
+    has_searched: Cell<bool>,
 }
 
 impl<'a> RecordingView<'a> {
     /// Begins to record the reads of a view.
     pub fn new(view: &'a dyn View, granularity: Granularity) -> RecordingView<'a> {
         let read = RefCell::new(ReadSet { keys: KeySet::default(), first_deadline_ms: u64::MAX });
-        RecordingView { view, granularity, read }
+        RecordingView { view, granularity, read, has_searched: Cell::new(false) }
     }
 
     /// Ends the recording, and returns the read set.
@@ -118,6 +120,8 @@ impl View for RecordingView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.granularity {
             Granularity::Record(_) => self.read.borrow_mut().keys.add_record(key),
+            // Too many single documents would merge into a span that reaches beyond their index.
+            Granularity::Key(_) if self.has_searched.get() && self.read.borrow().keys.has(key) => {}
             Granularity::Key(_) => self.read.borrow_mut().keys.add(key),
         }
         let found = self.view.get(key)?;
@@ -131,6 +135,7 @@ impl View for RecordingView<'_> {
         // Counts the whole span as read, since a write to any key in it may change the search index.
         if let Granularity::Key(_) = self.granularity {
             self.read.borrow_mut().keys.add_span(span.start, span.end);
+            self.has_searched.set(true);
         }
         self.view.read_indexed(span, changed)
     }

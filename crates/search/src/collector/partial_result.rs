@@ -49,6 +49,29 @@ pub struct PartialResult {
     /// The vector search counters, for FT.PROFILE.
     #[prost(message, optional, tag = 9)]
     pub vectors: Option<VectorSearchStats>,
+    /// The encoded rows or groups of an aggregation, if the request has named a [`RowPage`].
+    #[prost(bytes = "bytes", tag = 10)]
+    pub rows: Bytes,
+    /// The keys that divide the matches for which `rows` had no room. Each two neighbours bound a further page.
+    #[prost(bytes = "bytes", repeated, tag = 11)]
+    pub page_bounds: Vec<Bytes>,
+    /// Only at the coordinator: the addresses of all shards' `rows`, in key order.
+    #[prost(bytes = "bytes", repeated, tag = 12)]
+    pub row_pages: Vec<Bytes>,
+}
+
+/// The span of keys that a shard aggregates for one answer. The default has all keys.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RowPage {
+    /// The first key.
+    #[prost(bytes = "bytes", tag = 1)]
+    pub from: Bytes,
+    /// The end of the span, which is excluded.
+    #[prost(bytes = "bytes", optional, tag = 2)]
+    pub until: Option<Bytes>,
+    /// The shard ends the page early once its rows take this much memory.
+    #[prost(uint64, tag = 3)]
+    pub bytes_max: u64,
 }
 
 /// The kinds of search for vectors.
@@ -119,7 +142,8 @@ impl PartialResult {
         PartialResult { items: items.into_iter().collect(), ..PartialResult::default() }
     }
 
-    /// Merges in another shard's partial result. That shard's keys must sort after the keys that this result already covers.
+    /// Merges in another shard's partial result. That shard's keys must sort after the keys that this result already covers. Its
+    /// `rows` and `page_bounds` are left out: the caller turns them into `row_pages`.
     pub fn append(&mut self, later: PartialResult) {
         self.counts.add(later.counts);
         self.items.extend(later.items);

@@ -155,6 +155,10 @@ impl Documents for ProfiledDocuments<'_> {
         }))
     }
 
+    fn shard_rows(&self, address: &Bytes) -> Result<Bytes, Error> {
+        self.documents.shard_rows(address)
+    }
+
     fn note(&self, work: VectorSearchStats) {
         self.vectors.set(Some(self.vectors.get().unwrap_or_default().plus(work)));
     }

@@ -5,16 +5,16 @@ use bytes::Bytes;
 use dstore_resp::CommandId;
 use prost::Message as _;
 
-use crate::collector::partial_result::PartialResult;
+use crate::collector::partial_result::{PartialResult, RowPage};
 use crate::commands::{aggregate, hybrid, info, profile, search, spelling};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::execute::{indexed_keys, list_shard_matching_keys};
+use crate::execute::indexed_keys;
 use crate::index::IndexDefinition;
 
 /// Runs a search command on the `documents` of one key range, and returns a partial result for the coordinating node to merge. The command
 /// reports this range's scoring statistics through [`Documents::exchange`]. Set `has_global_stats` if `exchange` answers with the
-/// statistics of the whole index.
+/// statistics of the whole index. Without a `page`, an aggregation only lists the keys of its matches.
 ///
 /// # Errors
 ///
@@ -24,20 +24,18 @@ pub fn execute_shard_request(
     index: &IndexDefinition,
     args: &[Bytes],
     has_global_stats: bool,
+    page: Option<&RowPage>,
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
     if command == CommandId::FtProfile {
         let ((command, args), counted) = (profile::profiled_command(args)?, profile::ProfiledDocuments::new(documents));
-        let partial_result = execute_shard_request(command, index, args, has_global_stats, &counted)?;
+        let partial_result = execute_shard_request(command, index, args, has_global_stats, page, &counted)?;
         return Ok(PartialResult { vectors: counted.vector_search_stats(), ..partial_result });
     }
     let partial_result = match command {
         CommandId::FtSearch => search::shard_top_keys(index, args, has_global_stats, documents)?,
         CommandId::FtHybrid => hybrid::shard_top_keys(index, args, has_global_stats, documents)?,
-        CommandId::FtAggregate => {
-            let (query, with_scores) = aggregate::parse_aggregate_query(index, args, documents)?;
-            list_shard_matching_keys(index, &query, with_scores, documents)?
-        }
+        CommandId::FtAggregate => aggregate::aggregate_shard(index, args, page, documents)?,
         CommandId::FtSpellCheck => {
             spelling::report_similar_term_counts(index, args, documents).map(|()| PartialResult::default())?
         }

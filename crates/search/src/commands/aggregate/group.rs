@@ -1,7 +1,6 @@
 //! GROUPBY: buckets rows by the values of the group keys, and reduces each bucket to one row.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
@@ -52,6 +51,11 @@ impl Grouping {
         }
         Ok((grouping, group_columns))
     }
+
+    /// Whether shards can reduce their own rows, and send partial groups.
+    pub(super) fn is_mergeable(&self) -> bool {
+        self.reducers.iter().all(Reducer::is_mergeable)
+    }
 }
 
 /// The name that Redis gives to a reducer without AS.
@@ -78,12 +82,15 @@ impl<'p> Groups<'p> {
             Some(Value::List(_)) | None => &[Value::Null],
             Some(value) => std::slice::from_ref(value),
         };
+        if let [slot] = &self.grouping.keys[..] {
+            return choices_of(slot).chunks(1).try_for_each(|key| self.add_to_group(key, row, budget));
+        }
         let choices: Vec<&[Value]> = self.grouping.keys.iter().map(choices_of).collect();
         // `chosen` enumerates the combinations like the digits of a mixed-radix counter.
         let mut chosen = vec![0; choices.len()];
         loop {
             self.add_to_group(
-                choices.iter().zip(&chosen).map(|(items, &at)| items[at].clone()).collect(),
+                &Vec::from_iter(choices.iter().zip(&chosen).map(|(items, &at)| items[at].clone())),
                 row,
                 budget,
             )?;
@@ -95,21 +102,47 @@ impl<'p> Groups<'p> {
         }
     }
 
-    fn add_to_group(&mut self, key: Vec<Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+    fn add_to_group(&mut self, key: &[Value], row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+        let reducers = &self.grouping.reducers;
+        self.update_group(key, budget, |(at, accumulator)| accumulator.add(reducers[at].input_value(row), row, budget))
+    }
+
+    /// Calls `update` with the position and the accumulator of each reducer in a group. Creates the group if it is new.
+    fn update_group(
+        &mut self,
+        key: &[Value],
+        budget: &dyn Budget,
+        update: impl FnMut((usize, &mut Accumulator<'p>)) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let reducers = &self.grouping.reducers;
         let key_bytes: usize = key.iter().map(Value::bytes_len).sum();
         budget.spend(50 + key_bytes / 2 * (self.groups.len() + 4).ilog2() as usize)?;
-        let accumulators = match self.groups.entry(key) {
-            Entry::Occupied(group) => group.into_mut(),
-            Entry::Vacant(place) => {
+        let accumulators = match self.groups.get_mut(key) {
+            Some(accumulators) => accumulators,
+            None => {
                 budget.hold(GROUP_OVERHEAD_BYTES + key_bytes + reducers.len() * size_of::<Accumulator<'_>>())?;
-                place.insert(reducers.iter().map(Reducer::new_accumulator).collect())
+                self.groups.entry(key.to_vec()).or_insert(reducers.iter().map(Reducer::new_accumulator).collect())
             }
         };
-        accumulators
-            .iter_mut()
-            .zip(reducers)
-            .try_for_each(|(accumulator, reducer)| accumulator.add(reducer.input_value(row), row, budget))
+        accumulators.iter_mut().enumerate().try_for_each(update)
+    }
+
+    pub(super) fn are_mergeable(&self) -> bool {
+        self.grouping.is_mergeable()
+    }
+
+    /// Returns a row for each group, with the group's key and then the state of each reducer.
+    pub(super) fn into_partial_rows(self) -> impl Iterator<Item = Row> {
+        self.groups.into_iter().map(|(key, accumulators)| {
+            key.into_iter().map(Some).chain(accumulators.into_iter().map(Accumulator::into_state)).collect()
+        })
+    }
+
+    /// Merges in one row of a shard's [`Groups::into_partial_rows`].
+    pub(super) fn merge(&mut self, partial: &Row, budget: &dyn Budget) -> Result<(), Error> {
+        let key =
+            Vec::from_iter((0..self.grouping.keys.len()).map(|slot| partial.get(slot).cloned().unwrap_or(Value::Null)));
+        self.update_group(&key, budget, |(at, accumulator)| accumulator.merge(partial.get(key.len() + at), budget))
     }
 
     pub(super) fn into_rows(self, budget: &dyn Budget) -> impl ExactSizeIterator<Item = Result<Row, Error>> {

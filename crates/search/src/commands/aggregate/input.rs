@@ -9,7 +9,7 @@ use crate::budget::Budget;
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Content, Document};
 use crate::error::Error;
-use crate::execute::Match;
+use crate::execute::MatchedKey;
 use crate::expression::Value;
 use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Field, FieldKind, FieldLocator};
@@ -44,7 +44,7 @@ pub(super) struct RowSource<'a> {
     /// The document's distances from the query's vectors; for FT.HYBRID, the document's scores instead.
     pub(super) numbers: &'a [Option<f64>],
     /// The match's score and terms; `None` for FT.HYBRID.
-    pub(super) found: Option<&'a Match<'a>>,
+    pub(super) found: Option<&'a MatchedKey<'a>>,
 }
 
 /// The fields that [`read_row`] needs of a document.
@@ -86,7 +86,12 @@ pub(super) fn read_row(
 }
 
 impl SlotSource<'_> {
-    fn read(&self, source: &RowSource<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
+    pub(super) fn read(
+        &self,
+        source: &RowSource<'_>,
+        dialect: u8,
+        budget: &dyn Budget,
+    ) -> Result<Option<Value>, Error> {
         let &RowSource { document, numbers, found } = source;
         let load = |locator| Value::from_document_field(locator, document, dialect, budget);
         Ok(match (self, document.content) {

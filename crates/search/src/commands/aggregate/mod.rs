@@ -4,12 +4,15 @@
 //! (*slot*), which avoids a lookup by name for every row.
 //!
 //! Rows stream through the pipeline one at a time. SORTBY buffers only its top rows, and GROUPBY keeps one accumulator per group and
-//! reducer.
+//! reducer. Input values come from the segments' columns where possible (`match_reader`). Remote ranges run the first steps themselves
+//! (`shard`), and the rows of a large cursor go to a temporary file (`output`).
 
 mod collect;
 mod columns;
 mod group;
 mod input;
+mod match_reader;
+mod output;
 mod pipeline;
 mod plan;
 mod ranked;
@@ -18,6 +21,8 @@ mod reply;
 mod request;
 mod row;
 mod row_budget;
+mod shard;
+mod shard_rows;
 mod sort;
 #[cfg(test)]
 mod tests;
@@ -25,17 +30,23 @@ mod tests;
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
+use match_reader::MatchReader;
+use output::Output;
+pub use output::RowSpool;
 use pipeline::Pipeline;
 use plan::Plan;
 pub(crate) use ranked::{HybridHit, HybridPlan, ScoreNames};
 pub(crate) use reply::rows_reply;
 pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPBY_CLAUSES_MAX};
 pub(crate) use request::{Request, check_argument_count};
+pub(crate) use shard::aggregate_shard;
+use shard_rows::ShardRows;
 
 use crate::budget::ScopedBudget;
+use crate::collector::partial_result::CorpusStatistics;
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::execute::for_each_match;
+use crate::execute::for_each_matched_key;
 use crate::index::IndexDefinition;
 use crate::query::Query;
 
@@ -50,10 +61,42 @@ pub fn aggregate(
     protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
+    aggregate_with_spool(index, args, protocol, documents, None)
+}
+
+/// Like [`aggregate`], but a large result of WITHCURSOR goes to `spool`. The reply then has only the first page, followed by the spool's
+/// handle instead of the cursor id.
+///
+/// # Errors
+/// As [`aggregate`], or if the spool runs out of space.
+pub fn aggregate_with_spool(
+    index: &IndexDefinition,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+    spool: Option<Box<dyn RowSpool>>,
+) -> Result<Reply, Error> {
     documents.spend(args.iter().map(|word| 100 + word.len()).sum())?;
     let request = Request::parse(args)?;
-    let rows = run_aggregation(index, &request, protocol, documents)?;
-    Ok(if request.cursor.is_some() { Reply::Array(vec![rows, Reply::Integer(0)]) } else { rows })
+    let query = Query::parse(index, request.query, &request.options, documents)?;
+    let plan = Plan::new(&index.schema, &request, &query, documents)?;
+    let output = match request.cursor.zip(spool) {
+        Some((cursor, spool)) => Output::with_spool(spool, cursor.count, protocol),
+        None => Output::default(),
+    };
+    let mut pipeline = Pipeline::new(&plan, output, documents);
+    let fed = feed_matches(index, &request, &query, &mut pipeline, documents);
+    if !pipeline.is_limit_clause_satisfied() {
+        fed?;
+    }
+    let (total, output) = pipeline.finish()?;
+    let (rows, handle) = output.finish()?;
+    let page = rows_reply(total, rows, protocol);
+    Ok(if request.cursor.is_some() {
+        Reply::Array(vec![page, handle.map_or(Reply::Integer(0), Reply::Bulk)])
+    } else {
+        page
+    })
 }
 
 /// The options of WITHCURSOR, if the arguments of FT.AGGREGATE are valid and have that clause.
@@ -62,35 +105,32 @@ pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     Request::parse(args).ok()?.cursor
 }
 
-/// Parses the query of FT.AGGREGATE. Also returns whether ADDSCORES asks for scores.
-pub(crate) fn parse_aggregate_query(
-    index: &IndexDefinition,
-    args: &[Bytes],
-    documents: &dyn Documents,
-) -> Result<(Query, bool), Error> {
-    let request = Request::parse(args)?;
-    Ok((Query::parse(index, request.query, &request.options, documents)?, request.adds_scores))
-}
-
-fn run_aggregation(
+/// Feeds the local matches and the rows of remote shards into the pipeline, merged by key. Ends with `Error::Stopped` once a LIMIT is
+/// satisfied.
+fn feed_matches(
     index: &IndexDefinition,
     request: &Request<'_>,
-    protocol: ProtocolVersion,
+    query: &Query,
+    pipeline: &mut Pipeline<'_>,
     documents: &dyn Documents,
-) -> Result<Reply, Error> {
-    let query = Query::parse(index, request.query, &request.options, documents)?;
-    let plan = Plan::new(&index.schema, request, &query, documents)?;
-    let mut pipeline = Pipeline::new(&plan, documents);
-    let fields = input::fields_for_inputs(&plan.inputs);
-    let visited = for_each_match(index, &query, request.adds_scores, &fields, documents, &mut |found| {
-        let scope = ScopedBudget::new(documents);
-        let source = input::RowSource { document: found.document, numbers: found.distances, found: Some(&found) };
-        pipeline.push(input::read_row(&plan.inputs, &source, request.options.dialect, &scope)?)?;
-        if pipeline.is_limit_clause_satisfied() { Err(Error::Stopped) } else { Ok(()) }
-    });
-    if !pipeline.is_limit_clause_satisfied() {
-        visited?;
-    }
-    let (total, rows) = pipeline.finish()?;
-    Ok(rows_reply(total, rows, protocol))
+) -> Result<(), Error> {
+    let remote =
+        if shard::runs_at_shards(request, query) { documents.exchange(&CorpusStatistics::default)? } else { None };
+    let remote = remote.unwrap_or_default();
+    pipeline.count_pruned_rows(remote.unlisted as usize);
+    let mut shard_rows = ShardRows::new(&remote.row_pages, documents);
+    let mut feed_remote_rows_before = |end: Option<&[u8]>, pipeline: &mut Pipeline<'_>| {
+        while let Some(row) = shard_rows.next_before(end)? {
+            pipeline.push_from_shard(row)?;
+            pipeline.stop_if_satisfied()?;
+        }
+        Ok::<(), Error>(())
+    };
+    let mut reader = MatchReader::new(index, pipeline.plan(), request.options.dialect, documents);
+    for_each_matched_key(index, query, reader.collect_options(), documents, &mut |matched| {
+        feed_remote_rows_before(Some(matched.key), pipeline)?;
+        reader.read(&matched, &ScopedBudget::new(documents), &mut |row| pipeline.push(row))?;
+        pipeline.stop_if_satisfied()
+    })?;
+    feed_remote_rows_before(None, pipeline)
 }

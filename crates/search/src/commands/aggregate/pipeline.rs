@@ -3,11 +3,9 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use dstore_resp::Reply;
-
 use super::group::Groups;
+use super::output::Output;
 use super::plan::{BoundExpression, Plan, Step};
-use super::reply;
 use super::row::{Row, Slot};
 use super::row_budget::{CPU_COST_PER_ROW_MAX, RowBudget};
 use super::sort::{LimitWindow, Sorter};
@@ -31,11 +29,11 @@ pub(super) struct Pipeline<'p> {
     /// The reply's total: the number of matches, or of groups after a GROUPBY, minus the rows that a later FILTER dropped.
     total: usize,
     limit_reached: bool,
-    output: Vec<Reply>,
+    output: Output,
 }
 
 impl<'p> Pipeline<'p> {
-    pub(super) fn new(plan: &'p Plan<'p>, budget: &'p dyn Budget) -> Pipeline<'p> {
+    pub(super) fn new(plan: &'p Plan<'p>, output: Output, budget: &'p dyn Budget) -> Pipeline<'p> {
         let stages = plan.steps.iter().map(|step| match step {
             Step::Apply(formula, slot) => Stage::Apply(formula, *slot),
             Step::Filter(formula) => Stage::Filter(formula),
@@ -43,7 +41,11 @@ impl<'p> Pipeline<'p> {
             Step::Sort(order, window) => Stage::Sort(Sorter::new(order, *window), ScopedBudget::new(budget)),
             Step::Group(grouping) => Stage::Group(Groups::new(grouping), ScopedBudget::new(budget)),
         });
-        Pipeline { plan, budget, stages: stages.collect(), total: 0, limit_reached: false, output: Vec::new() }
+        Pipeline { plan, budget, stages: stages.collect(), total: 0, limit_reached: false, output }
+    }
+
+    pub(super) fn plan(&self) -> &'p Plan<'p> {
+        self.plan
     }
 
     /// Whether a LIMIT step has received all the rows it needs, so that the search can stop early. An error in `push` never sets this flag.
@@ -51,20 +53,43 @@ impl<'p> Pipeline<'p> {
         self.limit_reached
     }
 
+    /// Fails with `Error::Stopped` if the search can stop early.
+    pub(super) fn stop_if_satisfied(&self) -> Result<(), Error> {
+        if self.limit_reached { Err(Error::Stopped) } else { Ok(()) }
+    }
+
     /// Feeds the row of a matching document into the first stage.
     pub(super) fn push(&mut self, row: Row) -> Result<(), Error> {
-        self.total += 1;
-        self.limit_reached = self.run_stages(row)?;
+        self.push_at(0, row)
+    }
+
+    /// Feeds in a shard's partial group, or a row that has passed the leading APPLY and FILTER steps at its shard.
+    pub(super) fn push_from_shard(&mut self, row: Row) -> Result<(), Error> {
+        let first = self.plan.leading_row_steps();
+        match self.stages.get_mut(first) {
+            Some(Stage::Group(groups, memory)) if groups.are_mergeable() => groups.merge(&row, memory),
+            _ => self.push_at(first, row),
+        }
+    }
+
+    /// Adds to the total the rows that shards have dropped because they lie behind the window of a SORTBY or LIMIT.
+    pub(super) fn count_pruned_rows(&mut self, count: usize) {
+        self.total = self.total.saturating_add(count);
+    }
+
+    fn push_at(&mut self, first_stage: usize, row: Row) -> Result<(), Error> {
+        self.total = self.total.saturating_add(1);
+        self.limit_reached = self.run_stages(first_stage, row)?;
         Ok(())
     }
 
     /// Passes a row down the pipeline, until a stage buffers or discards the row, or it reaches the output. Returns whether this was the
     /// last row that a LIMIT needs.
-    fn run_stages(&mut self, mut row: Row) -> Result<bool, Error> {
+    fn run_stages(&mut self, first_stage: usize, mut row: Row) -> Result<bool, Error> {
         let scope = ScopedBudget::new(self.budget);
         let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(CPU_COST_PER_ROW_MAX) };
         let mut is_last = false;
-        for stage in &mut self.stages {
+        for stage in self.stages.range_mut(first_stage..) {
             match stage {
                 Stage::Apply(formula, slot) => {
                     row.set(*slot, formula.evaluate(&row, &row_budget)?.charge_to_budget(&scope)?)
@@ -82,19 +107,19 @@ impl<'p> Pipeline<'p> {
                     }
                     is_last = *seen == window.end() && !self.plan.counts_all;
                 }
-                Stage::Sort(sorter, memory) => return sorter.push(sorter.keys_of(&row), row, memory).map(|()| is_last),
+                Stage::Sort(sorter, memory) => return sorter.push_row(row, memory).map(|()| is_last),
                 Stage::Group(groups, memory) => {
                     return groups.push(&row, &RowBudget { budget: memory, ..row_budget }).map(|()| is_last);
                 }
             }
         }
-        self.output.push(reply::row_reply(&row, self.plan, self.budget)?);
+        self.output.push(&row, self.plan, self.budget)?;
         Ok(is_last)
     }
 
     /// Ends the input, and passes the rows that SORTBY and GROUPBY have buffered through the rest of the pipeline. Returns the result count
-    /// for the reply, and each output row as a map.
-    pub(super) fn finish(mut self) -> Result<(usize, Vec<Reply>), Error> {
+    /// for the reply, and the output rows.
+    pub(super) fn finish(mut self) -> Result<(usize, Output), Error> {
         while let Some(stage) = self.stages.pop_front() {
             match stage {
                 Stage::Apply(..) | Stage::Filter(_) | Stage::Limit { .. } => {}
@@ -111,7 +136,7 @@ impl<'p> Pipeline<'p> {
 
     fn run_stages_on_all(&mut self, rows: impl Iterator<Item = Result<Row, Error>>) -> Result<(), Error> {
         for row in rows {
-            if self.run_stages(row?)? {
+            if self.run_stages(0, row?)? {
                 break;
             }
         }

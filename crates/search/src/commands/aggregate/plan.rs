@@ -84,6 +84,11 @@ impl<'s> Plan<'s> {
         Plan::with_columns(columns, request, budget)
     }
 
+    /// The number of APPLY and FILTER steps at the start of the plan. These steps look at one row only, so a shard can run them.
+    pub(super) fn leading_row_steps(&self) -> usize {
+        self.steps.iter().take_while(|step| matches!(step, Step::Apply(..) | Step::Filter(_))).count()
+    }
+
     /// Plans the request's clauses for input rows that already have `columns`.
     pub(super) fn with_columns(
         mut columns: Columns<'s>,

@@ -5,6 +5,7 @@ use dstore_resp::Reply;
 
 use super::columns::Columns;
 use super::input::{RowSource, SlotSource, fields_for_inputs, read_row};
+use super::output::Output;
 use super::pipeline::Pipeline;
 use super::plan::{Plan, SCORE_PROPERTY, Step};
 use super::request::{Clause, Request};
@@ -20,6 +21,8 @@ pub(crate) struct HybridHit<'a> {
     pub(crate) score: f64,
     /// The document's scores in the text and the vector ranking; `None` where it is absent.
     pub(crate) subscores: [Option<f64>; 2],
+    /// The vector distance, if the document is in the vector ranking.
+    pub(crate) distance: Option<f64>,
 }
 
 /// The names that a client has given to the scores of a [`HybridHit`].
@@ -61,6 +64,9 @@ impl<'s> HybridPlan<'s> {
             }
             columns.define_loaded_property(name, SlotSource::Number(at));
         }
+        // Redis's reserved names. They yield to the client's own names.
+        columns.scores.entry("__combined_score".into()).or_insert(0);
+        columns.scores.entry("vector_distance".into()).or_insert(3);
         let mut plan = Plan::with_columns(columns, request, budget)?;
         if plan.inputs.iter().any(|(_, input)| matches!(input, SlotSource::MatchedTerms)) {
             return refuse("matched_terms is not supported on FT.HYBRID");
@@ -80,10 +86,10 @@ impl<'s> HybridPlan<'s> {
         let needs_content =
             plan.inputs.iter().any(|(_, input)| !matches!(input, SlotSource::Key | SlotSource::Number(_)));
         let fields = fields_for_inputs(&plan.inputs);
-        let mut pipeline = Pipeline::new(plan, documents);
-        for HybridHit { key, score, subscores: [first, second] } in ranking {
+        let mut pipeline = Pipeline::new(plan, Output::default(), documents);
+        for HybridHit { key, score, subscores: [first, second], distance } in ranking {
             let mut push = |document: Document<'_>| {
-                let source = RowSource { document, numbers: &[Some(score), first, second], found: None };
+                let source = RowSource { document, numbers: &[Some(score), first, second, distance], found: None };
                 let scope = ScopedBudget::new(documents);
                 pipeline.push(read_row(&plan.inputs, &source, self.dialect, &scope)?)
             };
@@ -96,7 +102,8 @@ impl<'s> HybridPlan<'s> {
                 break;
             }
         }
-        let (total, rows) = pipeline.finish()?;
+        let (total, output) = pipeline.finish()?;
+        let (rows, _) = output.finish()?;
         Ok((if plan.counts_all { total } else { count }, rows))
     }
 }

@@ -8,6 +8,7 @@ use super::collect::{CollectReducer, CollectState};
 use super::columns::Columns;
 use super::request::{ReduceClause, strip_at_sign, unknown_argument};
 use super::row::{Row, Slot};
+use super::shard_rows::damaged_rows_error;
 use super::sort::{Direction, SortKey};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::budget::Budget;
@@ -54,7 +55,9 @@ impl Reducer {
         let (slot, function) = match uppercase_keyword(reduce.function).as_str() {
             "COUNT" if reduce.args.is_empty() => (None, Function::Count),
             "COUNT" => return refuse("Count accepts 0 values only"),
-            "SUM" => (Some(property(args)?), Function::Statistic(|all| all.sum)),
+            "SUM" => {
+                (Some(property(args)?), Function::Statistic(|all| if all.count > 0.0 { all.sum } else { f64::NAN }))
+            }
             "AVG" => (Some(property(args)?), Function::Statistic(|all| all.sum / all.count)),
             "MIN" => (Some(property(args)?), Function::Statistic(|all| all.min)),
             "MAX" => (Some(property(args)?), Function::Statistic(|all| all.max)),
@@ -81,6 +84,14 @@ impl Reducer {
 
     pub(super) fn input_value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
         row.get(self.slot?)
+    }
+
+    /// Whether the reducer's states can be merged. Those that depend on the order of the rows cannot.
+    pub(super) fn is_mergeable(&self) -> bool {
+        match self.function {
+            Function::Count | Function::Statistic(_) | Function::Quantile(_) | Function::Distinct(_) => true,
+            Function::First(_) | Function::Sample(_) | Function::Collect(_) => false,
+        }
     }
 
     pub(super) fn new_accumulator(&self) -> Accumulator<'_> {
@@ -134,7 +145,7 @@ impl Accumulator<'_> {
         let bytes = value.map_or(0, Value::bytes_len);
         budget.spend(10 + bytes)?;
         match self {
-            Accumulator::Count(count) => *count += 1,
+            Accumulator::Count(count) => *count = count.saturating_add(1),
             Accumulator::Statistic(statistics, _) => {
                 if let Some(number) = value.and_then(Value::to_number) {
                     statistics.add(number);
@@ -173,6 +184,41 @@ impl Accumulator<'_> {
                 }
             }
             Accumulator::Collect(collected) => collected.add(row, budget)?,
+        }
+        Ok(())
+    }
+
+    /// The state that a shard sends to the coordinator, if the reducer is mergeable.
+    pub(super) fn into_state(self) -> Option<Value> {
+        Some(match self {
+            Accumulator::Count(count) => count.into(),
+            Accumulator::Statistic(RunningStats { count, sum, min, max, mean, squares }, _) => {
+                Value::List([count, sum, min, max, mean, squares].map(Value::Number).into())
+            }
+            Accumulator::Quantile(numbers, _) => Value::List(numbers.into_iter().map(Value::Number).collect()),
+            Accumulator::Distinct(values, _) => Value::List(Vec::from_iter(values)),
+            Accumulator::First { .. } | Accumulator::Sample { .. } | Accumulator::Collect(_) => return None,
+        })
+    }
+
+    /// Merges in a result of [`Accumulator::into_state`].
+    pub(super) fn merge(&mut self, state: Option<&Value>, budget: &dyn Budget) -> Result<(), Error> {
+        match (&mut *self, state) {
+            (Accumulator::Count(count), Some(Value::Number(more))) => *count = count.saturating_add(*more as usize),
+            (Accumulator::Statistic(statistics, _), Some(Value::List(numbers))) => {
+                let [count, sum, min, max, mean, squares] =
+                    Vec::from_iter(numbers.iter().filter_map(Value::to_number))[..]
+                else {
+                    return Err(damaged_rows_error());
+                };
+                statistics.merge(&RunningStats { count, sum, min, max, mean, squares });
+            }
+            (Accumulator::Quantile(..) | Accumulator::Distinct(..), Some(Value::List(values))) => {
+                for value in values {
+                    self.add(Some(value), &Row::default(), budget)?;
+                }
+            }
+            _ => return Err(damaged_rows_error()),
         }
         Ok(())
     }
@@ -223,6 +269,20 @@ impl RunningStats {
         let deviation = number - self.mean;
         self.mean += deviation / self.count;
         self.squares += deviation * (number - self.mean);
+    }
+
+    /// Combines two sets of numbers, by the pairwise formula of Chan, Golub and LeVeque.
+    fn merge(&mut self, other: &RunningStats) {
+        if other.count == 0.0 {
+            return;
+        }
+        let (deviation, share) = (other.mean - self.mean, other.count / (self.count + other.count));
+        self.squares += other.squares + self.count * share * deviation * deviation;
+        self.mean += deviation * share;
+        self.count += other.count;
+        self.sum += other.sum;
+        self.min = self.min.min(other.min);
+        self.max = self.max.max(other.max);
     }
 
     /// The standard deviation of a sample.

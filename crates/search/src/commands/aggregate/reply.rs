@@ -11,7 +11,7 @@ use crate::expression::Value;
 use crate::numbers::format_number;
 
 /// The per-row memory overhead: a slot in a growing vector, and the RESP3 wrapper map.
-const ROW_OVERHEAD_BYTES: usize = 6 * size_of::<Reply>();
+pub(super) const ROW_OVERHEAD_BYTES: usize = 6 * size_of::<Reply>();
 
 /// Converts a row to a map of its properties, and charges the memory to `budget`.
 pub(super) fn row_reply(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
@@ -52,6 +52,11 @@ fn value_reply(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
     })
 }
 
+/// Wraps a row as RESP3 replies list it.
+pub(super) fn frame_row(row: Reply) -> Reply {
+    Reply::Map(vec![(Reply::Simple("extra_attributes"), row), (Reply::Simple("values"), Reply::Array(Vec::new()))])
+}
+
 pub(crate) fn rows_reply(total: usize, mut rows: Vec<Reply>, protocol: ProtocolVersion) -> Reply {
     let total = Reply::Integer(total as i64);
     if protocol == ProtocolVersion::Resp2 {
@@ -59,13 +64,11 @@ pub(crate) fn rows_reply(total: usize, mut rows: Vec<Reply>, protocol: ProtocolV
         return Reply::Array(rows);
     }
     let empty = |name| (Reply::Simple(name), Reply::Array(Vec::new()));
-    let framed =
-        rows.into_iter().map(|row| Reply::Map(vec![(Reply::Simple("extra_attributes"), row), empty("values")]));
     Reply::Map(vec![
         empty("attributes"),
         (Reply::Simple("total_results"), total),
         (Reply::Simple("format"), Reply::Simple("STRING")),
-        (Reply::Simple("results"), Reply::Array(framed.collect())),
+        (Reply::Simple("results"), Reply::Array(rows.into_iter().map(frame_row).collect())),
         empty("warning"),
     ])
 }

@@ -148,7 +148,11 @@ impl<'a> Request<'a> {
                 self.clauses.push(Clause::Filter(args.next_value().map_err(|bad| bad.for_option("APPLY/FILTER"))?))
             }
             "GROUPBY" => self.parse_groupby(args)?,
-            "LIMIT" => self.ensure_sort_limit().window = Some(LimitWindow::parse(args)?),
+            "LIMIT" => {
+                let window = LimitWindow::parse(args)?;
+                self.options.check_limit(window.offset, window.count, usize::MAX)?;
+                self.ensure_sort_limit().window = Some(window);
+            }
             "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
             "FORMAT" if args.accept("STRING") => {}
             "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),

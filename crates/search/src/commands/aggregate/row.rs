@@ -24,6 +24,27 @@ impl Row {
         self.0[slot] = Some(value);
     }
 
+    pub(super) fn slots(&self) -> &[Option<Value>] {
+        &self.0
+    }
+
+    /// Appends a document's key behind the last slot, for the row's way from a shard to the coordinator.
+    pub(super) fn with_key(mut self, key: &[u8]) -> Row {
+        self.0.push(Some(Value::from_text(key)));
+        self
+    }
+
+    /// The key that [`Row::with_key`] has appended.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        Some(self.0.last()?.as_ref()?.as_text()?)
+    }
+
+    /// Undoes [`Row::with_key`].
+    pub(super) fn without_key(mut self) -> Row {
+        self.0.pop();
+        self
+    }
+
     pub(super) fn bytes_len(&self) -> usize {
         self.0.capacity() * size_of::<Value>() + self.0.iter().flatten().map(Value::bytes_len).sum::<usize>()
     }
@@ -49,5 +70,11 @@ impl Row {
 impl From<Vec<Value>> for Row {
     fn from(values: Vec<Value>) -> Row {
         Row(values.into_iter().map(Some).collect())
+    }
+}
+
+impl FromIterator<Option<Value>> for Row {
+    fn from_iter<I: IntoIterator<Item = Option<Value>>>(slots: I) -> Row {
+        Row(Vec::from_iter(slots))
     }
 }

@@ -109,6 +109,17 @@ impl<'p> Sorter<'p> {
         self.order.iter().map(|&(slot, direction)| SortKey::new(row.get(slot), direction)).collect()
     }
 
+    /// Adds a row that holds its own sort keys. Most rows lose by their first key, which is checked without copying it.
+    pub(super) fn push_row(&mut self, row: Row, budget: &dyn Budget) -> Result<(), Error> {
+        let worst = self.best.worst_rank_if_full().and_then(|(keys, _)| keys.first());
+        let loses = match (self.order.first().and_then(|&(slot, _)| row.get(slot)), worst) {
+            (Some(value), Some(SortKey::Ascending(worst))) => value > worst,
+            (Some(value), Some(SortKey::Descending(Reverse(worst)))) => value < worst,
+            (None, _) | (_, None | Some(SortKey::Missing)) => false,
+        };
+        if loses { budget.spend(20) } else { self.push(self.keys_of(&row), row, budget) }
+    }
+
     pub(super) fn push(&mut self, keys: Vec<SortKey>, row: Row, budget: &dyn Budget) -> Result<(), Error> {
         self.tie_breaker += if matches!(self.order.last(), Some((_, Direction::Descending))) { -1 } else { 1 };
         let bytes = row.bytes_len() + keys.iter().map(SortKey::bytes_len).sum::<usize>();

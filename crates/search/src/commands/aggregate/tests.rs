@@ -80,7 +80,7 @@ fn reducers_skip_missing_numbers() {
         ["SUM 1 price AS s", "AVG 1 price AS a", "MIN 1 price AS m", "QUANTILE 2 price 1 AS q"].join(" REDUCE ");
     assert_eq!(
         Shop::small().ask(&format!("* GROUPBY 1 @kind REDUCE {reducers}")),
-        "[2 (kind=Null s=0 a=nan m=inf q=nan) (kind=fruit s=12.5 a=6.25 m=2.5 q=10)]"
+        "[2 (kind=Null s=nan a=nan m=inf q=nan) (kind=fruit s=12.5 a=6.25 m=2.5 q=10)]"
     );
     assert_eq!(Shop::small().ask("* GROUPBY 0 REDUCE FIRST_VALUE 3 name BY price AS f"), "[1 (f=fig)]");
 }
@@ -189,6 +189,44 @@ fn a_cursor_is_one_page_with_options_for_the_caller() {
     assert_eq!(Shop::small().ask(line), "[[4 () () () ()] 0]");
     assert_eq!(cursor_options(&words(line)), Some(CursorOptions { count: 2, idle_ms_max: 300_000 }));
     assert_eq!(cursor_options(&words("WITHCURSOR LOAD 1 WITHCURSOR")), None);
+}
+
+#[test]
+fn columns_give_the_values_of_the_documents_and_save_reading_them() {
+    let long = format!("name Yam price 1e1 kind {}", "x".repeat(65));
+    let hashes = Shop::of(["name Pear kind A,b price 10", "name Fig kind a price 2.50", "name fig", &long]);
+    let schema =
+        words("ON JSON SCHEMA $.name AS name TEXT SORTABLE $.kind AS kind TAG $.price AS price NUMERIC SORTABLE");
+    let mut json =
+        Shop { index: IndexDefinition::create(b"shop", &schema).unwrap(), documents: MemoryDocuments::default() };
+    for text in [r#"{"name":"Fig","kind":["a"],"price":[3,1]}"#, r#"{"name":null,"kind":true,"price":2}"#, "{}"] {
+        let value =
+            dstore_json::Value::parse(text.as_bytes(), &ScopedBudget::new(&hashes.documents.index_view(&hashes.index)));
+        json.documents.set_json(text.as_bytes(), value.unwrap());
+    }
+    for (steps, loads) in [
+        ("GROUPBY 1 @name REDUCE COUNT 0 REDUCE SUM 1 @price", [0, 0]),
+        ("LOAD 1 @__key SORTBY 2 @price DESC MAX 2", [0, 0]),
+        ("FILTER exists(@price) APPLY @price*2", [0, 0]),
+        ("GROUPBY 1 @kind REDUCE COUNT 0", [1, 3]),
+        ("SORTBY 1 @price DIALECT 3", [0, 3]),
+        ("LOAD 1 @name", [4, 3]),
+    ] {
+        for (shop, loads) in [&hashes, &json].into_iter().zip(loads) {
+            let indexed = shop.documents.clone_with_new_segment(&shop.index, |key| key.last() == Some(&b'1'));
+            let indexed = indexed.clone_with_new_segment(&shop.index, |_| true);
+            let args = words(&format!("AGGREGATE QUERY * {steps}"));
+            let reply = crate::commands::profile::profile(
+                &shop.index,
+                &args,
+                ProtocolVersion::Resp2,
+                &indexed.index_view(&shop.index),
+            );
+            let reply = shown(&reply.unwrap());
+            assert!(reply[1..].starts_with(&shop.ask(&format!("* {steps}"))), "{steps}: {reply}");
+            assert!(reply.contains(&format!(r#"Simple("Loader") Simple("Counter")={loads})"#)), "{steps}: {reply}");
+        }
+    }
 }
 
 proptest! {
