@@ -51,7 +51,7 @@ mod send;
 mod status;
 
 pub use cache::{RangeCache, Route};
-pub use dispatcher::{Dispatcher, Event, LocalRanges, Output};
+pub use dispatcher::{Dispatcher, Event, LocalRanges, Output, SpoolTransport};
 pub use evaluate::job::JobDone;
 pub use send::{ClientNotice, FinishedSubBatch, LaneOutcome, Sender, WatchedKeysByMulti};
 pub use status::{OpenTransaction, TransactionCounts};

@@ -80,6 +80,7 @@ pub use output::{Event, Output};
 pub use pool::NodeResources;
 pub use pool::data_size::{ClusterSize, DataSize};
 pub use pool::removals::RemovedKeyCounts;
+pub use pool::spools::{Spool, Spools};
 pub use range::Range;
 pub use range::command::RangeCommand;
 pub use range::home::AppliedView;

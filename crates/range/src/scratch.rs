@@ -15,6 +15,9 @@ pub trait ScratchStorage: fmt::Debug + Send + Sync {
     ///
     /// The disk has failed, or is full.
     fn create(&self) -> io::Result<Box<dyn ScratchFile>>;
+
+    /// The space that is left for further bytes.
+    fn free_bytes(&self) -> u64;
 }
 
 /// An append-only temporary file.
@@ -109,6 +112,10 @@ struct MemoryFile {
 }
 
 impl ScratchStorage for MemoryScratch {
+    fn free_bytes(&self) -> u64 {
+        self.file_bytes_max as u64
+    }
+
     fn create(&self) -> io::Result<Box<dyn ScratchFile>> {
         Ok(Box::new(MemoryFile { bytes: Vec::new(), bytes_max: self.file_bytes_max }))
     }

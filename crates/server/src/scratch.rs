@@ -35,6 +35,10 @@ impl DiskScratch {
 }
 
 impl ScratchStorage for DiskScratch {
+    fn free_bytes(&self) -> u64 {
+        space::measure(&self.dir).map_or(0, |(_, free_bytes)| free_bytes.saturating_sub(self.free_bytes_floor))
+    }
+
     fn create(&self) -> io::Result<Box<dyn ScratchFile>> {
         let file = tempfile::tempfile_in(&self.dir)?;
         Ok(Box::new(DiskFile { scratch: self.clone(), file, unmeasured_bytes: MEASURE_AFTER_BYTES }))

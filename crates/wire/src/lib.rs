@@ -35,6 +35,7 @@ mod reply_budget;
 mod request;
 pub mod rollback;
 mod script;
+pub mod spool;
 mod tables;
 pub mod traffic;
 pub mod upgrade;

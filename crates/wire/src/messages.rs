@@ -41,6 +41,8 @@
 //! | 37 | message | [`FENCED`](crate::upgrade::FENCED): a node tells the leader of the system range that older programs refuse its directory |
 //! | 39 | message | [`APPOINTMENT`](crate::channels::APPOINTMENT): a node tells all others which node its clients are told as the primary |
 //! | 40 | call | [`INSPECT`](crate::operations::INSPECT): a node asks for another's replicas or transactions in doubt, and directs a recovery |
+//! | 41 | message | [`SPOOL_REQUEST`](crate::spool::SPOOL_REQUEST): a gateway reads, renews or releases the file of a cursor |
+//! | 42 | message | [`SPOOL_BLOCK`](crate::spool::SPOOL_BLOCK): a block of that file |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
 

@@ -2,6 +2,7 @@
 
 mod host;
 mod peer_buffers;
+mod spool_transport;
 mod transport;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use dstore_wire::{Batch, NodeLimits, Request, SessionId, SessionLane};
 
 pub use self::host::{Event, LocalRanges, Output};
 use self::peer_buffers::PeerBuffers;
+pub use self::spool_transport::SpoolTransport;
 use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
 use crate::evaluate::{Evaluations, FetchServer};
@@ -37,6 +39,8 @@ use crate::status::{OpenTransaction, TransactionCounts};
 pub struct Dispatcher {
     /// Queues each session's commands and routes them to their ranges. It also owns the range cache.
     pub sender: Sender,
+    /// Reads the temporary files of large cursors.
+    pub spools: SpoolTransport,
     coordinator: Coordinator,
     evaluations: Evaluations,
     pages: FetchServer,
@@ -57,6 +61,7 @@ impl Dispatcher {
         let last_id = Id { node: me.node, incarnation: me.incarnation, number: 0 };
         Dispatcher {
             sender: Sender::new(me.node, me.incarnation, limits, RangeCache::new(first), pool.replies.clone()),
+            spools: SpoolTransport::new(me.node, pool.spools.clone()),
             coordinator: Coordinator::new(last_id, limits),
             evaluations: Evaluations::new(last_id, limits, pool.clone(), seed),
             pages: FetchServer::new(pool.clone(), limits),
@@ -165,6 +170,9 @@ impl Dispatcher {
 
     /// Returns how long the node may wait before it must call [`Dispatcher::handle_timeout`] or [`Dispatcher::poll`].
     pub fn poll_timeout(&self, now: Time) -> Duration {
+        if !self.spools.is_idle() {
+            return Duration::ZERO;
+        }
         self.coordinator
             .deadline()
             .min(self.sender.next_retry_or_fetch_at(now))

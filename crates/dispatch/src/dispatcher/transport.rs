@@ -19,10 +19,10 @@ use crate::evaluation::{EvaluationStatus, Regroup};
 use crate::send::{ClientNotice, SenderOutput, Target};
 
 impl Dispatcher {
-    /// Whether the `Sender` has queued outputs for [`Dispatcher::flush_sender_output`] to deliver.
+    /// Whether the `Sender` or the `SpoolTransport` has queued outputs for [`Dispatcher::flush_sender_output`] to deliver.
     #[inline]
     pub fn has_sender_output(&self) -> bool {
-        self.sender.has_output()
+        self.sender.has_output() || !self.spools.outputs.is_empty()
     }
 
     /// Drains the outputs of the `Sender`. Network messages and calls are appended to `out`. Notices about clients, such as a disconnect,
@@ -33,6 +33,7 @@ impl Dispatcher {
         ranges: &mut impl LocalRanges,
         out: &mut VecDeque<impl From<Output>>,
     ) -> Result<(), NodeError> {
+        out.extend(self.spools.outputs.drain(..).map(Into::into));
         while let Some(sent) = self.sender.poll_output() {
             match sent {
                 SenderOutput::Message { to, method, body } => out.push_back(Output::Send { to, method, body }.into()),
@@ -142,6 +143,7 @@ impl Dispatcher {
                     self.deliver_evaluation_result(now, name, evaluated, ranges);
                 }
             }
+            JobResult::SpoolBlock(to, block) => self.spools.deliver(to, *block),
             JobResult::Freed => {}
         }
         Ok(())

@@ -1,9 +1,11 @@
 //! The results of the dispatcher's background jobs, which execute commands, serve remote reads and spill records to disk.
 
 use dstore_kv::Cursors;
+use dstore_raft::NodeId;
 use dstore_range::{Job, NodeError};
 use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
+use dstore_wire::spool::SpoolBlock;
 
 use super::misses::Misses;
 use crate::evaluation::EvaluationStatus;
@@ -22,6 +24,8 @@ pub(crate) enum JobResult {
     Spilled(Id),
     /// A chunk of this transaction's large values was read from a temporary file.
     Loaded(TransactionName),
+    /// A block of a cursor's temporary file was read for the gateway on the given node.
+    SpoolBlock(NodeId, Box<SpoolBlock>),
     /// A background job has finished freeing a large allocation or a temporary file.
     Freed,
 }

@@ -26,6 +26,8 @@ use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
 /// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
 const BYTES_HERE_MAX: usize = 8 << 20;
 
+const LARGE_CURSOR: &str = "ERR the rows of this cursor are in a file; read them outside MULTI";
+
 impl Gateway {
     /// Runs a command that no range evaluates, outside of a transaction.
     pub(super) fn run_local(&mut self, env: Env<'_>, id: SessionId, command: &Command) {
@@ -82,6 +84,7 @@ impl Gateway {
             CommandId::Wait | CommandId::WaitAof => {
                 return Ok(self.poll_wait(env, id, Wait::parse(now, name, args)?.into()));
             }
+            CommandId::FtCursor => return self.run_cursor_command(env, id, command),
             CommandId::ConfigSet => return self.set_config(env, id, args, false),
             _ if is_for_all_nodes(name) || script_kill::is_kill(name) => {
                 let here = self.query_clients(env, Some(id), name, args)?;
@@ -170,7 +173,9 @@ impl Gateway {
             CommandId::Unsubscribe | CommandId::PUnsubscribe | CommandId::SUnsubscribe => {
                 joined(&self.pubsub.unsubscribe(id, spec.id, &args[1..]), session.client.resp)
             }
-            CommandId::FtCursor => self.cursors.command(env.now.mono, session.user(), command)?,
+            CommandId::FtCursor => {
+                self.cursors.command(env.now.mono, session.user(), None, command)?.ok_or(Reply::error(LARGE_CURSOR))?
+            }
             CommandId::PubSub => self.pubsub.command(spec.id, args),
             CommandId::Client if spec.id == CommandId::ClientMaintNotifications => {
                 self.maintenance.switch(session, &args[2..])?

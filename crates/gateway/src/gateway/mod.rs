@@ -5,6 +5,7 @@
 
 mod backups;
 mod console;
+mod cursor_reads;
 mod discovery;
 mod local;
 mod outcome;
@@ -24,6 +25,7 @@ use dstore_wire::channels::{
     APPOINTMENT, Appointment, FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants,
 };
 use dstore_wire::overview::{Overview, Sample};
+use dstore_wire::spool::{SPOOL_BLOCK, SPOOL_REQUEST, SpoolBlock, SpoolRequest};
 use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched};
 use prost::Message as _;
 
@@ -274,6 +276,9 @@ impl Gateway {
         for finished in self.dispatcher.sender.resume_large_answer_fetches(now) {
             self.finish(env, Some(finished));
         }
+        while let Some(block) = self.dispatcher.spools.poll_block() {
+            self.handle_spool_block(env, &block);
+        }
         self.pubsub.end_turn(now, &mut self.out).into_iter().for_each(|id| self.wake(env, id));
         self.fences.open(now, &self.pubsub, &mut self.dispatcher.sender, &mut self.sessions, &mut self.out);
         self.auth.confirmed().into_iter().for_each(|id| self.wake(env, id));
@@ -315,7 +320,11 @@ impl Gateway {
         self.dispatcher.sender.set_per_key_ordering_users(&env.node.shared().order_by_key);
         self.collect_from_threads();
         let sample = self.stats.sample(now);
-        self.cursors.expire(now.mono);
+        self.cursors.tick(
+            now.mono,
+            |id| self.sessions.is_blocked_by(id, &Blocked::CursorRead),
+            &mut self.dispatcher.spools,
+        );
         self.erasures.tick(now.mono);
         self.abort(self.client_view().idle(now, self.settings.config()));
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
@@ -384,6 +393,10 @@ impl Gateway {
             Published::decode(body).map(|messages| self.pubsub.handle_published(node, &messages, &self.sessions, out))
         } else if method == APPOINTMENT.number {
             Appointment::decode(body).map(|told| self.primary.handle_appointment(node, told, out))
+        } else if method == SPOOL_REQUEST.number {
+            SpoolRequest::decode(body).map(|request| self.dispatcher.spools.handle_request(node, request))
+        } else if method == SPOOL_BLOCK.number {
+            SpoolBlock::decode(body).map(|block| self.dispatcher.spools.handle_block(block))
         } else if method == FENCE.number {
             Fence::decode(body).map(|fence| self.fences.add(now, Some(from.node), fence))
         } else if method == FENCE_OPEN.number {

@@ -160,7 +160,7 @@ impl Gateway {
             self.stats.record_uncertain(env.now, timed, &session.client, self.settings.config());
         }
         if Erasures::concern(&item.work)
-            && let Some(session) = self.sessions.get(id)
+            && let Some(session) = self.sessions.get(id).filter(|session| !session.continues_index_drop())
         {
             self.erasures.note_item(env.now, session, item, (!is_uncertain).then_some(&outcome));
         }
@@ -322,6 +322,7 @@ impl Gateway {
             Blocked::UserChange => self.auth.take_reply(id),
             Blocked::Setting(change) => self.poll_setting(env, id, change),
             Blocked::ClientQuery => self.queries.finish(id),
+            Blocked::CursorRead => self.poll_cursor_read(env, id),
             Blocked::Sleep => Some(Reply::OK),
             Blocked::Wait(wait) => self.poll_wait(env, id, wait),
         };

@@ -144,7 +144,7 @@ impl<E: Engine> Node<E> {
         let engine = Cached::new(engine, limits.cache_bytes_max, buffer_limits, parts.cache_seed);
         engine.keep_warm(limits.warm_up_records);
         let replies = ReplyBudget::new(&limits);
-        let pool = NodeResources::new(&limits, replies.clone()).with_spill_files(parts.host.scratch());
+        let pool = NodeResources::new(&limits, replies.clone()).with_spill_files(identity, parts.host.scratch());
         let is_restart = rollback::has_taken_part(&*log);
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();

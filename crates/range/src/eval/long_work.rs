@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use dstore_kv::Meter;
 use dstore_resp::CommandId;
 use dstore_storage::{Caching, Engine, Reader};
-use dstore_wire::{Claim, NodeLimits, Work};
+use dstore_wire::{Claim, Command, NodeLimits, Work};
 
 use super::overflow::SpillingMemoryBudget;
 use super::refusals::{FUNCTION_LOAD_TIMED_OUT, READ_LIMIT_EXCEEDED, SCRIPT_RUNS_TOO_LONG};
@@ -41,6 +41,8 @@ pub struct BackgroundEvaluation {
     /// The memory reserved for the command's reply, writes and Pub/Sub messages.
     claim: Claim,
     read_bytes_max: u64,
+    /// The command, if it may open a cursor. In a MULTI or a script, an aggregation returns all its rows instead.
+    pub(crate) aggregation: Option<Command>,
 }
 
 impl BackgroundEvaluation {
@@ -56,7 +58,12 @@ impl BackgroundEvaluation {
             (false, true) => READ_ONLY_SCRIPT_BUDGET_BYTES,
             (false, false) => u64::MAX,
         };
-        BackgroundEvaluation { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max }
+        let aggregation = if let Work::One(command) = work {
+            (command.spec.id == CommandId::FtAggregate).then(|| command.clone())
+        } else {
+            None
+        };
+        BackgroundEvaluation { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max, aggregation }
     }
 
     /// Gives a command that has no read limit the same limit as a write command. Otherwise a read-only command could hold up the background
@@ -83,7 +90,7 @@ impl BackgroundEvaluation {
 
     /// Creates the memory budget of this background command. The budget spills large new values to a temporary file.
     pub fn new_memory_budget(&self, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
-        SpillingMemoryBudget::new(self.claim.clone(), pool, limits)
+        SpillingMemoryBudget::new(self.claim.clone(), pool, limits, self.aggregation.as_ref())
     }
 
     /// Calls `evaluate` with a meter that stops it at the read limit, when memory runs out, on cancellation, or once `should_continue`

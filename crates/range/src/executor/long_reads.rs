@@ -289,6 +289,7 @@ impl RunningRead {
         }
         let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors.branch(&work.cursors());
+        let pool = long_work.aggregation.is_some().then(|| executor.node_resources().clone());
         let purpose = match self.read.queue {
             ReadQueueKind::Searches => JobPurpose::Search,
             _ if is_search(work) || work.commands().iter().any(|it| it.spec.id == CommandId::KvSizes) => {
@@ -304,7 +305,9 @@ impl RunningRead {
                 let answer = evaluator.evaluate_read_only(item, &view, applied, absent.as_ref(), &mut events);
                 (answer, meter.take_script_calls(), meter.spent())
             };
-            let (answer, script_calls, spent) = long_work.run_metered(&settings.limits, None, || true, evaluate);
+            let memory = pool.map(|pool| long_work.new_memory_budget(pool, &settings.limits));
+            let (answer, script_calls, spent) =
+                long_work.run_metered(&settings.limits, memory.as_ref(), || true, evaluate);
             match answer {
                 Ok(Some(done)) if !long_work.memory_reservation().hold(done.bytes()) => Ok(JobOutput::Stopped),
                 Err(ViewError::TooMuch) if long_work.memory_reservation().waits() => Ok(JobOutput::Stopped),

@@ -1,11 +1,12 @@
 //! [`NodeResources`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
 //!
-//! Only the event loop writes them, except for the key access statistics. Atomics and mutexes let other threads read them.
+//! Only the event loop writes them, except for the key access statistics and the spools. Atomics and mutexes let other threads read them.
 
 pub(crate) mod absent_keys;
 pub(crate) mod creations;
 pub(crate) mod data_size;
 pub(crate) mod removals;
+pub(crate) mod spools;
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::atomic::AtomicU64;
@@ -13,12 +14,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dstore_kv::{SegmentCache, UseTable};
+use dstore_rpc::Identity;
 use dstore_transaction::messages::{Id, Part};
 use dstore_wire::{NodeLimits, ReplyBudget};
 
 use self::absent_keys::KeyChurn;
 use self::data_size::ClusterSize;
 use self::removals::RemovedKeyCounts;
+use self::spools::Spools;
 
 use crate::scratch::{MemoryScratch, ScratchStorage};
 
@@ -44,6 +47,8 @@ pub struct NodeResources {
     unfinished_metadata: Arc<Mutex<UnappliedMetadataChange>>,
     /// Makes temporary files.
     pub scratch: Arc<dyn ScratchStorage>,
+    /// The temporary files of large cursors.
+    pub spools: Spools,
     /// The remaining work budget of this event loop iteration.
     pub turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
@@ -84,14 +89,15 @@ impl NodeResources {
             latest_metadata: Arc::default(),
             unfinished_metadata: Arc::default(),
             scratch: Arc::new(MemoryScratch { file_bytes_max: 0 }),
+            spools: Spools::default(),
             key_turnover: Arc::default(),
         }
     }
 
     /// Sets where background commands create temporary files for the data that exceeds their memory limit.
     #[must_use]
-    pub fn with_spill_files(self, scratch: Arc<dyn ScratchStorage>) -> NodeResources {
-        NodeResources { scratch, ..self }
+    pub fn with_spill_files(self, me: Identity, scratch: Arc<dyn ScratchStorage>) -> NodeResources {
+        NodeResources { scratch, spools: Spools::new(me), ..self }
     }
 
     /// How many evicted and expired keys the leaders on this node have removed.

@@ -19,6 +19,7 @@ macro_rules! scenarios {
     };
 }
 
+mod aggregations;
 mod batches;
 mod blocked;
 mod commands;

@@ -7,7 +7,7 @@ use super::spread::{cut_cluster, cut_cluster_with};
 use super::*;
 
 /// Each range gets 100 documents of about 300 bytes, with other frequencies of words. A few are large, and a few cannot be indexed.
-fn fill(cluster: &mut Cluster) {
+pub(super) fn fill(cluster: &mut Cluster) {
     let vector = "v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
     run(cluster, 1, &format!("FT.CREATE all SCHEMA t TEXT g TAG n NUMERIC {vector}"));
     for (prefix, period) in [("a", 2), ("k", 7), ("z", 40)] {
@@ -80,6 +80,10 @@ fn only_counts_and_the_best_documents_travel() {
         (SEARCHES[7], 3, 8_000),
         ("FT.AGGREGATE all word39 LOAD 1 @n", 3, 1_500),
         ("FT.HYBRID all SEARCH dog|cat VSIM @v $v COMBINE RRF 2 WINDOW 2 LOAD 1 @n PARAMS 2 v m33A", 6, 8_000),
+        ("FT.AGGREGATE all * GROUPBY 1 @g REDUCE COUNT 0 REDUCE AVG 1 @n", 3, 1_600),
+        ("FT.AGGREGATE all * FILTER @n>3 SORTBY 1 @n MAX 2", 3, 600),
+        ("FT.AGGREGATE all * LOAD 1 @__key LIMIT 0 2", 3, 600),
+        ("FT.AGGREGATE all * APPLY to_number(@t)", 3, 2_000),
         ("FT.INFO all", 3, 1_000),
         ("FT.TAGVALS all g", 3, 400),
         ("FT.SPELLCHECK all dok", 3, 400),
@@ -124,9 +128,13 @@ fn a_hybrid_search_has_a_cursor_for_each_half_with_the_keys_of_its_user() {
         let reply = run(cluster, 3, &format!("{hello}; FT.HYBRID all {request}"));
         let [_, "+SEARCH", text, "+VSIM", vector] = Vec::from_iter(reply.split(' '))[..] else { panic!("{reply}") };
         // The user cannot read the text's matches k28 and z34.
-        for (cursor, key, next) in [(vector, "a10", vector), (text, "a1", ":0"), (vector, "k10", ":0")] {
+        for (cursor, key, next) in [(vector, "a10", vector), (text, "a1", text), (vector, "k10", vector)] {
             let page = run(cluster, 3, &format!("{hello}; FT.CURSOR READ all {}", &cursor[1..]));
             assert!(page.contains(&format!(" {key} ")) && page.ends_with(next), "{page}");
+        }
+        for cursor in [text, vector] {
+            let page = run(cluster, 3, &format!("{hello}; FT.CURSOR READ all {}", &cursor[1..]));
+            assert!(!page.contains("__key") && page.ends_with(":0"), "{page}");
         }
     }
     assert_eq!(

@@ -21,12 +21,12 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dstore_kv::{CHANGE_OVERHEAD_BYTES, Change, Changes, Direction, Memory, Overflow, ViewError, Visitor};
+use dstore_kv::{CHANGE_OVERHEAD_BYTES, Change, Changes, Direction, Memory, Overflow, RowSpool, ViewError, Visitor};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Generation, Stamp, key};
 use dstore_transaction::StagedPortion;
 use dstore_transaction::messages::WireChange;
-use dstore_wire::{Claim, NodeLimits};
+use dstore_wire::{Claim, Command, NodeLimits};
 
 use self::file::{BlockFile, BlockLocation};
 use self::run::{ChunkSize, SortedRun};
@@ -43,10 +43,15 @@ const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// Maximum bytes of spilled records that are read back from the temporary file into one log entry.
 const SPILLED_CHUNK_BYTES_MAX: usize = 1 << 20;
 
+/// The rows of a cursor are spooled once their encoding has this size, or the size of the buffer for new values if that is less.
+const UNSPOOLED_ROWS_BYTES_MAX: usize = 4 << 20;
+
 /// The memory budget of a command or MULTI block on a background thread. New values that do not fit into the in-memory buffer spill to a
 /// temporary file.
 pub struct SpillingMemoryBudget {
     claim: Claim,
+    /// The node's resources and the command's user, if the command may spool the rows of a cursor.
+    spool_owner: Option<(NodeResources, Option<Bytes>)>,
     file: BlockFile,
     buffer_bytes_max: usize,
     block_max: ChunkSize,
@@ -88,12 +93,18 @@ pub(super) fn chunk_bytes_max(limits: &NodeLimits) -> usize {
 
 impl SpillingMemoryBudget {
     /// Creates the memory budget of a background command, which takes its memory from the reservation `claim`.
-    pub(super) fn new(claim: Claim, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
+    pub(super) fn new(
+        claim: Claim,
+        pool: NodeResources,
+        limits: &NodeLimits,
+        aggregation: Option<&Command>,
+    ) -> SpillingMemoryBudget {
         // The buffer must fit into a log entry: the values that a MULTI keeps in memory count toward the entry's size.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
         let (records, bytes) = (limits.staged_records_max, chunk_bytes_max(limits).min(SPILLED_CHUNK_BYTES_MAX));
         SpillingMemoryBudget {
             claim,
+            spool_owner: aggregation.map(|command| (pool.clone(), command.user.clone())),
             file: BlockFile::new(pool, buffer_bytes_max),
             buffer_bytes_max,
             block_max: ChunkSize {
@@ -208,6 +219,15 @@ impl Memory for SpillingMemoryBudget {
 
     fn overflow(&self) -> Option<&dyn Overflow> {
         Some(self)
+    }
+
+    fn new_spool(&self) -> Option<Box<dyn RowSpool>> {
+        let (pool, user) = self.spool_owner.as_ref()?;
+        Some(pool.spools.new_writer(
+            user.as_deref(),
+            pool.scratch.clone(),
+            self.buffer_bytes_max.min(UNSPOOLED_ROWS_BYTES_MAX),
+        ))
     }
 }
 
