@@ -3,8 +3,9 @@
 //! Documents come in *pairs* whose keys are far apart. A string has the *state* of each pair, from which all their fields follow. One of a pair is
 //! red and the other blue. The three keys are written, are deleted and expire together.
 //!
-//! - A MULTI searches before and after its change, and both results must agree with the states.
+//! - A MULTI searches or aggregates before and after its change, and both results must agree with the states.
 //! - An aggregation without a MULTI must find as many red documents as blue ones.
+//! - The pages of a cursor must have each document once, and both documents of a pair in the same state.
 //! - A search without a MULTI must see each increment of a *counter* that was acknowledged before it.
 
 use dstore_resp::Reply;
@@ -48,7 +49,7 @@ fn state_key(pair: u64) -> String {
 }
 
 /// Documents are ordered by their numbers.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Document {
     state: u64,
     pair: u64,
@@ -58,6 +59,10 @@ struct Document {
 impl Document {
     fn number(self) -> u64 {
         2 * (PAIRS * self.state + self.pair) + self.side
+    }
+
+    fn with_number(number: u64) -> Document {
+        Document { state: number / 2 / PAIRS, pair: number / 2 % PAIRS, side: number % 2 }
     }
 
     fn is_red(self) -> bool {
@@ -108,6 +113,16 @@ impl Filter {
     }
 }
 
+/// The result that a [`Query`] asks for.
+#[derive(Clone, Copy, Debug)]
+enum Shape {
+    Keys,
+    /// An aggregation of the two lowest numbers.
+    Lowest,
+    /// An aggregation of the count and the sum of the numbers.
+    Sum,
+}
+
 /// A search for red documents.
 #[derive(Clone, Copy, Debug)]
 struct Query {
@@ -116,6 +131,7 @@ struct Query {
     filter: Filter,
     /// The K of a KNN.
     nearest: Option<usize>,
+    shape: Shape,
 }
 
 impl Query {
@@ -127,9 +143,14 @@ impl Query {
     fn commands(self) -> [String; 2] {
         let (index, filter) = (INDEXES[self.parity].0, self.filter.text());
         let knn = self.nearest.map(|count| format!("=>[KNN\t{count}\t@v\t$v] PARAMS 2 v 00")).unwrap_or_default();
+        let (command, options) = match self.shape {
+            Shape::Keys => ("FT.SEARCH", "NOCONTENT SORTBY n"),
+            Shape::Lowest => ("FT.AGGREGATE", "SORTBY 1 @n MAX 2"),
+            Shape::Sum => ("FT.AGGREGATE", "GROUPBY 0 REDUCE COUNT 0 AS count REDUCE SUM 1 @n AS sum"),
+        };
         [
             format!("MGET {}", Vec::from_iter(self.pairs().map(state_key)).join(" ")),
-            format!("FT.SEARCH {index} (@color:{{red}}\t{filter}){knn} NOCONTENT SORTBY n DIALECT 2"),
+            format!("{command} {index} (@color:{{red}}\t{filter}){knn} {options} DIALECT 2"),
         ]
     }
 
@@ -144,8 +165,16 @@ impl Query {
         found.retain(|document| document.is_red() && self.filter.finds(*document));
         found.sort();
         found.truncate(self.nearest.unwrap_or(usize::MAX));
-        let keys = found.iter().map(|document| Reply::Bulk(key(document.side, document.pair).into()));
-        Reply::Array([Reply::Integer(found.len() as i64)].into_iter().chain(keys).collect())
+        let row =
+            |text: String| Reply::Array(text.split(' ').map(|word| Reply::Bulk(word.to_owned().into())).collect());
+        let (count, numbers) = (found.len(), found.iter().map(|document| document.number()));
+        let (total, rows) = match self.shape {
+            Shape::Keys => (count, found.iter().map(|it| Reply::Bulk(key(it.side, it.pair).into())).collect()),
+            Shape::Lowest => (count, numbers.take(2).map(|n| row(format!("n {n}"))).collect()),
+            Shape::Sum if count == 0 => (0, Vec::new()),
+            Shape::Sum => (1, vec![row(format!("count {count} sum {}", numbers.sum::<u64>()))]),
+        };
+        Reply::Array([Reply::Integer(total as i64)].into_iter().chain(rows).collect())
     }
 }
 
@@ -155,6 +184,8 @@ enum Asked {
     Block(Query),
     #[default]
     Colors,
+    /// The first or a further page of a cursor.
+    Page(Filter),
     Increment,
     Counter,
 }
@@ -165,6 +196,14 @@ pub struct Search {
     /// Number of replies that are still due.
     owed: usize,
     asked: Asked,
+    /// The number of requests so far, by which the forms of aggregations take turns.
+    requests: usize,
+    /// The open cursor of this connection.
+    cursor: Option<i64>,
+    /// The documents in that cursor's pages so far.
+    paged: Vec<Document>,
+    /// The total in that cursor's first page.
+    total: Option<Reply>,
     /// Whether each index was missing at the last look.
     lacks_index: [bool; 2],
     is_recovering: bool,
@@ -223,6 +262,28 @@ impl Search {
         [&["MULTI".to_owned()][..], &query.commands(), &work, &query.commands(), &["EXEC".to_owned()]].concat()
     }
 
+    fn check_page(&mut self, filter: Filter, reply: &[Reply]) -> Result<(), &'static str> {
+        let [Reply::Array(page), Reply::Integer(id)] = reply else { return Err("a cursor has an invalid page") };
+        if self.paged.is_empty() {
+            self.total = page.first().cloned();
+        }
+        for row in page.iter().skip(1) {
+            self.paged
+                .push(document_in(row).filter(|document| filter.finds(*document)).ok_or("a cursor has a wrong row")?);
+        }
+        self.cursor = Some(*id).filter(|id| *id != 0);
+        let has_partner = |it: &Document| self.paged.contains(&Document { side: 1 - it.side, ..*it });
+        if !self.paged.is_sorted_by(|one, next| (one.side, one.pair) < (next.side, next.pair)) {
+            Err("a cursor repeats a document, or leaves the order of the keys")
+        } else if *id == 0 && !self.paged.iter().all(has_partner) {
+            Err("a cursor has seen half of a transaction")
+        } else if *id == 0 && self.total != Some(Reply::Integer(self.paged.len() as i64)) {
+            Err("a cursor has lost rows")
+        } else {
+            Ok(())
+        }
+    }
+
     fn check_block(&mut self, query: Query, replies: &[Reply]) -> Result<(), &'static str> {
         let [Reply::Array(states_before), before, .., Reply::Array(states_after), after] = replies else {
             return Err("a searcher got an invalid reply");
@@ -241,6 +302,18 @@ impl Search {
     }
 }
 
+/// The document in a cursor's row, if its key and its number agree.
+fn document_in(row: &Reply) -> Option<Document> {
+    let Reply::Array(row) = row else { return None };
+    let [_, Reply::Bulk(name), _, Reply::Bulk(number)] = &row[..] else { return None };
+    Some(Document::with_number(str::from_utf8(number).ok()?.parse().ok()?)).filter(|it| *name == key(it.side, it.pair))
+}
+
+/// Whether an error says that the node with a cursor's file has restarted, or does not answer.
+fn is_lost_cursor(text: &[u8]) -> bool {
+    text == b"Cursor not found" || text.starts_with(b"TRYAGAIN ")
+}
+
 /// Checks the groups of an aggregation by color.
 fn check_counts(groups: &[Reply]) -> Result<(), &'static str> {
     match groups {
@@ -254,12 +327,27 @@ impl Errand for Search {
     const THINK_MEAN: Moment = 30 * MILLI;
 
     fn ask(&mut self, _: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
+        if let Some(id) = self.cursor.take() {
+            self.owed = 1;
+            return (encode_lines(&[format!("FT.CURSOR READ any {id} COUNT 3")]), 0);
+        }
+        self.requests += 1;
+        self.paged.clear();
         let (pair, filter, ticks) = (random.below(PAIRS), Filter::draw(random), recorder.ticks.unwrap_or(0));
         let parity = pair as usize % 2;
         self.asked = match if self.is_recovering { 0 } else { random.below(12) } {
             1.. if ticks > 0 && matches!(self.asked, Asked::Increment) => Asked::Counter,
-            0..6 => Asked::Block(Query { parity, filter, nearest: *random.pick(&[None, None, Some(1), Some(2)]) }),
-            6..10 => Asked::Colors,
+            0..6 => {
+                let nearest = *random.pick(&[None, None, Some(1), Some(2)]);
+                let shape = if nearest.is_some() {
+                    Shape::Keys
+                } else {
+                    [Shape::Keys, Shape::Lowest, Shape::Sum][self.requests % 3]
+                };
+                Asked::Block(Query { parity, filter, nearest, shape })
+            }
+            9 => Asked::Page(filter),
+            6..9 => Asked::Colors,
             10 if ticks > 0 => Asked::Counter,
             _ => Asked::Increment,
         };
@@ -267,6 +355,7 @@ impl Errand for Search {
         let lines = match self.asked {
             Asked::Block(query) => self.block(query, pair, random),
             Asked::Colors => vec![format!("FT.AGGREGATE {index} {filter} GROUPBY 1 @color REDUCE COUNT 0")],
+            Asked::Page(_) => vec![format!("FT.AGGREGATE {index} {filter} LOAD 2 @__key @n WITHCURSOR COUNT 1")],
             Asked::Increment => vec![format!("HINCRBY {COUNTER} ticks 1")],
             Asked::Counter => vec![format!("FT.SEARCH HASH @ticks:[{ticks}\t+inf] LIMIT 0 0")],
         };
@@ -280,6 +369,8 @@ impl Errand for Search {
             (_, Reply::Error(text)) if is_refusal(text) || is_missing_index(reply) => Ok(()),
             (_, Reply::Status(_)) if self.owed > 0 => Ok(()),
             (Asked::Block(query), Reply::Array(replies)) => self.check_block(query, replies),
+            (Asked::Page(filter), Reply::Array(page)) => self.check_page(filter, page),
+            (Asked::Page(_), Reply::Error(text)) if is_lost_cursor(text) => Ok(()),
             (Asked::Colors, Reply::Array(groups)) => check_counts(groups),
             (Asked::Counter, Reply::Array(count)) if count[..] == [Reply::Integer(1)] => Ok(()),
             (Asked::Counter, Reply::Array(_)) => Err("a search misses an acknowledged write, or counts it twice"),
@@ -295,6 +386,10 @@ impl Errand for Search {
 
     fn awaits_more(&self) -> bool {
         self.owed > 0
+    }
+
+    fn connects(&mut self) {
+        self.cursor = None;
     }
 
     fn recover(&mut self, _: Moment) {

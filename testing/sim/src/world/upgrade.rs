@@ -1,4 +1,4 @@
-//! A rolling upgrade under faults. The nodes begin one feature level below this build's, so later writes meet data in the older formats.
+//! A rolling upgrade under faults. The nodes begin at an older feature level, so later writes meet data in the older formats.
 
 use dstore_node::Administer;
 use dstore_wire::upgrade::Finalize;
