@@ -56,6 +56,7 @@ pub struct CoarseQuantizer<'a> {
     waiting: usize,
     given: usize,
     used: usize,
+    is_second_pass: bool,
 }
 
 /// Rough distances from the query to 16 centroids, estimated from 1 bit per element. The search reads the IVF lists of centroids with lower
@@ -99,13 +100,22 @@ impl<'a> CoarseQuantizer<'a> {
         while self.waiting > 0 && self.given < self.used + CANDIDATE_LISTS_MIN + self.used / 3 && !scan.can_stop_early()
         {
             let threshold = self.take_next_distance_cutoff();
-            let batch = dispatch!(Level::new(), simd => self.take_centroids_within_distance(simd, threshold, code_bytes(scan.dimensions())));
-            scan.rank_and_enqueue_centroids(&batch);
-            self.waiting -= batch.len();
-            self.given += batch.len();
+            self.supply_centroids(scan, threshold);
+        }
+        if !self.is_second_pass && scan.can_stop_early() && scan.has_read_other_scales() {
+            self.is_second_pass = true;
+            self.supply_centroids(scan, f32::INFINITY);
+            scan.restart_by_likelihood();
         }
         self.used += 1;
         scan.next_list()
+    }
+
+    fn supply_centroids(&mut self, scan: &mut IvfScan, threshold: f32) {
+        let batch = dispatch!(Level::new(), simd => self.take_centroids_within_distance(simd, threshold, code_bytes(scan.dimensions())));
+        scan.rank_and_enqueue_centroids(&batch);
+        self.waiting -= batch.len();
+        self.given += batch.len();
     }
 
     fn take_next_distance_cutoff(&mut self) -> f32 {

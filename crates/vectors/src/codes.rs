@@ -24,6 +24,10 @@ const HEADER_BYTES: usize = 12;
 const QUANTIZABLE_NORM_RANGE: RangeInclusive<f64> = 1e-12..=1e15;
 /// An upper bound on the error that floating-point underflow adds when summing over a vector's elements.
 const SUM_UNDERFLOW_ERROR_MAX: f64 = 1e-36;
+/// Bounds are tightened, which is slow, only if the lower one is less than this fraction of the upper one.
+const LOOSE_BOUNDS_RATIO: f64 = 0.5;
+/// Tightening gains about two dimensions' worth of precision, so it does not pay for longer vectors.
+const TIGHTENED_DIMENSIONS_MAX: usize = 16;
 /// Adding this constant rounds a small float to an integer, held in the low mantissa bits. Unlike a cast, the addition vectorizes.
 const FLOAT_TO_INT_ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
 
@@ -34,6 +38,15 @@ pub struct DistanceBounds {
     pub low: f64,
     /// The upper bound, inclusive.
     pub high: f64,
+}
+
+impl DistanceBounds {
+    /// The bounds on the smaller of two distances.
+    #[must_use]
+    #[inline]
+    pub fn nearer(self, other: DistanceBounds) -> DistanceBounds {
+        DistanceBounds { low: self.low.min(other.low), high: self.high.min(other.high) }
+    }
 }
 
 /// The size in bytes of one 8-bit quantized vector, including its header.
@@ -162,6 +175,8 @@ pub struct DistanceEstimator {
     pub(crate) metric: Metric,
     /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
     pub(crate) query: WideCode,
+    /// The query vector without quantization; for COSINE, scaled to length 1.
+    exact: Vec<f64>,
     /// The relative margin by which distance bounds are widened to allow for floating-point rounding, both in computing an exact distance
     /// and in quantizing a vector.
     slack: f64,
@@ -173,7 +188,19 @@ impl DistanceEstimator {
     pub fn new(numbers: &[f64], metric: Metric) -> DistanceEstimator {
         let steps_max = i16::try_from(i32::MAX as usize / 128 / numbers.len()).unwrap_or(i16::MAX);
         let slack = (numbers.len() / 8 + 64) as f64 * f64::from(f32::EPSILON);
-        DistanceEstimator { metric, query: WideCode::quantize(numbers, metric, steps_max), slack, level: Level::new() }
+        let scale = if metric == Metric::Cosine {
+            deterministic_zip_sum(numbers, numbers, |a, b| a * b).sqrt().recip()
+        } else {
+            1.0
+        };
+        let exact = numbers.iter().map(|number| number * scale).collect();
+        DistanceEstimator {
+            metric,
+            query: WideCode::quantize(numbers, metric, steps_max),
+            exact,
+            slack,
+            level: Level::new(),
+        }
     }
 
     /// Estimates the CPU time of comparing the query with one quantized vector, in nanoseconds.
@@ -191,7 +218,51 @@ impl DistanceEstimator {
     pub fn nearest_distance_bounds(&self, mut codes: &[u8]) -> Option<DistanceBounds> {
         let each = std::iter::from_fn(|| codes.split_off(..code_bytes(self.query.elements.len())));
         each.map(|code| dispatch!(self.level, simd => self.code_distance_bounds(simd, Code::new(code))))
-            .reduce(|a, b| DistanceBounds { low: a.low.min(b.low), high: a.high.min(b.high) })
+            .reduce(DistanceBounds::nearer)
+    }
+
+    /// Returns bounds on the distance to each vector in `codes`, which must come from [`encode`] and not be centroids. Near the query, they
+    /// can be tighter than those of [`DistanceEstimator::nearest_distance_bounds`].
+    #[inline]
+    pub fn vector_distance_bounds(&self, mut codes: &[u8]) -> impl Iterator<Item = DistanceBounds> {
+        std::iter::from_fn(move || codes.split_off(..code_bytes(self.exact.len())))
+            .map(|code| self.single_vector_bounds(code))
+    }
+
+    fn single_vector_bounds(&self, code: &[u8]) -> DistanceBounds {
+        dispatch!(self.level, simd => {
+            let code = Code::new(code);
+            let bounds = self.code_distance_bounds(simd, code);
+            let is_loose = bounds.low < LOOSE_BOUNDS_RATIO * bounds.high && bounds.high.is_finite();
+            let can_tighten = self.metric != Metric::InnerProduct && self.exact.len() <= TIGHTENED_DIMENSIONS_MAX;
+            if is_loose && can_tighten { self.tighten(bounds, code) } else { bounds }
+        })
+    }
+
+    /// Tightens bounds by two more facts. The vector's largest element is exact, since it defines the step. And the vector lies on the
+    /// sphere of radius `error` around its code, not inside it. No large norms are subtracted, so the distance from the origin does no harm.
+    #[inline(always)]
+    fn tighten(&self, bounds: DistanceBounds, code: Code<'_>) -> DistanceBounds {
+        let (mut largest_count, mut along, mut across) = (0, 0.0, 0.0);
+        for (number, &element) in self.exact.iter().zip(code.elements) {
+            let gap = number - f64::from(element as i8) * code.step;
+            if (element as i8).unsigned_abs() == i8::MAX as u8 {
+                largest_count += 1;
+                along += gap * gap;
+            } else {
+                across += gap * gap;
+            }
+        }
+        // If several elements were rounded to the largest value, the exact one is unknown.
+        let (along, across) = if largest_count == 1 { (along, across) } else { (0.0, along + across) };
+        let header_error = 2.0 * f64::from(f32::EPSILON) * (f64::from(i8::MAX) * code.step + code.error);
+        let [near, far] = [-code.error, code.error].map(|error| f64::sqrt(along + (f64::sqrt(across) + error).powi(2)));
+        let (scale, noise) =
+            if self.metric == Metric::L2 { (1.0, SUM_UNDERFLOW_ERROR_MAX) } else { (0.5, 2.0 * self.slack) };
+        DistanceBounds {
+            low: bounds.low.max(scale * (near - header_error).max(0.0).powi(2) * (1.0 - self.slack) - noise),
+            high: bounds.high.min(scale * (far + header_error).powi(2) * (1.0 + self.slack) + noise),
+        }
     }
 
     #[inline(always)]

@@ -38,6 +38,14 @@ const INNER_PRODUCT_RADIUS_BONUS: f64 = 0.35;
 /// A search within a radius multiplies its `epsilon` by this factor to get the `effort` that a KNN search would use. Both parameters trade
 /// time for recall.
 const KNN_EFFORT_PER_RANGE_EPSILON: f64 = 3000.0;
+/// A scan gives up ranking its candidates if it has met more ties than this for each tracked neighbour.
+const TIES_PER_NEIGHBOUR_MAX: usize = 16;
+/// A cluster is on another scale than the query if its squared radius differs by this factor from its squared distance.
+const SCALE_MISMATCH_FACTOR: f32 = 2.0;
+/// A centroid is about as far as the k-th neighbour if the ratio of their distances lies in this range.
+const SIMILAR_DISTANCE_RATIOS: std::ops::Range<f32> = 0.7..1.5;
+/// A scan gets a second pass if at least one in this many lists that it has read was on another scale than the query.
+const LISTS_PER_SCALE_MISMATCH_MAX: usize = 4;
 const SEARCH_EFFORT_MAX: f32 = 1e9;
 /// How many blocks ahead a search prefetches, since a large index does not fit in the CPU cache. The next constant does the same for
 /// centroids.
@@ -170,6 +178,10 @@ pub struct IvfScan {
     /// How many neighbours [`SearchGoal::Nearest`] asks for.
     count: usize,
     near: Vec<RefinableCandidate>,
+    /// The number of entries that missed the top-k by less than their 8-bit quantization error.
+    ties: usize,
+    /// The number of lists read whose clusters are on another scale than the query.
+    scale_mismatches: usize,
 }
 
 impl IvfScan {
@@ -197,6 +209,8 @@ impl IvfScan {
             best: TopK::new(count.max(TRACKED_NEIGHBOURS_MIN)),
             count,
             near: Vec::new(),
+            ties: 0,
+            scale_mismatches: 0,
         }
     }
 
@@ -274,7 +288,33 @@ impl IvfScan {
             return None;
         }
         self.current = self.unread.pop()?.0 as u32;
-        Some(self.centroids[self.current as usize].list)
+        let Centroid { list, distance, error: radius, .. } = self.centroids[self.current as usize];
+        let is_narrow = distance > SCALE_MISMATCH_FACTOR * radius * radius
+            && SIMILAR_DISTANCE_RATIOS.contains(&(distance / self.best.kth_distance()));
+        self.scale_mismatches += usize::from(is_narrow || radius * radius > SCALE_MISMATCH_FACTOR * distance);
+        Some(list)
+    }
+
+    /// Whether many lists read so far hold much shorter or longer vectors than the query. Clusters of short vectors crowd around the origin,
+    /// and are all about equally near. They can use up the scan's patience before it reaches the query's own, wider cluster.
+    pub(crate) fn has_read_other_scales(&self) -> bool {
+        self.estimator.metric == Metric::L2
+            && LISTS_PER_SCALE_MISMATCH_MAX * self.scale_mismatches >= self.centroids.len() - self.unread.len()
+    }
+
+    /// Renews the scan's patience, and orders the unread lists by how likely each cluster, as a Gaussian, is to contain the query.
+    pub(crate) fn restart_by_likelihood(&mut self) {
+        let rerank = |Reverse(rank): Reverse<u64>| {
+            let at = rank as u32 as usize;
+            let Centroid { distance, step, error: radius, .. } = self.centroids[at];
+            let variance = (radius * radius + step * step).max(f32::MIN_POSITIVE);
+            // A float's bits approximate its logarithm, and unlike `ln` are the same on all platforms.
+            let logarithm = variance.to_bits() as f32 / (1 << 23) as f32 * std::f32::consts::LN_2;
+            Reverse(SortableF32::from_f32(distance / variance + logarithm).pack_with_index(at))
+        };
+        self.unread = self.unread.drain().map(rerank).collect();
+        self.stopping.last_improved_at = self.stopping.blocks;
+        self.stopping.admitted_blocks = 0;
     }
 
     /// Returns the IVF list that is next in line, without removing it. `next_list` may return something else if the search stops early or a
@@ -364,10 +404,18 @@ impl IvfScan {
         let is_better = self.best.offer(candidate.source, candidate.id, high);
         // A tie with the k-th best, within 8-bit quantization error, counts as an improvement: either vector may be nearer.
         let is_tied = high - 2.0 * rounding <= self.best.kth_distance();
+        self.ties += usize::from(is_tied && !is_better);
         if is_better || is_tied || self.radius.is_some_and(|radius| candidate.low.midpoint(high) - rounding <= radius) {
             self.stopping.last_improved_at = self.stopping.blocks;
             self.stopping.admitted_blocks = 0;
         }
+    }
+
+    /// Returns the candidates, unsorted and with repeats, if many are too close together for the lists to rank them.
+    pub fn candidates_if_tied(&self) -> Option<Vec<Candidate>> {
+        let (threshold, near) = (self.distance_cutoff(), self.near.iter().map(|entry| entry.candidate));
+        (self.ties / TIES_PER_NEIGHBOUR_MAX > self.count.max(TRACKED_NEIGHBOURS_MIN))
+            .then(|| near.filter(|candidate| candidate.low <= threshold).collect())
     }
 
     /// Returns the candidates sorted by their lower distance bound, `low`, with no `(source, id)` repeated. For [`SearchGoal::Nearest`],

@@ -11,7 +11,7 @@ const DIMENSIONS: usize = 40;
 const DOCUMENTS: u64 = 4_000;
 const QUERIES: std::ops::Range<u64> = 10_000..10_020;
 
-fn noise(seed: u64) -> f32 {
+pub(crate) fn noise(seed: u64) -> f32 {
     let mixed = (0..3).fold(seed + 1, |bits, _| (bits ^ bits >> 29).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     (mixed >> 40) as f32 / (1 << 23) as f32 - 1.0
 }
@@ -209,6 +209,18 @@ fn neighbours_are_found_in_a_region_that_is_denser_than_the_codes() {
             assert_eq!(space.keys("*=>[KNN 10 @v $v EF_RUNTIME 1]", &origin), exact, "{metric} {spread}");
         }
     }
+}
+
+#[test]
+fn vectors_of_mixed_scales_find_themselves() {
+    let scaled = |number: u64| {
+        Vec::from_iter((0..DIMENSIONS as u64).map(|at| noise(100 * number + at) * (1 << (number % 20)) as f32))
+    };
+    let space = Space::new("HNSW 6", "FLOAT32", "L2", scaled);
+    let lost = Vec::from_iter(
+        (0..60).filter(|&number| space.keys("*=>[KNN 1 @v $v EF_RUNTIME 5]", &scaled(number)) != [number]),
+    );
+    assert!(lost.is_empty(), "{lost:?}");
 }
 
 #[test]
