@@ -15,10 +15,15 @@ use crate::segment::format::{
 };
 use crate::segment::postings::PostingBlock;
 use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
+use crate::tokenizer::word_ranges;
 
-/// The size limit for a document's indexed fields. A document above the limit is *oversized*: it gets no postings, so every search must
-/// load it and match it directly.
+/// The size limit for a document's tags, numbers and points, and for each of its words. A document above a limit is *oversized*: it gets no
+/// postings, so every search must load it and match it directly.
 pub const INDEXED_BYTES_PER_DOCUMENT_MAX: usize = 2 << 20;
+/// The size limit for all of a document's indexed values, including its texts, shapes and vectors.
+const LONG_VALUES_BYTES_MAX: usize = 16 << 20;
+/// The limit for the different words of a long document. Each takes about 300 bytes while the segment is built.
+const DISTINCT_WORDS_MAX: usize = 500_000;
 /// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_PER_DOCUMENT_MAX`, besides its length.
 const INDEXED_VALUE_OVERHEAD_BYTES: usize = 16;
 /// The maximum length of a text that a segment stores for sorting: first for an ordinary field, then for a SORTABLE field. SORTBY reads
@@ -44,6 +49,8 @@ pub struct SegmentBuilder<'a> {
     writer: SegmentWriter,
     rows: u32,
     length: u64,
+    /// The size limit for all indexed values of a document.
+    document_bytes_max: usize,
 }
 
 impl<'a> SegmentBuilder<'a> {
@@ -66,7 +73,14 @@ impl<'a> SegmentBuilder<'a> {
             writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
+            document_bytes_max: INDEXED_BYTES_PER_DOCUMENT_MAX,
         })
+    }
+
+    /// Lets texts, shapes and vectors take a document beyond [`INDEXED_BYTES_PER_DOCUMENT_MAX`]. Nodes below feature level 17 can search
+    /// such a row, but their check of the index expects an oversized one.
+    pub fn allow_long_values(&mut self) {
+        self.document_bytes_max = LONG_VALUES_BYTES_MAX;
     }
 
     /// Returns the total size of a document's indexed values; indexing the document takes at most a small multiple of this in memory. The
@@ -86,7 +100,7 @@ impl<'a> SegmentBuilder<'a> {
     ///
     /// # Errors
     ///
-    /// If the document exceeds [`INDEXED_BYTES_PER_DOCUMENT_MAX`], or the budget runs out. The caller must then call
+    /// If the document is oversized, or the budget runs out. The caller must then call
     /// [`SegmentBuilder::add_oversized_document`] for its key.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = ScopedBudget::new(self.budget);
@@ -137,7 +151,9 @@ impl<'a> SegmentBuilder<'a> {
     }
 
     fn index_document(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<(), Error> {
-        if is_too_large_to_index(self.index, field_values) {
+        if indexed_bytes(self.index, field_values) > self.document_bytes_max
+            || is_too_large_to_index(self.index, field_values)
+        {
             return refuse("The document is too large for a segment");
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
@@ -236,9 +252,36 @@ pub fn ivf_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
     })
 }
 
-/// Whether a document's indexed fields exceed [`INDEXED_BYTES_PER_DOCUMENT_MAX`].
+/// Whether a document is oversized even if long values are allowed.
 pub(crate) fn is_too_large_to_index(index: &IndexDefinition, field_values: &FieldValues<'_>) -> bool {
-    indexed_bytes(index, field_values) > INDEXED_BYTES_PER_DOCUMENT_MAX
+    let bytes = indexed_bytes(index, field_values);
+    bytes > LONG_VALUES_BYTES_MAX
+        || (bytes > INDEXED_BYTES_PER_DOCUMENT_MAX && exceeds_term_limits(index, field_values))
+}
+
+/// Whether a document has too many terms, or too long ones. They take most of the memory for building a segment.
+fn exceeds_term_limits(index: &IndexDefinition, field_values: &FieldValues<'_>) -> bool {
+    let (mut words, mut other_bytes) = (hashbrown::HashSet::<_, foldhash::fast::RandomState>::default(), 0);
+    for (at, field) in index.schema.fields.iter().enumerate() {
+        match field.kind {
+            FieldKind::Text(_) => {
+                for text in field_values.texts(at) {
+                    for word in word_ranges(text, field_values.language).map(|word| &text[word]) {
+                        words.insert(word);
+                        if words.len() > DISTINCT_WORDS_MAX || word.len() > INDEXED_BYTES_PER_DOCUMENT_MAX {
+                            return true;
+                        }
+                    }
+                }
+            }
+            FieldKind::Tag(_) | FieldKind::Numeric | FieldKind::Geo => {
+                other_bytes +=
+                    field_values.values(at).iter().map(|item| indexed_value_bytes(field, item)).sum::<usize>();
+            }
+            FieldKind::Vector(_) | FieldKind::Shape(_) => {}
+        }
+    }
+    other_bytes > INDEXED_BYTES_PER_DOCUMENT_MAX
 }
 
 fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usize {
