@@ -55,9 +55,10 @@ mod tokenizer;
 
 pub use budget::Budget;
 pub use builder::{INDEXED_BYTES_PER_DOCUMENT_MAX, SegmentBuilder, ivf_fields};
-pub use collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
+pub use collector::partial_result::{CorpusStatistics, PartialResult, RowPage, VectorSearchStats};
 pub use commands::aggregate::{
-    AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPBY_CLAUSES_MAX, aggregate, cursor_options,
+    AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPBY_CLAUSES_MAX, RowSpool, aggregate, aggregate_with_spool,
+    cursor_options,
 };
 pub use commands::explain::{explain, explain_cli};
 pub use commands::hybrid::{hybrid, hybrid_cursor_options};

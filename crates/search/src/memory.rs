@@ -60,6 +60,7 @@ impl MemoryDocuments {
         let (documents, mut result) =
             (self.index_view(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
         let built = SegmentBuilder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {
+            builder.allow_long_values();
             documents.visit(&mut |document| {
                 if takes(document.key) && builder.add(document, None).is_ok() {
                     result.covered.insert(document.key.to_vec());
@@ -147,7 +148,9 @@ impl IndexView<'_> {
         let (scope, mut selections) = (ScopedBudget::new(self), JsonSelections::new());
         for (identifier, FieldPath { path, is_only_shown }) in fields.paths() {
             let selected = selections.entry(identifier.clone()).or_default();
-            for value in path.select(root, &scope)? {
+            let mut values = path.select(root, &scope)?;
+            fields.retain_wanted(&mut values, |value| value.type_of());
+            for value in values {
                 scope.hold(value.memory_bytes())?;
                 selected.push(match *is_only_shown && value.type_of().is_container() {
                     true => SelectedJson::Compact(value.to_string().into()),

@@ -213,6 +213,10 @@ impl Documents for StoredDocuments<'_, '_> {
         }
     }
 
+    fn shard_rows(&self, address: &Bytes) -> Result<Bytes, Error> {
+        self.reader.or_stop(shard_requests::read_rows(&self.reader, address))
+    }
+
     fn backlog(&self) -> IndexingBacklog {
         IndexingBacklog {
             changed: self.contents.get().map_or(0, |contents| contents.journaled),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_json::Path;
+use dstore_json::{Path, Type};
 
 /// The set of hash fields or JSON paths to load from a document.
 #[derive(Clone, Debug, Default)]
@@ -13,6 +13,8 @@ pub struct FieldsToLoad {
     /// The fields to load, keyed by hash field name or by JSON path text. The value is the parsed JSON path, or `None` for a hash field.
     named: BTreeMap<Bytes, Option<FieldPath>>,
     is_whole_hash: bool,
+    /// If set, only these of a path's values are loaded. The positions ascend, and do not count nulls.
+    positions: Option<Vec<usize>>,
 }
 
 /// A JSON path to load from a document, and whether its values must be parsed.
@@ -32,6 +34,23 @@ impl FieldsToLoad {
         if path.is_some() && known.as_ref().is_none_or(|known| known.is_only_shown) {
             *known = path;
         }
+    }
+
+    /// Loads only the values at these ascending positions among each JSON path's non-null values, and leaves arrays unparsed.
+    pub(crate) fn narrow_to_unparsed_values(&mut self, positions: Vec<usize>) {
+        self.positions = Some(positions);
+        for path in self.named.values_mut().flatten() {
+            path.is_only_shown = true;
+        }
+    }
+
+    /// Removes the values that need not be loaded from those that a JSON path has selected.
+    pub fn retain_wanted<T>(&self, selected: &mut Vec<T>, type_of: impl Fn(&T) -> Type) {
+        let Some(positions) = &self.positions else { return };
+        let mut counter = 0..;
+        selected.retain(|value| {
+            type_of(value) != Type::Null && counter.next().is_some_and(|at| positions.binary_search(&at).is_ok())
+        });
     }
 
     pub(crate) fn add_whole_hash(&mut self) {

@@ -89,6 +89,10 @@ pub trait Documents: PageSource {
     fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
+    /// Reads the encoded rows of an aggregation at one of the [`PartialResult::row_pages`] that `exchange` has returned.
+    fn shard_rows(&self, _address: &Bytes) -> Result<Bytes, Error> {
+        Err(Error::Stopped)
+    }
     /// Records vector search counters for FT.PROFILE.
     fn note(&self, _work: VectorSearchStats) {}
     /// Returns how many documents were still waiting to be indexed when `visit` last ran.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use dstore_vectors::SearchGoal;
 use roaring::{MultiOps, RoaringBitmap};
 
+use super::expansions::Expansions;
 use super::lists::take_ivf_candidates;
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{VectorSearchKind, VectorSearchStats};
@@ -15,8 +16,7 @@ use crate::index::IndexDefinition;
 use crate::query::{Condition, Interval, Node, Query, VectorClause};
 use crate::schema::FieldMask;
 use crate::segment::format::{
-    POSTINGS_TABLE, PostingPayload, TERMS_TABLE, TermKind, decode_numbers, decode_points, term_value,
-    value_table_number,
+    POSTINGS_TABLE, PostingPayload, TERMS_TABLE, TermKind, decode_numbers, decode_points, value_table_number,
 };
 use crate::segment::postings::{PostingsCursor, collect_rows_with_term};
 use crate::segment::{PageSource, Segment};
@@ -31,6 +31,9 @@ const LONG_POSTING_BYTES: usize = 32;
 /// `filter_by_slop` skips phrases with more words than this, because it opens one postings cursor for each word. Such phrases are checked
 /// later, one document at a time, with one cursor for each distinct word.
 const PHRASE_WORDS_MAX: usize = 32;
+/// The rows of a pattern's terms are gathered in bitmaps of about this many rows, and this many bitmaps are united at a time. Inserting
+/// single rows into one large bitmap would be slower.
+const UNION_BATCH_LEN: usize = 64;
 
 /// A query term that was found in a segment's term dictionary, with the rows that contain it.
 pub(super) struct StoredTerm {
@@ -40,7 +43,7 @@ pub(super) struct StoredTerm {
     pub(super) rows: RoaringBitmap,
 }
 
-/// Looks up a query's terms in a segment, and expands its patterns. The result's memory is charged to `scope`.
+/// Looks up a query's exact terms in a segment. The result's memory is charged to `scope`.
 pub(super) fn find_query_terms_in_segment(
     segment: &Segment,
     query: &Query,
@@ -48,32 +51,25 @@ pub(super) fn find_query_terms_in_segment(
     pages: &dyn PageSource,
     scope: &dyn Budget,
 ) -> Result<Vec<StoredTerm>, Error> {
-    let (mut texts, mut entries, mut spans) =
+    let (mut texts, mut entries, mut ordinals) =
         (segment.column(TERMS_TABLE, pages)?, segment.column(POSTINGS_TABLE, pages)?, Vec::new());
     for probe in &query.probes {
         let (kind, field) = probe.tag_field.map_or((TermKind::Word, 0), |field| (TermKind::Tag, field));
-        for pattern in &probe.patterns {
-            let term = kind.encode_term(field, pattern.literal_prefix());
-            let span = match pattern.kind {
-                PatternKind::Exact => texts.find(&term)?.map(|ordinal| ordinal..ordinal + 1),
-                _ => Some(texts.rows_between_prefixes(&term, &term)?),
-            };
-            spans.extend(span.map(|span| (span, probe.tag_field)));
+        for pattern in probe.patterns.iter().filter(|pattern| pattern.kind == PatternKind::Exact) {
+            if let Some(ordinal) = texts.find(&kind.encode_term(field, &pattern.text))? {
+                ordinals.extend(terms.query_term_id(probe.tag_field, &pattern.text)?.map(|id| (ordinal, id)));
+            }
         }
     }
-    spans.sort_by_key(|(span, _)| span.start);
-    let (mut found, mut unread) = (Vec::new(), 0);
-    for (span, tag_field) in spans {
-        let ordinals = span.start.max(unread)..span.end;
-        pages.spend(30 * ordinals.len())?;
-        unread = unread.max(span.end);
-        for ordinal in ordinals {
-            let Some(id) = terms.query_term_id(tag_field, term_value(texts.get(ordinal)?))? else { continue };
-            let mut rows = RoaringBitmap::new();
-            collect_rows_with_term(&mut entries, ordinal, &mut rows)?;
-            scope.hold(4 * size_of::<StoredTerm>() + rows.serialized_size())?;
-            found.push(StoredTerm { id, ordinal, rows });
-        }
+    ordinals.sort_unstable();
+    ordinals.dedup();
+    pages.spend(30 * ordinals.len())?;
+    let mut found = Vec::new();
+    for (ordinal, id) in ordinals {
+        let mut rows = RoaringBitmap::new();
+        collect_rows_with_term(&mut entries, ordinal, &mut rows)?;
+        scope.hold(4 * size_of::<StoredTerm>() + rows.serialized_size())?;
+        found.push(StoredTerm { id, ordinal, rows });
     }
     Ok(found)
 }
@@ -97,8 +93,9 @@ pub(super) struct CandidateFinder<'a> {
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) pages: &'a dyn Documents,
-    /// The terms in this segment that each TEXT or TAG condition of the query matches, in the order of `Query::probes`.
+    /// The exact terms in this segment that each TEXT or TAG condition of the query matches, in the order of `Query::probes`.
     pub(super) probes: Vec<Vec<&'a StoredTerm>>,
+    pub(super) expansions: &'a Expansions<'a>,
 }
 
 impl CandidateFinder<'_> {
@@ -109,15 +106,7 @@ impl CandidateFinder<'_> {
             _ if among.is_empty() => Candidates::exact(RoaringBitmap::new()),
             Condition::Nothing => Candidates::exact(RoaringBitmap::new()),
             Condition::Everything | Condition::Optional(_) => Candidates::exact(among.clone()),
-            &Condition::TermSet(probe) => {
-                let has_all_fields = || self.index.schema.text_field_mask(|_, _| true) & !node.fields == 0;
-                let terms = self.probes[probe].iter();
-                self.pages.spend(terms.clone().map(|term| 50 + term.rows.serialized_size() / 4).sum())?;
-                Candidates::exact(match self.query.probes[probe].tag_field.is_some() || has_all_fields() {
-                    true => terms.map(|term| &term.rows).union() & among,
-                    false => terms.map(|term| self.rows_with_term_in_fields(term, node.fields, among)).union()?,
-                })
-            }
+            &Condition::TermSet(probe) => Candidates::exact(self.rows_with_term_set(probe, node.fields, among)?),
             Condition::Numeric { field, interval } => {
                 Candidates::exact(self.rows_in_numeric_interval(*field, interval, among)?)
             }
@@ -166,7 +155,7 @@ impl CandidateFinder<'_> {
     fn rows_matching_all_children(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
         let mut children = Vec::from_iter(children);
         children.sort_by_key(|child| match child.condition {
-            Condition::TermSet(_) => 0,
+            Condition::TermSet(probe) => u8::from(self.expanded_ordinals(probe).is_some()),
             Condition::And(..) | Condition::Or(_) => 1,
             Condition::Numeric { .. } | Condition::Geo { .. } => 2,
             _ => 3,
@@ -176,6 +165,56 @@ impl CandidateFinder<'_> {
             let left = self.evaluate_node(child, &all.rows)?;
             Ok(Candidates { are_exact: all.are_exact && left.are_exact, ..left })
         })
+    }
+
+    fn expanded_ordinals(&self, probe: usize) -> Option<&RoaringBitmap> {
+        let own =
+            self.expansions.get(&probe)?.iter().rfind(|expansion| std::ptr::eq(expansion.segment, self.segment))?;
+        Some(&own.ordinals)
+    }
+
+    /// The rows of `among` that have a term of the query leaf `probe`. A TEXT term must occur in one of `fields`.
+    fn rows_with_term_set(
+        &self,
+        probe: usize,
+        fields: FieldMask,
+        among: &RoaringBitmap,
+    ) -> Result<RoaringBitmap, Error> {
+        let has_all_fields = self.query.probes[probe].tag_field.is_some()
+            || self.index.schema.text_field_mask(|_, _| true) & !fields == 0;
+        let terms = self.probes[probe].iter();
+        self.pages.spend(terms.clone().map(|term| 50 + term.rows.serialized_size() / 4).sum())?;
+        let mut rows = match has_all_fields {
+            true => terms.map(|term| &term.rows).union() & among,
+            false => terms.map(|term| self.rows_with_term_in_fields(term, fields, among)).union()?,
+        };
+        let Some(ordinals) = self.expanded_ordinals(probe) else { return Ok(rows) };
+        let mut entries = self.segment.column(POSTINGS_TABLE, self.pages)?;
+        let (mut cursor, mut parts, mut part) = (PostingsCursor::new(&entries), Vec::new(), RoaringBitmap::new());
+        for ordinal in ordinals {
+            if has_all_fields {
+                collect_rows_with_term(&mut entries, ordinal, &mut part)?;
+            } else {
+                cursor.open_term(&mut entries, ordinal)?;
+                cursor.for_each_posting_among(among, |row, payload| {
+                    if PostingPayload::decode(payload)?.fields & fields != 0 {
+                        part.insert(row);
+                    }
+                    Ok(())
+                })?;
+            }
+            if part.len() >= UNION_BATCH_LEN as u64 {
+                parts.push(std::mem::take(&mut part));
+            }
+            if parts.len() == UNION_BATCH_LEN {
+                rows |= parts.drain(..).union() & among;
+                if rows.len() == among.len() {
+                    break;
+                }
+            }
+        }
+        parts.push(part);
+        Ok(rows | (parts.union() & among))
     }
 
     fn postings_cursor(&self, term: &StoredTerm) -> Result<PostingsCursor<'_>, Error> {
@@ -210,6 +249,7 @@ impl CandidateFinder<'_> {
         let mut cursors = Vec::new();
         for child in children {
             if let Condition::TermSet(probe) = child.condition
+                && self.expanded_ordinals(probe).is_none()
                 && let ([term], None, ..=PHRASE_WORDS_MAX) =
                     (&self.probes[probe][..], self.query.probes[probe].tag_field, children.len())
             {
@@ -251,7 +291,7 @@ impl CandidateFinder<'_> {
         rows.extend(listed.iter().map(|candidate| candidate.id));
         self.pages.note(VectorSearchStats::from_kind_and_row_count(VectorSearchKind::Range, rows.len()));
         let may_be_near = |codes: &[u8]| {
-            estimator.nearest_distance_bounds(codes).is_some_and(|it| clause.origin.is_within_radius(it.low, radius))
+            estimator.vector_distance_bounds(codes).any(|it| clause.origin.is_within_radius(it.low, radius))
         };
         self.filter_by_column(clause.field, &rows, estimator.cost_per_code(), may_be_near)
     }

@@ -1,8 +1,10 @@
 //! [`DocumentMatcher`]: matches whole documents against a query, and accumulates the corpus statistics for scoring.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use super::candidates::{StoredTerm, find_query_terms_in_segment};
+use super::expansions::{Expansion, Expansions, for_each_expanded_term};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{CorpusStatistics, PartialResult};
 use crate::documents::fields::FieldsToLoad;
@@ -48,6 +50,9 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) detail: TermDetail,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,
+    pub(super) expansions: Expansions<'a>,
+    /// The budget to which `expansions` is charged.
+    scope: &'a dyn Budget,
     /// The result of [`fields_for_matching`], computed on first use.
     fields: Option<FieldsToLoad>,
 }
@@ -62,16 +67,33 @@ impl<'a> DocumentMatcher<'a> {
         scope: &'a dyn Budget,
     ) -> Result<DocumentMatcher<'a>, Error> {
         let matcher = Matcher::new(index, query, detail, scope)?;
-        Ok(DocumentMatcher { index, query, documents, detail, matcher, totals: CorpusTotals::default(), fields: None })
+        Ok(DocumentMatcher {
+            index,
+            query,
+            documents,
+            detail,
+            matcher,
+            totals: CorpusTotals::default(),
+            expansions: Expansions::new(),
+            scope,
+            fields: None,
+        })
     }
 
-    /// Finds the query's terms in a segment, and adds the segment to the scoring statistics.
+    /// Finds the query's terms in a segment, and returns the exact ones. Adds the segment to the scoring statistics, except for the document
+    /// frequencies of expanded terms.
     pub(super) fn add_segment_statistics(
         &mut self,
-        segment: &Segment,
+        segment: &'a Segment,
         scope: &dyn Budget,
     ) -> Result<Vec<StoredTerm>, Error> {
         let found = find_query_terms_in_segment(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
+        for (at, probe) in self.query.probes.iter().enumerate() {
+            if let Some(expansion) = Expansion::find(segment, probe, self.documents)? {
+                self.scope.hold(4 * size_of::<Expansion<'_>>() + expansion.ordinals.serialized_size())?;
+                self.expansions.entry(at).or_default().push(expansion);
+            }
+        }
         if self.detail > TermDetail::Verdict {
             let listed = segment.searchable_rows(self.documents)?;
             self.totals.documents += listed.len();
@@ -83,15 +105,35 @@ impl<'a> DocumentMatcher<'a> {
         Ok(found)
     }
 
+    /// Adds every expanded term to the term table, with its document frequency.
+    pub(super) fn count_all_expanded_terms(&mut self) -> Result<(), Error> {
+        for (&probe, expansions) in &self.expansions {
+            let tag_field = self.query.probes[probe].tag_field;
+            for_each_expanded_term(expansions, self.documents, |term| {
+                self.matcher.terms.count_expanded_term(tag_field, &term.text, term.documents, true).map(drop)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn local_statistics(&mut self) -> Result<CorpusStatistics, Error> {
+        if self.detail == TermDetail::Verdict {
+            return Ok(CorpusStatistics::default());
+        }
+        self.count_all_expanded_terms()?;
+        let CorpusTotals { documents, length } = self.totals;
+        Ok(CorpusStatistics { documents, length, terms: self.matcher.terms.doc_frequencies() })
+    }
+
     /// Fetches the partial results of the remote shards, and replaces the local scoring statistics with those of the whole index. The
     /// caller must first add all local documents to the statistics.
     pub(super) fn exchange_corpus_stats(&mut self) -> Result<PartialResult, Error> {
-        let CorpusTotals { documents, length } = self.totals;
-        let own = || match self.detail {
-            TermDetail::Verdict => CorpusStatistics::default(),
-            _ => CorpusStatistics { documents, length, terms: self.matcher.terms.doc_frequencies() },
-        };
-        let Some(partial_result) = self.documents.exchange(&own)? else { return Ok(PartialResult::default()) };
+        // Listing all expanded terms is costly, so it happens only if another node needs the statistics.
+        let (documents, failure) = (self.documents, Cell::new(None));
+        let this = RefCell::new(&mut *self);
+        let own = || this.borrow_mut().local_statistics().map_err(|error| failure.set(Some(error))).unwrap_or_default();
+        let exchanged = documents.exchange(&own);
+        let Some(partial_result) = failure.take().map_or(exchanged, Err)? else { return Ok(PartialResult::default()) };
         if self.detail > TermDetail::Verdict {
             self.totals =
                 CorpusTotals { documents: partial_result.counts.documents, length: partial_result.counts.length };
@@ -101,7 +143,7 @@ impl<'a> DocumentMatcher<'a> {
     }
 
     /// Whether matching or scoring a document requires tokenizing its TEXT fields.
-    pub(super) fn needs_tokenizing(&self) -> bool {
+    fn needs_tokenizing(&self) -> bool {
         self.index.schema.text_field_mask(|_, _| true) != 0
             && (self.detail > TermDetail::Verdict || self.query.probes.iter().any(|probe| probe.tag_field.is_none()))
     }

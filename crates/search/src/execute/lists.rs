@@ -37,7 +37,7 @@ const TWO_BIT_ESTIMATE_BYTE_COST: usize = 2;
 
 /// Searches the segments' IVF indexes for candidate vectors. Does nothing if brute force is the better plan.
 ///
-/// On return, the bitmaps in `segments` hold only the rows that the search did not cover, which the caller must check by brute force. Each
+/// On return, the bitmaps in `segments` hold only the rows that the search did not rank, which the caller must check by brute force. Each
 /// candidate's `source` is an index into `segments`. The result's memory is charged to `scope`.
 pub(super) fn take_ivf_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
@@ -68,7 +68,7 @@ pub(super) fn take_ivf_candidates(
         *segments[*at].1 -= &found;
         *unquantized_rows[*at].get_or_insert_with(RoaringBitmap::new) |= found;
     }
-    let mut candidates = scan_ivf_indexes(&groups, segments, clause, goal, documents)?;
+    let (mut candidates, are_ranked) = scan_ivf_indexes(&groups, segments, clause, goal, documents)?;
     scope.hold(size_of_val(&candidates[..]))?;
     for candidate in &mut candidates {
         candidate.source = groups[candidate.source as usize].0 as u32;
@@ -78,30 +78,25 @@ pub(super) fn take_ivf_candidates(
             **rows = unquantized_rows;
         }
     }
+    if !are_ranked {
+        for candidate in candidates.drain(..) {
+            segments[candidate.source as usize].1.insert(candidate.id);
+        }
+    }
     Ok(candidates)
 }
 
-/// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`.
+/// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`. Also returns
+/// whether the scan could rank the candidates; otherwise their 8-bit codes give better bounds.
 fn scan_ivf_indexes(
     groups: &[(usize, IvfGroup<'_>)],
     segments: &[(&Segment, &mut RoaringBitmap)],
     clause: &VectorClause,
     mut goal: SearchGoal,
     documents: &dyn Documents,
-) -> Result<Vec<Candidate>, Error> {
+) -> Result<(Vec<Candidate>, bool), Error> {
     let numbers = clause.origin.to_f64s();
-    let sizes =
-        groups.chunk_by(|a, b| a.0 == b.0).map(|own| own.iter().map(|(_, group)| group.list_count()).sum::<usize>());
-    let lists: usize = sizes.clone().sum();
-    let mut blocks = 0;
-    if let SearchGoal::Nearest { count, effort } = &mut goal {
-        // With several segments, probe more IVF lists for the same recall: each segment is clustered separately, so the clusters are
-        // coarser.
-        let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
-        *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
-        blocks =
-            effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_BLOCKS_PER_IVF_LIST * lists);
-    }
+    let (lists, blocks) = scale_effort_to_segments(groups, &mut goal);
     // Charge the expected CPU cost up front, so that an expensive search moves to a background thread before it blocks the event loop.
     let block_bytes = block_bytes(numbers.len());
     let slowness = if lists * TYPICAL_BLOCKS_PER_IVF_LIST * block_bytes > PROCESSOR_CACHE_BYTES {
@@ -144,11 +139,31 @@ fn scan_ivf_indexes(
         work.lists += 1;
     }
     documents.note(work);
-    if !refines {
-        return Ok(scan.into_candidates());
+    if let Some(tied) = scan.candidates_if_tied() {
+        return Ok((tied, false));
+    } else if !refines {
+        return Ok((scan.into_candidates(), true));
     }
-    scan.into_refined_candidates(|list| {
+    let refined = scan.into_refined_candidates(|list| {
         documents.spend(TWO_BIT_ESTIMATE_BYTE_COST * refinement_bytes(numbers.len()))?;
         groups[list.source as usize].1.read_refinements(list.number)
-    })
+    })?;
+    Ok((refined, true))
+}
+
+/// Adapts the effort of a KNN `goal` to the segments. Returns the number of IVF lists, and of the blocks that a scan is expected to read.
+fn scale_effort_to_segments(groups: &[(usize, IvfGroup<'_>)], goal: &mut SearchGoal) -> (usize, usize) {
+    let sizes =
+        groups.chunk_by(|a, b| a.0 == b.0).map(|own| own.iter().map(|(_, group)| group.list_count()).sum::<usize>());
+    let lists: usize = sizes.clone().sum();
+    let mut blocks = 0;
+    if let SearchGoal::Nearest { count, effort } = goal {
+        // With several segments, probe more IVF lists for the same recall: each segment is clustered separately, so the clusters are
+        // coarser.
+        let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
+        *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
+        blocks =
+            effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_BLOCKS_PER_IVF_LIST * lists);
+    }
+    (lists, blocks)
 }

@@ -13,7 +13,9 @@
 //! loaded and matched again here.
 
 mod candidates;
+mod distances;
 mod document_matcher;
+mod expansions;
 mod lists;
 pub(crate) mod matcher;
 mod nearest;
@@ -28,42 +30,23 @@ use std::collections::binary_heap::PeekMut;
 use bytes::Bytes;
 
 use self::document_matcher::{DocumentMatcher, UnscoredMatch};
+use self::expansions::{HitDetail, PatternExpander};
 use self::matcher::{HitTree, TermDetail, TermTable};
 use self::nearest::KnnCollector;
-use self::rows::{RowMatcher, SegmentCandidates};
+use self::rows::{RowMatcher, SegmentCandidates, needs_documents};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::PartialResult;
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, DocumentVisitor, Documents, fetch_remote_shard_items};
 use crate::error::Error;
 use crate::index::IndexDefinition;
-use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
-use crate::query::{Query, Scorer};
+use crate::index::field_values::{FieldValues, IndexingOutcome};
+use crate::query::{Condition, Query, Scorer};
 use crate::segment::Column;
 use crate::segment::format::{KEYS_TABLE, SortValue, sort_table_number};
 
 /// The memory limit for buffering matches, which cannot be scored until all documents have been counted. It allows about 15,000 matches.
 const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
-
-/// A document that matches.
-#[derive(Clone, Copy)]
-pub(crate) struct Match<'a> {
-    pub(crate) document: Document<'a>,
-    pub(crate) score: f64,
-    /// The vector distances, in the order of `Query::distance_aliases`.
-    pub(crate) distances: &'a [Option<f64>],
-    hit: &'a HitTree,
-    terms: &'a TermTable<'a>,
-}
-
-impl<'a> Match<'a> {
-    /// The terms and tags that matched, in the order of the query.
-    pub(crate) fn terms(&self) -> Vec<&'a [u8]> {
-        let mut texts = Vec::new();
-        self.hit.for_each_term(&mut |term| texts.push(&self.terms.get(term).text[..]));
-        texts
-    }
-}
 
 /// A match identified by its key. Its document is loaded only on demand.
 pub(crate) struct MatchedKey<'a> {
@@ -74,11 +57,20 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
+    /// The position of the match's segment in `Documents::segments`, and its row there. Only set for matches that come in key order.
+    pub(crate) segment_row: Option<(usize, u32)>,
     hit: &'a HitTree,
     terms: &'a TermTable<'a>,
 }
 
 impl MatchedKey<'_> {
+    /// The terms and tags that matched, in the order of the query. Needs [`CollectOptions::terms`].
+    pub(crate) fn terms(&self) -> Vec<&[u8]> {
+        let mut texts = Vec::new();
+        self.hit.for_each_term(&mut |term| texts.push(&self.terms.get(term).text[..]));
+        texts
+    }
+
     /// Calls `each` with the document, loading it if needed. `fields` must be among the fields that the index uses.
     pub(crate) fn with_document(
         &self,
@@ -93,40 +85,50 @@ impl MatchedKey<'_> {
     }
 }
 
-/// Loads `fields` from every matching document, and passes the match to `each`. Matches come in key order, or nearest first for a KNN
-/// query. To save time, every score is 0 unless `with_scores` is set.
-pub(crate) fn for_each_match(
+/// Calls `each` for the matches whose keys are `from` or greater, without scores. The query must have no KNN clause.
+pub(crate) fn for_each_match_from(
     index: &IndexDefinition,
     query: &Query,
-    with_scores: bool,
-    fields: &FieldsToLoad,
+    wanted: CollectOptions,
+    from: &[u8],
     documents: &dyn Documents,
-    each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
+    each: &mut MatchCallback<'_>,
 ) -> Result<(), Error> {
-    let wanted = CollectOptions { scores: with_scores, in_order: true, ..CollectOptions::default() };
-    let are_covered = fields.is_subset_of(&fields_for_indexing(index));
-    for_each_matched_key(index, query, wanted, documents, &mut |matched| {
-        let MatchedKey { key, score, distances, hit, terms, .. } = matched;
-        let emit = &mut |document: Document<'_>| each(Match { document, score, distances, hit, terms });
-        if are_covered {
-            matched.with_document(fields, documents, emit)
-        } else {
-            documents.load_fields(key, fields, emit)
-        }
-    })
-    .map(drop)
+    let scope = ScopedBudget::new(documents);
+    let mut searcher = Searcher::new(
+        DocumentMatcher::new(index, query, TermDetail::Verdict, documents, &scope)?,
+        &scope,
+        wanted.hit_detail(),
+    )?;
+    for selection in &mut searcher.selections {
+        let first = selection.segment.column(KEYS_TABLE, documents)?.lower_bound(from)?;
+        selection.candidates.rows.remove_range(..first);
+    }
+    searcher.emit_matches(wanted, &mut |matched| if matched.key < from { Ok(()) } else { each(matched) })
 }
 
 /// Options that say what to collect for each match, and in which order.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CollectOptions {
     pub(crate) scores: bool,
-    /// Whether the matching documents must be delivered in key order. If so, each also comes with the query terms that it matched.
+    /// Whether the matching documents must be delivered in key order.
     pub(crate) in_order: bool,
+    /// Whether each match comes with the query terms that it matched.
+    pub(crate) terms: bool,
     pub(crate) sort_field: Option<usize>,
     /// If set, the caller needs only this many of the highest-scoring matches. The search may count the other matches without delivering
     /// them.
     pub(crate) best: Option<usize>,
+}
+
+impl CollectOptions {
+    fn hit_detail(self) -> HitDetail {
+        match (self.terms, self.scores) {
+            (true, _) => HitDetail::Terms,
+            (false, true) => HitDetail::Scores,
+            (false, false) => HitDetail::None,
+        }
+    }
 }
 
 type MatchCallback<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
@@ -142,10 +144,12 @@ pub(crate) fn for_each_matched_key(
 ) -> Result<u64, Error> {
     let scope = ScopedBudget::new(documents);
     let detail = if wanted.scores { score::required_term_detail(query) } else { TermDetail::Verdict };
-    let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
+    let mut searcher =
+        Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope, wanted.hit_detail())?;
     let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
-        for selection in &mut searcher.selections {
+        // Score bounds cover only the terms with cursors.
+        for selection in searcher.selections.iter_mut().filter(|selection| selection.copied.is_none()) {
             skipped = skipped.saturating_add(top::prune_to_top_k(selection, count, &mut searcher.document_matcher)?);
         }
     }
@@ -174,7 +178,8 @@ pub(crate) fn list_shard_matching_keys(
 ) -> Result<PartialResult, Error> {
     let (scope, mut keys) = (ScopedBudget::new(documents), Vec::new());
     let detail = if with_scores { score::required_term_detail(query) } else { TermDetail::Verdict };
-    let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
+    let mut searcher =
+        Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope, HitDetail::None)?;
     searcher.emit_matches(CollectOptions::default(), &mut |MatchedKey { key, .. }| {
         documents.hold(key.len() + size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     })?;
@@ -185,8 +190,11 @@ pub(crate) fn list_shard_matching_keys(
 /// The number of matches.
 pub(crate) fn count_matches(index: &IndexDefinition, query: &Query, documents: &dyn Documents) -> Result<u64, Error> {
     let (scope, mut count) = (ScopedBudget::new(documents), 0);
-    let mut searcher =
-        Searcher::new(DocumentMatcher::new(index, query, TermDetail::Verdict, documents, &scope)?, &scope)?;
+    let mut searcher = Searcher::new(
+        DocumentMatcher::new(index, query, TermDetail::Verdict, documents, &scope)?,
+        &scope,
+        HitDetail::None,
+    )?;
     for mut selection in searcher.selections.drain(..) {
         selection.verify_candidates(&mut searcher.document_matcher)?;
         count += selection.candidates.rows.len();
@@ -209,6 +217,7 @@ pub(crate) fn query_doc_frequencies<'a>(
         document_matcher.add_segment_statistics(segment, &ScopedBudget::new(documents))?;
     }
     for_each_unindexed_match(&mut document_matcher, true, |_, _, _| Ok(()))?;
+    document_matcher.count_all_expanded_terms()?;
     document_matcher.exchange_corpus_stats()?;
     Ok((document_matcher.matcher.terms, document_matcher.totals.documents))
 }
@@ -255,7 +264,11 @@ struct Searcher<'a> {
 impl<'a> Searcher<'a> {
     /// Prepares a search: finds each segment's candidate rows, runs the KNN clause if there is one, and gathers the scoring statistics of
     /// the whole index. The searcher's memory is charged to `scope`.
-    fn new(mut document_matcher: DocumentMatcher<'a>, scope: &dyn Budget) -> Result<Searcher<'a>, Error> {
+    fn new(
+        mut document_matcher: DocumentMatcher<'a>,
+        scope: &dyn Budget,
+        detail: HitDetail,
+    ) -> Result<Searcher<'a>, Error> {
         let mut selections = Vec::new();
         for segment in if inkeys_to_load_directly(&document_matcher).is_some() {
             &[]
@@ -268,13 +281,18 @@ impl<'a> Searcher<'a> {
             Some(nearest) => {
                 let mut neighbours =
                     KnnCollector::new(nearest, document_matcher.query.options.prefers_short_keys, scope);
-                neighbours.collect_segments(std::mem::take(&mut selections), &mut document_matcher)?;
                 for_each_unindexed_match(&mut document_matcher, true, |_, document, found| {
                     neighbours.offer(document.key, found)
                 })?;
                 for key in fetch_remote_results(&mut document_matcher)?.items {
                     document_matcher.match_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
                 }
+                expand_patterns(&mut document_matcher, &mut selections, detail, scope)?;
+                neighbours.collect_segments(
+                    std::mem::take(&mut selections),
+                    detail > HitDetail::None,
+                    &mut document_matcher,
+                )?;
                 (Some(neighbours.into_sorted()), PartialResult::default())
             }
             None if document_matcher.detail > TermDetail::Verdict => {
@@ -282,6 +300,9 @@ impl<'a> Searcher<'a> {
             }
             None => (None, fetch_remote_results(&mut document_matcher)?),
         };
+        if document_matcher.query.nearest.is_none() {
+            expand_patterns(&mut document_matcher, &mut selections, detail, scope)?;
+        }
         Ok(Searcher { document_matcher, selections, kept, remote })
     }
 
@@ -305,6 +326,26 @@ impl<'a> Searcher<'a> {
         delivery.emit_remote_matches_before(None, document_matcher)?;
         delivery.emit_segment_matches_before(None, document_matcher)
     }
+}
+
+/// Reads the postings of the terms that patterns match, unless the candidates' bitmaps are all that the search needs.
+fn expand_patterns<'a>(
+    document_matcher: &mut DocumentMatcher<'a>,
+    selections: &mut [SegmentCandidates<'a>],
+    detail: HitDetail,
+    kept: &dyn Budget,
+) -> Result<(), Error> {
+    let DocumentMatcher { query, documents, .. } = *document_matcher;
+    let expansions = std::mem::take(&mut document_matcher.expansions);
+    if expansions.is_empty() {
+        return Ok(());
+    }
+    let mut is_needed = detail > HitDetail::None || selections.iter().any(|selection| !selection.candidates.are_exact);
+    query.root.walk(&mut |node| is_needed |= matches!(node.condition, Condition::Near { .. }));
+    // A document that is tokenized again finds its terms' frequencies by their texts.
+    let detail = if detail == HitDetail::Scores && needs_documents(query, true) { HitDetail::Terms } else { detail };
+    let expander = PatternExpander { query, documents, terms: &mut document_matcher.matcher.terms, detail, kept };
+    if is_needed { expander.expand(&expansions, selections) } else { Ok(()) }
 }
 
 /// Returns the keys listed in INKEYS if the search can load just these documents and skip the segments. Returns `None` without INKEYS, or
@@ -374,11 +415,20 @@ struct MatchEmitter<'a, 'r> {
     each: &'a mut MatchCallback<'r>,
     /// The matching keys from remote shards that are still to be emitted.
     listed: &'a [Bytes],
-    /// One stream of candidates per segment, to be merged in key order. Each holds the segment's row matcher, its key column, and the rows
-    /// not yet pushed to `heap`.
-    streams: Vec<(RowMatcher<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
+    /// One stream of candidates per segment, to be merged in key order.
+    streams: Vec<CandidateStream<'a>>,
     /// A min-heap for the k-way merge by key: `(key, row, index in streams)` of each segment's next candidate.
     heap: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,
+}
+
+/// A segment's candidates, in key order.
+struct CandidateStream<'a> {
+    /// The segment's position in `Documents::segments`.
+    segment: Option<usize>,
+    reader: RowMatcher<'a>,
+    keys: Column<'a>,
+    /// The rows that have not entered the merge yet.
+    rows: roaring::bitmap::Iter<'a>,
 }
 
 impl<'a> MatchEmitter<'a, '_> {
@@ -387,15 +437,16 @@ impl<'a> MatchEmitter<'a, '_> {
         selection: &'a SegmentCandidates<'a>,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        let CollectOptions { scores, in_order, sort_field, .. } = self.wanted;
+        let CollectOptions { scores, in_order, terms, sort_field, .. } = self.wanted;
         let column = |table| selection.segment.column(table, selection.documents);
         let (mut keys, mut sort_values) =
             (column(KEYS_TABLE)?, sort_field.map(sort_table_number).map(column).transpose()?);
         let (mut reader, mut rows) =
-            (RowMatcher::new(selection, scores || in_order, document_matcher)?, selection.candidates.rows.iter());
+            (RowMatcher::new(selection, scores || terms, document_matcher)?, selection.candidates.rows.iter());
         if in_order && let Some(row) = rows.next() {
             self.heap.push(Reverse((keys.get(row)?.to_vec(), row, self.streams.len())));
-            self.streams.push((reader, keys, rows));
+            let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
+            self.streams.push(CandidateStream { segment, reader, keys, rows });
             return Ok(());
         }
         for row in rows {
@@ -457,9 +508,10 @@ impl<'a> MatchEmitter<'a, '_> {
     ) -> Result<(), Error> {
         while let Some(mut lowest) = self.heap.peek_mut().filter(|lowest| end.is_none_or(|end| lowest.0.0[..] < *end)) {
             let Reverse((key, row, at)) = &mut *lowest;
-            let (reader, keys, rows) = &mut self.streams[*at];
+            let CandidateStream { segment, reader, keys, rows } = &mut self.streams[*at];
             if let Some(found) = reader.match_row(*row, document_matcher)? {
-                (self.each)(build_matched_key(key, &found, self.wanted.scores, document_matcher))?;
+                let matched = build_matched_key(key, &found, self.wanted.scores, document_matcher);
+                (self.each)(MatchedKey { segment_row: segment.map(|segment| (segment, *row)), ..matched })?;
             }
             match rows.next() {
                 Some(next) => {
@@ -488,6 +540,7 @@ fn build_matched_key<'a>(
         distances,
         sort_value: SortValue::Unknown,
         document: None,
+        segment_row: None,
         hit: &scoring_inputs.hit,
         terms,
     }

@@ -1,12 +1,17 @@
 //! K-nearest-neighbour (KNN) search. To load few documents, it first computes a lower bound on each candidate's distance, and then loads
 //! candidates in that order until no remaining one can be among the K nearest. Bounds from 8-bit quantized vectors (*codes*) always hold;
-//! bounds from the IVF index hold with high probability.
+//! bounds from the IVF index hold with high probability. Only the vectors are loaded: the neighbours get their scores from the postings.
 
-use dstore_vectors::{DistanceBounds, DistanceEstimator, SearchGoal};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
+use dstore_vectors::{SearchGoal, code_bytes};
+
+use super::distances::RowDistances;
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
 use super::lists::take_ivf_candidates;
-use super::rows::SegmentCandidates;
+use super::matcher::HitTree;
+use super::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{VectorSearchKind, VectorSearchStats};
 use crate::collector::top_k::{TopK, sortable_bits};
@@ -41,38 +46,72 @@ impl<'a> KnnCollector<'a> {
     pub(super) fn collect_segments<'s>(
         &mut self,
         mut selections: Vec<SegmentCandidates<'s>>,
+        needs_scoring_inputs: bool,
         document_matcher: &mut DocumentMatcher<'s>,
     ) -> Result<(), Error> {
         if self.nearest.count == 0 {
             return Ok(());
         }
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
-        let (scope, documents) = (ScopedBudget::new(self.budget), document_matcher.documents);
-        let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.distance_estimator());
-        // Check the quantized vector first only if that may save JSON parsing or tokenizing. Otherwise the exact vector is as cheap to
-        // load, and evicts no IVF lists from the cache.
-        let tries_codes =
-            document_matcher.index.document_type() == DocumentType::Json || document_matcher.needs_tokenizing();
-        for KnnCandidate { low, at, row, is_from_list } in
-            find_knn_candidates((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
-        {
-            let column = |table| selections[at].segment.column(table, documents);
-            if let Some(&(bar, _)) = self.best.worst_rank_if_full() {
-                if bar < low {
-                    break;
+        let scope = ScopedBudget::new(self.budget);
+        let mut neighbours = self.find_nearest_rows(&mut selections, document_matcher, &scope)?;
+        neighbours.sort_unstable_by_key(|(_, neighbour)| (neighbour.at, neighbour.row));
+        for own in neighbours.chunk_by(|a, b| a.1.at == b.1.at) {
+            let selection = &mut selections[own[0].1.at];
+            selection.candidates.rows = own.iter().map(|(_, neighbour)| neighbour.row).collect();
+            let mut reader = RowMatcher::new(selection, needs_scoring_inputs, document_matcher)?;
+            for (key, neighbour) in own {
+                let Some(mut found) = reader.match_row(neighbour.row, document_matcher)? else { continue };
+                if let HitTree::Everything = found.scoring_inputs.hit {
+                    found.scoring_inputs.hit = HitTree::Unscored;
                 }
-                let is_beyond = |items: &[u8]| {
-                    distance_bounds(items, &estimator).is_none_or(|bounds| bar < sortable_bits(bounds.low))
-                };
-                if is_from_list && tries_codes && is_beyond(column(value_table_number(clause.field))?.get(row)?) {
-                    continue;
+                found.distances.resize(document_matcher.query.distance_aliases().len(), None);
+                if let Some(name) = self.nearest.clause.yields {
+                    found.distances[name] = Some(neighbour.distance);
                 }
+                self.offer(key, found)?;
             }
-            let mut keys = column(KEYS_TABLE)?;
-            let key = keys.get(row)?;
-            document_matcher.match_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
         }
         Ok(())
+    }
+
+    /// Returns the K nearest rows with their keys. Their memory is charged to `scope`.
+    fn find_nearest_rows(
+        &self,
+        selections: &mut [SegmentCandidates<'_>],
+        document_matcher: &DocumentMatcher<'_>,
+        scope: &dyn Budget,
+    ) -> Result<Vec<(Vec<u8>, Neighbour)>, Error> {
+        let (&DocumentMatcher { index, documents, .. }, KnnClause { count, clause }) = (document_matcher, self.nearest);
+        let mut distances = RowDistances::new(index, clause, documents)?;
+        let mut candidates = find_knn_candidates(*count, &distances, selections, document_matcher, scope)?;
+        let mut best = TopK::<(u64, (usize, Vec<u8>)), _>::new(*count);
+        while let Some(Reverse(KnnCandidate { low, at, row })) = candidates.pop() {
+            let bar = best.worst_rank_if_full().map(|(bar, _)| *bar);
+            if bar.is_some_and(|bar| bar < low) {
+                break;
+            }
+            let column = |table| selections[at].segment.column(table, documents);
+            let (mut keys, mut items) = (column(KEYS_TABLE)?, column(value_table_number(clause.field))?);
+            // The exact vector of a hash is as cheap to load as its code, and evicts no IVF lists from the cache.
+            let codes = match index.document_type() {
+                DocumentType::Hash => &[],
+                DocumentType::Json => items.get(row)?.get(1..).unwrap_or_default(),
+            };
+            let key = keys.get(row)?;
+            if let Some(distance) =
+                distances.exact(key, codes, |low| bar.is_some_and(|bar| bar < sortable_bits(low)))?
+            {
+                let length = if self.prefers_short_keys { key.len() } else { 0 };
+                best.offer(
+                    (sortable_bits(distance), (length, key.to_vec())),
+                    Neighbour { at, row, distance },
+                    key.len(),
+                    scope,
+                )?;
+            }
+        }
+        Ok(best.into_sorted().map(|((_, (_, key)), neighbour)| (key, neighbour)).collect())
     }
 
     /// The neighbours with their keys, nearest first.
@@ -89,22 +128,25 @@ struct KnnCandidate {
     /// The row's segment, as an index into the search's list of `SegmentCandidates`.
     at: usize,
     row: u32,
-    is_from_list: bool,
 }
 
-fn distance_bounds(items: &[u8], estimator: &DistanceEstimator) -> Option<DistanceBounds> {
-    estimator.nearest_distance_bounds(items.get(1..)?)
+/// A row with its exact distance. `at` is as in [`KnnCandidate`].
+struct Neighbour {
+    at: usize,
+    row: u32,
+    distance: f64,
 }
 
-/// Returns the rows that may be among the nearest neighbours, judging by the IVF lists and the 8-bit quantized vectors. The rows are sorted
+/// Returns the rows that may be among the nearest neighbours, judging by the IVF lists and the 8-bit quantized vectors. The heap orders them
 /// by the lower bound on their distance, and their memory is charged to `scope`.
 fn find_knn_candidates(
-    (nearest, estimator): (&KnnClause, &DistanceEstimator),
+    count: usize,
+    distances: &RowDistances<'_>,
     selections: &mut [SegmentCandidates<'_>],
     document_matcher: &DocumentMatcher<'_>,
     scope: &dyn Budget,
-) -> Result<Vec<KnnCandidate>, Error> {
-    let (&KnnClause { count, ref clause }, documents) = (nearest, document_matcher.documents);
+) -> Result<BinaryHeap<Reverse<KnnCandidate>>, Error> {
+    let (clause, estimator, documents) = (distances.clause, &distances.estimator, document_matcher.documents);
     let goal = SearchGoal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
     let listed = take_ivf_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
@@ -113,20 +155,24 @@ fn find_knn_candidates(
         low: sortable_bits(it.low.into()),
         at: it.source as usize,
         row: it.id,
-        is_from_list: true,
     }));
 
     let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), TopK::new(count));
     scope.spend(estimator.cost_per_code() * compared as usize)?;
+    let single_code_bytes = code_bytes(clause.origin.dimensions());
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let mut items = segment.column(value_table_number(clause.field), documents)?;
         for row in &**rows {
-            let Some(bounds) = distance_bounds(items.get(row)?, estimator) else { continue };
+            let codes = items.get(row)?.get(1..).unwrap_or_default();
+            if codes.len() > single_code_bytes {
+                scope.spend(estimator.cost_per_code() * (codes.len() / single_code_bytes - 1))?;
+            }
+            let Some(bounds) = distances.bounds(codes) else { continue };
             let low = sortable_bits(bounds.low);
             if highs.worst_rank_if_full().is_none_or(|high| low <= *high) {
                 highs.offer(sortable_bits(bounds.high), (), 0, scope)?;
                 scope.hold(2 * size_of::<KnnCandidate>())?;
-                knn_candidates.push(KnnCandidate { low, at, row, is_from_list: false });
+                knn_candidates.push(KnnCandidate { low, at, row });
             }
         }
     }
@@ -135,6 +181,5 @@ fn find_knn_candidates(
         if is_filtered { VectorSearchKind::FilteredKnn } else { VectorSearchKind::Knn },
         compared + listed.len() as u64,
     ));
-    knn_candidates.sort_unstable();
-    Ok(knn_candidates)
+    Ok(knn_candidates.into_iter().map(Reverse).collect())
 }

@@ -2,17 +2,21 @@
 //! row really matches, and collects the data needed to score it.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeSet, BinaryHeap};
+use std::rc::Rc;
 
 use super::candidates::{CandidateFinder, Candidates, filter_rows};
+use super::distances::RowDistances;
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
+use super::expansions::CopiedPostings;
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::execute::matcher::TermId;
+use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues};
-use crate::query::{Condition, Scorer};
+use crate::query::{Condition, Node, Query, Scorer, VectorClause};
 use crate::schema::FieldKind;
 use crate::segment::format::{
     KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload, decode_numbers, decode_points, value_table_number,
@@ -22,11 +26,15 @@ use crate::segment::{Column, Segment};
 
 /// The rows (doc ids) of one segment that may match a query.
 pub(super) struct SegmentCandidates<'a> {
+    index: &'a IndexDefinition,
+    query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) documents: &'a dyn Documents,
     pub(super) candidates: Candidates,
     /// The query's terms, each with its ordinal in the segment's term table.
     pub(super) terms: Vec<(TermId, u32)>,
+    /// The postings of the expanded terms that are not in `terms`.
+    pub(super) copied: Option<Rc<CopiedPostings>>,
 }
 
 impl<'a> SegmentCandidates<'a> {
@@ -50,14 +58,15 @@ impl<'a> SegmentCandidates<'a> {
         if let Some(keys) = &query.options.in_keys {
             *among.to_mut() &= segment.rows_of_keys(keys.iter().map(|key| &key[..]), documents)?;
         }
-        let candidates =
-            CandidateFinder { index, query, segment, pages: documents, probes }.evaluate_node(&query.root, &among)?;
+        let expansions = &document_matcher.expansions;
+        let candidates = CandidateFinder { index, query, segment, pages: documents, probes, expansions }
+            .evaluate_node(&query.root, &among)?;
         if candidates.rows.is_empty() {
             return Ok(None);
         }
         let terms = Vec::from_iter(found.iter().map(|term| (term.id, term.ordinal)));
         kept.hold(candidates.rows.serialized_size() + size_of_val(&terms[..]))?;
-        Ok(Some(SegmentCandidates { segment, documents, candidates, terms }))
+        Ok(Some(SegmentCandidates { index, query, segment, documents, candidates, terms, copied: None }))
     }
 
     /// Checks each candidate row against the query, and removes the rows that do not match.
@@ -72,14 +81,35 @@ impl<'a> SegmentCandidates<'a> {
     }
 }
 
+/// Appends the VECTOR_RANGE clauses of a subquery to `ranges`, each with its radius.
+fn collect_vector_ranges<'q>(node: &'q Node, ranges: &mut Vec<(&'q VectorClause, f64)>) {
+    if let Condition::Near { clause, radius } = &node.condition {
+        ranges.push((clause, *radius));
+    }
+    for child in node.children() {
+        collect_vector_ranges(child, ranges);
+    }
+}
+
+/// Whether rows can be matched only by loading their documents: for shapes, payloads, or several vector ranges on one field.
+pub(super) fn needs_documents(query: &Query, needs_scoring_inputs: bool) -> bool {
+    let (mut vector_fields, mut needs) =
+        (BTreeSet::new(), needs_scoring_inputs && query.options.scorer == Scorer::Hamming);
+    query.root.walk(&mut |node| match &node.condition {
+        Condition::Shape { .. } => needs = true,
+        Condition::Near { clause, .. } => needs |= !vector_fields.insert(clause.field),
+        _ => {}
+    });
+    needs
+}
+
 /// Verifies a segment's candidate rows against the query, and collects their scoring inputs. Rows must be passed in
 /// ascending order.
 pub(super) enum RowMatcher<'a> {
     /// Every candidate matches, and neither scores nor matched terms are needed.
     AllMatch,
     Postings(Box<PostingReader<'a>>),
-    /// Loads each candidate's document to check it, because the query needs data that segments do not store: shapes, exact vectors or
-    /// payloads. The `Column` maps each row to its document's key.
+    /// Loads each candidate's document to check it; see [`needs_documents`]. The `Column` maps each row to its document's key.
     Documents(Column<'a>),
 }
 
@@ -89,19 +119,26 @@ impl<'a> RowMatcher<'a> {
         needs_scoring_inputs: bool,
         document_matcher: &DocumentMatcher<'_>,
     ) -> Result<RowMatcher<'a>, Error> {
-        let (mut fields, mut needs_documents) =
-            (Vec::new(), needs_scoring_inputs && document_matcher.query.options.scorer == Scorer::Hamming);
-        document_matcher.query.root.walk(&mut |node| match node.condition {
-            Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } => {
-                fields.push(field)
+        let (mut fields, mut ranges) = (Vec::new(), Vec::new());
+        selection.query.root.walk(&mut |node| {
+            if let Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } =
+                node.condition
+            {
+                fields.push(field);
             }
-            Condition::Shape { .. } | Condition::Near { .. } => needs_documents = true,
-            _ => {}
         });
+        collect_vector_ranges(&selection.query.root, &mut ranges);
+        let open_range = |(clause, radius): (&'a VectorClause, f64)| {
+            Ok(VectorRange {
+                distances: RowDistances::new(selection.index, clause, selection.documents)?,
+                radius,
+                codes: selection.segment.column(value_table_number(clause.field), selection.documents)?,
+            })
+        };
         let column = |table| selection.segment.column(table, selection.documents);
-        if needs_documents {
+        if needs_documents(selection.query, needs_scoring_inputs) {
             return Ok(RowMatcher::Documents(column(KEYS_TABLE)?));
-        } else if selection.candidates.are_exact && !needs_scoring_inputs {
+        } else if selection.candidates.are_exact && !needs_scoring_inputs && ranges.is_empty() {
             return Ok(RowMatcher::AllMatch);
         }
         fields.sort_unstable();
@@ -114,6 +151,9 @@ impl<'a> RowMatcher<'a> {
                 .into_iter()
                 .map(|field| Ok((field, column(value_table_number(field))?)))
                 .collect::<Result<_, Error>>()?,
+            copied: selection.copied.clone(),
+            ranges: ranges.into_iter().map(open_range).collect::<Result<_, Error>>()?,
+            keys: column(KEYS_TABLE)?,
             norms: column(NORMS_TABLE)?,
             field_values: FieldValues::empty(document_matcher.index),
         });
@@ -151,8 +191,18 @@ pub(super) struct PostingReader<'a> {
     /// The segment columns that the query's numeric, geo and `ismissing` conditions read. Each is paired with its field's position in the
     /// schema.
     items: Vec<(usize, Column<'a>)>,
+    copied: Option<Rc<CopiedPostings>>,
+    ranges: Vec<VectorRange<'a>>,
+    keys: Column<'a>,
     norms: Column<'a>,
     field_values: FieldValues<'static>,
+}
+
+/// A VECTOR_RANGE clause, with the value column of its field.
+struct VectorRange<'a> {
+    distances: RowDistances<'a>,
+    radius: f64,
+    codes: Column<'a>,
 }
 
 impl PostingReader<'_> {
@@ -173,6 +223,9 @@ impl PostingReader<'_> {
                 None => _ = PeekMut::pop(lowest),
             }
         }
+        for (id, payload) in self.copied.iter().flat_map(|copied| copied.of_row(row)) {
+            document_matcher.matcher.terms.set_stored_posting(id, PostingPayload::decode(payload)?)?;
+        }
         for (field, column) in &mut self.items {
             let items =
                 column.get(row)?.get(1..).map(|items| match document_matcher.index.schema.fields[*field].kind {
@@ -181,6 +234,19 @@ impl PostingReader<'_> {
                     _ => Default::default(),
                 });
             self.field_values.set_values(*field, items);
+        }
+        for VectorRange { distances, radius, codes } in &mut self.ranges {
+            let items = match codes.get(row)?.get(1..) {
+                Some(codes) => Some(
+                    distances
+                        .for_radius(self.keys.get(row)?, codes, *radius)?
+                        .map(FieldValue::Distance)
+                        .into_iter()
+                        .collect(),
+                ),
+                None => None,
+            };
+            self.field_values.set_values(distances.clause.field, items);
         }
         let Some(matched) = document_matcher
             .matcher

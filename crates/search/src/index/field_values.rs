@@ -13,7 +13,7 @@ use crate::error::{Error, excerpt};
 use crate::geo::Point;
 use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
-use crate::schema::distance::Vector;
+use crate::schema::distance::{QueryVector, Vector};
 use crate::schema::{Field, FieldKind, TagOptions};
 use crate::tokenizer::{Language, lowercase_in_place};
 
@@ -32,6 +32,19 @@ pub(crate) enum FieldValue<'a> {
     Number(f64),
     Point(Point),
     Vector(Vector<'a>),
+    /// Stands in for the vectors of a segment's row: their distance from the query's only VECTOR_RANGE clause on this field.
+    Distance(f64),
+}
+
+impl FieldValue<'_> {
+    /// The distance of a vector from the query vector; `None` for other values.
+    pub(crate) fn distance_from(&self, origin: &QueryVector) -> Option<f64> {
+        match *self {
+            FieldValue::Vector(vector) => Some(origin.distance(vector)),
+            FieldValue::Distance(distance) => Some(distance),
+            FieldValue::Text(_) | FieldValue::Number(_) | FieldValue::Point(_) => None,
+        }
+    }
 }
 
 type FieldValueList<'a> = SmallVec<[FieldValue<'a>; 1]>;
@@ -152,25 +165,20 @@ impl<'a> FieldValues<'a> {
 
     /// The values of a document that lacks all fields.
     pub(crate) fn empty(index: &IndexDefinition) -> FieldValues<'a> {
-        FieldValues {
-            fields: vec![None; index.schema.fields.len()],
-            language: index.options.language,
-            epoch: 0,
-            score: 0.0,
-            payload: None,
-        }
+        FieldValues { fields: Vec::new(), language: index.options.language, epoch: 0, score: 0.0, payload: None }
     }
 
     pub(crate) fn set_values(&mut self, field: usize, items: Option<FieldValueList<'a>>) {
+        self.fields.resize(self.fields.len().max(field + 1), None);
         self.fields[field] = items;
     }
 
     pub(crate) fn is_missing(&self, field: usize) -> bool {
-        self.fields[field].is_none()
+        self.fields.get(field).is_none_or(Option::is_none)
     }
 
     pub(crate) fn values(&self, field: usize) -> &[FieldValue<'a>] {
-        self.fields[field].as_deref().unwrap_or_default()
+        self.fields.get(field).and_then(Option::as_deref).unwrap_or_default()
     }
 
     pub(crate) fn texts(&self, field: usize) -> impl Iterator<Item = &'a [u8]> {

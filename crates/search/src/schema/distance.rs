@@ -59,7 +59,10 @@ impl ScalarType {
     }
 
     fn encode(self, numbers: &[Value]) -> Vec<u8> {
-        let numbers = numbers.iter().map(|number| number.as_f64().unwrap_or_default());
+        self.encode_f64s(numbers.iter().map(|number| number.as_f64().unwrap_or_default()))
+    }
+
+    fn encode_f64s(self, numbers: impl Iterator<Item = f64>) -> Vec<u8> {
         match self {
             ScalarType::Float32 => numbers.flat_map(|number| (number as f32).to_le_bytes()).collect(),
             ScalarType::Float64 => numbers.flat_map(f64::to_le_bytes).collect(),
@@ -202,6 +205,12 @@ impl QueryVector {
         distance <= self.element.round_distance(radius)
     }
 
+    /// Converts the compact JSON text of a valid vector to a blob of the query's element type.
+    pub(crate) fn blob_from_json(&self, text: &[u8]) -> Vec<u8> {
+        let numbers = str::from_utf8(text).unwrap_or_default().trim_matches(['[', ']']).split(',');
+        self.element.encode_f64s(numbers.map(|number| number.parse().unwrap_or_default()))
+    }
+
     /// The distance from the query to a vector of the same dimension.
     pub(crate) fn distance(&self, vector: Vector<'_>) -> f64 {
         let element = self.element;
@@ -275,7 +284,7 @@ mod tests {
     fn bounds_and_distance(element: ScalarType, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (DistanceBounds, f64) {
         let (origin, mut code) = (QueryVector::new(element, metric, a.into()), Vec::new());
         dstore_vectors::encode(&element.widen_to_f64s(Vector::Blob(&b)), metric, &mut code);
-        (origin.distance_estimator().nearest_distance_bounds(&code).unwrap(), origin.distance(Vector::Blob(&b)))
+        (origin.distance_estimator().vector_distance_bounds(&code).next().unwrap(), origin.distance(Vector::Blob(&b)))
     }
 
     proptest! {

@@ -36,6 +36,8 @@ pub(super) enum CacheKey {
     /// Caches which term holds the earliest expiry time of the segment's live documents. Deleting documents can change the answer, so the
     /// cache key includes a hash of the live-row bitmap.
     FirstDeadline(ContentHash),
+    /// A value that is derived from index definitions, and belongs to no file.
+    Definition,
 }
 
 /// Consecutive pages that are cached as one entry.
@@ -102,6 +104,15 @@ impl SegmentCache {
         let bundle = Arc::new(pages.collect::<Option<PageBundle>>()?);
         items.insert(key, (bundle.clone(), bytes));
         Some(bundle)
+    }
+
+    /// Returns the value that `digest` names among those derived from index definitions. See [`SegmentCache::get_or_load`].
+    pub(crate) fn get_or_derive<T: Any + Send + Sync>(
+        &self,
+        digest: ContentHash,
+        derive: impl FnOnce() -> Result<(T, usize), Error>,
+    ) -> Result<Arc<T>, Error> {
+        self.get_or_load((digest, CacheKey::Definition), derive)
     }
 
     /// Returns the entry for `key`. On a miss, calls `load` for the value and its size, without holding the lock, and

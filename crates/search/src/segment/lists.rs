@@ -84,6 +84,17 @@ pub(super) struct StoredIvfGroup {
     refinements: Vec<Extent>,
 }
 
+impl StoredIvfGroup {
+    /// The locations of all parts of this IVF index.
+    pub(super) fn extents(&self) -> impl Iterator<Item = &Extent> {
+        [&self.centroids, &self.centroid_index, &self.unquantized_rows]
+            .into_iter()
+            .flatten()
+            .chain(&self.lists)
+            .chain(&self.refinements)
+    }
+}
+
 /// Builds one IVF index: collects vectors that are quantized to 8 bits per element, clusters them, and writes the clusters.
 #[derive(Debug)]
 pub(crate) struct IvfGroupWriter {

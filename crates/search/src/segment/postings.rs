@@ -154,6 +154,17 @@ pub(crate) fn collect_rows_with_term(
     Ok(())
 }
 
+/// The number of rows in `among` that contain a term.
+pub(crate) fn count_rows_with_term(entries: &mut Column<'_>, term: u32, among: &RoaringBitmap) -> Result<u64, Error> {
+    let (pages, mut rows) = (entries.file.pages, RoaringBitmap::new());
+    if let [INLINE_POSTINGS_TAG, block @ ..] = entries.get(term)? {
+        pages.spend(2 * block.len())?;
+        return Ok(postings_in(block).filter(|&(row, _)| among.contains(row)).count() as u64);
+    }
+    collect_rows_with_term(entries, term, &mut rows)?;
+    Ok(rows.intersection_len(among))
+}
+
 /// A forward cursor over a term's postings. It copies its current block, so that many open cursors do not pin many
 /// pages in memory.
 pub(crate) struct PostingsCursor<'a> {
@@ -224,6 +235,25 @@ impl<'a> PostingsCursor<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Calls `each` with the row and the payload of every remaining posting whose row is in `among`.
+    pub(crate) fn for_each_posting_among(
+        &mut self,
+        among: &RoaringBitmap,
+        mut each: impl FnMut(u32, &[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (mut least, mut steps) = (0, 1);
+        while let Some(row) = self.advance_to_row(least)? {
+            steps += 1;
+            if among.contains(row) {
+                each(row, self.payload())?;
+            } else if !self.skips.is_empty() || self.bitmap.is_some() {
+                let Some(next) = among.range(row..).next() else { break };
+                least = next;
+            }
+        }
+        self.file.pages.spend(30 * steps)
     }
 
     /// Uses the skip list to load the next block whose last row is at least `least`. Returns false if there is none.

@@ -108,6 +108,13 @@ impl Segment {
         groups.map(|stored| IvfGroup { file: self.file_reader(pages), stored })
     }
 
+    /// The stored size of a vector field's codes and IVF indexes.
+    pub(crate) fn vector_bytes(&self, field: usize) -> u64 {
+        let groups = self.footer.groups.iter().filter(|stored| stored.field as usize == field);
+        let codes = self.footer.tables.get(value_table_number(field)).into_iter().flat_map(|table| &table.extents);
+        codes.chain(groups.flat_map(|group| group.extents())).map(|extent| u64::from(extent.len)).sum()
+    }
+
     /// Checks that the IVF indexes of each field cover every live row that has a vector.
     fn check_ivf_coverage(&self, pages: &dyn PageSource) -> Result<(), Error> {
         for field in self.footer.groups.chunk_by(|a, b| a.field == b.field).map(|groups| groups[0].field as usize) {

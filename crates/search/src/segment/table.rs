@@ -22,7 +22,7 @@ pub(super) struct TableDirectory {
     #[prost(uint32, repeated, tag = 1)]
     ends: Vec<u32>,
     #[prost(message, repeated, tag = 2)]
-    extents: Vec<Extent>,
+    pub(super) extents: Vec<Extent>,
     /// One separator per chunk, for binary search in a sorted table. It is the chunk's first string, cut to the shortest prefix that still
     /// sorts after all earlier strings.
     #[prost(bytes = "vec", repeated, tag = 3)]
@@ -152,7 +152,13 @@ impl<'a> Column<'a> {
 
     /// Returns the rows whose values are at least `first`, and either sort before `last` or start with `last`. The table must be sorted.
     pub(crate) fn rows_between_prefixes(&mut self, first: &[u8], last: &[u8]) -> Result<Range<u32>, Error> {
-        let behind = last.iter().rposition(|&byte| byte < u8::MAX).map(|at| [&last[..at], &[last[at] + 1]].concat());
-        Ok(self.lower_bound(first)?..behind.map_or(Ok(self.row_count()), |behind| self.lower_bound(&behind))?)
+        Ok(self.lower_bound(first)?..self.end_of_prefix(last)?)
+    }
+
+    /// The first row that sorts after all values that start with `prefix`. The table must be sorted.
+    pub(crate) fn end_of_prefix(&mut self, prefix: &[u8]) -> Result<u32, Error> {
+        let behind =
+            prefix.iter().rposition(|&byte| byte < u8::MAX).map(|at| [&prefix[..at], &[prefix[at] + 1]].concat());
+        behind.map_or(Ok(self.row_count()), |behind| self.lower_bound(&behind))
     }
 }

@@ -38,6 +38,11 @@ pub(crate) fn is_separator(byte: u8) -> bool {
     SEPARATORS[usize::from(byte)]
 }
 
+/// Whether a TEXT term is a phonetic code or a synonym group, which no inexact pattern matches.
+pub(crate) fn is_hidden_from_patterns(term: &[u8]) -> bool {
+    matches!(term, [PHONETIC_TERM_PREFIX | SYNONYM_TERM_PREFIX, ..])
+}
+
 /// The byte ranges of a text's words. Chinese bigrams overlap.
 pub(crate) fn word_ranges(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
     let (mut parts, mut part) = (split_at_separators(text), 0..0);

@@ -4,10 +4,12 @@
 
 mod behaviour;
 mod chinese;
+mod costs;
 mod hybrid;
 mod limits;
 mod neighbours;
 mod properties;
+mod redis_8;
 mod saved;
 mod shapes;
 mod support;

@@ -42,7 +42,8 @@ fn select_from(root: Found<'_>, fields: &FieldsToLoad) -> Result<JsonSelections,
     let (work, mut selections) = (root.parts.work, JsonSelections::new());
     for (identifier, FieldPath { path, is_only_shown }) in fields.paths() {
         let budget = PathBudget { work, held_bytes: Cell::new(0) };
-        let found = path.select(Cursor::new(root), &budget).map_err(|error| work.stop(error))?;
+        let mut found = path.select(Cursor::new(root), &budget).map_err(|error| work.stop(error))?;
+        fields.retain_wanted(&mut found, |cursor| cursor.type_of());
         let selected = found.into_iter().map(|cursor| read(cursor, *is_only_shown, work)).collect::<Result<_, _>>()?;
         selections.insert(identifier.clone(), selected);
         work.release(budget.held_bytes.get());

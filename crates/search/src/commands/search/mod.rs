@@ -189,7 +189,13 @@ fn collect_result_page(
     }
     let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
     let best = matches!(order, Order::Score).then_some(request.offset + request.count);
-    let wanted = CollectOptions { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
+    let wanted = CollectOptions {
+        scores: request.with_scores || best.is_some(),
+        in_order: false,
+        terms: false,
+        sort_field,
+        best,
+    };
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = FieldsToLoad::default();
     if let Order::Field(_, field) = order {

@@ -52,11 +52,10 @@ pub(crate) struct Analyzer<'a> {
 
 impl<'a> Analyzer<'a> {
     pub(crate) fn new(index: &'a IndexDefinition, needed: FieldMask, budget: &'a dyn Budget) -> Analyzer<'a> {
-        let fields =
-            Vec::from_iter(index.schema.fields.iter().enumerate().filter_map(|(position, field)| match field.kind {
-                FieldKind::Text(options) if field.mask & needed != 0 => Some((position, options)),
-                _ => None,
-            }));
+        let fields = Vec::from_iter(index.schema.text_fields().filter_map(|(position, field)| match field.kind {
+            FieldKind::Text(options) if field.mask & needed != 0 => Some((position, options)),
+            _ => None,
+        }));
         Analyzer {
             index,
             fields,

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::query::TermSetQuery;
 use crate::schema::FieldMask;
 use crate::segment::format::PostingPayload;
-use crate::tokenizer::{PHONETIC_TERM_PREFIX, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
+use crate::tokenizer::{Pattern, PatternKind, STEM_TERM_PREFIX, is_hidden_from_patterns};
 
 /// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays
 /// deterministic.
@@ -27,6 +27,8 @@ pub(crate) struct Term {
     pub(crate) documents: u64,
     /// The query leaves that match this term, as indices into `Query::probes`.
     pub(crate) probes: Vec<usize>,
+    /// Whether `documents` includes the rows of the segments.
+    has_segment_counts: bool,
     posting: Posting,
 }
 
@@ -35,7 +37,7 @@ pub(crate) struct Posting {
     /// The term frequency, weighted by field. 0 if the document lacks the term.
     pub(crate) frequency: u32,
     pub(crate) fields: FieldMask,
-    /// The term's word positions, ascending. Empty for a tag, or if positions are not needed.
+    /// The term's word positions, ascending for a tokenized document. Empty for a tag, or if positions are not needed.
     pub(crate) positions: SmallVec<[u32; 4]>,
 }
 
@@ -56,6 +58,8 @@ pub(crate) struct TermTable<'a> {
     /// One dictionary per TAG field, and one under `None` for all TEXT fields.
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
     terms: Vec<Term>,
+    /// The results of [`TermTable::anonymous_term`], by query leaf and document frequency.
+    anonymous: BTreeMap<(usize, u64), TermId>,
     /// The first `exact_terms` entries of `terms` are the terms that the query matches exactly. Later entries were added as they turned up
     /// in documents or segments.
     exact_terms: usize,
@@ -82,6 +86,7 @@ impl<'a> TermTable<'a> {
             postings: ScopedBudget::new(budget),
             dictionaries: BTreeMap::from_iter((detail >= TermDetail::AllTerms).then(Default::default)),
             terms: Vec::new(),
+            anonymous: BTreeMap::new(),
             exact_terms: 0,
             first_bytes: if detail >= TermDetail::AllTerms { u128::MAX } else { first_byte_mask(probes) },
             present: Vec::new(),
@@ -147,7 +152,7 @@ impl<'a> TermTable<'a> {
             return Ok(Some(id));
         }
         let mut probes = Vec::new();
-        let is_code = tag_field.is_none() && matches!(text, [PHONETIC_TERM_PREFIX | SYNONYM_TERM_PREFIX, ..]);
+        let is_code = tag_field.is_none() && is_hidden_from_patterns(text);
         for (probe, pattern) in if is_code { &[][..] } else { &dictionary.patterns } {
             if pattern.matches(text, self.budget)? {
                 probes.push(*probe);
@@ -161,6 +166,39 @@ impl<'a> TermTable<'a> {
         dictionary.ids.insert(text.to_vec(), id);
         self.terms.push(Term { text: text.to_vec(), probes, ..Term::default() });
         Ok(Some(id))
+    }
+
+    /// Counts the `documents` of all segments that have a term which a pattern matches, unless they are counted already. Returns `None` if
+    /// the term is not in the table and `adds` is false.
+    pub(crate) fn count_expanded_term(
+        &mut self,
+        tag_field: Option<usize>,
+        text: &[u8],
+        documents: u64,
+        adds: bool,
+    ) -> Result<Option<TermId>, Error> {
+        let id = match adds {
+            true => self.query_term_id(tag_field, text)?,
+            false => self.dictionaries.get(&tag_field).and_then(|dictionary| dictionary.ids.get(text)).copied(),
+        };
+        if let Some(id) = id.filter(|id| !self.terms[id.0].has_segment_counts) {
+            self.add_doc_frequency(id, documents);
+        }
+        Ok(id)
+    }
+
+    /// Returns an entry without a text, which stands for any terms of the query leaf `probe` that have this document frequency.
+    pub(crate) fn anonymous_term(&mut self, probe: usize, documents: u64) -> Result<TermId, Error> {
+        let id = *self.anonymous.entry((probe, documents)).or_insert(TermId(self.terms.len()));
+        if id.0 == self.terms.len() {
+            self.terms.push(Term { documents, probes: vec![probe], ..Term::default() });
+            self.budget.hold(3 * size_of::<Term>())?;
+        }
+        Ok(id)
+    }
+
+    pub(crate) fn needs_positions(&self) -> bool {
+        self.detail >= TermDetail::Positions
     }
 
     pub(crate) fn clear_postings(&mut self) {
@@ -218,11 +256,13 @@ impl<'a> TermTable<'a> {
         Ok(())
     }
 
-    /// Uses `payload`, which was read from a segment, as the term's posting in the current document.
+    /// Uses `payload`, which was read from a segment, as the term's posting in the current document. An anonymous term may get several
+    /// payloads: it keeps the highest frequency, and all positions.
     pub(crate) fn set_stored_posting(&mut self, id: TermId, payload: PostingPayload<'_>) -> Result<(), Error> {
-        let needs_positions = self.detail >= TermDetail::Positions;
+        let needs_positions = self.needs_positions();
         let posting = self.posting_or_insert(id)?;
-        (posting.frequency, posting.fields) = (payload.frequency, payload.fields);
+        posting.frequency = posting.frequency.max(payload.frequency);
+        posting.fields |= payload.fields;
         if needs_positions {
             posting.positions.extend(payload.positions());
         }
@@ -234,9 +274,10 @@ impl<'a> TermTable<'a> {
         self.present.iter().map(|id| (id.0, &self.terms[id.0].posting))
     }
 
-    /// Adds `documents` to a term's document frequency.
+    /// Adds the `documents` of segments to a term's document frequency.
     pub(crate) fn add_doc_frequency(&mut self, id: TermId, documents: u64) {
         self.terms[id.0].documents += documents;
+        self.terms[id.0].has_segment_counts = true;
     }
 
     /// The non-zero document frequencies of the query's terms, sorted by field and term.
@@ -260,6 +301,7 @@ impl<'a> TermTable<'a> {
     pub(crate) fn set_doc_frequency(&mut self, count: &TermDocFrequency) -> Result<(), Error> {
         if let Some(id) = self.query_term_id(count.tag_field.map(|field| field as usize), &count.text)? {
             self.terms[id.0].documents = count.documents;
+            self.terms[id.0].has_segment_counts = true;
         }
         Ok(())
     }
