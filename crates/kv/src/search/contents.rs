@@ -11,8 +11,9 @@ use dstore_search::{Budget, CorpusStatistics, Error, Segment};
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::key;
 
-use super::journal::Tail;
+use super::journal::{Outdated, Tail};
 use super::manifest::{Manifest, sections_in, spans_of, user_key_at};
+use super::predecessors::{Predecessors, Serving};
 use super::reader::Reader;
 use super::rights::Rights;
 use super::shard_requests::RemoteShards;
@@ -71,8 +72,16 @@ pub(super) struct Contents {
 impl Contents {
     pub(super) fn open(reader: &Reader<'_, '_>, rights: &Rights<'_>, role: Role<'_>) -> Result<Contents, Error> {
         let (id, restriction) = (reader.index.fingerprint(), rights.restriction(reader.index));
-        let mut opening =
-            Opening { reader, rights, restriction, id, contents: Contents::default(), next_deadline: None };
+        let predecessors = Predecessors::new(reader, rights.command);
+        let mut opening = Opening {
+            reader,
+            rights,
+            restriction,
+            id,
+            predecessors,
+            contents: Contents::default(),
+            next_deadline: None,
+        };
         spans_of(reader.index).try_for_each(|span| match role {
             Role::Fetches => opening.add_span(span, false),
             Role::Asks(_) => opening.add_span(span, true),
@@ -95,6 +104,7 @@ struct Opening<'a, 'e> {
     rights: &'a Rights<'a>,
     restriction: Option<Vec<u8>>,
     id: IndexId,
+    predecessors: Predecessors<'a, 'e>,
     contents: Contents,
     /// The first deadline of a visible row, with its key.
     next_deadline: Option<(u64, Vec<u8>)>,
@@ -126,22 +136,22 @@ impl Opening<'_, '_> {
         let (reader, view) = (self.reader, self.reader.evaluation.view);
         while start < end {
             let section = SectionId { index: self.id, anchor: start };
-            let (filled, next) =
-                match reader.or_stop(Manifest::get(view, &section))?.filter(|it| it.end > section.anchor) {
-                    Some(mut manifest) => {
-                        let next = manifest.end.clone().min(end.clone());
-                        manifest.clip(&next);
-                        let filled = manifest.filled.clone();
-                        let keys = take_below(&mut changed, &filled);
-                        self.add_section(&section, manifest, keys)?;
-                        (filled, next)
-                    }
-                    None => {
-                        let later = reader.or_stop(sections_in(view, &section.anchor..&end))?;
-                        let next = later.into_iter().find(|it| it.index == self.id && it.anchor > section.anchor);
-                        (section.anchor, next.map_or(end.clone(), |next| next.anchor))
-                    }
-                };
+            let (filled, next) = match reader.or_stop(self.find_serving(&section, &end))? {
+                Some(Serving { section, mut manifest, outdated }) => {
+                    let next = manifest.end.clone().min(end.clone());
+                    manifest.clip(&next);
+                    let filled = manifest.filled.clone();
+                    let mut keys = take_below(&mut changed, &filled);
+                    keys.extend(outdated);
+                    self.add_section(&section, manifest, keys)?;
+                    (filled, next)
+                }
+                None => {
+                    let later = reader.or_stop(sections_in(view, &section.anchor..&end))?;
+                    let next = later.into_iter().find(|it| it.index == self.id && it.anchor > section.anchor);
+                    (section.anchor, next.map_or(end.clone(), |next| next.anchor))
+                }
+            };
             if filled < next {
                 take_below(&mut changed, &next);
                 self.contents.unindexed.push(Unindexed::Span(filled..next.clone()));
@@ -151,19 +161,39 @@ impl Opening<'_, '_> {
         Ok(())
     }
 
-    /// `keys` are those that the view has changed.
+    /// The index's own section if it is filled, or else a predecessor with the same anchor, or else the own one as far as it is filled.
+    fn find_serving(&mut self, section: &SectionId, end: &Bytes) -> Result<Option<Serving>, Stop> {
+        let own = Manifest::get(self.reader.evaluation.view, section)?.filter(|it| it.end > section.anchor);
+        if own.as_ref().is_none_or(|it| it.filled < it.end)
+            && let Some(predecessor) = self.predecessors.find(&section.anchor..end)?
+        {
+            return Ok(Some(predecessor));
+        }
+        Ok(own.map(|manifest| Serving { section: section.clone(), manifest, outdated: Vec::new() }))
+    }
+
+    /// `keys` are those that the view has changed, and others whose rows do not hold.
     fn add_section(&mut self, section: &SectionId, manifest: Manifest, mut keys: Keys) -> Result<(), Error> {
-        let Opening { reader, rights, .. } = *self;
-        self.contents.journaled += reader.or_stop(self.read_journal(section, &manifest, &mut keys))?;
+        let (reader, mut new_deadlines) = (self.reader, Keys::new());
+        self.contents.journaled +=
+            reader.or_stop(self.read_journal(section, &manifest, &mut keys, &mut new_deadlines))?;
         let (mut uncertain, end) = (Vec::new(), manifest.hidden_from());
-        for mut segment in reader.open(section, manifest.segments, end)? {
-            segment.mark_keys_deleted(keys.iter().map(Vec::as_slice), reader)?;
-            if let Some(restriction) = &self.restriction {
-                segment.hide_forbidden_rows(restriction, |key| rights.may_read(key), reader)?;
+        for mut segment in reader.open(section, manifest.deadlines, end.clone())? {
+            segment.mark_keys_deleted(new_deadlines.iter().map(Vec::as_slice), reader)?;
+            self.hide_rows(&mut segment, &keys, &mut uncertain)?;
+        }
+        for key in new_deadlines {
+            if !keys.contains(&key)
+                && reader
+                    .or_stop(reader.deadline_ms(&key))?
+                    .is_some_and(|deadline_ms| deadline_ms <= reader.evaluation.time_ms())
+            {
+                uncertain.push(key);
             }
-            let keep = |key: &[u8]| reader.hold(KEY_BYTES + key.len()).map(|()| uncertain.push(key.to_vec()));
-            let next = segment.hide_oversized_and_expired_rows(reader.evaluation.time_ms(), keep, reader)?;
-            self.next_deadline = self.next_deadline.take().into_iter().chain(next).min();
+        }
+        keys.extend(uncertain.drain(..));
+        for mut segment in reader.open(section, manifest.segments, end)? {
+            self.hide_rows(&mut segment, &keys, &mut uncertain)?;
             self.contents.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
         }
         keys.extend(uncertain);
@@ -171,16 +201,39 @@ impl Opening<'_, '_> {
         Ok(())
     }
 
-    /// Adds the keys in the unread part of a journal that the user may read. Returns how many are new.
-    fn read_journal(&self, section: &SectionId, manifest: &Manifest, keys: &mut Keys) -> Result<usize, Stop> {
+    /// Hides the rows of `keys`, forbidden rows, and rows whose documents must be read instead. The keys of the last go to `uncertain`.
+    fn hide_rows(&mut self, segment: &mut Segment, keys: &Keys, uncertain: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        let Opening { reader, rights, .. } = *self;
+        segment.mark_keys_deleted(keys.iter().map(Vec::as_slice), reader)?;
+        if let Some(restriction) = &self.restriction {
+            segment.hide_forbidden_rows(restriction, |key| rights.may_read(key), reader)?;
+        }
+        let keep = |key: &[u8]| reader.hold(KEY_BYTES + key.len()).map(|()| uncertain.push(key.to_vec()));
+        let next = segment.hide_oversized_and_expired_rows(reader.evaluation.time_ms(), keep, reader)?;
+        self.next_deadline = self.next_deadline.take().into_iter().chain(next).min();
+        Ok(())
+    }
+
+    /// Adds the keys in the unread part of a journal that the user may read to one of two sets. Returns how many are new in `keys`.
+    fn read_journal(
+        &self,
+        section: &SectionId,
+        manifest: &Manifest,
+        keys: &mut Keys,
+        new_deadlines: &mut Keys,
+    ) -> Result<usize, Stop> {
         let (Opening { reader, rights, .. }, before) = (self, keys.len());
         let tail = Tail::get(reader.evaluation.view, section)?;
         if tail.keys_from(manifest.unread) >= BUSY_KEYS {
             reader.evaluation.context.meter.expect(BUSY_WORK)?;
         }
-        tail.read(reader.evaluation.view, section, manifest.unread, &manifest.filled, |key| {
+        tail.read(reader.evaluation.view, section, manifest.unread, &manifest.filled, |key, outdated| {
+            let set = match outdated {
+                Outdated::Document => &mut *keys,
+                Outdated::Deadline => &mut *new_deadlines,
+            };
             let bytes = KEY_BYTES + key.len();
-            if rights.may_read(&key) && keys.insert(key) {
+            if rights.may_read(&key) && set.insert(key) {
                 reader.conclude(reader.hold(bytes))?;
             }
             Ok::<_, Stop>(ControlFlow::Continue(()))

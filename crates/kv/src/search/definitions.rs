@@ -1,16 +1,20 @@
 //! The commands that create, change and remove indexes and their aliases. Only a drop that deletes documents reads any.
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
 use dstore_resp::{CommandId, Reply};
-use dstore_search::IndexDefinition;
+use dstore_search::{Documents, Error, IndexDefinition};
 use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::StoredDocuments;
 use super::reader::refusal;
 use super::rights::Rights;
 use crate::eval::catalog::{self, INDEXED_DB};
+use crate::eval::error::ViewError;
 use crate::eval::errors;
-use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::need::Need;
 use crate::eval::stop::Stop;
 
@@ -18,20 +22,32 @@ use crate::eval::stop::Stop;
 const DECODING_WORK: usize = 30;
 /// Each prefix has sections of its own, which every search opens.
 const PREFIXES_MAX: usize = 256;
+/// A drop that may run in chunks is atomic up to so many documents.
+const ATOMIC_DROP_KEYS_MAX: usize = 2_000;
+/// A chunk of a drop ends after so much work.
+const DROP_CHUNK_WORK_MAX: u64 = 16 << 20;
 
 /// The index with this name or alias.
-fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<IndexDefinition>, Stop> {
+fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Arc<IndexDefinition>>, Stop> {
     let mut stored = catalog::get(evaluation, name)?;
     if let Some([ALIAS, target @ ..]) = stored.as_deref() {
         stored = catalog::get(evaluation, target)?;
     }
     let Some([INDEX, definition @ ..]) = stored.as_deref() else { return Ok(None) };
-    evaluation.spend(definition.len() * DECODING_WORK)?;
-    IndexDefinition::decode(definition).map(Some).map_err(refusal)
+    decode(evaluation, definition).map(Some)
+}
+
+/// A stored definition, from the node's cache if possible.
+pub(super) fn decode(evaluation: &Evaluation<'_>, stored: &[u8]) -> Result<Arc<IndexDefinition>, Stop> {
+    let charge = || evaluation.spend(stored.len() * DECODING_WORK).map_err(|_| Error::Stopped);
+    IndexDefinition::decode_cached(stored, &evaluation.context.state.segments, charge).map_err(|error| match error {
+        Error::Stopped => ViewError::TooMuch.into(),
+        Error::Refused(_) => refusal(error),
+    })
 }
 
 /// The index that a command names.
-pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<IndexDefinition, Stop> {
+pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Arc<IndexDefinition>, Stop> {
     resolve(evaluation, &command.args[1])?.ok_or_else(|| unknown(command))
 }
 
@@ -46,7 +62,7 @@ fn unknown(Command { spec, args }: Command<'_>) -> Stop {
 }
 
 /// The index that a command names, if the user may change it.
-fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<IndexDefinition, Stop> {
+fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Arc<IndexDefinition>, Stop> {
     let index = find(evaluation, command)?;
     Rights::of(evaluation, command).check_prefixes(&index)?;
     Ok(index)
@@ -88,14 +104,14 @@ pub(super) fn create(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 
 /// `FT.ALTER index [SKIPINITIALSCAN] SCHEMA ADD field ...`
 pub(super) fn alter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let mut index = find_own(evaluation, command)?;
+    let mut index = Arc::unwrap_or_clone(find_own(evaluation, command)?);
     index.alter(&command.args[2..]).map_err(refusal)?;
     store(evaluation, index)
 }
 
 /// `FT.SYNUPDATE index group [SKIPINITIALSCAN] term ...`
 pub(super) fn update_synonyms(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let mut index = find_own(evaluation, command)?;
+    let mut index = Arc::unwrap_or_clone(find_own(evaluation, command)?);
     index.update_synonyms(&command.args[2..]).map_err(refusal)?;
     store(evaluation, index)
 }
@@ -113,18 +129,38 @@ pub(super) fn list(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<Re
 }
 
 /// `FT.DROPINDEX index [DD]` and `FT.DROP index [KEEPDOCS]`. Clients send an empty word in the place of the option.
+///
+/// A gateway runs a large drop in steps, which it names behind the option. `_LIST` returns a [listing] instead of deleting many documents.
+/// `_CHUNK fingerprint key ...` [deletes some of them](delete_chunk), and `_LAST fingerprint` does the rest.
 pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let deletes = match (command.spec.id, &command.args[2..]) {
+    let (options, step) = command.args[2..].split_at(usize::from(command.args.len() > 2));
+    let deletes = match (command.spec.id, options) {
         (id, []) => id == CommandId::FtDrop,
         (id, [option]) if option.is_empty() => id == CommandId::FtDrop,
         (CommandId::FtDropIndex, [option]) if option.eq_ignore_ascii_case(b"DD") => true,
         (_, [option]) if option.eq_ignore_ascii_case(b"KEEPDOCS") => false,
-        (_, [_]) => return Err(Stop::error("Unknown argument")),
+        (_, [_]) if step.is_empty() => return Err(Stop::error("Unknown argument")),
+        _ => return Err(Stop::Reply(command.spec.arity_error())),
+    };
+    let (fingerprint, chunk, may_list) = match step {
+        [] => (None, None, false),
+        [name] if deletes && name == "_LIST" => (None, None, true),
+        [name, fingerprint, keys @ ..] if deletes && name == "_CHUNK" => (Some(fingerprint), Some(keys), false),
+        [name, fingerprint] if deletes && name == "_LAST" => (Some(fingerprint), None, false),
         _ => return Err(Stop::Reply(command.spec.arity_error())),
     };
     let index = find_own(evaluation, command)?;
+    if fingerprint.is_some_and(|listed| *listed != printed_fingerprint(&index)) {
+        return Err(Stop::error("ERR the index was altered or replaced"));
+    }
+    if let Some(keys) = chunk {
+        return delete_chunk(evaluation, command, &index, keys);
+    }
     if deletes {
         let keys = StoredDocuments::run(evaluation, command, &index, |all| dstore_search::indexed_keys(&index, all))?;
+        if may_list && keys.len() > ATOMIC_DROP_KEYS_MAX {
+            return listing(evaluation, &index, keys);
+        }
         evaluation.view.announce(Need::Heads);
         for key in keys {
             let slot = evaluation.open(&key)?;
@@ -138,11 +174,54 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     Ok(Reply::OK)
 }
 
+fn printed_fingerprint(index: &IndexDefinition) -> Bytes {
+    u128::from_be_bytes(index.fingerprint()).to_string().into()
+}
+
+/// One string with the fingerprint of an index and then its sorted keys, each behind its length as a `u32`.
+fn listing(evaluation: &Evaluation<'_>, index: &IndexDefinition, mut keys: Vec<Bytes>) -> Result<Reply, Stop> {
+    ReplyRoom::new(evaluation).take(keys.iter().map(|key| size_of::<u32>() + key.len()).sum())?;
+    keys.sort();
+    let mut listed = Vec::new();
+    for name in [&printed_fingerprint(index)].into_iter().chain(&keys) {
+        listed.put_u32(name.len() as u32);
+        listed.put_slice(name);
+    }
+    Ok(Reply::Bulk(listed.into()))
+}
+
+/// Deletes the first of these keys, as far as they are still in the index. Returns how many keys it has looked at.
+fn delete_chunk(
+    evaluation: &mut Evaluation<'_>,
+    command: Command<'_>,
+    index: &IndexDefinition,
+    keys: &[Bytes],
+) -> Result<Reply, Stop> {
+    let meter = evaluation.context.meter;
+    let (documents, until) = (StoredDocuments::new(evaluation, command, index), meter.spent() + DROP_CHUNK_WORK_MAX);
+    let (mut indexed, mut count) = (BTreeSet::new(), 0);
+    for key in keys.iter().take_while(|_| meter.spent() < until) {
+        documents.conclude(documents.load(key, &mut |document| {
+            indexed.extend(index.contains(document, &documents)?.then_some(key));
+            Ok(())
+        }))?;
+        count += 1;
+    }
+    drop(documents);
+    for key in indexed {
+        let slot = evaluation.open(key)?;
+        evaluation.remove(&slot);
+    }
+    Ok(Reply::Integer(count))
+}
+
 /// `FT.ALIASADD alias index` and `FT.ALIASUPDATE alias index`
 pub(super) fn set_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (alias, target, rights) = (&command.args[1][..], &command.args[2][..], Rights::of(evaluation, command));
     let index = resolve(evaluation, target)?.filter(|index| index.name() == target);
-    rights.check_prefixes(&index.ok_or_else(|| Stop::error("Unknown index name (or name is an alias itself)"))?)?;
+    rights.check_prefixes(
+        index.as_deref().ok_or_else(|| Stop::error("Unknown index name (or name is an alias itself)"))?,
+    )?;
     match resolve(evaluation, alias)? {
         Some(before) if before.name() == alias => {
             return Err(Stop::error("Alias conflicts with an existing index name"));
@@ -159,7 +238,8 @@ pub(super) fn set_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
 pub(super) fn delete_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let alias = &command.args[1][..];
     let index = resolve(evaluation, alias)?.filter(|index| index.name() != alias);
-    Rights::of(evaluation, command).check_prefixes(&index.ok_or_else(|| Stop::error("Alias does not exist"))?)?;
+    Rights::of(evaluation, command)
+        .check_prefixes(index.as_deref().ok_or_else(|| Stop::error("Alias does not exist"))?)?;
     catalog::remove(evaluation, &command.args[1..])?;
     Ok(Reply::OK)
 }

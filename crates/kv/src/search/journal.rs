@@ -1,8 +1,9 @@
 //! The *journal* of a section lists the keys that were written, in the order of the log. A key is added in the entry that changes it.
 //!
 //! ```text
-//!  record = data key of a head ...
-//!  tail   = number of the next record (u64) | keys so far in all records (u64) | data key of a head ...
+//!  entry  = [FF if only a deadline has changed] | data key of a head
+//!  record = entry ...
+//!  tail   = number of the next record (u64) | keys so far in all records (u64) | entry ...
 //! ```
 //!
 //! Records are numbered, so that a reader needs no scan, which would have to pass the tombstones of all earlier ones.
@@ -20,6 +21,18 @@ use crate::eval::view::View;
 /// A longer tail becomes a record. Each entry that writes to the section logs the whole tail.
 const TAIL_BYTES_MAX: usize = 256;
 
+/// No data key begins with this byte.
+const DEADLINE_MARKER: u8 = 0xFF;
+
+/// The part of an index that a write has outdated for its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outdated {
+    /// The row and the deadline.
+    Document,
+    /// Only in a section that keeps deadlines apart.
+    Deadline,
+}
+
 /// A place between two keys of a journal.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct Position {
@@ -29,7 +42,7 @@ pub(super) struct Position {
     offset: u32,
     /// The number of keys before it.
     #[prost(uint64, tag = 3)]
-    keys: u64,
+    pub(super) keys: u64,
 }
 
 /// The end of a journal.
@@ -37,7 +50,7 @@ pub(super) struct Position {
 pub(super) struct Tail {
     /// The number that it will have as a record.
     pub(super) record: u64,
-    keys: u64,
+    pub(super) keys: u64,
     heads: Vec<u8>,
 }
 
@@ -58,7 +71,8 @@ impl Tail {
     }
 
     /// Adds a key. Returns the record that this completes, if any.
-    pub(super) fn push(&mut self, head: &[u8], section: &SectionId) -> Option<WriteOp> {
+    pub(super) fn push(&mut self, head: &[u8], outdated: Outdated, section: &SectionId) -> Option<WriteOp> {
+        self.heads.extend((outdated == Outdated::Deadline).then_some(DEADLINE_MARKER));
         self.heads.extend_from_slice(head);
         self.keys += 1;
         (self.heads.len() > TAIL_BYTES_MAX).then(|| {
@@ -79,7 +93,7 @@ impl Tail {
         section: &SectionId,
         mut at: Position,
         end: &[u8],
-        mut each: impl FnMut(Vec<u8>) -> Result<ControlFlow<()>, E>,
+        mut each: impl FnMut(Vec<u8>, Outdated) -> Result<ControlFlow<()>, E>,
     ) -> Result<Position, E> {
         let corrupt = |record| ViewError::corrupt(&section.journal_key(record), CorruptReason::Section);
         loop {
@@ -88,9 +102,13 @@ impl Tail {
                 false => &view.get(&section.journal_key(at.record))?.ok_or_else(|| corrupt(at.record))?,
             };
             while let Some(rest @ [_, ..]) = heads.get(at.offset as usize..) {
+                let (outdated, rest) = match rest {
+                    [DEADLINE_MARKER, rest @ ..] => (Outdated::Deadline, rest),
+                    _ => (Outdated::Document, rest),
+                };
                 let decoded = key::decode(rest).map_err(|_| corrupt(at.record))?;
                 (at.offset, at.keys) = ((heads.len() - decoded.sub.len()) as u32, at.keys + 1);
-                if rest < end && each(decoded.key)?.is_break() {
+                if rest < end && each(decoded.key, outdated)?.is_break() {
                     return Ok(at);
                 }
             }

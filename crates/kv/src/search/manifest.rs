@@ -13,7 +13,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_search::{IndexDefinition, StoredSegment};
+use dstore_search::{FileMeta, IndexDefinition, StoredSegment};
 use dstore_storage::layout::index::{self, SectionId};
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, WriteOp};
@@ -50,6 +50,13 @@ pub(super) struct Manifest {
     /// Whether segments may have visible rows from `filled` on.
     #[prost(bool, tag = 9)]
     pub(super) is_clipped: bool,
+    /// The name of its index, if the section was created at feature level 17 or later. Such a section stores its definition, and keeps
+    /// deadlines apart.
+    #[prost(bytes = "bytes", optional, tag = 10)]
+    pub(super) index_name: Option<Bytes>,
+    /// Segments without fields, with a row for each document that has a deadline. So a new deadline leaves the document's row as it is.
+    #[prost(message, repeated, tag = 11)]
+    pub(super) deadlines: Vec<StoredSegment>,
 }
 
 impl Manifest {
@@ -86,10 +93,24 @@ impl Manifest {
         self.last_file
     }
 
+    /// Whether deadlines are in [`Manifest::deadlines`]. Otherwise they are terms in the documents' rows.
+    pub(super) fn keeps_deadlines_apart(&self) -> bool {
+        self.index_name.is_some()
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = &FileMeta> {
+        self.segments.iter().chain(&self.deadlines).flat_map(StoredSegment::files)
+    }
+
     /// The size of its segments.
     pub(super) fn bytes(&self) -> u64 {
-        self.segments.iter().flat_map(StoredSegment::files).map(|file| file.bytes).sum()
+        self.files().map(|file| file.bytes).sum()
     }
+}
+
+/// The record with the definition that a section was built for. No segment has a file with the number 0.
+pub(super) fn definition_key(section: &SectionId) -> Bytes {
+    section.page_key(0, 0)
 }
 
 /// The sections that begin in a span of data keys, in the order of their anchors.

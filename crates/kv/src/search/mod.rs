@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `manifest`, `journal` | the records of a section |
 //! | `reader`, `hashes` | documents and pages, within the limits of an evaluation |
-//! | `contents`, `documents` | an index as one search sees it |
+//! | `contents`, `documents`, `predecessors` | an index as one search sees it |
 //! | `shard_requests` | what a search asks the ranges on other nodes |
 //! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
 
@@ -22,6 +22,7 @@ pub(crate) mod indexer;
 mod journal;
 mod legacy;
 mod manifest;
+mod predecessors;
 pub(crate) mod queries;
 mod reader;
 mod rights;

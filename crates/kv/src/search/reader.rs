@@ -1,6 +1,6 @@
 //! [`Reader`]: reads the documents and the pages of one index, and keeps the work on them within the limits of an evaluation.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use crate::eval::catalog::INDEXED_DB;
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
+use crate::eval::value::Record;
 use crate::eval::walk::walk;
 use crate::types::json;
 
@@ -43,6 +44,19 @@ pub(super) fn refusal(error: Error) -> Stop {
         Error::Refused(text) => Stop::Reply(Reply::error(text)),
         Error::Stopped => Stop::error(errors::BUG),
     }
+}
+
+/// The type of the keys that an index covers.
+pub(super) fn kind_of(index: &IndexDefinition) -> Kind {
+    match index.document_type() {
+        DocumentType::Hash => Kind::Hash,
+        DocumentType::Json => Kind::Json,
+    }
+}
+
+/// The first time at which a key or one of its fields expires.
+pub(super) fn first_deadline_ms(head: &Head) -> Option<u64> {
+    head.expires_at_ms.into_iter().chain(head.members_expire_from_ms).min()
 }
 
 /// Some fields of a document, in memory.
@@ -75,7 +89,7 @@ impl Loaded {
 
     /// The first time at which it or one of its fields expires.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        self.head.expires_at_ms.into_iter().chain(self.head.members_expire_from_ms).min()
+        first_deadline_ms(&self.head)
     }
 }
 
@@ -84,8 +98,6 @@ pub(super) struct Reader<'a, 'e> {
     pub(super) evaluation: &'a Evaluation<'e>,
     pub(super) index: &'a IndexDefinition,
     kind: Kind,
-    /// The fields that the index covers, from their first use on.
-    covered: OnceCell<FieldsToLoad>,
     /// The sections whose segments it has opened.
     sections: RefCell<Vec<SectionId>>,
     rows: Cell<u64>,
@@ -101,16 +113,11 @@ pub(super) struct Reader<'a, 'e> {
 
 impl<'a, 'e> Reader<'a, 'e> {
     pub(super) fn new(evaluation: &'a Evaluation<'e>, index: &'a IndexDefinition) -> Reader<'a, 'e> {
-        let kind = match index.document_type() {
-            DocumentType::Hash => Kind::Hash,
-            DocumentType::Json => Kind::Json,
-        };
         let (sections, rows, held_bytes, work, stopped_by) = Default::default();
         Reader {
             evaluation,
             index,
-            kind,
-            covered: OnceCell::new(),
+            kind: kind_of(index),
             sections,
             rows,
             held_bytes,
@@ -164,6 +171,12 @@ impl<'a, 'e> Reader<'a, 'e> {
         stored.into_iter().map(open).collect()
     }
 
+    /// The first deadline of the document at a key, whether or not it has passed. Reads only its head.
+    pub(super) fn deadline_ms(&self, name: &[u8]) -> Result<Option<u64>, Stop> {
+        let record = Record::get(self.evaluation.view, &key::encode_buf(INDEXED_DB, name))?;
+        Ok(record.filter(|record| record.head.kind == self.kind).and_then(|record| first_deadline_ms(&record.head)))
+    }
+
     /// The next keys of a span that have the index's type and are `wanted`, within about so many bytes. The span loses what was read.
     pub(super) fn next_slots(
         &self,
@@ -192,7 +205,7 @@ impl<'a, 'e> Reader<'a, 'e> {
     /// They are the same on all nodes, unless a node allows a reply less than [`FIELD_VALUES_BYTES_MAX`].
     pub(super) fn load_covered(&self, slot: Slot) -> Result<Option<Loaded>, Stop> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
-        let (head, fields) = (record.head, self.covered.get_or_init(|| dstore_search::fields_for_indexing(self.index)));
+        let (head, fields) = (record.head, self.index.covered_fields());
         let content = if self.kind == Kind::Json {
             json::select_covered(self.evaluation, record, fields).map(|selections| Some(Owned::Json(selections)))
         } else {

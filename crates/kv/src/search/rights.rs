@@ -16,7 +16,7 @@ const NO_PERMISSION: &str = "NOPERM User does not have the required permissions 
 pub(super) struct Rights<'a> {
     /// None if everything is allowed.
     user: Option<Arc<User>>,
-    command: Command<'a>,
+    pub(super) command: Command<'a>,
 }
 
 impl<'a> Rights<'a> {

@@ -138,9 +138,10 @@ impl IndexScheduler {
         if is_due {
             self.is_catalog_new = true;
             let span = state.range_and_spans().span.clone();
+            let settings = context.executor.settings().clone();
             self.catalog = Some((reads, now + CATALOG_RELOAD_INTERVAL));
             self.spawn_indexing_job(JobPurpose::Clients, context, move |view| {
-                Catalog::read(view, &span).map(JobOutput::Catalog)
+                Catalog::read(view, &span, &settings.state).map(JobOutput::Catalog)
             });
         }
         is_due

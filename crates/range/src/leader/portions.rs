@@ -16,7 +16,7 @@
 //! prepared until its last entry, so that a new leader can write all its changes again.
 
 use bytes::Bytes;
-use dstore_kv::{Change, Changes, DatabaseSet, Outcome, View, ViewError};
+use dstore_kv::{Change, Changes, DatabaseSet, Outcome, PriorData, View, ViewError};
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local};
@@ -116,7 +116,8 @@ pub(super) fn commit_bytes_upper_bound(
         settled => settled.map(|()| {
             let (records, _) =
                 FeedVersions::of_transaction(part).append_feed_records(proposals.feeds(), replica.id(), &mut effects);
-            proposals.indexer.estimate(&mut effects, proposals.entry_bytes_max);
+            let prior = PriorData { heads: &view, cached: &proposals.view(IoMode::NonBlocking, replica) };
+            proposals.indexer.estimate(&mut effects, prior, proposals.entry_bytes_max);
             Some((spare + effects.iter().map(entry::encoded_len).sum::<usize>(), records))
         }),
     }

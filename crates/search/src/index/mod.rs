@@ -13,23 +13,31 @@
 //! as trailing entries `SKIP version:u64 subject...`. Each gives the first document version that its subject applies to. The subject is
 //! empty for the whole index, a name for a field, or a word and its group for a synonym.
 
+mod differences;
 pub(crate) mod field_values;
 pub(crate) mod skips;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes};
 use dstore_resp::Reply;
+use foldhash::quality::FixedState;
 use sha2::{Digest as _, Sha256};
 
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
+use crate::budget::{Budget, ScopedBudget};
+use crate::documents::Document;
+use crate::documents::fields::FieldsToLoad;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
+use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
 use crate::index::skips::{DefinitionPartId, InitialScanSkips};
 use crate::numbers::parse_float;
 use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
-use crate::segment::digest_of;
 use crate::segment::format::SEGMENT_FORMAT_VERSION;
+use crate::segment::{SegmentCache, digest_of};
 use crate::tokenizer::{Language, StopWords, into_lowercase};
 
 /// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
@@ -39,6 +47,9 @@ pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// repeats the index name, and each synonym term contains its group's name.
 const NAME_BYTES_MAX: usize = 1024;
 const DEFINITION_FORMAT_VERSION: u8 = 1;
+/// Estimates of a parsed definition's memory: for each stored byte, and for each field or word with synonyms.
+const MEMORY_PER_STORED_BYTE: usize = 12;
+const MEMORY_PER_PART_BYTES: usize = 500;
 
 /// The definition of an index.
 #[derive(Clone, Debug)]
@@ -54,6 +65,15 @@ pub struct IndexDefinition {
     /// The index, fields or synonyms that the last command added with SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them to `skips` once
     /// it knows the version that separates existing documents from new ones.
     pending_skips: Option<Vec<DefinitionPartId>>,
+    derived: Derived,
+}
+
+/// Values that follow from a definition, and are computed at their first use. Each change of the definition resets them.
+#[derive(Clone, Debug, Default)]
+struct Derived {
+    encoded: OnceLock<Vec<u8>>,
+    fingerprint: OnceLock<[u8; 16]>,
+    covered_fields: OnceLock<FieldsToLoad>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
@@ -154,7 +174,7 @@ impl IndexDefinition {
     pub fn create(name: &[u8], args: &[Bytes]) -> Result<IndexDefinition, Error> {
         check_name_length(name)?;
         let command = copy_command("FT.CREATE", name, args)?;
-        let mut args = Arguments::new(&command[2..]);
+        let mut args = Arguments::of_definition(&command[2..]);
         let mut skips_at = BTreeSet::new();
         let options = IndexOptions::parse(&mut args, &mut skips_at)?;
         if args.peek().is_none() {
@@ -172,6 +192,7 @@ impl IndexDefinition {
             synonyms: BTreeMap::new(),
             skips: InitialScanSkips::default(),
             pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPartId::new()]),
+            derived: Derived::default(),
         })
     }
 
@@ -185,6 +206,7 @@ impl IndexDefinition {
         let Some(subjects) = self.pending_skips.take() else { return Ok(()) };
         check_definition_size(subjects.iter().flatten().map(Bytes::len).sum())?;
         let version = version();
+        self.derived = Derived::default();
         for subject in subjects {
             self.skips.add(subject, version);
         }
@@ -221,7 +243,7 @@ impl IndexDefinition {
         apply: fn(&mut IndexDefinition, &[Bytes]) -> Result<(), Error>,
         args: &[Bytes],
     ) -> Result<(), Error> {
-        let mut changed = self.clone();
+        let mut changed = IndexDefinition { derived: Derived::default(), ..self.clone() };
         apply(&mut changed, args)?;
         if changed.pending_skips.is_none() {
             // As in Redis, altering an index without SKIPINITIALSCAN also indexes the documents skipped earlier.
@@ -233,10 +255,10 @@ impl IndexDefinition {
     }
 
     fn add_fields(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        let mut args = Arguments::new(args);
+        let mut args = Arguments::of_definition(args);
         let skips = args.accept("SKIPINITIALSCAN");
         let command = copy_command("FT.ALTER", &self.name, args.rest())?;
-        let mut args = Arguments::new(&command[2..]);
+        let mut args = Arguments::of_definition(&command[2..]);
         if !args.accept("SCHEMA") {
             return refuse("ALTER must be followed by SCHEMA");
         }
@@ -256,7 +278,7 @@ impl IndexDefinition {
 
     fn add_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
         let command = copy_command("FT.SYNUPDATE", &self.name, args)?;
-        let mut args = Arguments::new(&command[2..]);
+        let mut args = Arguments::of_definition(&command[2..]);
         let group = args.next_value().map_err(|bad| bad.for_option("FT.SYNUPDATE"))?;
         check_name_length(group)?;
         self.pending_skips = args.accept("SKIPINITIALSCAN").then(Vec::new);
@@ -296,6 +318,26 @@ impl IndexDefinition {
         self.schema.source
     }
 
+    /// All fields that must be loaded to index a document.
+    pub fn covered_fields(&self) -> &FieldsToLoad {
+        self.derived.covered_fields.get_or_init(|| fields_for_indexing(self))
+    }
+
+    /// Whether the index has a document of its type and prefixes. The document must come with its covered fields.
+    ///
+    /// # Errors
+    ///
+    /// If the budget runs out.
+    pub fn contains(&self, document: Document<'_>, budget: &dyn Budget) -> Result<bool, Error> {
+        let outcome = FieldValues::extract_within_limits(self, document, &ScopedBudget::new(budget))?;
+        Ok(matches!(outcome, IndexingOutcome::Indexed(_)))
+    }
+
+    /// Whether a command with SKIPINITIALSCAN ran between two versions of a document, so that equal content may be indexed differently.
+    pub fn distinguishes_versions(&self, one: u64, other: u64) -> bool {
+        self.skips.last_skipped_scan_version(one) != self.skips.last_skipped_scan_version(other)
+    }
+
     /// Returns the commands that recreate the index in this store or in Redis. They omit SKIPINITIALSCAN, so that the new index includes
     /// documents that were copied to the target before it was created.
     pub fn to_create_commands(&self) -> Vec<Vec<Bytes>> {
@@ -315,6 +357,10 @@ impl IndexDefinition {
 
     /// Serializes the definition, in at most [`DEFINITION_BYTES_MAX`] bytes.
     pub fn encode(&self) -> Vec<u8> {
+        self.derived.encoded.get_or_init(|| self.serialize()).clone()
+    }
+
+    fn serialize(&self) -> Vec<u8> {
         let mut stored = vec![DEFINITION_FORMAT_VERSION];
         let skips = self.skips.iter().map(|(subject, version)| {
             [&["SKIP".into(), Bytes::copy_from_slice(&version.to_be_bytes())], &subject[..]].concat()
@@ -331,7 +377,30 @@ impl IndexDefinition {
 
     /// A hash of everything that the index's segments depend on: the definition, and this build's segment format.
     pub fn fingerprint(&self) -> [u8; 16] {
-        digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT_VERSION]).chain_update(self.encode()))
+        let hash = || digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT_VERSION]).chain_update(self.encode()));
+        *self.derived.fingerprint.get_or_init(hash)
+    }
+
+    /// As [`IndexDefinition::decode`], but parses only a definition that is not in the cache. `before_parsing` may charge for that.
+    ///
+    /// # Errors
+    ///
+    /// If `before_parsing` or the parser fails.
+    pub fn decode_cached(
+        stored: &[u8],
+        cache: &SegmentCache,
+        before_parsing: impl Fn() -> Result<(), Error>,
+    ) -> Result<Arc<IndexDefinition>, Error> {
+        let parse = || before_parsing().and_then(|()| IndexDefinition::decode(stored)).map(Arc::new);
+        let hash = u128::from(FixedState::default().hash_one(stored));
+        let cached = cache.get_or_derive(hash.to_le_bytes(), || {
+            let index = parse()?;
+            let parts = 1 + index.schema.fields.len() + index.synonyms.len();
+            Ok(((stored.to_vec(), index), MEMORY_PER_STORED_BYTE * stored.len() + MEMORY_PER_PART_BYTES * parts))
+        })?;
+        // The hash is not cryptographic, so two definitions may share it.
+        let (source, index) = &*cached;
+        if source == stored { Ok(index.clone()) } else { parse() }
     }
 
     /// Deserializes a definition that [`IndexDefinition::encode`] wrote.

@@ -25,6 +25,11 @@ impl InitialScanSkips {
         self.versions.insert(version);
     }
 
+    /// The lowest document version that a part of the definition applies to.
+    pub(crate) fn since(&self, subject: &[Bytes]) -> u64 {
+        self.since.get(subject).copied().unwrap_or(0)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&DefinitionPartId, &u64)> {
         self.since.iter()
     }
@@ -48,6 +53,6 @@ impl InitialScanSkips {
     }
 
     fn skips_part(&self, subject: &[Bytes], version: u64) -> bool {
-        self.since.get(subject).is_some_and(|&since| version < since)
+        version < self.since(subject)
     }
 }

@@ -114,6 +114,8 @@ pub(crate) struct Schema {
     pub(crate) fields: Vec<Field>,
     /// Maps each field name to its index in `fields`.
     positions: BTreeMap<Bytes, usize>,
+    /// The positions of the indexed TEXT fields.
+    text_positions: Vec<usize>,
 }
 
 impl Schema {
@@ -125,15 +127,19 @@ impl Schema {
         self.field_position(name).map(|position| &self.fields[position])
     }
 
+    /// The indexed TEXT fields, with their positions.
+    pub(crate) fn text_fields(&self) -> impl Iterator<Item = (usize, &Field)> {
+        self.text_positions.iter().map(|&position| (position, &self.fields[position]))
+    }
+
     /// The mask of the indexed TEXT fields for which `test` returns true.
     pub(crate) fn text_field_mask(&self, test: impl Fn(&Field, &TextOptions) -> bool) -> FieldMask {
         let passes = |field: &&Field| matches!(&field.kind, FieldKind::Text(options) if test(field, options));
-        self.fields.iter().filter(passes).fold(0, |mask, field| mask | field.mask)
+        self.text_fields().map(|(_, field)| field).filter(passes).fold(0, |mask, field| mask | field.mask)
     }
 
     /// Parses all remaining arguments as field definitions, and adds the fields to the schema.
     pub(crate) fn add_fields(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
-        let mut text_fields = self.text_field_mask(|_, _| true).count_ones() as usize;
         while let Some(identifier) = args.next() {
             if self.fields.len() == FIELDS_MAX {
                 return refuse(format!("Schema is limited to {FIELDS_MAX} fields"));
@@ -143,11 +149,11 @@ impl Schema {
                 return refuse(format!("Duplicate field in schema - {}", excerpt(&field.name)));
             }
             if matches!(field.kind, FieldKind::Text(_)) && field.indexed {
-                if text_fields == TEXT_FIELDS_MAX {
+                if self.text_positions.len() == TEXT_FIELDS_MAX {
                     return refuse(format!("Schema is limited to {TEXT_FIELDS_MAX} TEXT fields"));
                 }
-                field.mask = 1 << text_fields;
-                text_fields += 1;
+                field.mask = 1 << self.text_positions.len();
+                self.text_positions.push(self.fields.len());
             }
             self.fields.push(field);
         }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache};
+use dstore_search::{Content, Document, IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache};
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::catalog::INDEXED_DB;
@@ -14,10 +15,15 @@ use crate::eval::context::{Context, Mode, RangeState};
 use crate::eval::cursors::Cursors;
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::evaluation::{Evaluation, Slot};
-use crate::eval::meter::Meter;
+use crate::eval::meter::{Meter, RECORD_BYTES};
 use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
 use crate::search::reader::{Loaded, Reader};
+
+/// The definition for segments of deadlines. A schema needs a field, but no row has this one.
+pub(super) static DEADLINES: LazyLock<IndexDefinition> = LazyLock::new(|| {
+    IndexDefinition::create(b"deadlines", &["SCHEMA", "none", "TAG"].map(Bytes::from)).expect("the schema is valid")
+});
 
 /// Calls `work` with a reader for which nothing has expired. So a segment does not depend on when it was built.
 pub(super) fn with_reader<T>(
@@ -27,7 +33,19 @@ pub(super) fn with_reader<T>(
     segments: SegmentCache,
     work: impl FnOnce(&Reader<'_, '_>) -> T,
 ) -> T {
-    let (meter, cursors) = (&Meter::new(u64::MAX), &mut Cursors::new(0));
+    with_metered_reader(view, index, limits, segments, &Meter::new(u64::MAX), work)
+}
+
+/// As [`with_reader`], within the limit of a meter.
+pub(super) fn with_metered_reader<T>(
+    view: &dyn View,
+    index: &IndexDefinition,
+    limits: &Limits,
+    segments: SegmentCache,
+    meter: &Meter<'_>,
+    work: impl FnOnce(&Reader<'_, '_>) -> T,
+) -> T {
+    let cursors = &mut Cursors::new(0);
     let (mode, state) = (Mode::Read { applied: Stamp::ZERO }, &RangeState { segments, ..RangeState::default() });
     let context =
         Context { db: INDEXED_DB, mode, now_ms: 0, limits, state, cursors, meter, user: None, spare: Vec::new() };
@@ -56,14 +74,22 @@ enum Entry {
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
     entries: BTreeMap<Vec<u8>, Entry>,
+    /// The first deadline of each key, if the section keeps deadlines apart. It also has the keys of which nothing else has changed.
+    deadlines: Option<BTreeMap<Vec<u8>, Option<u64>>>,
     bytes: u64,
     bytes_left: u64,
 }
 
 impl<'a, 'e> Batch<'a, 'e> {
     /// An empty batch that is full after about so many bytes were read, or are to be indexed.
-    pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
-        Batch { reader, entries: BTreeMap::new(), bytes, bytes_left: bytes }
+    pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64, keeps_deadlines_apart: bool) -> Batch<'a, 'e> {
+        Batch {
+            reader,
+            entries: BTreeMap::new(),
+            deadlines: keeps_deadlines_apart.then(BTreeMap::new),
+            bytes,
+            bytes_left: bytes,
+        }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -72,6 +98,20 @@ impl<'a, 'e> Batch<'a, 'e> {
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.keys().map(Vec::as_slice)
+    }
+
+    pub(super) fn keys_of_deadlines(&self) -> impl Iterator<Item = &[u8]> {
+        self.deadlines.iter().flatten().map(|(key, _)| key.as_slice())
+    }
+
+    /// Adds a key whose row still holds.
+    pub(super) fn add_deadline(&mut self, key: Vec<u8>) -> Result<(), Stop> {
+        if let Some(deadlines) = self.deadlines.as_mut().filter(|deadlines| !deadlines.contains_key(&key)) {
+            let deadline_ms = self.reader.deadline_ms(&key)?;
+            self.bytes_left = self.bytes_left.saturating_sub(RECORD_BYTES + key.len() as u64);
+            deadlines.insert(key, deadline_ms);
+        }
+        Ok(())
     }
 
     pub(super) fn add_key(&mut self, key: Vec<u8>) -> Result<(), Stop> {
@@ -108,21 +148,41 @@ impl<'a, 'e> Batch<'a, 'e> {
         };
         let weight = if let Entry::Document(loaded) = &entry { weigh(loaded).unwrap_or(0) as u64 } else { 0 };
         self.bytes_left = self.bytes_left.saturating_sub(weight.max(meter.spent() - before) + key.len() as u64);
+        if let Some(deadlines) = &mut self.deadlines {
+            deadlines
+                .insert(key.clone(), if let Entry::Document(loaded) = &entry { loaded.deadline_ms() } else { None });
+        }
         self.entries.insert(key, entry);
         Ok(())
     }
 
-    /// The segment in the file with this number, unless it has no rows.
+    /// The segment of deadlines in the file with this number, unless it has no rows.
+    pub(super) fn build_deadlines(&self, file: u64, written: &mut Vec<Page>) -> Result<Option<Segment>, Stop> {
+        let budget = Reader::new(self.reader.evaluation, &DEADLINES);
+        let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
+        for (key, deadline_ms) in self.deadlines.iter().flatten().filter(|(_, deadline_ms)| deadline_ms.is_some()) {
+            let document = Document { key, version: 0, content: Content::Hash(&[]), exceeds_limits: false };
+            budget.conclude(builder.add(document, *deadline_ms))?;
+        }
+        Ok(builder.finish(self.bytes as usize, written))
+    }
+
+    /// The segment of documents in the file with this number, unless it has no rows.
     pub(super) fn build(self, file: u64, written: &mut Vec<Page>) -> Result<Option<Segment>, Stop> {
         // A document that exhausts this budget must not fail the caller's other work.
         let budget = Reader::new(self.reader.evaluation, self.reader.index);
         let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
+        // Only sections of feature level 17 keep deadlines apart, so no older node checks this segment.
+        if self.deadlines.is_some() {
+            builder.allow_long_values();
+        }
         for (key, entry) in self.entries {
             // After a panic, each later leader would meet the same document.
             let is_added = match entry {
                 Entry::Absent => true,
                 Entry::Document(loaded) => {
-                    catch_unwind(AssertUnwindSafe(|| builder.add(loaded.named(&key), loaded.deadline_ms())))
+                    let deadline_ms = loaded.deadline_ms().filter(|_| self.deadlines.is_none());
+                    catch_unwind(AssertUnwindSafe(|| builder.add(loaded.named(&key), deadline_ms)))
                         .is_ok_and(|it| it.is_ok())
                 }
                 Entry::Incomplete => false,

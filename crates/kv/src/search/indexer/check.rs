@@ -11,6 +11,7 @@ use dstore_storage::layout::index::SectionId;
 
 use super::batch::{Batch, blame_section, with_reader};
 use super::layout::Catalog;
+use crate::eval::context::RangeState;
 use crate::eval::error::ViewError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
@@ -57,10 +58,10 @@ impl IndexCheck {
     /// # Errors
     /// If the view fails.
     pub fn begin(view: &dyn View, span: &Range<Bytes>) -> Result<IndexCheck, ViewError> {
-        let (catalog, mut left) = (Catalog::read(view, span)?, Vec::new());
+        let (catalog, mut left) = (Catalog::read(view, span, &RangeState::default())?, Vec::new());
         for section in sections_in(view, &span.start..&span.end)? {
             let manifest = Manifest::get(view, &section)?.filter(|manifest| manifest.end > section.anchor);
-            let Some((index, manifest)) = catalog.0.get(&section.index).cloned().zip(manifest) else { continue };
+            let Some((index, manifest)) = catalog.definition(&section.index).cloned().zip(manifest) else { continue };
             let rest = section.anchor.clone()..manifest.filled.clone();
             left.push(Comparison {
                 section,
@@ -121,9 +122,10 @@ impl Comparison {
     fn step(&mut self, reader: &Reader<'_, '_>) -> Result<ControlFlow<()>, Stop> {
         let journaled = self.journaled.take().map_or_else(|| self.read_journal(reader.evaluation.view), Ok)?;
         let journaled = &*self.journaled.insert(journaled);
-        if let Some(stored) = self.manifest.segments.pop() {
+        if let Some(stored) = self.manifest.segments.pop().or_else(|| self.manifest.deadlines.pop()) {
             for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
-                reader.conclude(segment.mark_keys_deleted(journaled.iter().map(Vec::as_slice), reader))?;
+                reader
+                    .conclude(segment.mark_keys_deleted(journaled.union(&self.oversized).map(Vec::as_slice), reader))?;
                 let oversized = reader.conclude(segment.keys_of_oversized_documents(reader))?;
                 reader.conclude(segment.mark_keys_deleted(oversized.iter().map(Vec::as_slice), reader))?;
                 self.oversized.extend(oversized);
@@ -134,9 +136,12 @@ impl Comparison {
         if self.rest.is_empty() {
             return Ok(ControlFlow::Break(()));
         }
-        let (mut batch, mut pages) = (Batch::new(reader, BATCH_BYTES as u64), Vec::new());
+        let mut batch = Batch::new(reader, BATCH_BYTES as u64, self.manifest.keeps_deadlines_apart());
         batch.add_span(&mut self.rest, |key| !journaled.contains(key) && !self.oversized.contains(key))?;
-        if let Some(segment) = batch.build(0, &mut pages)? {
+        let mut pages = [Vec::new(), Vec::new()];
+        let built = [batch.build_deadlines(0, &mut pages[0])?, batch.build(0, &mut pages[1])?];
+        for (segment, pages) in built.into_iter().zip(pages) {
+            let Some(segment) = segment else { continue };
             let pages = Unstored(pages, SegmentCache::new(BATCH_BYTES));
             self.balance = self.balance.wrapping_sub(reader.conclude(segment.live_rows_checksum(&pages))?);
         }
@@ -145,7 +150,7 @@ impl Comparison {
 
     fn read_journal(&self, view: &dyn View) -> Result<BTreeSet<Vec<u8>>, Stop> {
         let (Comparison { section, manifest, .. }, mut keys) = (self, BTreeSet::new());
-        Tail::get(view, section)?.read(view, section, manifest.unread, &manifest.filled, |key| {
+        Tail::get(view, section)?.read(view, section, manifest.unread, &manifest.filled, |key, _| {
             keys.insert(key);
             Ok::<_, Stop>(ControlFlow::Continue(()))
         })?;

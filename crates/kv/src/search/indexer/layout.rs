@@ -11,34 +11,69 @@ use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::library::catalog::{INDEX, SPAN};
 
 use super::sections::Sections;
+use crate::eval::context::RangeState;
 use crate::eval::error::ViewError;
 use crate::eval::view::View;
-use crate::search::manifest::{Manifest, spans_of};
+use crate::search::manifest::{Manifest, definition_key, sections_in, spans_of};
 
 /// Each merge of ranges makes a chain longer, and each section costs a search some lookups. In a longer chain, two sections become one.
 const CHAIN_SECTIONS_MAX: usize = 3;
 
 /// The definitions of the indexes that have keys in a range.
 #[derive(Debug, Default)]
-pub struct Catalog(pub(super) BTreeMap<IndexId, Arc<IndexDefinition>>);
+pub struct Catalog {
+    pub(super) current: BTreeMap<IndexId, Arc<IndexDefinition>>,
+    /// Earlier definitions whose sections can serve a current one, with the id of that one.
+    predecessors: BTreeMap<IndexId, (Arc<IndexDefinition>, IndexId)>,
+    /// Whether the feature level allows new sections to have a [`Manifest::index_name`].
+    names_sections: bool,
+}
 
 impl Catalog {
     /// Reads those for a span of data keys.
     ///
     /// # Errors
     /// If the view fails.
-    pub fn read(view: &dyn View, span: &Range<Bytes>) -> Result<Catalog, ViewError> {
-        let mut catalog = Catalog::default();
+    pub fn read(view: &dyn View, span: &Range<Bytes>, state: &RangeState) -> Result<Catalog, ViewError> {
+        let decode = |stored: &[u8]| IndexDefinition::decode_cached(stored, &state.segments, || Ok(())).ok();
+        let (mut current, mut predecessors) = (BTreeMap::new(), BTreeMap::new());
         view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
-            let index = record.strip_prefix(&[INDEX]).and_then(|definition| IndexDefinition::decode(definition).ok());
-            catalog.0.extend(
-                index
-                    .filter(|index| within(index, span).next().is_some())
-                    .map(|index| (index.fingerprint(), index.into())),
-            );
+            let index =
+                record.strip_prefix(&[INDEX]).and_then(decode).filter(|index| within(index, span).next().is_some());
+            current.extend(index.map(|index| (index.fingerprint(), index)));
             ControlFlow::Continue(())
         })?;
-        Ok(catalog)
+        let names_sections = state.features.has_search_of_redis_8;
+        let by_name = BTreeMap::from_iter(current.values().map(|index| (index.name(), index)));
+        let may_have_predecessors = names_sections && !current.is_empty();
+        for section in if may_have_predecessors { sections_in(view, &span.start..&span.end)? } else { Vec::new() } {
+            if !current.contains_key(&section.index)
+                && !predecessors.contains_key(&section.index)
+                && let Some(old) = view.get(&definition_key(&section))?.as_deref().and_then(decode)
+                && let Some(new) = by_name.get(old.name())
+                && new.can_use_segments_of(&old, &state.segments)
+            {
+                predecessors.insert(old.fingerprint(), (old, new.fingerprint()));
+            }
+        }
+        Ok(Catalog { current, predecessors, names_sections })
+    }
+
+    /// The definition of the sections with this id, if searches may use them.
+    pub(super) fn definition(&self, id: &IndexId) -> Option<&Arc<IndexDefinition>> {
+        self.current.get(id).or_else(|| self.predecessors.get(id).map(|(definition, _)| definition))
+    }
+
+    /// Whether a section is a filled predecessor, and the sections that replace it are not filled yet.
+    fn still_needs(&self, id: &SectionId, manifest: &Manifest, sections: &Sections) -> bool {
+        let Some((_, successor)) = self.predecessors.get(&id.index) else { return false };
+        let mut successors = sections
+            .all
+            .iter()
+            .filter(|it| it.id.index == *successor && it.id.anchor < manifest.end && id.anchor < it.manifest.end)
+            .peekable();
+        manifest.filled >= manifest.end
+            && (successors.peek().is_none() || successors.any(|it| it.manifest.filled < it.manifest.end))
     }
 }
 
@@ -61,7 +96,8 @@ impl Layout {
         let mut unused = BTreeMap::from_iter(sections.all.iter().map(|it| (&it.id, &it.manifest)));
         unused.retain(|id, manifest| manifest.end > id.anchor);
         let mut layout = Layout::default();
-        for (&index, definition) in &catalog.0 {
+        for (&index, definition) in &catalog.current {
+            let name = catalog.names_sections.then(|| definition.name());
             for Range { start, end } in within(definition, &sections.span) {
                 let (mut next, end, mut chain) =
                     (SectionId { index, anchor: start }, SectionId { index, anchor: end }, Vec::new());
@@ -70,7 +106,7 @@ impl Layout {
                     chain.extend(found);
                     next.anchor = found.map(|(_, manifest)| manifest.end.clone()).unwrap_or_else(|| {
                         let later = unused.range::<&SectionId, _>(&next..&end).next().map_or(&end, |(id, _)| id);
-                        layout.create(sections, &next, &later.anchor);
+                        layout.create(sections, &next, &later.anchor, name);
                         later.anchor.clone()
                     });
                 }
@@ -83,10 +119,11 @@ impl Layout {
                 {
                     let half = SectionId { index, anchor: split_key.clone() };
                     unused.remove(&half);
-                    layout.create(sections, &half, &divided.end);
+                    layout.create(sections, &half, &divided.end, name);
                 }
             }
         }
+        unused.retain(|id, manifest| !catalog.still_needs(id, manifest, sections));
         for (id, mut manifest) in unused.into_iter().map(|(id, manifest)| (id.clone(), manifest.clone())) {
             manifest.clip(&id.anchor);
             layout.changed.push((id, manifest));
@@ -95,10 +132,15 @@ impl Layout {
     }
 
     /// Adds an empty section, unless there is one with this id, perhaps one that is being removed.
-    fn create(&mut self, sections: &Sections, id: &SectionId, end: &Bytes) {
+    fn create(&mut self, sections: &Sections, id: &SectionId, end: &Bytes, name: Option<&Bytes>) {
         if sections.get(id).is_none() {
-            let manifest =
-                Manifest { filled: id.anchor.clone(), end: end.clone(), reach: end.clone(), ..Manifest::default() };
+            let manifest = Manifest {
+                filled: id.anchor.clone(),
+                end: end.clone(),
+                reach: end.clone(),
+                index_name: name.cloned(),
+                ..Manifest::default()
+            };
             self.changed.push((id.clone(), manifest));
         }
     }

@@ -9,10 +9,12 @@
 //! the writes of the last are applied. So only the journal of a section changes meanwhile. A flush, a split, a repair and a full disk are the
 //! exceptions; they begin a new *epoch*, and the result of an earlier one is dropped.
 
+mod backlog;
 mod batch;
 mod check;
 mod layout;
 mod merging;
+mod relevance;
 mod sections;
 mod step;
 
@@ -23,19 +25,23 @@ use bytes::Bytes;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
+use self::backlog::{BACKLOG_BYTES_MAX, URGENT_BYTES};
 pub use self::check::{Disagreement, IndexCheck, check_indexes};
 pub use self::layout::Catalog;
 use self::layout::Layout;
+pub use self::relevance::PriorData;
 use self::sections::{Journaled, Section, Sections};
 pub use self::step::{IndexStep, IndexStepDone, IndexWork};
 use self::step::{Merging, Task, Write};
 use crate::eval::error::ViewError;
 use crate::eval::growth::Growth;
+use crate::eval::meter::Meter;
 use crate::eval::view::View;
 
 /// A journal is flushed when it has so many unread keys, and the last time was so many milliseconds ago. Larger segments cost less for
 /// each document, but every search reads the documents of the journal.
-const FLUSH_AFTER: [(u64, u64); 3] = [(1, 200), (32, 40), (URGENT_KEYS, 0)];
+const FLUSH_AFTER: [(u64, u64); 2] = [(1, 200), (32, 40)];
+/// A journal with so many unread keys is flushed at once.
 const URGENT_KEYS: u64 = 2_048;
 /// With more unread keys, the writers of a section wait.
 const BACKLOG_KEYS_MAX: u64 = 8_192;
@@ -45,6 +51,10 @@ const QUIET_MS: u64 = 1_000;
 const MERGES_MAX: usize = 4;
 /// A plan and each of its changes take time for all sections. So a plan changes at most so many, and a range with more plans rarely.
 const PLANNED_SECTIONS_MAX: usize = 128;
+
+/// The work that one command may spend on comparing documents: about a millisecond, and 2 µs for each record that it writes.
+const COMPARISON_WORK_MAX: u64 = 1 << 20;
+const COMPARISON_WORK_PER_RECORD: u64 = 2 << 10;
 
 /// What the free space on the range's disks allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -121,13 +131,14 @@ impl Indexer {
 
     /// Adds the records of journals to the effects of a command. If these are logged, [`Indexer::commit`] must be the next call.
     /// They must not be logged if they exceed `bytes_max`, since their journals may be incomplete.
-    pub fn journal(&mut self, effects: &mut Vec<WriteOp>, bytes_max: usize) {
-        self.journaled = Some(self.sections.journal(effects, bytes_max));
+    pub fn journal(&mut self, effects: &mut Vec<WriteOp>, prior: PriorData<'_>, bytes_max: usize) {
+        let meter = Meter::new(COMPARISON_WORK_MAX + COMPARISON_WORK_PER_RECORD * effects.len() as u64);
+        self.journaled = Some(self.sections.journal(effects, prior, &meter, bytes_max));
     }
 
-    /// The same for effects that are only measured.
-    pub fn estimate(&self, effects: &mut Vec<WriteOp>, bytes_max: usize) {
-        self.sections.journal(effects, bytes_max);
+    /// The same for effects that are only measured. It compares no fields, since a later comparison may give up.
+    pub fn estimate(&self, effects: &mut Vec<WriteOp>, prior: PriorData<'_>, bytes_max: usize) {
+        self.sections.journal(effects, prior, &Meter::new(0), bytes_max);
     }
 
     /// The effects of the last [`Indexer::journal`] are logged.
@@ -150,8 +161,7 @@ impl Indexer {
 
     /// Whether a write of this key should wait, because the indexer does not keep up.
     pub fn is_outrun_at(&self, data_key: &[u8]) -> bool {
-        self.space != Space::Critical
-            && self.sections.around(data_key).any(|at| self.sections.all[at].backlog() > BACKLOG_KEYS_MAX)
+        self.space != Space::Critical && self.sections.around(data_key).any(|at| is_outrun(&self.sections.all[at]))
     }
 
     /// Takes what the range refuses because its disks are nearly full.
@@ -164,6 +174,9 @@ impl Indexer {
 
     /// Takes the current definitions.
     pub fn set_catalog(&mut self, catalog: Catalog) {
+        for section in &mut self.sections.all {
+            section.index = catalog.definition(&section.id.index).cloned();
+        }
         (self.catalog, self.is_laid_out) = (Some(catalog), false);
     }
 
@@ -206,7 +219,7 @@ impl Indexer {
         );
         Vec::from_iter(clipped.into_iter().map(|(split_key, id, mut manifest)| {
             manifest.clip(&split_key);
-            self.sections.set(id, Some(manifest))
+            self.sections.set(id, Some(manifest), self.catalog.as_ref())
         }))
     }
 
@@ -236,21 +249,23 @@ impl Indexer {
         if after.is_none_or(|(end, _)| *end <= id.anchor) {
             self.merges.retain(|merging| merging.section != id);
         }
-        Some(self.sections.set(id, manifest))
+        Some(self.sections.set(id, manifest, self.catalog.as_ref()))
     }
 
     /// The next work, if any is due. All writes must be applied.
     pub fn next_step(&mut self, now_ms: u64) -> Option<IndexStep> {
-        let (catalog, count) = (self.catalog.as_ref()?, self.sections.all.len());
+        // No step runs before the definitions are read.
+        self.catalog.as_ref()?;
+        let count = self.sections.all.len();
         // Every second step is for the longest journal, if its writers may have to wait soon.
-        let longest = (0..count).max_by_key(|at| self.sections.all[*at].backlog())?;
-        let is_urgent = count > 1 && !self.has_hurried && self.sections.all[longest].backlog() >= URGENT_KEYS;
+        let longest = (0..count).max_by_key(|at| urgency(&self.sections.all[*at]))?;
+        let is_urgent = count > 1 && !self.has_hurried && urgency(&self.sections.all[longest]) >= URGENT_KEYS;
         let mut turns = is_urgent.then_some(3 * longest).into_iter().chain(self.turn..self.turn + 3 * count);
         let (turn, mut task) = turns.find_map(|turn| {
             let section = &self.sections.all[turn / 3 % count];
             let task = match turn % 3 {
                 _ if section.manifest.end <= section.id.anchor => Some(Task::Collect),
-                _ if !catalog.0.contains_key(&section.id.index) => None,
+                _ if section.index.is_none() => None,
                 0 => (self.space != Space::Critical && needs_flush(section, now_ms)).then_some(Task::Flush),
                 1 => (self.space == Space::Ample && !section.manifest.is_filled()).then_some(Task::Fill),
                 _ => self.upkeep(section, now_ms),
@@ -271,19 +286,23 @@ impl Indexer {
             }
             Task::Collect => {}
         }
+        let index = section.index.clone();
         let (section, manifest) = (section.id.clone(), section.manifest.clone());
-        let (index, busy) = (catalog.0.get(&section.index).cloned(), self.busy_files(&section));
+        let busy = self.busy_files(&section);
         Some(IndexStep { epoch: self.epoch, section, manifest, index, task, busy })
     }
 
     /// A new merge, or else the latest one, or else the removal of what an earlier leader has left.
-    fn upkeep(&self, Section { id, manifest, built_ms, .. }: &Section, now_ms: u64) -> Option<Task> {
+    fn upkeep(&self, Section { id, manifest, index, built_ms, .. }: &Section, now_ms: u64) -> Option<Task> {
         let busy = self.busy_files(id);
-        let free =
-            manifest.segments.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));
-        let has_lists = dstore_search::ivf_fields(self.catalog.as_ref()?.0.get(&id.index)?).next().is_some();
-        let new = Some(merging::choose(free, now_ms >= built_ms + QUIET_MS && busy.is_empty(), has_lists))
-            .filter(|inputs| !inputs.is_empty());
+        let has_lists = dstore_search::ivf_fields(index.as_ref()?).next().is_some();
+        let new = [(&manifest.segments, has_lists), (&manifest.deadlines, false)].into_iter().find_map(
+            |(list, has_lists)| {
+                let free = list.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));
+                Some(merging::choose(free, now_ms >= built_ms + QUIET_MS && busy.is_empty(), has_lists))
+                    .filter(|inputs| !inputs.is_empty())
+            },
+        );
         match new.or_else(|| Some(self.merges.iter().rfind(|merging| merging.section == *id)?.inputs.clone())) {
             Some(inputs) if self.space == Space::Ample => {
                 Some(Task::Merge(Merging { section: id.clone(), inputs, running: None }))
@@ -319,7 +338,7 @@ impl Indexer {
                 self.split_key.as_ref() == Some(&id.anchor) && around.any(|it| it.index == id.index && it != id);
             let counted = manifest.segments.iter().filter(|_| !is_half && id.anchor < manifest.end);
             Some(IndexStatus {
-                name: self.catalog.as_ref()?.0.get(&id.index)?.name().clone(),
+                name: self.catalog.as_ref()?.current.get(&id.index)?.name().clone(),
                 segments: manifest.segments.len() as u64,
                 rows: counted.map(|segment| u64::from(segment.visible_rows)).sum(),
                 bytes: manifest.bytes(),
@@ -330,7 +349,17 @@ impl Indexer {
     }
 }
 
+/// The unread keys of a journal, or their bytes on the same scale, whichever is more.
+fn urgency(section: &Section) -> u64 {
+    section.backlog().max(section.backlog_bytes.total() / (URGENT_BYTES / URGENT_KEYS))
+}
+
+fn is_outrun(section: &Section) -> bool {
+    section.backlog() > BACKLOG_KEYS_MAX || section.backlog_bytes.total() > BACKLOG_BYTES_MAX
+}
+
 fn needs_flush(section: &Section, now_ms: u64) -> bool {
     section.manifest.is_clipped
+        || urgency(section) >= URGENT_KEYS
         || FLUSH_AFTER.iter().any(|(keys, ms)| section.backlog() >= *keys && now_ms >= section.built_ms + ms)
 }

@@ -2,22 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use dstore_search::IndexDefinition;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::{self, SectionId};
 use dstore_storage::layout::key;
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::backlog::{BacklogBytes, UnreadDocument};
+use super::layout::Catalog;
+use super::relevance::{KeyWrite, PriorData, RecordWrite};
 use crate::eval::error::ViewError;
+use crate::eval::meter::Meter;
 use crate::eval::view::View;
-use crate::search::journal::Tail;
+use crate::search::journal::{Outdated, Tail};
 use crate::search::manifest::{Manifest, sections_in};
 
 #[derive(Debug)]
 pub(super) struct Section {
     pub(super) id: SectionId,
     pub(super) manifest: Manifest,
+    /// None until the catalog is read, and after a drop. Every write is journaled then.
+    pub(super) index: Option<Arc<IndexDefinition>>,
     tail: Tail,
+    pub(super) backlog_bytes: BacklogBytes,
     /// When its last documents were taken for a segment.
     pub(super) built_ms: u64,
     /// The place of the section with the highest reach, among this one and those before it.
@@ -25,17 +36,41 @@ pub(super) struct Section {
 }
 
 impl Section {
+    fn new(id: SectionId, manifest: Manifest, tail: Tail, index: Option<Arc<IndexDefinition>>) -> Section {
+        Section { id, manifest, index, tail, backlog_bytes: BacklogBytes::default(), built_ms: 0, widest: 0 }
+    }
+
+    /// The journal's entry for a write, if it needs one, and about the bytes that a search must then read.
+    fn entry_for(&self, write: Option<&KeyWrite<'_>>, meter: &Meter<'_>) -> Option<(Outdated, u64)> {
+        let (Some(write), Some(index)) = (write, &self.index) else { return Some((Outdated::Document, 0)) };
+        let spent_before = meter.spent();
+        Some(match write.outdates(index, meter)? {
+            Outdated::Deadline if self.manifest.keeps_deadlines_apart() => (Outdated::Deadline, 0),
+            // A small write may outdate a large document. The comparison has read that twice.
+            Outdated::Deadline | Outdated::Document => {
+                (Outdated::Document, write.bytes.get().max((meter.spent() - spent_before) / 2))
+            }
+        })
+    }
+
     /// The unread keys of its journal.
     pub(super) fn backlog(&self) -> u64 {
         self.tail.keys_from(self.manifest.unread)
     }
 }
 
+/// A journal with the entries of one command.
+#[derive(Debug)]
+pub(super) struct Appended {
+    tail: Tail,
+    documents: SmallVec<[UnreadDocument; 1]>,
+}
+
 /// What some effects do to the sections, if they are logged.
 #[derive(Debug)]
 pub(super) enum Journaled {
     /// By the place of the section.
-    Tails(BTreeMap<usize, Tail>),
+    Tails(BTreeMap<usize, Appended>),
     /// The database is flushed, and all sections go with it.
     Emptied,
 }
@@ -54,7 +89,7 @@ impl Sections {
         let mut sections = Sections { span, all: Vec::new() };
         for id in sections_in(view, &sections.span.start..&sections.span.end)? {
             let (manifest, tail) = (Manifest::get(view, &id)?.unwrap_or_default(), Tail::get(view, &id)?);
-            sections.all.push(Section { id, manifest, tail, built_ms: 0, widest: 0 });
+            sections.all.push(Section::new(id, manifest, tail, None));
         }
         sections.find_widest();
         Ok(sections)
@@ -69,18 +104,20 @@ impl Sections {
     }
 
     /// Takes in a manifest that is logged, or its removal. Returns that operation.
-    pub(super) fn set(&mut self, id: SectionId, manifest: Option<Manifest>) -> WriteOp {
+    pub(super) fn set(&mut self, id: SectionId, manifest: Option<Manifest>, catalog: Option<&Catalog>) -> WriteOp {
         let op =
             manifest.as_ref().map_or_else(|| WriteOp::Delete { key: id.manifest_key() }, |manifest| manifest.put(&id));
         match (self.place(&id), manifest) {
             (Ok(at), Some(manifest)) => {
+                self.all[at].backlog_bytes.mark_read(manifest.unread.keys);
                 if std::mem::replace(&mut self.all[at].manifest, manifest).reach == self.all[at].manifest.reach {
                     return op;
                 }
             }
             (Ok(at), None) => _ = self.all.remove(at),
             (Err(at), Some(manifest)) => {
-                self.all.insert(at, Section { id, manifest, tail: Tail::default(), built_ms: 0, widest: 0 })
+                let index = catalog.and_then(|catalog| catalog.definition(&id.index)).cloned();
+                self.all.insert(at, Section::new(id, manifest, Tail::default(), index));
             }
             (Err(_), None) => {}
         }
@@ -104,39 +141,72 @@ impl Sections {
     }
 
     /// Adds the records of journals to some effects. It stops after `bytes_left` of keys: no entry may take these effects then.
-    pub(super) fn journal(&self, effects: &mut Vec<WriteOp>, mut bytes_left: usize) -> Journaled {
-        let (mut tails, mut records, mut last) = (BTreeMap::new(), Vec::new(), None);
-        for op in &*effects {
-            match op {
-                WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
-                    let Some(head) = key::head(key).ok().filter(|head| last.replace(*head) != Some(head)) else {
-                        continue;
-                    };
-                    for at in self.around(head) {
-                        if bytes_left == 0 {
-                            break;
-                        }
-                        bytes_left = bytes_left.saturating_sub(head.len());
-                        let Section { id, tail, .. } = &self.all[at];
-                        records.extend(tails.entry(at).or_insert_with(|| tail.clone()).push(head, id));
-                    }
+    pub(super) fn journal(
+        &self,
+        effects: &mut Vec<WriteOp>,
+        prior: PriorData<'_>,
+        meter: &Meter<'_>,
+        mut bytes_left: usize,
+    ) -> Journaled {
+        let Some(written) = self.writes_in_sections(effects) else {
+            let spans = index::spans(&self.span.start..&self.span.end);
+            effects.extend(spans.map(|Range { start, end }| WriteOp::DeleteRange { start, end }));
+            return Journaled::Emptied;
+        };
+        let (mut tails, mut records) = (BTreeMap::new(), Vec::new());
+        'keys: for of_key in written.chunk_by(|a, b| a.head == b.head) {
+            let (head, write) = (of_key[0].head, KeyWrite::read(of_key, prior));
+            for at in self.around(head) {
+                let section = &self.all[at];
+                let Some((outdated, bytes)) = section.entry_for(write.as_ref(), meter) else { continue };
+                if bytes_left == 0 {
+                    break 'keys;
                 }
-                // Other deletions of spans are within one key, and so have no anchor.
-                WriteOp::DeleteRange { start, end }
-                    if self.all.first().is_some_and(|it| (start..end).contains(&&it.id.anchor)) =>
-                {
-                    let spans = index::spans(&self.span.start..&self.span.end);
-                    effects.extend(spans.map(|Range { start, end }| WriteOp::DeleteRange { start, end }));
-                    return Journaled::Emptied;
+                bytes_left = bytes_left.saturating_sub(head.len());
+                let Appended { tail, documents } = tails
+                    .entry(at)
+                    .or_insert_with(|| Appended { tail: section.tail.clone(), documents: SmallVec::new() });
+                if bytes > 0 {
+                    documents.push(UnreadDocument { key_hash: xxh3_64(head), position: tail.keys, bytes });
                 }
-                WriteOp::DeleteRange { .. } => {}
+                records.extend(tail.push(head, outdated, &section.id));
             }
         }
-        effects.extend(records.into_iter().chain(tails.iter().map(|(at, tail)| tail.put(&self.all[*at].id))));
+        effects.extend(records.into_iter().chain(tails.iter().map(|(at, it)| it.tail.put(&self.all[*at].id))));
         Journaled::Tails(tails)
     }
 
-    pub(super) fn set_tails(&mut self, tails: BTreeMap<usize, Tail>) {
-        tails.into_iter().for_each(|(at, tail)| self.all[at].tail = tail);
+    /// The effects on the keys of any section, ordered by their heads. None if they flush the database.
+    fn writes_in_sections<'a>(&self, effects: &'a [WriteOp]) -> Option<Vec<RecordWrite<'a>>> {
+        let mut written = Vec::new();
+        for op in effects {
+            let (key, value) = match op {
+                WriteOp::Put { key, value } => (key, Some(value)),
+                WriteOp::Delete { key } => (key, None),
+                WriteOp::DeleteRange { start, end }
+                    if self.all.first().is_some_and(|it| (start..end).contains(&&it.id.anchor)) =>
+                {
+                    return None;
+                }
+                // Other deletions of spans are within one key, and so have no anchor.
+                WriteOp::DeleteRange { .. } => continue,
+            };
+            if let Ok(head) = key::head(key)
+                && self.around(head).next().is_some()
+            {
+                written.push(RecordWrite { head, key, value });
+            }
+        }
+        written.sort_by_key(|record| record.head);
+        Some(written)
+    }
+
+    pub(super) fn set_tails(&mut self, tails: BTreeMap<usize, Appended>) {
+        for (at, Appended { tail, documents }) in tails {
+            self.all[at].tail = tail;
+            for document in documents {
+                self.all[at].backlog_bytes.add(document);
+            }
+        }
     }
 }

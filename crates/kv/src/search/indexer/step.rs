@@ -15,12 +15,12 @@ use dstore_search::{IndexDefinition, Page, SegmentCache, SegmentMerger, StoredSe
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
-use super::batch::{Batch, blame_section, with_reader};
+use super::batch::{Batch, DEADLINES, blame_section, with_reader};
 use crate::eval::error::ViewError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
-use crate::search::journal::Tail;
-use crate::search::manifest::Manifest;
+use crate::search::journal::{Outdated, Tail};
+use crate::search::manifest::{Manifest, definition_key};
 use crate::search::reader::Reader;
 
 /// Something to log.
@@ -117,7 +117,8 @@ impl IndexStep {
     ) -> Result<IndexStepDone, ViewError> {
         let IndexStep { epoch, section, manifest: before, index, task, busy } = self;
         let tail = Tail::get(view, &section)?;
-        let mut draft = Draft { section, manifest: before.clone(), tail, busy, pages: Vec::new(), bytes };
+        let mut draft =
+            Draft { section, manifest: before.clone(), tail, busy, pages: Vec::new(), definition: None, bytes };
         // A merge reads pages that are about to be deleted. They must not push out those that searches need.
         let cache = if let Task::Merge(_) = task { SegmentCache::new(bytes as usize) } else { cache };
         let result = index.map_or(Ok(None), |index| {
@@ -152,45 +153,69 @@ struct Draft {
     tail: Tail,
     busy: Vec<u64>,
     pages: Vec<Page>,
+    /// The definition to store, in the first step that fills the section.
+    definition: Option<Vec<u8>>,
     bytes: u64,
 }
 
 impl Draft {
     fn flush(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        let (mut batch, Manifest { unread, filled, .. }) = (Batch::new(reader, self.bytes), &mut self.manifest);
-        *unread = self.tail.read(reader.evaluation.view, &self.section, *unread, filled, |key| {
-            batch
-                .add_key(key)
-                .map(|()| if batch.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        let mut batch = Batch::new(reader, self.bytes, self.manifest.keeps_deadlines_apart());
+        let Manifest { unread, filled, .. } = &mut self.manifest;
+        *unread = self.tail.read(reader.evaluation.view, &self.section, *unread, filled, |key, outdated| {
+            match outdated {
+                Outdated::Document => batch.add_key(key)?,
+                Outdated::Deadline => batch.add_deadline(key)?,
+            }
+            Ok::<_, Stop>(if batch.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
-        self.hide(&Vec::from_iter(batch.keys()), reader)?;
+        self.hide(&batch, reader)?;
         self.add(batch)
     }
 
     fn fill(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        self.hide(&[], reader)?;
-        let (mut batch, mut rest) =
-            (Batch::new(reader, self.bytes), self.manifest.filled.clone()..self.manifest.reach.clone());
+        if self.manifest.index_name.is_some() && self.manifest.filled == self.section.anchor {
+            self.definition = Some(reader.index.encode());
+        }
+        let mut batch = Batch::new(reader, self.bytes, self.manifest.keeps_deadlines_apart());
+        self.hide(&batch, reader)?;
+        let mut rest = self.manifest.filled.clone()..self.manifest.reach.clone();
         batch.add_span(&mut rest, |_| true)?;
         self.manifest.filled = rest.start;
         self.add(batch)
     }
 
-    /// Hides the rows of these keys for good, and those that do not count.
-    fn hide(&mut self, keys: &[&[u8]], reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        let stored = std::mem::take(&mut self.manifest.segments);
-        for mut segment in reader.conclude(reader.open(&self.section, stored, self.manifest.hidden_from()))? {
-            reader.conclude(segment.mark_keys_deleted(keys.iter().copied(), reader))?;
-            if !segment.is_empty() || self.busy.contains(&segment.stored_metadata().tables.number) {
-                let stored = segment.persist_deletions(self.manifest.next_file(), &mut self.pages);
-                self.manifest.segments.push(stored);
-            }
-        }
+    /// Hides the rows that a batch replaces for good, and those that do not count.
+    fn hide(&mut self, batch: &Batch<'_, '_>, reader: &Reader<'_, '_>) -> Result<(), Stop> {
+        let [segments, deadlines] = [&mut self.manifest.segments, &mut self.manifest.deadlines].map(std::mem::take);
+        self.manifest.segments = self.hide_in(segments, &Vec::from_iter(batch.keys()), reader)?;
+        self.manifest.deadlines = self.hide_in(deadlines, &Vec::from_iter(batch.keys_of_deadlines()), reader)?;
         self.manifest.is_clipped = false;
         Ok(())
     }
 
+    /// Returns the segments that are still needed.
+    fn hide_in(
+        &mut self,
+        stored: Vec<StoredSegment>,
+        keys: &[&[u8]],
+        reader: &Reader<'_, '_>,
+    ) -> Result<Vec<StoredSegment>, Stop> {
+        let mut kept = Vec::new();
+        for mut segment in reader.conclude(reader.open(&self.section, stored, self.manifest.hidden_from()))? {
+            reader.conclude(segment.mark_keys_deleted(keys.iter().copied(), reader))?;
+            if !segment.is_empty() || self.busy.contains(&segment.stored_metadata().tables.number) {
+                kept.push(segment.persist_deletions(self.manifest.next_file(), &mut self.pages));
+            }
+        }
+        Ok(kept)
+    }
+
     fn add(&mut self, batch: Batch<'_, '_>) -> Result<(), Stop> {
+        if self.manifest.keeps_deadlines_apart() {
+            let built = batch.build_deadlines(self.manifest.next_file(), &mut self.pages)?;
+            self.manifest.deadlines.extend(built.map(|segment| segment.stored_metadata().clone()));
+        }
         let built = batch.build(self.manifest.next_file(), &mut self.pages)?;
         self.manifest.segments.extend(built.map(|segment| segment.stored_metadata().clone()));
         Ok(())
@@ -199,11 +224,17 @@ impl Draft {
     /// Returns the merge unless it has ended.
     fn merge(&mut self, mut merging: Merging, reader: &Reader<'_, '_>) -> Result<Option<Merging>, Stop> {
         let is_input = |segment: &StoredSegment| merging.inputs.contains(&segment.tables.number);
-        let (inputs, others) = self.manifest.segments.iter().cloned().partition(is_input);
+        let merges_deadlines = self.manifest.deadlines.iter().any(is_input);
+        let (index, list) = if merges_deadlines {
+            (&*DEADLINES, &self.manifest.deadlines)
+        } else {
+            (reader.index, &self.manifest.segments)
+        };
+        let (inputs, others) = list.iter().cloned().partition(is_input);
         let inputs = reader.conclude(reader.open(&self.section, inputs, self.manifest.hidden_from()))?;
         let (file, mut merge) = merging.running.take().unwrap_or_else(|| {
             let file = self.manifest.next_file();
-            (file, SegmentMerger::new(inputs.clone(), ivf_fields(reader.index), file).into())
+            (file, SegmentMerger::new(inputs.clone(), ivf_fields(index), file).into())
         });
         if !reader.conclude(merge.step(self.bytes as usize, reader, &mut self.pages))? {
             self.busy.push(file);
@@ -211,12 +242,13 @@ impl Draft {
         }
         let merged = Some(merge.finish(&inputs, &mut self.pages)).filter(|merged| !merged.is_empty());
         let stored = merged.map(|merged| merged.persist_deletions(self.manifest.next_file(), &mut self.pages));
-        self.manifest.segments = others.into_iter().chain(stored).collect();
+        let list = if merges_deadlines { &mut self.manifest.deadlines } else { &mut self.manifest.segments };
+        *list = others.into_iter().chain(stored).collect();
         Ok(None)
     }
 
     fn into_writes(self, mut before: Manifest) -> VecDeque<Write> {
-        let Draft { section, manifest: mut after, tail, busy, pages, .. } = self;
+        let Draft { section, manifest: mut after, tail, busy, pages, definition, .. } = self;
         let store = |manifest: &Manifest| Write::Manifest(section.clone(), Some(manifest.clone().into()));
         before.last_file = after.last_file;
         before.orphans.extend(pages.iter().map(|page| (page.file, page.number + 1)));
@@ -225,17 +257,23 @@ impl Draft {
             Write::Record(WriteOp::Put { key: section.page_key(page.file, page.number), value: page.bytes })
         };
         writes.extend(pages.into_iter().map(put));
+        writes.extend(
+            definition
+                .map(|stored| Write::Record(WriteOp::Put { key: definition_key(&section), value: stored.into() })),
+        );
 
         let is_removed = after.end <= section.anchor;
         if is_removed {
             after.segments.clear();
+            after.deadlines.clear();
             after.unread.record = tail.record.max(after.unread.record);
         }
-        after.orphans = before.orphans;
-        after
-            .orphans
-            .extend(before.segments.iter().flat_map(StoredSegment::files).map(|file| (file.number, file.pages)));
-        after.segments.iter().flat_map(StoredSegment::files).for_each(|file| _ = after.orphans.remove(&file.number));
+        let mut orphans = std::mem::take(&mut before.orphans);
+        orphans.extend(before.files().map(|file| (file.number, file.pages)));
+        for file in after.files() {
+            orphans.remove(&file.number);
+        }
+        after.orphans = orphans;
         writes.push_back(store(&after));
 
         let mut unused =
@@ -244,6 +282,7 @@ impl Draft {
             unused.extend((0..pages).map(|page| section.page_key(file, page)));
         }
         unused.extend(is_removed.then(|| section.tail_key()));
+        unused.extend((is_removed && after.index_name.is_some()).then(|| definition_key(&section)));
         writes.extend(unused.into_iter().map(|key| Write::Record(WriteOp::Delete { key })));
         after.journal_start = after.unread.record;
         writes.push_back(Write::Manifest(section, (!is_removed).then(|| after.into())));

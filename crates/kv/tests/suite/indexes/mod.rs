@@ -1,11 +1,12 @@
 //! Stored indexes, while documents, leaders and ranges change. Each search must get the reply of a store that only has the documents.
 
 mod large;
+mod writes;
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{Catalog, IndexStepDone, Indexer, Meter, Mode, SegmentCache, check_indexes};
+use dstore_kv::{Catalog, IndexStepDone, Indexer, Meter, Mode, PriorData, SegmentCache, check_indexes, settle};
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{key, tag};
 use dstore_testkit::requests::Random;
@@ -60,22 +61,28 @@ impl World {
 
     fn elect(&self, span: Range<Bytes>) -> Leader {
         let mut indexer = Indexer::read(&self.store.data, span.clone()).unwrap();
-        indexer.set_catalog(Catalog::read(&self.store.data, &span).unwrap());
+        indexer.set_catalog(Catalog::read(&self.store.data, &span, &self.store.state).unwrap());
         Leader { span, indexer, done: None }
     }
 
     /// Runs a command in the log of both stores.
     fn write(&mut self, line: &str) -> Reply {
         let args = words(line);
-        let (outcome, effects) = self.store.log_with_effects(resolve(&args).unwrap(), &args);
+        let (store, mut effects) = (&mut self.store, Vec::new());
+        let stamp = store.next_stamp();
+        let outcome = store.evaluate(resolve(&args).unwrap(), &args, Mode::Write { stamp, ordinal: 0 });
         assert_eq!(outcome.reply, self.plain.log(resolve(&args).unwrap(), &args).reply, "{line}");
-        for Leader { span, indexer, .. } in &mut self.leaders {
+        settle(outcome.changes.clone(), &owner(), stamp, &store.data, &mut effects).unwrap();
+        for Leader { indexer, .. } in &mut self.leaders {
             let mut journaled = effects.clone();
-            indexer.journal(&mut journaled, usize::MAX);
+            indexer.journal(&mut journaled, PriorData { heads: &store.data, cached: &store.data }, usize::MAX);
             indexer.commit();
-            self.store.data.apply(&journaled[effects.len()..]);
-            if line.starts_with('F') && !effects.is_empty() {
-                indexer.set_catalog(Catalog::read(&self.store.data, span).unwrap());
+            store.data.apply(&journaled[effects.len()..]);
+        }
+        store.apply(stamp, &outcome);
+        if line.starts_with('F') && !effects.is_empty() {
+            for Leader { span, indexer, .. } in &mut self.leaders {
+                indexer.set_catalog(Catalog::read(&store.data, span, &store.state).unwrap());
             }
         }
         outcome.reply
@@ -131,7 +138,7 @@ impl World {
 
     fn change(&mut self, count: u64) {
         let (name, other, ms) = (self.name(count), self.name(count), 1 + self.random.below(2_000));
-        let line = match self.random.below(14) {
+        let line = match self.random.below(18) {
             0 | 1 => format!("DEL {name}"),
             2 => format!("RENAME {name} {other}"),
             3 => format!("PEXPIRE {name} {ms}"),
@@ -139,9 +146,25 @@ impl World {
             5 => format!("SET {name} string PX 100"),
             6 => format!("HSET {name} n wrong"),
             7 => format!("HSET {name} t {}", "long,".repeat(220)),
+            8 => format!("HSET {name} other {ms}"),
+            9 => format!("PERSIST {name}"),
+            10 => format!("HPEXPIRE {name} {ms} FIELDS 1 other"),
             _ => format!("HSET {name} {}", self.fields()),
         };
         self.write(&line);
+    }
+
+    fn alter(&mut self, round: usize) {
+        let (skips, word) =
+            (self.random.pick(&["", "", " SKIPINITIALSCAN"]).to_string(), self.random.pick(&WORDS).to_string());
+        let line = match self.random.below(3) {
+            0 => format!(
+                "FT.ALTER i{skips} SCHEMA ADD other AS f{round} {}",
+                self.random.pick(&["TAG", "TAG", "TEXT", "GEO"])
+            ),
+            group => format!("FT.SYNUPDATE i {group}{skips} {word} w{}", round % 10),
+        };
+        assert_eq!(self.write(&line), Reply::OK);
     }
 
     fn search(&mut self) {
@@ -209,13 +232,18 @@ fn searches_are_exact_in_every_state_of_the_sections_and_a_drop_leaves_nothing()
     for seed in 0..setting("KV_INDEXES", 6) {
         let (count, step_bytes, rarity) = [(12, 1_500, 3), (60, 9_000, 12), (700, 30_000, 60)][seed as usize % 3];
         let mut world = World::new(seed, step_bytes);
+        // Some worlds begin with the sections of an older feature level.
+        world.store.state.features.has_search_of_redis_8 = seed % 4 != 3;
+        world.merge(0, 1);
         (0..2 * count).for_each(|_| world.change(count));
         for round in 0..1_500 {
+            world.store.state.features.has_search_of_redis_8 |= round == 700;
             let (at, steps) = (world.random.below(world.leaders.len() as u64) as usize, world.random.below(12));
             let cut = key::encode_prefix(0, world.name(count).as_bytes()).into();
             match world.random.below(1_000) {
                 0 if count < 100 => ["FLUSHDB", CREATE].into_iter().for_each(|line| _ = world.write(line)),
-                1 => _ = world.write(&format!("FT.ALTER i SCHEMA ADD f{round} TAG")),
+                1 => world.alter(round),
+                994.. if count < 100 => world.alter(round),
                 2..20 => world.split(cut, steps * steps),
                 20..60 => world.merge(at, 1 + round % 3),
                 60..63 => assert_eq!(world.disagreements(), 0),
@@ -283,7 +311,9 @@ fn terms_beyond_a_page_and_documents_beyond_a_segment_are_found() {
 fn only_the_writers_of_a_section_with_a_long_journal_wait() {
     let mut world = World::new(1, 100_000);
     world.rest();
-    world.write(&(0..9_000).fold("MSET".to_owned(), |line, number| line + &format!(" d{number} x")));
+    for number in 0..9_000 {
+        world.write(&format!("HSET d{number} x 1"));
+    }
     let waits = |world: &World| [b"d", b"x"].map(|name| world.leaders[0].indexer.is_outrun_at(&key::encode(0, name)));
     assert_eq!(waits(&world), [true, false]);
     world.rest();
@@ -303,8 +333,9 @@ fn a_step_is_bounded_by_what_it_indexes_and_journals_by_the_entry() {
     assert_eq!(rows(&world), 1);
 
     let keys = (0..10_000u32).map(|number| key::encode(0, &number.to_be_bytes()));
-    let mut effects = Vec::from_iter(keys.map(|key| dstore_storage::WriteOp::Delete { key }));
-    world.leaders[0].indexer.estimate(&mut effects, 1_000);
+    let (data, hash) = (&world.store.data, &world.store.data.0[&key::encode(0, b"d0")[..]]);
+    let mut effects = Vec::from_iter(keys.map(|key| dstore_storage::WriteOp::Put { key, value: hash.clone() }));
+    world.leaders[0].indexer.estimate(&mut effects, PriorData { heads: data, cached: data }, 1_000);
     assert!((10_004..10_006).contains(&effects.len()));
 }
 

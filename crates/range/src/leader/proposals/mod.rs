@@ -10,7 +10,7 @@ mod background;
 mod timestamps;
 
 use dstore_cache::Cached;
-use dstore_kv::{Feeds, Indexer, Mode, Outcome, ViewError};
+use dstore_kv::{Feeds, Indexer, Mode, Outcome, PriorData, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
@@ -348,7 +348,9 @@ impl Proposals {
         }
         let is_missed = planted!(replica, FinishWithoutJournal) && self.prepared_versions.is_some();
         if !self.indexer.is_empty() && !is_missed {
-            self.indexer.journal(effects, self.entry_bytes_max);
+            let [heads, cached] = &[IoMode::Blocking, IoMode::NonBlocking]
+                .map(|io| OverlayView { overlay: Some(&self.overlay), ..replica.state().view(io) });
+            self.indexer.journal(effects, PriorData { heads, cached }, self.entry_bytes_max);
         }
         (versions, effects.iter().map(entry::encoded_len).sum())
     }

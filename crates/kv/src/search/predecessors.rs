@@ -1,0 +1,72 @@
+//! A *predecessor* is a filled section of an index's earlier definition. It serves searches until the new sections are filled.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_resp::CommandId;
+use dstore_storage::layout::index::SectionId;
+
+use super::definitions;
+use super::manifest::{Manifest, definition_key, sections_in};
+use super::reader::Reader;
+use crate::eval::evaluation::Command;
+use crate::eval::stop::Stop;
+
+/// Outdated keys may take one in so many bytes of a search's memory. With more of them, the search scans the documents.
+const OUTDATED_KEYS_SHARE: usize = 16;
+
+/// A section that a search reads.
+pub(super) struct Serving {
+    pub(super) section: SectionId,
+    pub(super) manifest: Manifest,
+    /// The keys whose rows do not hold under the current definition.
+    pub(super) outdated: Vec<Vec<u8>>,
+}
+
+/// Finds the predecessors for one command.
+pub(super) struct Predecessors<'a, 'e> {
+    reader: &'a Reader<'a, 'e>,
+    command: Command<'a>,
+    bytes_left: usize,
+}
+
+impl<'a, 'e> Predecessors<'a, 'e> {
+    pub(super) fn new(reader: &'a Reader<'a, 'e>, command: Command<'a>) -> Predecessors<'a, 'e> {
+        Predecessors {
+            reader,
+            command,
+            bytes_left: reader.evaluation.context.limits.reply_bytes_max / OUTDATED_KEYS_SHARE,
+        }
+    }
+
+    /// A predecessor that begins where a span does, and can answer the command.
+    pub(super) fn find(&mut self, span: Range<&Bytes>) -> Result<Option<Serving>, Stop> {
+        let (reader, view, index) = (self.reader, self.reader.evaluation.view, self.reader.index);
+        // FT.INFO reports the progress of the new sections.
+        if self.command.spec.id == CommandId::FtInfo || !reader.evaluation.context.state.features.has_search_of_redis_8
+        {
+            return Ok(None);
+        }
+        for section in
+            sections_in(view, &span.start[..]..&span.end[..])?.into_iter().take_while(|it| it.anchor == span.start)
+        {
+            let serves = |it: &Manifest| {
+                it.index_name.as_ref() == Some(index.name()) && it.end > section.anchor && it.filled >= it.end
+            };
+            let Some(mut manifest) = Manifest::get(view, &section)?.filter(serves) else { continue };
+            let Some(stored) = view.get(&definition_key(&section))? else { continue };
+            let old = definitions::decode(reader.evaluation, &stored)?;
+            // The fingerprints differ if the section has another format of segments.
+            if old.fingerprint() != section.index {
+                continue;
+            }
+            manifest.clip(&span.end.min(&manifest.end).clone());
+            let segments = reader.conclude(reader.open(&section, manifest.segments.clone(), manifest.hidden_from()))?;
+            let outdated = index.outdated_keys(&old, &segments, &self.command.args[2..], &mut self.bytes_left, reader);
+            if let Some(outdated) = reader.conclude(outdated)? {
+                return Ok(Some(Serving { section, manifest, outdated }));
+            }
+        }
+        Ok(None)
+    }
+}
