@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_acl::Denied;
+use dstore_kv::Features;
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, resolve};
 use dstore_storage::RangeId;
@@ -13,11 +14,12 @@ use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, byt
 use super::Gateway;
 use super::console::needs_no_right;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
+use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::session::{Blocked, Deletion, Expects, MessagePaths, Session};
+use crate::session::{Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
 
 /// Maximum keys that one command may change atomically, since no other client is served meanwhile. A larger [`Deletion`] runs in chunks.
 const CHANGED_KEYS_MAX: usize = 50_000;
@@ -110,15 +112,26 @@ impl Gateway {
             self.tracking.note_reads(id, std::slice::from_ref(&command), &self.settings.limits().commands);
         }
         self.show(env.now, id, &command);
-        if command.args.len() > 1 + CHANGED_KEYS_MAX && Deletion::takes(spec) {
-            return self.submit_chunk(env, id, Box::new(Deletion::new(command)));
+        self.submit_command(env, id, command, expects);
+    }
+
+    /// Submits a command as a whole, or else its first chunk.
+    #[inline]
+    fn submit_command(&mut self, env: Env<'_>, id: SessionId, command: Command, expects: Expects) {
+        // A node that does not know the cluster's level yet lacks none, not even the highest.
+        let has_level = |level| env.node.lacks_level(u32::MAX) && !env.node.lacks_level(level);
+        if command.args.len() > 1 + CHANGED_KEYS_MAX && Deletion::takes(command.spec) {
+            self.submit_chunk(env, id, Box::new(ChunkedRequest::Keys(Deletion::new(command))));
+        } else if IndexDrop::takes(&command) && has_level(Features::SEARCH_OF_REDIS_8_LEVEL) {
+            self.submit_chunk(env, id, Box::new(ChunkedRequest::Index(IndexDrop::new(command))));
+        } else {
+            self.submit(env, id, Work::One(command), None, expects);
         }
-        self.submit(env, id, Work::One(command), None, expects);
     }
 
     #[cold]
-    pub(super) fn submit_chunk(&mut self, env: Env<'_>, id: SessionId, mut deletion: Box<Deletion>) {
-        self.submit(env, id, Work::One(deletion.next_chunk()), None, Expects::Chunk(deletion));
+    pub(super) fn submit_chunk(&mut self, env: Env<'_>, id: SessionId, mut request: Box<ChunkedRequest>) {
+        self.submit(env, id, Work::One(request.next_command()), None, Expects::Chunk(request));
     }
 
     /// Decides on a request while the users may be stale. None if the latest users have just ended its session.
@@ -265,6 +278,9 @@ impl Gateway {
             && let Some(until) = self.leaders.prepare_info(env, args, &mut self.out)
         {
             return Some((Blocked::Figures, until));
+        }
+        if spec.id == CommandId::Exec && self.cursors.prefetch(now, session, &mut self.dispatcher.spools) {
+            return Some((Blocked::CursorPrefetch, now + BLOCK_RETRY_INTERVAL));
         }
         let is_pubsub = spec.flags.has(CommandFlags::PUBSUB) && !session.transaction.is_open();
         if is_pubsub && (session.replies_owed() > 0 || (spec.id == CommandId::Publish && self.pubsub.is_busy())) {

@@ -7,11 +7,43 @@ use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, Reply, parse_i64};
 use dstore_wire::{Command, bytes_of};
 
+use super::IndexDrop;
 use crate::reply::{WRONG_OUTCOME, error_text};
 
 /// A chunk ends at so many keys or bytes. It takes the event loop a few milliseconds.
-const CHUNK_KEYS_MAX: usize = 1_000;
-const CHUNK_BYTES_MAX: usize = 256 << 10;
+pub(super) const CHUNK_KEYS_MAX: usize = 1_000;
+pub(super) const CHUNK_BYTES_MAX: usize = 256 << 10;
+
+/// A request that the gateway runs as several commands.
+#[derive(Debug)]
+pub(crate) enum ChunkedRequest {
+    Keys(Deletion),
+    Index(IndexDrop),
+}
+
+impl ChunkedRequest {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        match self {
+            ChunkedRequest::Keys(deletion) => deletion.memory_bytes(),
+            ChunkedRequest::Index(index_drop) => index_drop.memory_bytes(),
+        }
+    }
+
+    pub(crate) fn next_command(&mut self) -> Command {
+        match self {
+            ChunkedRequest::Keys(deletion) => deletion.next_chunk(),
+            ChunkedRequest::Index(index_drop) => index_drop.next_command(),
+        }
+    }
+
+    /// Takes the reply to the last command. Returns the reply for the client, unless another command must follow.
+    pub(crate) fn handle_reply(&mut self, reply: Reply) -> Option<Reply> {
+        match self {
+            ChunkedRequest::Keys(deletion) => deletion.handle_reply(reply),
+            ChunkedRequest::Index(index_drop) => index_drop.handle_reply(reply),
+        }
+    }
+}
 
 /// The keys that a large deletion has yet to send, and its result so far.
 #[derive(Debug)]
@@ -77,7 +109,7 @@ impl Deletion {
 }
 
 /// The number in a reply, which a leader on another node has already encoded.
-fn integer_of(reply: &Reply) -> Option<i64> {
+pub(super) fn integer_of(reply: &Reply) -> Option<i64> {
     match reply {
         Reply::Integer(number) => Some(*number),
         Reply::Encoded(bytes) => parse_i64(bytes.strip_prefix(b":")?.trim_ascii_end()),

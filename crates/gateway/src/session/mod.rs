@@ -9,6 +9,7 @@
 //! the first.
 
 mod deletion;
+mod index_drop;
 mod library;
 mod paths;
 mod table;
@@ -25,7 +26,8 @@ use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
-pub(crate) use self::deletion::Deletion;
+pub(crate) use self::deletion::{ChunkedRequest, Deletion};
+pub(crate) use self::index_drop::IndexDrop;
 pub(crate) use self::library::Library;
 pub(crate) use self::paths::MessagePaths;
 pub(crate) use self::table::Sessions;
@@ -75,6 +77,10 @@ pub(crate) enum Blocked {
     Handover,
     /// Another thread carries out a step of its backup.
     Backup,
+    /// Its FT.CURSOR READ waits for rows from a temporary file.
+    CursorRead,
+    /// The next request is an EXEC, and the rows for its FT.CURSOR READ have not arrived yet.
+    CursorPrefetch,
     /// The node has not answered this KV.SHARDING or KV.CLUSTER yet. The text is audited if it succeeds.
     Operator(Option<Box<str>>),
     /// DEBUG SLEEP.
@@ -210,7 +216,7 @@ pub(crate) enum Expects {
     /// The versions of watched keys, for the transaction with this number.
     Versions { transaction: u64 },
     /// The reply to one chunk of a large deletion.
-    Chunk(Box<Deletion>),
+    Chunk(Box<ChunkedRequest>),
 }
 
 impl Expects {
@@ -449,6 +455,14 @@ impl Session {
     /// The protocol version for the reply to the current request; none if the client wants no reply.
     pub(crate) fn reply_version(&self) -> Option<ProtocolVersion> {
         (!self.is_muted).then_some(self.client.resp)
+    }
+
+    /// Whether the next outcome belongs to an [`IndexDrop`], but not to its first command.
+    pub(crate) fn continues_index_drop(&self) -> bool {
+        let Some(Slot::Pending(Pending { expects: Expects::Chunk(request), .. })) = self.slots.front() else {
+            return false;
+        };
+        matches!(&**request, ChunkedRequest::Index(index_drop) if index_drop.has_listed())
     }
 
     /// Adds a slot for the reply to the current request, which a range executes.

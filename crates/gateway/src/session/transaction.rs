@@ -54,7 +54,7 @@ impl Multi {
         self.commands.iter().any(|(spec, _)| condition(spec))
     }
 
-    pub(super) fn commands(&self) -> &[(&'static CommandSpec, Vec<Bytes>)] {
+    pub(crate) fn commands(&self) -> &[(&'static CommandSpec, Vec<Bytes>)] {
         &self.commands
     }
 

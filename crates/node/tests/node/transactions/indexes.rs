@@ -185,8 +185,8 @@ fn a_drop_or_a_flush_leaves_no_section_in_any_range() {
 fn only_the_writers_of_an_outrun_section_wait() {
     let cluster = &mut indexed(alone(NodeLimits { read_bytes_max: 128 << 20, ..limits() }));
     cluster.machine(1).reads_stand_still = true;
-    for _ in 0..9 {
-        assert_eq!(run(cluster, 1, &(100..1100).fold("MSET".to_owned(), |line, n| format!("{line} k{n} 1"))), "+OK");
+    for round in 1..10 {
+        write(cluster, 1_000, &format!("'hset','k0'..n,'n',{round}"));
     }
     for line in ["DEL k1", "SET a 1", "HGET k2 n"] {
         begin(cluster, 1, line);
@@ -286,4 +286,21 @@ fn info_shows_the_first_indexes_and_escapes_their_names() {
     assert!(info.contains("dstore_index0:name=a%0D%0A%22%2C%3D%25,documents=2,bytes="), "{info}");
     assert!(info.contains("segments=1,backlog=0,filling=0 dstore_index1:name=i,documents=40,"), "{info}");
     assert_eq!(info.matches(":name=").count(), INDEXES_SHOWN_MAX);
+}
+
+#[test]
+fn a_large_drop_deletes_in_chunks() {
+    let limits = NodeLimits { read_bytes_max: 128 << 20, ..limits() };
+    for mut cluster in [alone(limits.clone()), spread::cut_cluster_with(limits)] {
+        let (node, cluster) = (cluster.machines.len().min(3) as u64, &mut cluster);
+        for round in 0..3 {
+            write(cluster, 700, &format!("'hset','k{round}'..n,'n',n"));
+        }
+        run(cluster, 1, &format!("{CREATE}; SET k string; HSET kk n wrong"));
+        cluster.pass(20);
+        assert_eq!(run(cluster, node, "FT.DROPINDEX i DD"), "+OK");
+        assert_eq!([run(cluster, 1, "KEYS k?*"), run(cluster, 1, "FT._LIST")], ["*1 $2 kk", "*0"]);
+        let stats = run(cluster, node, "INFO commandstats");
+        assert!(stats.contains("ft.dropindex:calls=5,"), "a listing, three chunks and the drop: {stats}");
+    }
 }
