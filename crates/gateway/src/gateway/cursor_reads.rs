@@ -1,4 +1,4 @@
-//! FT.CURSOR outside MULTI, where a read may block its session until its rows have come from a temporary file.
+//! FT.CURSOR READ, which may block its session until its rows have come from a temporary file.
 
 use dstore_resp::Reply;
 use dstore_wire::spool::SpoolBlock;
@@ -8,7 +8,7 @@ use super::Gateway;
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::env::Env;
 use crate::reply::OrError;
-use crate::session::Blocked;
+use crate::session::{Blocked, Sessions};
 
 impl Gateway {
     /// Returns the reply, or blocks the session.
@@ -35,9 +35,14 @@ impl Gateway {
     #[cold]
     pub(super) fn handle_spool_block(&mut self, env: Env<'_>, block: &SpoolBlock) {
         for id in self.cursors.handle_block(env.now.mono, block) {
-            if self.sessions.is_blocked_by(id, &Blocked::CursorRead) {
+            if awaits_rows(&self.sessions, id) {
                 self.wake(env, id);
             }
         }
     }
+}
+
+/// Whether a session's read, or its EXEC, waits for a block.
+pub(super) fn awaits_rows(sessions: &Sessions, id: SessionId) -> bool {
+    sessions.is_blocked_by(id, &Blocked::CursorRead) || sessions.is_blocked_by(id, &Blocked::CursorPrefetch)
 }

@@ -26,7 +26,7 @@ use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
 /// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
 const BYTES_HERE_MAX: usize = 8 << 20;
 
-const LARGE_CURSOR: &str = "ERR the rows of this cursor are in a file; read them outside MULTI";
+const LARGE_CURSOR: &str = "TRYAGAIN the rows of this cursor could not be loaded before EXEC; read it outside MULTI";
 
 impl Gateway {
     /// Runs a command that no range evaluates, outside of a transaction.

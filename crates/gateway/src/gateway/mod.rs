@@ -320,11 +320,7 @@ impl Gateway {
         self.dispatcher.sender.set_per_key_ordering_users(&env.node.shared().order_by_key);
         self.collect_from_threads();
         let sample = self.stats.sample(now);
-        self.cursors.tick(
-            now.mono,
-            |id| self.sessions.is_blocked_by(id, &Blocked::CursorRead),
-            &mut self.dispatcher.spools,
-        );
+        self.cursors.tick(now.mono, |id| cursor_reads::awaits_rows(&self.sessions, id), &mut self.dispatcher.spools);
         self.erasures.tick(now.mono);
         self.abort(self.client_view().idle(now, self.settings.config()));
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);

@@ -29,6 +29,7 @@ mod recorded;
 mod redis;
 mod scripts;
 mod search_extras;
+mod search_settings;
 mod shortcuts;
 mod streams;
 mod support;

@@ -23,6 +23,7 @@ use prost::Message as _;
 use self::rows::Rows;
 use self::spooled::SpooledRows;
 use crate::reply::{OrError, fail};
+use crate::session::Session;
 use crate::shares::{self, Holding};
 
 /// The limits for all cursors of a node together. Its users have [shares] of both, and of the spools' size.
@@ -213,8 +214,7 @@ impl Cursors {
 
     /// Takes the next page of a cursor; none if it needs a block. As in Redis, a full page leaves the cursor open even if no row follows.
     fn take_page(&mut self, id: u64) -> OrError<Option<Reply>> {
-        let buffered: usize =
-            self.all.values().flat_map(|cursor| &cursor.spooled).map(SpooledRows::buffered_bytes).sum();
+        let buffered = self.buffered_bytes();
         let Some(Cursor { rows, spooled, page_rows, .. }) = self.all.get_mut(&id) else { return fail(NOT_FOUND) };
         let (page, next_id) = if let Some(spooled) = spooled {
             let Some((encoded, count)) =
@@ -252,6 +252,52 @@ impl Cursors {
         transport.send(cursor.spooled.as_ref().expect("only a spool has blocks").next_request());
         self.readers.insert(reader, id);
         None
+    }
+
+    /// Asks for the next block that the reads in a session's MULTI need, and returns whether its EXEC must wait. Call it again as
+    /// [`Cursors::poll_read`].
+    pub(crate) fn prefetch(&mut self, now: Time, session: &Session, transport: &mut SpoolTransport) -> bool {
+        let awaited = self.readers.remove(&session.id());
+        if self.leased.is_empty() || self.buffered_bytes() > BYTES_MAX {
+            return false;
+        }
+        for (id, rows) in self.queued_reads(session) {
+            let Some(Cursor { spooled: Some(spooled), read_at, .. }) = self.all.get_mut(&id) else { continue };
+            if spooled.has_rows(rows) {
+                continue;
+            } else if awaited != Some(id) {
+                *read_at = now;
+            } else if now.since(*read_at) >= BLOCK_TIMEOUT {
+                return false;
+            }
+            transport.send(spooled.next_request());
+            self.readers.insert(session.id(), id);
+            return true;
+        }
+        false
+    }
+
+    /// How many rows a session's MULTI will read from each cursor.
+    fn queued_reads(&self, session: &Session) -> BTreeMap<u64, usize> {
+        let (mut totals, mut page_sizes) = (BTreeMap::<u64, usize>::new(), BTreeMap::new());
+        for (spec, args) in session.transaction.multi().into_iter().flat_map(|multi| multi.commands()) {
+            if spec.id == CommandId::FtCursor
+                && args[1].eq_ignore_ascii_case(b"READ")
+                && let Some(id) = parse_i64(&args[3]).map(i64::cast_unsigned)
+                && let Some(cursor) = self.all.get(&id).filter(|cursor| cursor.user == *session.user())
+                && let Ok(count) = page_rows(&args[4..])
+            {
+                let page_size = page_sizes.entry(id).or_insert(cursor.page_rows);
+                *page_size = count.unwrap_or(*page_size);
+                let total = totals.entry(id).or_default();
+                *total = total.saturating_add(*page_size);
+            }
+        }
+        totals
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.all.values().flat_map(|cursor| &cursor.spooled).map(SpooledRows::buffered_bytes).sum()
     }
 
     /// Gives a block to its cursor, or ends the cursor if its spool is gone. Returns the sessions that wait for the cursor.

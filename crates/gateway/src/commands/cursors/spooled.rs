@@ -50,8 +50,8 @@ impl SpooledRows {
         self.next_block += 1;
     }
 
-    /// Takes the next `rows_max` rows, with their number. With `may_be_short`, one row is enough. None if the next block is needed.
-    pub(super) fn take(&mut self, rows_max: usize, may_be_short: bool) -> Option<(BytesMut, usize)> {
+    /// Whether the next `rows_max` rows are buffered, or all that are left.
+    pub(super) fn has_rows(&mut self, rows_max: usize) -> bool {
         let wanted = rows_max.min(self.unread_count);
         if self.complete_count > wanted {
             self.complete_count = 0;
@@ -63,7 +63,12 @@ impl SpooledRows {
             self.complete_count += 1;
             self.complete_bytes += len;
         }
-        if self.complete_count < if may_be_short { wanted.min(1) } else { wanted } {
+        self.complete_count == wanted
+    }
+
+    /// Takes the next `rows_max` rows, with their number. With `may_be_short`, one row is enough. None if the next block is needed.
+    pub(super) fn take(&mut self, rows_max: usize, may_be_short: bool) -> Option<(BytesMut, usize)> {
+        if !(self.has_rows(rows_max) || (may_be_short && self.complete_count > 0)) {
             return None;
         }
         self.unread_count -= self.complete_count;

@@ -86,12 +86,13 @@ fn a_read_survives_lost_blocks_but_not_the_loss_of_the_file() {
     let leader = cluster.leader(RangeId(1)).unwrap();
     let node = leader % 3 + 1;
     run(cluster, 1, &format!("FT.CREATE i SCHEMA n TAG; HSET a n 1; HSET b n 2 p {}", "x".repeat(5000)));
-    let [kept, lost] = [(); 2].map(|()| {
+    let [queued, kept, lost] = [(); 3].map(|()| {
         format!("FT.CURSOR READ i {}", cursor_of(&run(cluster, node, "FT.AGGREGATE i * LOAD * WITHCURSOR COUNT 1")))
     });
-    assert!(run(cluster, node, &format!("MULTI; {kept}; EXEC")).contains("outside MULTI"));
+    assert!(run(cluster, node, &format!("MULTI; {queued}; EXEC")).contains("$1 n $1 2"));
     cluster.withholds = |_, _, method, _| method == dstore_wire::spool::SPOOL_BLOCK.number;
     assert!(run(cluster, node, &kept).starts_with("-TRYAGAIN"));
+    assert!(run(cluster, node, &format!("MULTI; {kept}; EXEC")).contains("outside MULTI"));
     cluster.withholds = |_, _, _, _| false;
     assert!(run(cluster, node, &kept).contains("$1 n $1 2"));
     cluster.restart(leader, NODES[leader as usize - 1].1, true);
