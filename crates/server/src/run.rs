@@ -26,7 +26,8 @@ use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
 use dstore_node::{Node, NodeLimits, NodeParts, ServerInfo, start_count};
 use dstore_rpc::driver::Rpc;
-use dstore_storage::{Log, SegmentLog, SegmentOptions};
+use dstore_storage::log::disk::Directory;
+use dstore_storage::{Log, LogError, SegmentLog, SegmentOptions};
 use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -433,7 +434,9 @@ fn open_log(config: &Config, dir: &DataDir) -> anyhow::Result<SegmentLog> {
     options.segment_bytes = u32::try_from(config.node.log_segment_bytes).context("log_segment_bytes")?;
     // Never reached: the node accepts no more than this itself, plus one entry that passes the limit.
     options.backlog_bytes_max = (config.node.inflight_bytes_max + config.node.log_segment_bytes) as u64;
-    let log = SegmentLog::open(&dir.log_dir(), &options)?;
+    let path = dir.log_dir();
+    let directory = Directory::open(&path).map_err(|error| LogError::io("open", &path, error))?;
+    let log = SegmentLog::open_on(Arc::new(directory.with_zero_fill(config.node.log_zero_fill)), &options)?;
     let writer = log.writer_thread().context("the log has no thread that writes")?;
     match config.node.realtime_writer.then(|| realtime::promote(writer)) {
         Some(Ok(())) => tracing::info!("the log's writer has real-time priority"),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 
 use dstore_storage::log::SEGMENT_BYTES_MIN;
+use dstore_storage::log::disk::Directory;
 use dstore_storage::suite::log::{Harness, all};
 use dstore_storage::suite::sim_disk::SimDisk;
 use dstore_storage::{Log, SegmentLog, SegmentOptions};
@@ -46,6 +47,7 @@ impl Harness for Simulated {
 #[derive(Default)]
 struct Real {
     places: Vec<TempDir>,
+    skips_zero_fill: bool,
 }
 
 impl Harness for Real {
@@ -70,7 +72,12 @@ impl Harness for Real {
 
 impl Real {
     fn open(&self) -> SegmentLog {
-        SegmentLog::open(&self.places.last().unwrap().path().join("log"), &options()).unwrap()
+        let path = self.places.last().unwrap().path().join("log");
+        if self.skips_zero_fill {
+            SegmentLog::open_on(Arc::new(Directory::open(&path).unwrap().with_zero_fill(false)), &options()).unwrap()
+        } else {
+            SegmentLog::open(&path, &options()).unwrap()
+        }
     }
 }
 
@@ -82,4 +89,9 @@ fn the_suite_passes_on_a_simulated_disk() {
 #[test]
 fn the_suite_passes_on_the_real_disk() {
     all(&mut Real::default());
+}
+
+#[test]
+fn the_suite_passes_on_files_that_are_only_reserved() {
+    all(&mut Real { skips_zero_fill: true, ..Real::default() });
 }

@@ -106,6 +106,10 @@ settings! {
     #[arg(long, value_name = "SIZE")]
     log_segment_bytes: ByteSize => usize, default default_segment(given)?, within mib(1)..=mib(2048);
 
+    /// Fill new log files with zeros, which makes later syncs quicker except on ZFS, btrfs and tmpfs. [default: true]
+    #[arg(long, value_name = "BOOL", env = "DSTORE_LOG_ZERO_FILL")]
+    log_zero_fill: bool => bool, default true;
+
     /// Size at which the data is flushed and the log is cut; bounds the replay at a restart. [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     log_bytes_max: ByteSize => usize, default mib(256), within mib(4)..=tib(64),

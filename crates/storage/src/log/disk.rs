@@ -29,8 +29,8 @@ pub trait Disk: Send + Sync {
     /// Any error of the system.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 
-    /// Creates a file of `bytes` zero bytes, replacing an existing one. Its content is durable and every block is
-    /// written, so that later syncs of writes into it need no metadata.
+    /// Creates a file of `bytes` zero bytes, replacing an existing one. Its content is durable and its space is reserved.
+    /// Every block should be written, so that later syncs of writes into it need no metadata.
     ///
     /// # Errors
     /// Any error of the system, in particular if the disk is full.
@@ -91,6 +91,7 @@ pub struct Directory {
     path: PathBuf,
     /// Open for syncs.
     handle: File,
+    fills_with_zeros: bool,
 }
 
 impl Directory {
@@ -106,7 +107,14 @@ impl Directory {
                 File::open(parent)?.sync_all()?;
             }
         }
-        Ok(Directory { path: path.to_owned(), handle: File::open(path)? })
+        Ok(Directory { path: path.to_owned(), handle: File::open(path)?, fills_with_zeros: true })
+    }
+
+    /// Chooses whether [`Disk::create`] writes every block, which is the default, or only reserves it. The file reads as zeros either
+    /// way. Without the zeros it is created at once, but the first sync of each block also writes metadata.
+    #[must_use]
+    pub fn with_zero_fill(self, fills_with_zeros: bool) -> Directory {
+        Directory { fills_with_zeros, ..self }
     }
 }
 
@@ -135,19 +143,9 @@ impl Disk for Directory {
         // still marked as unwritten, so write zeros next; otherwise the first sync of each block would have to write
         // metadata. On file systems that cannot reserve space, writing the zeros detects a full disk.
         match fallocate(&file, FallocateFlags::empty(), 0, u64::from(bytes)) {
-            Err(rustix::io::Errno::OPNOTSUPP) | Ok(()) => {}
+            Ok(()) if !self.fills_with_zeros => {}
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&file, bytes)?,
             Err(error) => return Err(error.into()),
-        }
-        let zeros = vec![0; ZEROS_BYTES];
-        let mut offset = 0;
-        while offset < bytes {
-            let count = (bytes - offset).min(zeros.len() as u32);
-            file.write_all_at(&zeros[..count as usize], u64::from(offset))?;
-            offset += count;
-            // Sync in pieces: one large sync would delay the syncs of the current segment.
-            if offset.is_multiple_of(16 * ZEROS_BYTES as u32) {
-                file.sync_data()?;
-            }
         }
         file.sync_all()?;
         Ok(Box::new(file))
@@ -168,6 +166,21 @@ impl Disk for Directory {
     fn path(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
+}
+
+fn write_zeros(file: &File, bytes: u32) -> io::Result<()> {
+    let zeros = vec![0; ZEROS_BYTES];
+    let mut offset = 0;
+    while offset < bytes {
+        let count = (bytes - offset).min(zeros.len() as u32);
+        file.write_all_at(&zeros[..count as usize], u64::from(offset))?;
+        offset += count;
+        // Sync in pieces: one large sync would delay the syncs of the current segment.
+        if offset.is_multiple_of(16 * ZEROS_BYTES as u32) {
+            file.sync_data()?;
+        }
+    }
+    Ok(())
 }
 
 /// A read-only directory, for inspecting the files of a stopped node.

@@ -98,7 +98,8 @@ pub enum LogError {
 
 impl LogError {
     /// Converts an error of a system call: [`LogError::Full`] or [`LogError::Io`].
-    pub(crate) fn io(action: &'static str, path: &Path, error: io::Error) -> LogError {
+    #[must_use]
+    pub fn io(action: &'static str, path: &Path, error: io::Error) -> LogError {
         let path = path.to_owned();
         let full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let error = Arc::new(error);

@@ -146,6 +146,7 @@ impl PowerLoss {
     /// one.
     pub fn attach(&self, command: &mut Command) {
         command
+            .env_remove("DSTORE_LOG_ZERO_FILL") // faults must also strike while a log file is filled
             .env("LD_PRELOAD", library())
             .env("POWERLOSS_WATCH", &self.directory)
             .env("POWERLOSS_JOURNAL", self.journal.path());
