@@ -107,6 +107,10 @@ planted_bugs! {
     StaleSearch,
     /// So does FT.PROFILE, with which the simulator searches lists of vectors.
     StaleNeighbours,
+    /// A cursor ends after its first page, as if its node had restarted.
+    ForgetCursor,
+    /// FT.CURSOR READ skips a row.
+    SkipCursorRow,
     /// FT.HYBRID within a block misses the block's own changes.
     StaleHybridSearch,
     /// VSIM within a block misses the block's own changes.

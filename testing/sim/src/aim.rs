@@ -30,7 +30,7 @@ impl Bug {
         if self.is_about_vectors() {
             (habits.seekers, habits.clear_permille) = (4, 0);
         }
-        if self.is_about_sections() {
+        if self.is_about_sections() || matches!(self, Bug::Core(CoreBug::ForgetCursor | CoreBug::SkipCursorRow)) {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
         habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);

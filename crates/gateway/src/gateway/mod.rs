@@ -579,6 +579,7 @@ impl Gateway {
         self.dispatcher.inject_bug(bug);
         (self.fences.planted, self.tracking.planted) = (Some(bug), Some(bug));
         self.permits.planted = Some(bug);
+        self.cursors.planted = Some(bug);
         self.auth.plant(bug);
     }
 }

@@ -6,6 +6,7 @@
 //! - A MULTI searches or aggregates before and after its change, and both results must agree with the states.
 //! - An aggregation without a MULTI must find as many red documents as blue ones.
 //! - The pages of a cursor must have each document once, and both documents of a pair in the same state.
+//! - A fault may end a cursor. So after the faults, each searcher must read one to its end.
 //! - A search without a MULTI must see each increment of a *counter* that was acknowledged before it.
 
 use dstore_resp::Reply;
@@ -207,6 +208,8 @@ pub struct Search {
     /// Whether each index was missing at the last look.
     lacks_index: [bool; 2],
     is_recovering: bool,
+    /// The parity of an index that it has searched after the faults. A cursor of this index is its last task.
+    recovered_parity: Option<usize>,
     is_done: bool,
 }
 
@@ -280,6 +283,7 @@ impl Search {
         } else if *id == 0 && self.total != Some(Reply::Integer(self.paged.len() as i64)) {
             Err("a cursor has lost rows")
         } else {
+            self.is_done = *id == 0 && self.recovered_parity.is_some();
             Ok(())
         }
     }
@@ -288,7 +292,7 @@ impl Search {
         let [Reply::Array(states_before), before, .., Reply::Array(states_after), after] = replies else {
             return Err("a searcher got an invalid reply");
         };
-        self.is_done = self.is_recovering && !is_missing_index(after);
+        self.recovered_parity = Some(query.parity).filter(|_| self.is_recovering && !is_missing_index(after));
         let has_created = std::mem::replace(&mut self.lacks_index[query.parity], is_missing_index(after));
         if has_created && is_missing_index(after) {
             return Err("a search misses the index that its MULTI has created");
@@ -334,8 +338,9 @@ impl Errand for Search {
         self.requests += 1;
         self.paged.clear();
         let (pair, filter, ticks) = (random.below(PAIRS), Filter::draw(random), recorder.ticks.unwrap_or(0));
-        let parity = pair as usize % 2;
+        let parity = self.recovered_parity.unwrap_or(pair as usize % 2);
         self.asked = match if self.is_recovering { 0 } else { random.below(12) } {
+            _ if self.recovered_parity.is_some() => Asked::Page(filter),
             1.. if ticks > 0 && matches!(self.asked, Asked::Increment) => Asked::Counter,
             0..6 => {
                 let nearest = *random.pick(&[None, None, Some(1), Some(2)]);
@@ -365,6 +370,9 @@ impl Errand for Search {
 
     fn answered(&mut self, _: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
+        if is_missing_index(reply) {
+            self.recovered_parity = None;
+        }
         let checked = match (self.asked, reply) {
             (_, Reply::Error(text)) if is_refusal(text) || is_missing_index(reply) => Ok(()),
             (_, Reply::Status(_)) if self.owed > 0 => Ok(()),

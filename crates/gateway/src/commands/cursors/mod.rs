@@ -17,7 +17,7 @@ use dstore_dispatch::SpoolTransport;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, encode, parse_i64};
 use dstore_wire::spool::{SPOOL_BLOCK_BYTES, SPOOL_BYTES_MAX, SpoolBlock, SpoolHandle, SpoolRequest};
-use dstore_wire::{Command, SessionId};
+use dstore_wire::{Command, SessionId, planted};
 use prost::Message as _;
 
 use self::rows::Rows;
@@ -57,6 +57,8 @@ pub(crate) struct Cursors {
     readers: BTreeMap<SessionId, u64>,
     /// The spools that this node has not released yet.
     leased: BTreeSet<SpoolHandle>,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
 #[derive(Debug)]
@@ -86,7 +88,14 @@ impl Cursor {
 impl Cursors {
     /// The seed must differ between nodes and starts, so that the id of another's cursor is unknown here.
     pub(crate) fn new(seed: u64) -> Cursors {
-        Cursors { all: BTreeMap::new(), last_id: seed % IDS, readers: BTreeMap::new(), leased: BTreeSet::new() }
+        Cursors {
+            all: BTreeMap::new(),
+            last_id: seed % IDS,
+            readers: BTreeMap::new(),
+            leased: BTreeSet::new(),
+            #[cfg(feature = "planted")]
+            planted: None,
+        }
     }
 
     /// Takes the reply to an aggregation or a hybrid search, and keeps its rows if the command asks for a cursor.
@@ -189,6 +198,9 @@ impl Cursors {
     ) -> OrError<Option<Reply>> {
         let expired = self.expire(now);
         let Some(id) = parse_i64(&args[3]).map(i64::cast_unsigned) else { return fail("Bad cursor ID") };
+        if planted!(self, ForgetCursor) {
+            self.all.clear();
+        }
         let cursor = self.all.get_mut(&id).filter(|cursor| cursor.user == *user);
         match (args[1].to_ascii_uppercase().as_slice(), cursor) {
             (b"READ", None) => fail(NOT_FOUND),
@@ -229,6 +241,9 @@ impl Cursors {
             let next_id = if spooled.unread_count == 0 && count < *page_rows { 0 } else { id };
             (rows.page(&encoded, count, next_id), next_id)
         } else {
+            if planted!(self, SkipCursorRow) {
+                rows.read(1, id);
+            }
             let next_id = if rows.unread_count < *page_rows { 0 } else { id };
             (rows.read(*page_rows, next_id), next_id)
         };
