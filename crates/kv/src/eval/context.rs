@@ -133,6 +133,8 @@ pub struct Features {
     pub has_vector_sets: bool,
     /// Pages for the short members of hashes, sets and sorted sets.
     pub has_member_pages: bool,
+    /// Indexes of the attributes of vector sets.
+    pub has_attribute_indexes: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
 }
@@ -172,6 +174,7 @@ impl Default for Features {
             has_sections: true,
             has_vector_sets: true,
             has_member_pages: true,
+            has_attribute_indexes: true,
             has_search_of_redis_8: true,
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// Up to this total, a page counts each time that it is rewritten. So small work needs no allocation.
 const UNLISTED_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum steps of conversion. Each moves about thirty members.
+/// Maximum steps of conversion. Each moves about thirty members, or indexes the attributes of some elements of a vector set.
 const CONVERSIONS_MAX: u8 = 16;
 
 /// The pages that some work has rewritten, and its steps of conversion.

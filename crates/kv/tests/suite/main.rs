@@ -33,5 +33,6 @@ mod search_settings;
 mod shortcuts;
 mod streams;
 mod support;
+mod vector_filters;
 mod vector_requests;
 mod vector_sets;

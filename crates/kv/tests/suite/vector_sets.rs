@@ -10,6 +10,7 @@ use dstore_resp::{ProtocolVersion, Reply, resolve};
 use dstore_storage::layout::{collection, key};
 use dstore_testkit::requests::Random;
 use dstore_vectors::{code_bytes, vector_ids_in_list};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::json::{converse, parts, run_examples, said};
 use crate::support::{Data, Store, owner, setting, words};
@@ -99,18 +100,25 @@ impl Model {
 
     /// Compares the records with `docs/internals/layout.md`, and returns the number of nodes.
     fn check_records(&self) -> usize {
-        let mut tables: [BTreeMap<Vec<u8>, Bytes>; 7] = Default::default();
+        let mut tables: [BTreeMap<Vec<u8>, Bytes>; 11] = Default::default();
         for (data_key, record) in parts(&self.store) {
             let (_, table, rest) = collection::decode(key::decode(&data_key).unwrap().sub).unwrap();
             tables[usize::from(table) - 27].insert(rest.to_vec(), record);
         }
-        let [ids, vectors, attributes, places, pages, nodes, parents] = tables;
+        let [ids, vectors, attributes, places, pages, nodes, parents, others @ .., postings] = tables;
+        assert!(others.iter().all(BTreeMap::is_empty));
         let (len, number) = (self.vectors.len(), |mut bytes: &[u8]| bytes.get_u32());
         assert!(ids.len() == len && attributes.len() == len && vectors.keys().map(|id| number(id)).eq(0..len as u32));
         for name in self.vectors.keys().map(u64::to_string) {
             let id = &ids[name.as_bytes()][..];
             assert!(vectors[id].ends_with(name.as_bytes()) && attributes[id] == format!("{{\"n\":{name}}}"));
         }
+        let name_hash = (xxh3_64(b"n") as u32).to_be_bytes();
+        let posting = |&name: &u64| {
+            let number = ((name as f64).to_bits() | 1 << 63).to_be_bytes();
+            [&name_hash[..], &[0], &number, &[0; 5], &ids[name.to_string().as_bytes()]].concat()
+        };
+        assert!(postings.into_keys().eq(self.vectors.keys().map(posting)), "the postings are those of the attributes");
         let mut lists = BTreeMap::<&[u8], Vec<u32>>::new();
         for (key, page) in &pages {
             assert!(vector_ids_in_list(page, DIM).all(|id| places[&id.to_be_bytes()[..]] == key[..4]));
@@ -230,6 +238,7 @@ struct Remote<'a> {
     data: &'a Data,
     fetched: BTreeSet<Vec<u8>>,
     missed: RefCell<Vec<Vec<u8>>>,
+    may_scan: bool,
 }
 
 impl View for Remote<'_> {
@@ -241,8 +250,14 @@ impl View for Remote<'_> {
         Ok(None)
     }
 
-    fn scan(&self, _: Range<&[u8]>, _: Direction, _: &mut Visitor<'_>) -> Result<(), ViewError> {
-        unreachable!("these commands do not scan")
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        assert!(self.may_scan, "only a filter scans");
+        let both_ends = [span.start, span.end].concat();
+        if self.fetched.contains(&both_ends) {
+            return self.data.scan(span, direction, visit);
+        }
+        self.missed.borrow_mut().push(both_ends);
+        Ok(())
     }
 
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
@@ -252,7 +267,8 @@ impl View for Remote<'_> {
 
 /// Runs a command, and returns its rounds of fetches.
 fn run_remotely(store: &mut Store, args: &[Bytes]) -> usize {
-    let mut view = Remote { data: &store.data, fetched: BTreeSet::new(), missed: RefCell::default() };
+    let may_scan = args.iter().any(|arg| arg == "FILTER");
+    let mut view = Remote { data: &store.data, fetched: BTreeSet::new(), missed: RefCell::default(), may_scan };
     let (stamp, mut rounds) = (store.next_stamp(), 0);
     loop {
         let context = Context {
@@ -283,8 +299,10 @@ fn a_transaction_on_another_node_needs_few_rounds_of_fetches() {
     for name in 0..700 {
         requests.push(with_vector("VADD k", &model.draw(0), &format!("{name} SETATTR {{\"n\":{name}}}")));
     }
-    requests
-        .extend(["COUNT 50", "TRUTH", "FILTER .n<50"].map(|options| with_vector("VSIM k", &model.draw(0), options)));
+    requests.extend(
+        ["COUNT 50", "TRUTH", "FILTER .n<50", "FILTER .n==7", "FILTER .n>99"]
+            .map(|options| with_vector("VSIM k", &model.draw(0), options)),
+    );
     requests.extend((0..700).map(|name| words(&format!("VREM k {name}"))));
     let rounds = requests.iter().map(|request| run_remotely(&mut model.store, request)).max().unwrap();
     assert!(rounds <= 16 && model.store.data.heads().is_empty(), "{rounds} rounds");

@@ -82,6 +82,7 @@ impl Executor {
         let mut state = RangeState { segments: pool.segments.clone(), ..RangeState::default() };
         state.features.has_short_cursors = false;
         state.features.has_member_pages = false;
+        state.features.has_attribute_indexes = false;
         state.features.has_search_of_redis_8 = false;
         Executor {
             settings: Arc::new(Settings { limits, state }),
@@ -185,6 +186,7 @@ impl Executor {
                 level::features_at_level(applied).has_short_cursors || replica.state().span().is_some();
             // Followers enable member pages too: a transaction coordinator may run writes with a follower's settings.
             state.features.has_member_pages |= level::features_at_level(applied).has_member_pages;
+            state.features.has_attribute_indexes |= level::features_at_level(applied).has_attribute_indexes;
             state.features.has_search_of_redis_8 |= level::features_at_level(applied).has_search_of_redis_8;
         }
         replica

@@ -22,6 +22,7 @@
 //! level 15   data directories that record the level they need
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
+//! level 18   indexes of the attributes of vector sets
 //! ```
 
 use bytes::Bytes;
@@ -30,7 +31,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
-pub const LEVEL_MAX: u32 = 17;
+pub const LEVEL_MAX: u32 = 18;
 
 /// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
 /// upgrade.
@@ -96,6 +97,9 @@ pub const REPLICATED_METRICS_LEVEL: u32 = 14;
 /// Once a cluster is upgraded to this feature level, hashes, sets and sorted sets pack several short members into one record (a page).
 const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 
+/// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
+const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
+
 /// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features_at_level(level: u32) -> Features {
     Features {
@@ -111,6 +115,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_sections: level >= STORED_SEARCH_INDEXES_LEVEL,
         has_vector_sets: level >= VECTOR_SETS_LEVEL,
         has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
+        has_attribute_indexes: level >= ATTRIBUTE_INDEXES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
     }
 }

@@ -94,6 +94,8 @@ pub(crate) enum Table {
     MemberPages = 35,
     /// The entries of these pages that no longer count.
     Tombstones = 36,
+    /// The elements of a vector set, by the terms of their attributes.
+    Postings = 37,
 }
 
 /// See the [module](self).

@@ -8,6 +8,7 @@
 
 use bytes::{Buf, Bytes};
 
+use super::filter::Filter;
 use super::{Embedding, Settings};
 use crate::eval::stop::Stop;
 use crate::types::collection::records::{Records, Table};
@@ -100,6 +101,13 @@ impl Elements<'_> {
     /// Empty if the element has no attributes.
     pub(super) fn attributes(&self, id: u32) -> Result<Bytes, Stop> {
         Ok(self.find(Table::Attributes, id)?.unwrap_or_default())
+    }
+
+    /// Tries a filter on the attributes of an element.
+    pub(super) fn matches(&self, filter: &Filter, id: u32) -> Result<bool, Stop> {
+        let attributes = self.attributes(id)?;
+        self.records.spend(filter.cost(attributes.len()))?;
+        Ok(filter.matches(&attributes))
     }
 
     pub(super) fn put_element(&mut self, id: u32, name: &[u8], embedding: &Embedding<'_>) {

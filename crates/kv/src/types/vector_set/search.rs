@@ -1,4 +1,4 @@
-//! [`Query`]: the nearest elements. The index only proposes candidates; distances and attributes are those of the elements.
+//! [`Query`]: the nearest elements. The indexes only propose candidates; distances and attributes are those of the elements.
 
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
@@ -8,7 +8,8 @@ use dstore_vectors::SearchGoal;
 use super::Embedding;
 use super::elements::Elements;
 use super::filter::Filter;
-use super::index::Index;
+use super::index::{Admission, Index};
+use super::prefilter::{Prefilter, Searched};
 use crate::eval::stop::Stop;
 
 /// A search reads all elements of a set up to this length. A longer set has an index.
@@ -18,6 +19,8 @@ const EXACT_SHARE: usize = 4;
 const DEFAULT_EF: usize = 100;
 /// So much EF is one unit of a scan's effort.
 const EF_PER_EFFORT: usize = 5;
+/// So much EF lengthens a filtered scan about as one more neighbour does.
+const EF_PER_NEIGHBOUR: usize = 10;
 
 /// An element with its distance. They sort by distance, and then by id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +70,7 @@ pub(super) struct Query<'q> {
     pub(super) distance_max: f32,
     pub(super) ef: usize,
     pub(super) filter: Option<Filter>,
-    /// The filter is tried at most so many times, unless `is_exact`.
+    /// Unless `is_exact`, the filter is tried on at most so many elements near the origin, and as many from the attribute index.
     pub(super) filtered_max: usize,
     pub(super) is_exact: bool,
 }
@@ -85,13 +88,15 @@ impl<'q> Query<'q> {
         }
     }
 
-    /// The nearest of a set's `len` elements, in order.
-    pub(super) fn run(&self, elements: &Elements<'_>, index: &Index, len: u32) -> Result<Vec<Found>, Stop> {
+    /// The nearest elements, in order.
+    pub(super) fn run(&self, set: Searched<'_>, index: &Index) -> Result<Vec<Found>, Stop> {
+        let Searched { elements, len, .. } = set;
         let is_limited = self.filter.is_some() && !self.is_exact && self.filtered_max < len as usize;
-        let nearest = if !self.is_exact
-            && len as usize > EXACT_LEN_MAX.max(self.count.max(self.ef).saturating_mul(EXACT_SHARE))
-        {
-            self.through_index(elements, index, if is_limited { self.filtered_max } else { usize::MAX })?
+        let tries_max = if is_limited { self.filtered_max } else { usize::MAX };
+        let nearest = if self.is_exact || (len as usize <= EXACT_LEN_MAX && !is_limited) {
+            self.among(elements, 0..len)?
+        } else if len as usize > EXACT_LEN_MAX.max(self.count.max(self.ef).saturating_mul(EXACT_SHARE)) {
+            self.scan_or_prefilter(set, tries_max, |admits| self.through_index(elements, index, admits))?
         } else if is_limited {
             let mut tried = Nearest::new(self.filtered_max);
             for id in 0..len {
@@ -99,11 +104,52 @@ impl<'q> Query<'q> {
             }
             self.among(elements, tried.found.iter().map(|found| found.id))?
         } else {
-            self.among(elements, 0..len)?
+            self.scan_or_prefilter(set, tries_max, |admits| self.among_admitted(elements, 0..len, admits))?
         };
         let mut found = nearest.found.into_sorted_vec();
         found.retain(|found| found.distance() <= self.distance_max);
         Ok(found)
+    }
+
+    /// Runs a scan that may try the filter `tries_max` times. If the filter proves narrow, the attribute index gives the candidates instead.
+    fn scan_or_prefilter(
+        &self,
+        set: Searched<'_>,
+        tries_max: usize,
+        scan: impl FnOnce(&mut Admission<'_>) -> Result<Nearest, Stop>,
+    ) -> Result<Nearest, Stop> {
+        let Some(filter) = &self.filter else { return scan(&mut |_| Ok(ControlFlow::Continue(true))) };
+        let neighbours = self.count.max(self.ef / EF_PER_NEIGHBOUR);
+        let (mut prefilter, mut tries) = (Prefilter::new(set, filter, neighbours, tries_max), 0..tries_max);
+        let scanned = scan(&mut |id| {
+            if tries.next().is_none() {
+                return Ok(ControlFlow::Break(()));
+            }
+            let is_match = set.elements.matches(filter, id)?;
+            Ok(if prefilter.ends_scan(is_match)? { ControlFlow::Break(()) } else { ControlFlow::Continue(is_match) })
+        })?;
+        prefilter.into_candidates().map_or(Ok(scanned), |ids| self.among_candidates(set.elements, filter, ids))
+    }
+
+    /// The nearest matches among the candidates of the attribute index. These usually all match. So until one fails, the filter is tried
+    /// only on those that are near enough for the result.
+    fn among_candidates(&self, elements: &Elements<'_>, filter: &Filter, ids: Vec<u32>) -> Result<Nearest, Stop> {
+        let (mut nearest, mut ids, mut has_failed) = (Nearest::new(self.count), ids.into_iter(), false);
+        while let Some(id) = ids.next() {
+            let mut found = None;
+            if !has_failed && let Some(last) = nearest.last() {
+                found = Some(self.measure(elements, id, &mut ids)?);
+                if found > Some(last) {
+                    continue;
+                }
+            }
+            if elements.matches(filter, id)? {
+                nearest.offer(found.map_or_else(|| self.measure(elements, id, &mut ids), Ok)?);
+            } else {
+                has_failed = true;
+            }
+        }
+        Ok(nearest)
     }
 
     /// `later` are the elements that the caller measures next.
@@ -113,30 +159,36 @@ impl<'q> Query<'q> {
         Ok(Found { distance_bits: distance.to_bits(), id })
     }
 
-    fn admits(&self, elements: &Elements<'_>, id: u32) -> Result<bool, Stop> {
-        let Some(filter) = &self.filter else { return Ok(true) };
-        let attributes = elements.attributes(id)?;
-        elements.records.spend(filter.cost(attributes.len()))?;
-        Ok(filter.matches(&attributes))
+    fn among(&self, elements: &Elements<'_>, ids: impl Iterator<Item = u32>) -> Result<Nearest, Stop> {
+        self.among_admitted(elements, ids, &mut |id| {
+            self.filter.as_ref().map_or(Ok(true), |filter| elements.matches(filter, id)).map(ControlFlow::Continue)
+        })
     }
 
-    fn among(&self, elements: &Elements<'_>, mut ids: impl Iterator<Item = u32>) -> Result<Nearest, Stop> {
+    fn among_admitted(
+        &self,
+        elements: &Elements<'_>,
+        mut ids: impl Iterator<Item = u32>,
+        admits: &mut Admission<'_>,
+    ) -> Result<Nearest, Stop> {
         let mut nearest = Nearest::new(self.count);
-        while let Some(id) = ids.next() {
-            if self.admits(elements, id)? {
+        while let Some(id) = ids.next()
+            && let ControlFlow::Continue(is_admitted) = admits(id)?
+        {
+            if is_admitted {
                 nearest.offer(self.measure(elements, id, &mut ids)?);
             }
         }
         Ok(nearest)
     }
 
-    fn through_index(&self, elements: &Elements<'_>, index: &Index, tries_max: usize) -> Result<Nearest, Stop> {
+    fn through_index(
+        &self,
+        elements: &Elements<'_>,
+        index: &Index,
+        admits: &mut Admission<'_>,
+    ) -> Result<Nearest, Stop> {
         let goal = SearchGoal::Nearest { count: self.count, effort: self.ef.div_ceil(EF_PER_EFFORT) };
-        let mut tries = 0..tries_max;
-        let admits = &mut |id| match tries.next() {
-            Some(_) => self.admits(elements, id).map(ControlFlow::Continue),
-            None => Ok(ControlFlow::Break(())),
-        };
         let mut nearest = Nearest::new(self.count);
         let mut candidates = index.candidates(elements, &self.origin, goal, admits)?.into_iter();
         while let Some(candidate) = candidates.next() {

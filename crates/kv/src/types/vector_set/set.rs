@@ -1,7 +1,8 @@
-//! [`VectorSet`]: the head record of a set, and the changes that keep its elements and its index in step.
+//! [`VectorSet`]: the head record of a set, and the changes that keep its elements and its indexes in step.
 //!
 //! ```text
 //! head with a generation | settings | elements (u32) | elements with attributes (u32) | additions (u64) | bytes of texts (u64) | index
+//!     | attribute index, if the set has one
 //! ```
 
 use std::ops::ControlFlow;
@@ -11,8 +12,10 @@ use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
 
+use super::attribute_index::{AttributeIndex, POSTING_BYTES};
 use super::elements::{Element, Elements};
 use super::index::Index;
+use super::prefilter::Searched;
 use super::projection::{self, MATRIX_NUMBERS_MAX};
 use super::search::{Found, Query};
 use super::{Embedding, Settings};
@@ -65,6 +68,8 @@ pub(crate) struct VectorSet<'a> {
     totals: Totals,
     elements: Elements<'a>,
     index: Index,
+    /// None until the set is first written at feature level 18. From then on, every change keeps it current.
+    attribute_index: Option<AttributeIndex>,
 }
 
 impl<'a> VectorSet<'a> {
@@ -77,6 +82,8 @@ impl<'a> VectorSet<'a> {
         let settings = Settings::decode(fields).ok_or_else(corrupt)?;
         let totals = Totals::decode(fields).ok_or_else(corrupt)?;
         let index = Index::decode(fields).ok_or_else(corrupt)?;
+        let attribute_index =
+            if fields.is_empty() { None } else { Some(AttributeIndex::decode(fields).ok_or_else(corrupt)?) };
         let records = Records::new(evaluation.view, slot.data_key(), record.head.generation.ok_or_else(corrupt)?);
         Ok(Some(VectorSet {
             expires_at_ms: slot.expires_at_ms(),
@@ -84,6 +91,7 @@ impl<'a> VectorSet<'a> {
             totals,
             elements: Elements { records, settings },
             index,
+            attribute_index,
         }))
     }
 
@@ -104,7 +112,14 @@ impl<'a> VectorSet<'a> {
             return Err(Stop::Reply(Reply::error(text)));
         }
         let elements = Elements { records: Records::new(evaluation.view, slot.data_key(), version), settings };
-        Ok(VectorSet { slot, expires_at_ms, totals: Totals::default(), elements, index: Index::default() })
+        Ok(VectorSet {
+            slot,
+            expires_at_ms,
+            totals: Totals::default(),
+            elements,
+            index: Index::default(),
+            attribute_index: None,
+        })
     }
 
     pub(super) fn settings(&self) -> Settings {
@@ -136,7 +151,9 @@ impl<'a> VectorSet<'a> {
         let (settings, record_bytes) = (self.settings(), self.slot.data_key().len() + RECORD_OVERHEAD_BYTES);
         let listed_bytes = if self.height() > 0 { record_bytes + settings.dim / 7 } else { 0 };
         let element_bytes = 2 * record_bytes + settings.raw_bytes() + listed_bytes;
+        let postings = self.attribute_index.as_ref().map_or(0, AttributeIndex::postings);
         self.totals.text_bytes
+            + postings * (record_bytes + POSTING_BYTES) as u64
             + u64::from(self.len()) * element_bytes as u64
             + u64::from(self.attributed()) * record_bytes as u64
     }
@@ -170,7 +187,8 @@ impl<'a> VectorSet<'a> {
 
     /// The nearest elements, in order.
     pub(super) fn search(&self, query: &Query<'_>) -> Result<Vec<Found>, Stop> {
-        query.run(&self.elements, &self.index, self.len())
+        let attribute_index = self.attribute_index.as_ref();
+        query.run(Searched { elements: &self.elements, attribute_index, len: self.len() }, &self.index)
     }
 
     /// Reduces a vector that has the input dimension.
@@ -199,7 +217,7 @@ impl<'a> VectorSet<'a> {
         if id < self.len() {
             self.index.remove(&mut self.elements, id)?;
         } else if id < ELEMENTS_MAX {
-            self.totals.len += 1;
+            self.set_len(id + 1);
             self.totals.text_bytes += 2 * name.len() as u64;
         } else {
             return Err(Stop::Reply(Reply::error(format!("ERR a vector set is limited to {ELEMENTS_MAX} elements"))));
@@ -210,9 +228,20 @@ impl<'a> VectorSet<'a> {
         Ok(id)
     }
 
+    /// Counts the addition or removal of the last element, which must have no attributes.
+    fn set_len(&mut self, len: u32) {
+        if let Some(index) = &mut self.attribute_index {
+            index.resize(self.totals.len, len);
+        }
+        self.totals.len = len;
+    }
+
     /// Empty attributes are removed. Returns the former attributes.
     pub(super) fn set_attributes(&mut self, id: u32, attributes: &[u8]) -> Result<Bytes, Stop> {
         let former = self.attributes(id)?;
+        if let Some(index) = &mut self.attribute_index {
+            index.update(&mut self.elements, id, &former, attributes)?;
+        }
         if !former.is_empty() {
             self.totals.attributed -= 1;
             self.totals.text_bytes -= former.len() as u64;
@@ -231,9 +260,9 @@ impl<'a> VectorSet<'a> {
         self.index.remove(&mut self.elements, id)?;
         self.elements.records.remove(Table::ElementIds, name);
         self.totals.text_bytes -= 2 * name.len() as u64;
-        self.totals.len -= 1;
-        let last = self.totals.len;
+        let last = self.len() - 1;
         let attributes = self.set_attributes(last, b"")?;
+        self.set_len(last);
         if id != last {
             let moved = self.element(last)?;
             self.index.remove(&mut self.elements, last)?;
@@ -259,21 +288,59 @@ impl<'a> VectorSet<'a> {
     /// As [`VectorSet::store`]. A set that the command has created may exceed a log entry.
     pub(super) fn store_loaded(mut self, evaluation: &mut Evaluation<'a>, version: u64) -> Result<(), Stop> {
         if self.elements.records.generation() == version {
+            if evaluation.context.state.features.has_attribute_indexes {
+                self.index_loaded_attributes()?;
+            }
             self.elements.records.maybe_spill_rest();
         }
         self.store(evaluation, version)
     }
 
-    /// Stores the changes. The key goes with its last element.
-    pub(super) fn store(self, evaluation: &mut Evaluation<'a>, version: u64) -> Result<(), Stop> {
+    /// Builds the attribute index of a new set. It comes last, so that all records but the attributes may spill meanwhile.
+    fn index_loaded_attributes(&mut self) -> Result<(), Stop> {
+        let (index, elements) = (self.attribute_index.insert(AttributeIndex::default()), &mut self.elements);
+        for id in 0..self.totals.len {
+            // The lookup of an absent record would read the spilled ones.
+            let has_attributes = elements.records.has_changed(Table::Attributes, &id.to_be_bytes());
+            let attributes = if has_attributes { elements.attributes(id)? } else { Bytes::new() };
+            index.cover_next(elements, &attributes)?;
+            elements.records.maybe_spill(&[Table::Attributes]);
+            elements.records.hold(0)?;
+        }
+        Ok(())
+    }
+
+    /// Takes one step towards an attribute index of all elements, if the feature level allows it. A MULTI or script takes only a few.
+    fn backfill(&mut self, evaluation: &Evaluation<'_>) -> Result<(), Stop> {
+        if !evaluation.context.state.features.has_attribute_indexes {
+            return Ok(());
+        }
+        let Totals { len, attributed, .. } = self.totals;
+        let index = self.attribute_index.get_or_insert_default();
+        if attributed == 0 {
+            *index = AttributeIndex::without_postings(len);
+        }
+        // A new set has one element, and must not depend on the steps that are left.
+        if !index.is_complete(len) && (len == 1 || evaluation.context.meter.page_writes.try_convert()) {
+            index.backfill(&mut self.elements, len)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the changes, with a step of the backfill if the set needs one. The key goes with its last element.
+    pub(super) fn store(mut self, evaluation: &mut Evaluation<'a>, version: u64) -> Result<(), Stop> {
         if self.len() == 0 {
             evaluation.remove(&self.slot);
             return Ok(());
         }
+        self.backfill(evaluation)?;
         let mut fields = Vec::with_capacity(64);
         self.settings().encode(&mut fields);
         self.totals.encode(&mut fields);
         self.index.encode(&mut fields);
+        if let Some(index) = &self.attribute_index {
+            index.encode(&mut fields);
+        }
         let generation = Some(self.elements.records.generation());
         let head = Head { generation, ..Head::of(Kind::VectorSet, version, self.expires_at_ms) };
         evaluation.put_whole(self.slot, head, [&fields, b""])?;

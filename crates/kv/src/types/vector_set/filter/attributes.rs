@@ -1,23 +1,30 @@
-//! Finds one member in the attributes of an element, without allocating.
+//! Finds members in the attributes of an element, without allocating.
 //!
 //! Attributes need not be valid JSON. As in Redis, earlier members are skipped with few checks, and later ones are not read.
 
 use super::value::{NUMBER_BYTES_MAX, Text, Value, decimal, is_space, skip_spaces, take_quoted, take_while};
 
 /// The value of the first member with this name. None if that is an object, or an array with an object in it.
-pub(super) fn member<'a>(mut attributes: &'a [u8], name: &[u8]) -> Option<Value<'a>> {
-    let rest = &mut attributes;
-    take_byte(rest, b'{')?;
-    while skip_spaces(rest)? == b'"' {
-        let is_wanted = take_quoted(rest)? == name;
-        take_byte(rest, b':')?;
-        if is_wanted {
-            return value(rest);
+pub(super) fn member<'a>(attributes: &'a [u8], name: &[u8]) -> Option<Value<'a>> {
+    let (_, mut rest) = members(attributes).find(|(own, _)| *own == name)?;
+    value(&mut rest)
+}
+
+/// The name of each member that a selector can reach, with the attributes from its value on.
+pub(super) fn members(mut attributes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut is_first = true;
+    std::iter::from_fn(move || {
+        let rest = &mut attributes;
+        if std::mem::take(&mut is_first) {
+            take_byte(rest, b'{')?;
+        } else {
+            skip_value(rest)?;
+            take_byte(rest, b',')?;
         }
-        skip_value(rest)?;
-        take_byte(rest, b',')?;
-    }
-    None
+        let name = if skip_spaces(rest)? == b'"' { take_quoted(rest)? } else { return None };
+        take_byte(rest, b':')?;
+        Some((name, *rest))
+    })
 }
 
 /// The items of a [`Value::Array`].
@@ -33,7 +40,8 @@ fn take_byte(rest: &mut &[u8], expected: u8) -> Option<()> {
     (skip_spaces(rest)? == expected).then(|| *rest = &rest[1..])
 }
 
-fn value<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
+/// Reads a value. None if it is invalid, or is or contains an object.
+pub(super) fn value<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
     if skip_spaces(rest)? != b'[' {
         return scalar(rest);
     }

@@ -4,6 +4,8 @@
 //! `1 2 +` is valid, `not not 1` is not, and both sides of `or` are always evaluated.
 
 mod attributes;
+mod condition;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -11,6 +13,8 @@ mod value;
 
 use smallvec::SmallVec;
 
+pub(super) use self::condition::Condition;
+pub(super) use self::terms::{Span, TERM_BYTES, Term};
 use self::tokens::{Operand, Operator, Token};
 use self::value::Value;
 use crate::eval::errors;
@@ -58,6 +62,11 @@ impl Filter {
     /// False if there are no attributes, or if any selector finds no value in them.
     pub(crate) fn matches(&self, attributes: &[u8]) -> bool {
         !attributes.is_empty() && self.evaluate(attributes).is_some_and(Value::is_true)
+    }
+
+    /// A condition that all matches meet, for the attribute index. None if the expression implies none.
+    pub(crate) fn condition(&self) -> Option<Condition<'_>> {
+        Condition::of(&self.steps)
     }
 
     fn evaluate<'a>(&'a self, attributes: &'a [u8]) -> Option<Value<'a>> {
