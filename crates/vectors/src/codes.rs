@@ -177,6 +177,8 @@ pub struct DistanceEstimator {
     pub(crate) query: WideCode,
     /// The query vector without quantization; for COSINE, scaled to length 1.
     exact: Vec<f64>,
+    /// The largest magnitude among the elements of `exact`.
+    largest: f64,
     /// The relative margin by which distance bounds are widened to allow for floating-point rounding, both in computing an exact distance
     /// and in quantizing a vector.
     slack: f64,
@@ -193,10 +195,11 @@ impl DistanceEstimator {
         } else {
             1.0
         };
-        let exact = numbers.iter().map(|number| number * scale).collect();
+        let exact = Vec::from_iter(numbers.iter().map(|number| number * scale));
         DistanceEstimator {
             metric,
             query: WideCode::quantize(numbers, metric, steps_max),
+            largest: exact.iter().fold(0.0, |largest, number| number.abs().max(largest)),
             exact,
             slack,
             level: Level::new(),
@@ -227,6 +230,21 @@ impl DistanceEstimator {
     pub fn vector_distance_bounds(&self, mut codes: &[u8]) -> impl Iterator<Item = DistanceBounds> {
         std::iter::from_fn(move || codes.split_off(..code_bytes(self.exact.len())))
             .map(|code| self.single_vector_bounds(code))
+    }
+
+    /// Returns a lower bound on the distance to a vector from the header of its code alone, or negative infinity if there is none.
+    ///
+    /// Two vectors are at least as far apart as the magnitudes of their largest elements, which the step gives exactly. In few dimensions,
+    /// that rules out most vectors even if all their codes have the same elements.
+    #[inline]
+    pub fn lower_bound_from_header(&self, code: &[u8]) -> f64 {
+        let Code { step, error, .. } = Code::new(code);
+        if self.metric != Metric::L2 || !(error + self.query.error).is_finite() {
+            return f64::NEG_INFINITY;
+        }
+        let largest = f64::from(i8::MAX) * step;
+        let gap = ((largest - self.largest).abs() - 2.0 * f64::from(f32::EPSILON) * largest).max(0.0);
+        gap * gap * (1.0 - self.slack) - SUM_UNDERFLOW_ERROR_MAX
     }
 
     fn single_vector_bounds(&self, code: &[u8]) -> DistanceBounds {

@@ -414,8 +414,12 @@ impl IvfScan {
     /// Returns the candidates, unsorted and with repeats, if many are too close together for the lists to rank them.
     pub fn candidates_if_tied(&self) -> Option<Vec<Candidate>> {
         let (threshold, near) = (self.distance_cutoff(), self.near.iter().map(|entry| entry.candidate));
-        (self.ties / TIES_PER_NEIGHBOUR_MAX > self.count.max(TRACKED_NEIGHBOURS_MIN))
-            .then(|| near.filter(|candidate| candidate.low <= threshold).collect())
+        (self.unranked_ties() > 0).then(|| near.filter(|candidate| candidate.low <= threshold).collect())
+    }
+
+    /// The number of entries so far that are too close together for the lists to rank them; 0 while they are few.
+    pub fn unranked_ties(&self) -> usize {
+        if self.ties / TIES_PER_NEIGHBOUR_MAX > self.count.max(TRACKED_NEIGHBOURS_MIN) { self.ties } else { 0 }
     }
 
     /// Returns the candidates sorted by their lower distance bound, `low`, with no `(source, id)` repeated. For [`SearchGoal::Nearest`],

@@ -22,6 +22,9 @@ use crate::segment::{IvfGroup, Segment};
 /// `BRUTE_FORCE_BASE_ROWS + BRUTE_FORCE_ROWS_PER_NEIGHBOUR * max(K, EF_RUNTIME)`.
 const BRUTE_FORCE_BASE_ROWS: u64 = 2_000;
 const BRUTE_FORCE_ROWS_PER_NEIGHBOUR: u64 = 8;
+/// A KNN scan gives way to brute force once its lists have failed to rank one in this many of the matching rows. Brute force takes much
+/// less time for a row than a scan takes for a tie.
+const ROWS_PER_TIE_MIN: u64 = 8;
 /// The assumed length of an IVF list, in blocks of 16 vectors. It is used to estimate the cost of a vector search.
 const TYPICAL_BLOCKS_PER_IVF_LIST: usize = 7;
 /// The assumed size of the CPU cache. If the IVF lists together are larger than this, the estimated cost of scanning them is multiplied by
@@ -34,6 +37,16 @@ const CPU_CACHE_MISS_COST_FACTOR: usize = 3;
 const EXTRA_IVF_MARGIN_STDDEVS: f32 = 0.8;
 /// The CPU cost, in budget units per byte, of estimating a distance from a 2-bit quantized vector. This computation uses no SIMD.
 const TWO_BIT_ESTIMATE_BYTE_COST: usize = 2;
+
+/// The result of an IVF scan.
+enum Scanned {
+    /// The candidates, with bounds from the lists.
+    Ranked(Vec<Candidate>),
+    /// The candidates, which are too close together for the lists. Their 8-bit codes give better bounds.
+    Tied(Vec<Candidate>),
+    /// So many entries were tied that brute force is the better plan.
+    Abandoned,
+}
 
 /// Searches the segments' IVF indexes for candidate vectors. Does nothing if brute force is the better plan.
 ///
@@ -68,7 +81,16 @@ pub(super) fn take_ivf_candidates(
         *segments[*at].1 -= &found;
         *unquantized_rows[*at].get_or_insert_with(RoaringBitmap::new) |= found;
     }
-    let (mut candidates, are_ranked) = scan_ivf_indexes(&groups, segments, clause, goal, documents)?;
+    let (mut candidates, are_ranked) = match scan_ivf_indexes(&groups, segments, clause, goal, matches, documents)? {
+        Scanned::Ranked(candidates) => (candidates, true),
+        Scanned::Tied(candidates) => (candidates, false),
+        Scanned::Abandoned => {
+            for ((_, rows), unquantized_rows) in segments.iter_mut().zip(unquantized_rows) {
+                **rows |= unquantized_rows.unwrap_or_default();
+            }
+            return Ok(Vec::new());
+        }
+    };
     scope.hold(size_of_val(&candidates[..]))?;
     for candidate in &mut candidates {
         candidate.source = groups[candidate.source as usize].0 as u32;
@@ -86,15 +108,16 @@ pub(super) fn take_ivf_candidates(
     Ok(candidates)
 }
 
-/// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`. Also returns
-/// whether the scan could rank the candidates; otherwise their 8-bit codes give better bounds.
+/// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`. `matches` is the
+/// number of rows in these segments that pass the filter.
 fn scan_ivf_indexes(
     groups: &[(usize, IvfGroup<'_>)],
     segments: &[(&Segment, &mut RoaringBitmap)],
     clause: &VectorClause,
     mut goal: SearchGoal,
+    matches: u64,
     documents: &dyn Documents,
-) -> Result<(Vec<Candidate>, bool), Error> {
+) -> Result<Scanned, Error> {
     let numbers = clause.origin.to_f64s();
     let (lists, blocks) = scale_effort_to_segments(groups, &mut goal);
     // Charge the expected CPU cost up front, so that an expensive search moves to a background thread before it blocks the event loop.
@@ -110,8 +133,8 @@ fn scan_ivf_indexes(
     )?;
     let (mut scan, scope, mut held_bytes) =
         (IvfScan::new(&numbers, clause.origin.metric(), goal), ScopedBudget::new(documents), 0);
-    let refines = matches!(goal, SearchGoal::Nearest { .. })
-        && groups.iter().all(|(_, group)| group.has_second_quantization_bits());
+    let is_knn = matches!(goal, SearchGoal::Nearest { .. });
+    let refines = is_knn && groups.iter().all(|(_, group)| group.has_second_quantization_bits());
     if refines {
         scan.widen_confidence_margin(EXTRA_IVF_MARGIN_STDDEVS);
     }
@@ -137,18 +160,22 @@ fn scan_ivf_indexes(
         prepaid = prepaid.saturating_sub(cost);
         held_bytes += grown;
         work.lists += 1;
+        if is_knn && scan.unranked_ties() as u64 * ROWS_PER_TIE_MIN > matches {
+            documents.note(work);
+            return Ok(Scanned::Abandoned);
+        }
     }
     documents.note(work);
     if let Some(tied) = scan.candidates_if_tied() {
-        return Ok((tied, false));
+        return Ok(Scanned::Tied(tied));
     } else if !refines {
-        return Ok((scan.into_candidates(), true));
+        return Ok(Scanned::Ranked(scan.into_candidates()));
     }
     let refined = scan.into_refined_candidates(|list| {
         documents.spend(TWO_BIT_ESTIMATE_BYTE_COST * refinement_bytes(numbers.len()))?;
         groups[list.source as usize].1.read_refinements(list.number)
     })?;
-    Ok((refined, true))
+    Ok(Scanned::Ranked(refined))
 }
 
 /// Adapts the effort of a KNN `goal` to the segments. Returns the number of IVF lists, and of the blocks that a scan is expected to read.

@@ -167,6 +167,12 @@ fn find_knn_candidates(
             if codes.len() > single_code_bytes {
                 scope.spend(estimator.cost_per_code() * (codes.len() / single_code_bytes - 1))?;
             }
+            if codes.len() == single_code_bytes
+                && let Some(high) = highs.worst_rank_if_full()
+                && sortable_bits(estimator.lower_bound_from_header(codes)) > *high
+            {
+                continue;
+            }
             let Some(bounds) = distances.bounds(codes) else { continue };
             let low = sortable_bits(bounds.low);
             if highs.worst_rank_if_full().is_none_or(|high| low <= *high) {

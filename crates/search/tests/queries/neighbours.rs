@@ -1,5 +1,7 @@
 //! Compares approximate vector search with brute force.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use dstore_resp::ProtocolVersion;
 use dstore_search::{profile, search};
@@ -208,6 +210,36 @@ fn neighbours_are_found_in_a_region_that_is_denser_than_the_codes() {
             // The default effort reads most lists of so few documents anyway.
             assert_eq!(space.keys("*=>[KNN 10 @v $v EF_RUNTIME 1]", &origin), exact, "{metric} {spread}");
         }
+    }
+}
+
+#[test]
+fn points_far_from_the_origin_need_few_lists_and_documents() {
+    // All points have nearly the same code. One of them is too short for any list.
+    for (centre, loaded_max) in [(&[52.5, 13.4][..], 20), (&[13.4, -52.5, 30.1], 150)] {
+        let place = |number: u64| {
+            let factor = if number == 0 { 1e-20 } else { 1.0 };
+            Vec::from_iter((0..).zip(centre).map(|(at, middle)| factor * (middle + 0.1 * noise(3 * number + at))))
+        };
+        let mut fixture =
+            Fixture::new(&format!("SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM {} DISTANCE_METRIC L2", centre.len()));
+        for number in 0..DOCUMENTS {
+            let fields = vec![("v".into(), blob("FLOAT32", &place(number)))];
+            fixture.documents.set_hash(number.to_string().as_bytes(), fields);
+        }
+        fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
+        let (space, query) = (Space { fixture, element: "FLOAT32" }, "*=>[KNN 10 @v $v]");
+        for origin in QUERIES.take(4).map(place) {
+            let distance = |&number: &u64| place(number).iter().zip(&origin).map(|(a, b)| (a - b).powi(2)).sum::<f32>();
+            let mut nearest = Vec::from_iter(0..DOCUMENTS);
+            nearest.sort_by_cached_key(|number| distance(number).to_bits());
+            assert_eq!(BTreeSet::from_iter(space.keys(query, &origin)), nearest[..10].iter().copied().collect());
+            let profile = space.ask(true, query, &origin);
+            let [lists, loaded] = ["Lists scanned=", "Loader Counter="]
+                .map(|name| profile.split_once(name).unwrap().1.split(' ').next().unwrap().parse::<usize>().unwrap());
+            assert!(lists <= 8 && loaded <= loaded_max, "{profile}");
+        }
+        assert_eq!(space.keys("*=>[KNN 1 @v $v]", &vec![1.0; centre.len()]), [0]);
     }
 }
 
