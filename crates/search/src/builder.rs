@@ -11,11 +11,11 @@ use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Algorithm, Field, FieldKind, FieldMask};
 use crate::segment::format::{
     self, FIELD_PRESENT_MARKER, KEYS_TABLE, NORMS_TABLE, Norms, PostingPayload, SortValue, Term, TermKind,
-    WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, value_table_number,
+    WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, term_value, value_table_number,
 };
 use crate::segment::postings::PostingBlock;
 use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
-use crate::tokenizer::word_ranges;
+use crate::tokenizer::{Folding, word_ranges};
 
 /// The size limit for a document's tags, numbers and points, and for each of its words. A document above a limit is *oversized*: it gets no
 /// postings, so every search must load it and match it directly.
@@ -212,10 +212,28 @@ impl<'a> SegmentBuilder<'a> {
                 _ => {}
             }
         }
-        field_values.for_each_tag(self.index, at, self.budget, |tag| {
-            self.other_postings.push((TermKind::Tag.encode_term(at, tag), self.rows));
-            Ok(())
-        })
+        self.index_tags(at, field_values)
+    }
+
+    fn index_tags(&mut self, at: usize, field_values: &FieldValues<'_>) -> Result<(), Error> {
+        let mut add = |kind: TermKind, folding| {
+            let start = self.other_postings.len();
+            field_values.for_each_tag(self.index, at, folding, self.budget, |tag| {
+                self.other_postings.push((kind.encode_term(at, tag), self.rows));
+                Ok(())
+            })?;
+            Ok::<_, Error>(start)
+        };
+        let folded = add(TermKind::Tag, self.index.tag_folding())?;
+        if field_values.texts(at).all(<[u8]>::is_ascii) {
+            return Ok(());
+        }
+        let spelled = add(TermKind::TagSpelling, Folding::Lowercase)?;
+        let (tags, spellings) = self.other_postings[folded..].split_at(spelled - folded);
+        if tags.iter().zip(spellings).all(|((tag, _), (spelling, _))| term_value(tag) == term_value(spelling)) {
+            self.other_postings.truncate(spelled);
+        }
+        Ok(())
     }
 
     /// Completes the segment and appends its pages to `written`, or returns `None` if no document was added. `step_bytes` is how many bytes
@@ -223,22 +241,29 @@ impl<'a> SegmentBuilder<'a> {
     pub fn finish(mut self, step_bytes: usize, written: &mut Vec<Page>) -> Option<Segment> {
         self.other_postings.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
         self.other_postings.dedup();
-        for postings in self.other_postings.chunk_by(|a, b| a.0 == b.0) {
-            postings.iter().for_each(|(_, row)| self.writer.add_posting(*row, b""));
-            self.writer.end_term(&postings[0].0);
-        }
+        let words_at = self.other_postings.partition_point(|(term, _)| term[0] < TermKind::Word as u8);
+        write_postings(&self.other_postings[..words_at], &mut self.writer);
         let mut words = Vec::from_iter(self.terms.all().iter().map(|term| &term.text[..]).zip(&self.words));
         words.sort_unstable_by_key(|(text, _)| *text);
         for (text, postings) in words {
             postings.iter().for_each(|(row, payload)| self.writer.add_posting(row, payload));
             self.writer.end_term(&TermKind::Word.encode_term(0, text));
         }
+        write_postings(&self.other_postings[words_at..], &mut self.writer);
         for group in self.groups {
             if !IvfField::is_too_small_for_ivf(group.buffered_bytes(), step_bytes) {
                 self.writer.add_ivf_group(group);
             }
         }
         (self.rows > 0).then(|| self.writer.finish(self.length, written))
+    }
+}
+
+/// Writes sorted postings that have no payload.
+fn write_postings(sorted: &[(Term, u32)], writer: &mut SegmentWriter) {
+    for postings in sorted.chunk_by(|a, b| a.0 == b.0) {
+        postings.iter().for_each(|(_, row)| writer.add_posting(*row, b""));
+        writer.end_term(&postings[0].0);
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
-use crate::tokenizer::{PATTERN_BYTES_MAX, Pattern, into_lowercase};
+use crate::tokenizer::{Folding, PATTERN_BYTES_MAX, Pattern};
 
 /// The maximum size of a stored dictionary. Each change rewrites the whole record.
 pub const DICTIONARY_BYTES_MAX: usize = 1 << 20;
@@ -79,19 +79,20 @@ impl Dictionary {
 /// Dictionaries by name.
 pub type Dictionaries<'a> = BTreeMap<&'a Bytes, Dictionary>;
 
-/// The cost of lowercasing one byte of a term, in budget units.
-const LOWERCASE_BYTE_COST: usize = 10;
+/// The cost of folding one byte of a term, in budget units.
+const FOLDING_BYTE_COST: usize = 10;
 
 /// The dictionaries that FT.SPELLCHECK's TERMS options include or exclude. Their terms match case-insensitively.
 pub(crate) struct CustomTerms<'a> {
     known: &'a Dictionaries<'a>,
+    folding: Folding,
     included: Vec<&'a Dictionary>,
     excluded: Vec<&'a Dictionary>,
 }
 
 impl<'a> CustomTerms<'a> {
-    pub(crate) fn new(known: &'a Dictionaries<'a>) -> CustomTerms<'a> {
-        CustomTerms { known, included: Vec::new(), excluded: Vec::new() }
+    pub(crate) fn new(known: &'a Dictionaries<'a>, folding: Folding) -> CustomTerms<'a> {
+        CustomTerms { known, folding, included: Vec::new(), excluded: Vec::new() }
     }
 
     /// Parses the arguments of TERMS: INCLUDE or EXCLUDE, and a dictionary's name.
@@ -113,11 +114,11 @@ impl<'a> CustomTerms<'a> {
     }
 
     pub(crate) fn excludes(&self, word: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
-        Ok(!matching_terms(&self.excluded, &Pattern::exact(word.to_vec()), budget)?.is_empty())
+        Ok(!matching_terms(&self.excluded, &Pattern::exact(word.to_vec()), self.folding, budget)?.is_empty())
     }
 
     pub(crate) fn suggestions(&self, pattern: &Pattern, budget: &dyn Budget) -> Result<BTreeSet<&'a [u8]>, Error> {
-        matching_terms(&self.included, pattern, budget)
+        matching_terms(&self.included, pattern, self.folding, budget)
     }
 }
 
@@ -125,12 +126,13 @@ impl<'a> CustomTerms<'a> {
 fn matching_terms<'a>(
     dictionaries: &[&'a Dictionary],
     pattern: &Pattern,
+    folding: Folding,
     budget: &dyn Budget,
 ) -> Result<BTreeSet<&'a [u8]>, Error> {
     let mut found = BTreeSet::new();
     for term in dictionaries.iter().flat_map(|dictionary| dictionary.terms()) {
-        budget.spend(LOWERCASE_BYTE_COST * term.len())?;
-        if pattern.matches(&into_lowercase(term), budget)? && found.insert(term) {
+        budget.spend(FOLDING_BYTE_COST * term.len())?;
+        if pattern.matches(&folding.fold(term), budget)? && found.insert(term) {
             budget.hold(4 * size_of::<dstore_resp::Reply>() + term.len())?;
         }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_acl::User;
 use dstore_call::{Limits, Message};
 use dstore_resp::{CommandFlags, CommandSpec, Reply};
-use dstore_search::SegmentCache;
+use dstore_search::{SegmentCache, SegmentFormat};
 use dstore_storage::layout::Stamp;
 
 use crate::eval::change::Changes;
@@ -137,6 +137,8 @@ pub struct Features {
     pub has_attribute_indexes: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
+    /// The format in which indexes are built, and by whose rules they are searched.
+    pub segment_format: SegmentFormat,
 }
 
 impl Features {
@@ -176,6 +178,7 @@ impl Default for Features {
             has_member_pages: true,
             has_attribute_indexes: true,
             has_search_of_redis_8: true,
+            segment_format: SegmentFormat::default(),
         }
     }
 }

@@ -52,6 +52,9 @@ pub struct ShardRequest {
     /// Asks an aggregation for rows instead of keys. From feature level 17 on.
     #[prost(message, optional, tag = 8)]
     pub page: Option<RowPage>,
+    /// Whether the search follows the rules of segment format 3. A range's own feature level may rise a moment earlier or later.
+    #[prost(bool, tag = 9)]
+    pub has_segment_format_3: bool,
 }
 
 /// The answer to a [`ShardRequest`].

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_search::{
     Budget, CorpusStatistics, DocumentVisitor, Documents, Error, FieldsToLoad, INDEXED_BYTES_PER_DOCUMENT_MAX,
-    IndexDefinition, IndexingBacklog, PageSource, PartialResult, Segment, SegmentCache,
+    IndexDefinition, IndexingBacklog, PageSource, PartialResult, Segment, SegmentCache, SegmentFormat,
 };
 
 use super::contents::{Contents, Role, Unindexed};
@@ -201,7 +201,14 @@ impl Documents for StoredDocuments<'_, '_> {
             (Role::Asks(_), _) if self.partial_result.get().is_some() => Ok(self.partial_result.get().cloned()),
             (Role::Asks(args), Some(remote)) if !remote_shards.is_empty() => {
                 let (definition, user) = (reader.index.encode().into(), self.rights.record(reader.index));
-                let shard_request = ShardRequest { args: args.to_vec(), definition, user, ..ShardRequest::default() };
+                let has_segment_format_3 = reader.index.format() == SegmentFormat::V3;
+                let shard_request = ShardRequest {
+                    args: args.to_vec(),
+                    definition,
+                    user,
+                    has_segment_format_3,
+                    ..ShardRequest::default()
+                };
                 let partial_result =
                     reader.or_stop(shard_requests::collect(reader, remote, remote_shards, shard_request, own()))?;
                 self.was_declined.set(partial_result.is_none());

@@ -1,9 +1,11 @@
-//! A *predecessor* is a filled section of an index's earlier definition. It serves searches until the new sections are filled.
+//! A *predecessor* is a filled section of an index's earlier definition or segment format. It serves searches until the new sections are filled.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_resp::CommandId;
+use dstore_search::{IndexDefinition, SegmentFormat};
 use dstore_storage::layout::index::SectionId;
 
 use super::definitions;
@@ -50,16 +52,9 @@ impl<'a, 'e> Predecessors<'a, 'e> {
         for section in
             sections_in(view, &span.start[..]..&span.end[..])?.into_iter().take_while(|it| it.anchor == span.start)
         {
-            let serves = |it: &Manifest| {
-                it.index_name.as_ref() == Some(index.name()) && it.end > section.anchor && it.filled >= it.end
-            };
+            let serves = |it: &Manifest| it.end > section.anchor && it.filled >= it.end;
             let Some(mut manifest) = Manifest::get(view, &section)?.filter(serves) else { continue };
-            let Some(stored) = view.get(&definition_key(&section))? else { continue };
-            let old = definitions::decode(reader.evaluation, &stored)?;
-            // The fingerprints differ if the section has another format of segments.
-            if old.fingerprint() != section.index {
-                continue;
-            }
+            let Some(old) = self.definition_of(&section, &manifest)? else { continue };
             manifest.clip(&span.end.min(&manifest.end).clone());
             let segments = reader.conclude(reader.open(&section, manifest.segments.clone(), manifest.hidden_from()))?;
             let outdated = index.outdated_keys(&old, &segments, &self.command.args[2..], &mut self.bytes_left, reader);
@@ -68,5 +63,22 @@ impl<'a, 'e> Predecessors<'a, 'e> {
             }
         }
         Ok(None)
+    }
+
+    /// The definition that a section was built for, if the section belongs to the command's index.
+    fn definition_of(&self, section: &SectionId, manifest: &Manifest) -> Result<Option<Arc<IndexDefinition>>, Stop> {
+        let Reader { evaluation, index, .. } = *self.reader;
+        let old = match &manifest.index_name {
+            Some(name) if name != index.name() => return Ok(None),
+            // A section from before feature level 17 stores no definition, so only the current one can be recognized.
+            _ if section.index == index.fingerprint_in(SegmentFormat::V2) => {
+                definitions::decode(evaluation, &index.encode(), SegmentFormat::V2)?
+            }
+            _ => match evaluation.view.get(&definition_key(section))? {
+                Some(stored) => definitions::decode(evaluation, &stored, index.format())?,
+                None => return Ok(None),
+            },
+        };
+        Ok(Some(old).filter(|old| old.fingerprint() == section.index))
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, resolve};
-use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage};
+use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage, SegmentFormat};
 use prost::Message as _;
 
 use super::contents::{Role, Share};
@@ -45,11 +45,12 @@ pub fn answer_shard_request(
     view: &dyn View,
     mut context: Context<'_>,
 ) -> Result<ShardResponse, ViewError> {
-    let ShardRequest { args, definition, user, left_out, sums, listed, page, .. } = shard_request;
+    let ShardRequest { args, definition, user, left_out, sums, listed, page, has_segment_format_3, .. } = shard_request;
+    let format = if has_segment_format_3 { SegmentFormat::V3 } else { SegmentFormat::V2 };
     let page = page.map(|page| RowPage { bytes_max: listed_bytes_max as u64, ..page });
     let (Some(Ok(spec)), Ok(index)) = (
         (args.len() >= 2).then(|| resolve(&args)),
-        IndexDefinition::decode_cached(&definition, &context.state.segments, || Ok(())),
+        IndexDefinition::decode_cached(&definition, format, &context.state.segments, || Ok(())),
     ) else {
         return Ok(ShardResponse::default());
     };

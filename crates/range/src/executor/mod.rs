@@ -19,7 +19,8 @@ pub(crate) mod uses;
 use std::sync::Arc;
 
 use dstore_kv::{
-    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, Shared, UseRecorder, View, ViewError,
+    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, SegmentFormat, Shared, UseRecorder,
+    View, ViewError,
 };
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
@@ -84,6 +85,7 @@ impl Executor {
         state.features.has_member_pages = false;
         state.features.has_attribute_indexes = false;
         state.features.has_search_of_redis_8 = false;
+        state.features.segment_format = SegmentFormat::V2;
         Executor {
             settings: Arc::new(Settings { limits, state }),
             metadata_version: 0,
@@ -188,6 +190,8 @@ impl Executor {
             state.features.has_member_pages |= level::features_at_level(applied).has_member_pages;
             state.features.has_attribute_indexes |= level::features_at_level(applied).has_attribute_indexes;
             state.features.has_search_of_redis_8 |= level::features_at_level(applied).has_search_of_redis_8;
+            state.features.segment_format =
+                state.features.segment_format.max(level::features_at_level(applied).segment_format);
         }
         replica
             .state()

@@ -22,11 +22,11 @@
 //! level 15   data directories that record the level they need
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
-//! level 18   indexes of the attributes of vector sets
+//! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets
 //! ```
 
 use bytes::Bytes;
-use dstore_kv::Features;
+use dstore_kv::{Features, SegmentFormat};
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
@@ -100,6 +100,9 @@ const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 /// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
 const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
 
+/// Once a cluster is upgraded to this feature level, its search indexes are rebuilt in segment format 3.
+const SEGMENT_FORMAT_3_LEVEL: u32 = 18;
+
 /// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features_at_level(level: u32) -> Features {
     Features {
@@ -117,6 +120,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
         has_attribute_indexes: level >= ATTRIBUTE_INDEXES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
+        segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }
 }
 

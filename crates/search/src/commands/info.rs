@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_vectors::code_bytes;
 use prost::Message as _;
+use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, ScopedBudget};
 use crate::builder::is_too_large_to_index;
@@ -17,7 +18,7 @@ use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::schema::{DocumentType, Field, FieldKind};
 use crate::segment::format::{KEYS_TABLE, TermKind, WHOLE_DOCUMENT_PSEUDO_FIELD};
-use crate::tokenizer::{Language, StopWords};
+use crate::tokenizer::{Folding, Language, StopWords};
 
 type InfoEntry = (&'static str, Reply);
 
@@ -364,7 +365,14 @@ pub(crate) fn collect_distinct_tags(
         Ok(())
     };
     for segment in documents.segments()? {
-        segment.visit_terms(TermKind::Tag, field, documents, |tag, _| add(tag).map(|()| true))?;
+        let mut spelled = RoaringBitmap::new();
+        segment.visit_terms(TermKind::TagSpelling, field, documents, |tag, rows| {
+            spelled |= rows;
+            add(tag).map(|()| true)
+        })?;
+        segment.visit_terms(TermKind::Tag, field, documents, |tag, rows| {
+            if rows.is_subset(&spelled) { Ok(true) } else { add(tag).map(|()| true) }
+        })?;
     }
     documents.visit(&mut |document| {
         let scope = ScopedBudget::new(documents);
@@ -372,7 +380,7 @@ pub(crate) fn collect_distinct_tags(
         else {
             return Ok(());
         };
-        field_values.for_each_tag(index, field, documents, &mut add)
+        field_values.for_each_tag(index, field, Folding::Lowercase, documents, &mut add)
     })?;
     Ok(tags)
 }

@@ -27,7 +27,7 @@ pub fn spell_check(
     documents: &dyn Documents,
     dictionaries: &Dictionaries<'_>,
 ) -> Result<Reply, Error> {
-    let mut custom = CustomTerms::new(dictionaries);
+    let mut custom = CustomTerms::new(dictionaries, index.word_folding());
     let (query, checked) = parse_as_fuzzy_query(index, args, |args| custom.parse_terms_clause(args), documents)?;
     let (terms, total) = query_doc_frequencies(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];

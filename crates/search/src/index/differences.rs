@@ -1,8 +1,11 @@
-//! [`Differences`]: decides when the segments of an earlier definition answer a command exactly, after FT.SYNUPDATE or FT.ALTER.
+//! [`Differences`]: decides when the segments of an earlier definition answer a command exactly, after FT.SYNUPDATE, FT.ALTER or a
+//! change of the segment format.
 //!
 //! | change | the old segments serve |
 //! |---|---|
 //! | synonyms | all commands. If a command may depend on a changed group, the rows with the changed words are outdated |
+//! | the segment format | all commands. The rows with a word or tag that is now folded differently are outdated |
+//! | the segment format, with Turkish texts | no command: the old terms do not tell `I` from `i` |
 //! | a new TAG field of hashes | the commands that do not name the field |
 //! | any other new field | no command: a text changes all scores, and an invalid value removes its document from the index |
 //!
@@ -25,7 +28,7 @@ use crate::schema::{DocumentType, FieldKind};
 use crate::segment::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, TermKind};
 use crate::segment::postings::collect_rows_with_term;
 use crate::segment::{PageSource, Segment, SegmentCache, digest_of};
-use crate::tokenizer::{SYNONYM_TERM_PREFIX, into_lowercase};
+use crate::tokenizer::{Folding, SYNONYM_TERM_PREFIX};
 
 /// The most bytes that are compared to find texts in a command. A longer command counts as containing them.
 const COMPARED_BYTES_MAX: usize = 4 << 20;
@@ -37,7 +40,7 @@ struct Differences {
     /// The names and identifiers of the new fields, normalized.
     new_fields: Vec<Vec<u8>>,
     /// The words that have other synonym terms now.
-    changed_words: Vec<Bytes>,
+    changed_words: Vec<Vec<u8>>,
     /// The normalized texts by which a command may depend on these terms.
     synonym_uses: Vec<Vec<u8>>,
 }
@@ -50,6 +53,8 @@ impl Differences {
         );
         let skips_alike = |subject: &[Bytes]| old.skips.since(subject) == new.skips.since(subject);
         let is_compatible = new.history.starts_with(&old.history)
+            && old.format <= new.format
+            && (old.format == new.format || !has_turkish_texts(new))
             && skips_alike(&[])
             && old.schema.fields.iter().all(|field| skips_alike(std::slice::from_ref(&field.name)))
             && added
@@ -65,7 +70,8 @@ impl Differences {
         let members = after.iter().filter(|([_, group], _)| groups.contains(group)).map(|([word, _], _)| needle(word));
         // TFIDF divides by the highest frequency of any term. A query can also spell out the term of a group.
         let synonym_uses = members.chain([b"tfidf".to_vec(), vec![SYNONYM_TERM_PREFIX]]).collect();
-        Some(Differences { new_fields, changed_words: words.into_iter().cloned().collect(), synonym_uses })
+        let changed_words = words.into_iter().map(|word| old.word_folding().fold(&word[..])).collect();
+        Some(Differences { new_fields, changed_words, synonym_uses })
     }
 
     fn cached(
@@ -85,6 +91,10 @@ impl Differences {
     }
 }
 
+fn has_turkish_texts(index: &IndexDefinition) -> bool {
+    index.word_folding() == Folding::Turkish && index.schema.text_fields().next().is_some()
+}
+
 /// Each word with one of its groups, and the lowest document version that this pair applies to.
 fn memberships(index: &IndexDefinition) -> BTreeSet<([Bytes; 2], u64)> {
     let pairs =
@@ -92,9 +102,10 @@ fn memberships(index: &IndexDefinition) -> BTreeSet<([Bytes; 2], u64)> {
     pairs.map(|pair| (pair.clone(), index.skips.since(&pair))).collect()
 }
 
-/// A text in lower case, without escapes and control characters other than white space.
+/// A text that is folded further than by any index, without escapes and control characters other than white space.
 fn normalize(text: &[u8]) -> Vec<u8> {
-    let mut text = into_lowercase(String::from_utf8_lossy(text).into_owned());
+    let folded = Folding::CaseAndWidth.fold(String::from_utf8_lossy(text).into_owned());
+    let mut text = String::from_utf8_lossy(&folded).replace('ı', "i").replace('\u{307}', "").into_bytes();
     text.retain(|byte| *byte != b'\\' && (byte.is_ascii_whitespace() || !byte.is_ascii_control()));
     text
 }
@@ -156,12 +167,20 @@ impl IndexDefinition {
         if may_name(&text, &differences.new_fields) {
             return Ok(None);
         }
-        if !may_contain(&text, &differences.synonym_uses) {
-            return Ok(Some(keys));
-        }
+        let uses_synonyms = may_contain(&text, &differences.synonym_uses);
         for segment in segments {
+            let mut rows = RoaringBitmap::new();
+            if uses_synonyms {
+                rows = rows_with_words(segment, &differences.changed_words, pages)?;
+            }
+            if old.format != self.format {
+                rows |= &*segment.refolded_rows(self.fingerprint(), |field, term| self.refolds(field, term), pages)?;
+            }
+            if rows.is_empty() {
+                continue;
+            }
             let mut column = segment.column(KEYS_TABLE, pages)?;
-            for row in rows_with_words(segment, &differences.changed_words, pages)? {
+            for row in rows & &*segment.searchable_rows(pages)? {
                 let key = column.get(row)?;
                 let Some(left) = bytes_left.checked_sub(TEXT_COST + key.len()) else { return Ok(None) };
                 *bytes_left = left;
@@ -171,9 +190,20 @@ impl IndexDefinition {
         }
         Ok(Some(keys))
     }
+
+    /// Whether case folding gives other terms to a document that has this word, or this tag of a field, in lower case.
+    fn refolds(&self, tag_field: Option<usize>, term: &[u8]) -> bool {
+        let differs = |folding: Folding| !term.is_ascii() && folding.fold(term) != term;
+        match tag_field.and_then(|field| self.schema.fields.get(field)) {
+            Some(field) => {
+                matches!(field.kind, FieldKind::Tag(tag) if !tag.case_sensitive) && differs(self.tag_folding())
+            }
+            None => differs(self.word_folding()) || self.vocabulary().refolded.contains(term),
+        }
+    }
 }
 
-fn rows_with_words(segment: &Segment, words: &[Bytes], pages: &dyn PageSource) -> Result<RoaringBitmap, Error> {
+fn rows_with_words(segment: &Segment, words: &[Vec<u8>], pages: &dyn PageSource) -> Result<RoaringBitmap, Error> {
     let (mut terms, mut postings) = (segment.column(TERMS_TABLE, pages)?, segment.column(POSTINGS_TABLE, pages)?);
     let mut rows = RoaringBitmap::new();
     for word in words {
@@ -182,5 +212,5 @@ fn rows_with_words(segment: &Segment, words: &[Bytes], pages: &dyn PageSource) -
             collect_rows_with_term(&mut postings, term, &mut rows)?;
         }
     }
-    Ok(rows & &*segment.searchable_rows(pages)?)
+    Ok(rows)
 }

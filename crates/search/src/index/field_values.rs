@@ -15,7 +15,7 @@ use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
 use crate::schema::distance::{QueryVector, Vector};
 use crate::schema::{Field, FieldKind, TagOptions};
-use crate::tokenizer::{Language, lowercase_in_place};
+use crate::tokenizer::{Folding, Language};
 
 /// The memory limit for loading one document's indexed fields. The `FieldValues` extracted from them may take the same amount again. The
 /// default memory limit of a whole search is higher.
@@ -185,17 +185,18 @@ impl<'a> FieldValues<'a> {
         self.values(field).iter().filter_map(|item| if let FieldValue::Text(text) = item { Some(*text) } else { None })
     }
 
-    /// Calls `each` for every tag of a TAG field, in lower case unless the field is case-sensitive.
+    /// Calls `each` for every tag of a TAG field, folded unless the field is case-sensitive.
     pub(crate) fn for_each_tag(
         &self,
         index: &IndexDefinition,
         position: usize,
+        folding: Folding,
         budget: &dyn Budget,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let field = &index.schema.fields[position];
         let FieldKind::Tag(TagOptions { separator, case_sensitive }) = field.kind else { return Ok(()) };
-        let mut lower = Vec::new();
+        let mut folded = Vec::new();
         for part in self.texts(position).flat_map(|text| text.split(move |&byte| Some(byte) == separator)) {
             budget.spend(30 + 2 * part.len())?;
             let tag = if separator.is_some() { part.trim_ascii() } else { part };
@@ -205,9 +206,9 @@ impl<'a> FieldValues<'a> {
             if case_sensitive || tag.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
                 each(tag)?;
             } else {
-                tag.clone_into(&mut lower);
-                lowercase_in_place(&mut lower);
-                each(&lower)?;
+                tag.clone_into(&mut folded);
+                folding.apply(&mut folded);
+                each(&folded)?;
             }
         }
         Ok(())

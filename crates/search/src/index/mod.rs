@@ -16,6 +16,7 @@
 mod differences;
 pub(crate) mod field_values;
 pub(crate) mod skips;
+mod vocabulary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
@@ -34,11 +35,11 @@ use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
 use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
 use crate::index::skips::{DefinitionPartId, InitialScanSkips};
+use crate::index::vocabulary::Vocabulary;
 use crate::numbers::parse_float;
 use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
-use crate::segment::format::SEGMENT_FORMAT_VERSION;
-use crate::segment::{SegmentCache, digest_of};
-use crate::tokenizer::{Language, StopWords, into_lowercase};
+use crate::segment::{SegmentCache, SegmentFormat, digest_of};
+use crate::tokenizer::{Folding, Language, StopWords, into_lowercase, lowercase_turkish_i};
 
 /// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
 /// bounds the parsing time.
@@ -49,7 +50,7 @@ const NAME_BYTES_MAX: usize = 1024;
 const DEFINITION_FORMAT_VERSION: u8 = 1;
 /// Estimates of a parsed definition's memory: for each stored byte, and for each field or word with synonyms.
 const MEMORY_PER_STORED_BYTE: usize = 12;
-const MEMORY_PER_PART_BYTES: usize = 500;
+const MEMORY_PER_PART_BYTES: usize = 1000;
 
 /// The definition of an index.
 #[derive(Clone, Debug)]
@@ -65,6 +66,8 @@ pub struct IndexDefinition {
     /// The index, fields or synonyms that the last command added with SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them to `skips` once
     /// it knows the version that separates existing documents from new ones.
     pending_skips: Option<Vec<DefinitionPartId>>,
+    /// It is not stored: the cluster's feature level decides it.
+    format: SegmentFormat,
     derived: Derived,
 }
 
@@ -74,6 +77,7 @@ struct Derived {
     encoded: OnceLock<Vec<u8>>,
     fingerprint: OnceLock<[u8; 16]>,
     covered_fields: OnceLock<FieldsToLoad>,
+    vocabulary: OnceLock<Vocabulary>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
@@ -88,7 +92,9 @@ pub(crate) struct IndexOptions {
     pub(crate) score: f32,
     pub(crate) score_field: Option<FieldLocator>,
     pub(crate) payload_field: Option<FieldLocator>,
+    /// In lower case, as replies show them. Words are compared with those of the [`Vocabulary`].
     pub(crate) stop_words: StopWords,
+    given_stop_words: Vec<Bytes>,
     pub(crate) no_frequencies: bool,
     pub(crate) no_fields: bool,
     pub(crate) no_offsets: bool,
@@ -129,6 +135,7 @@ impl IndexOptions {
                 "STOPWORDS" => {
                     let words = args.next_counted_list().map_err(invalid)?;
                     options.stop_words = StopWords::Custom(words.iter().cloned().map(into_lowercase).collect());
+                    options.given_stop_words = words.to_vec();
                 }
                 "NOFREQS" => options.no_frequencies = true,
                 "NOFIELDS" => options.no_fields = true,
@@ -166,7 +173,7 @@ impl IndexOptions {
 }
 
 impl IndexDefinition {
-    /// Parses the arguments of FT.CREATE into a new definition.
+    /// Parses the arguments of FT.CREATE into a new definition, with the latest segment format.
     ///
     /// # Errors
     ///
@@ -192,8 +199,41 @@ impl IndexDefinition {
             synonyms: BTreeMap::new(),
             skips: InitialScanSkips::default(),
             pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPartId::new()]),
+            format: SegmentFormat::default(),
             derived: Derived::default(),
         })
+    }
+
+    /// The same definition for segments of this format.
+    #[must_use]
+    pub fn with_format(self, format: SegmentFormat) -> IndexDefinition {
+        IndexDefinition { format, derived: Derived::default(), ..self }
+    }
+
+    /// The format of the segments that are built for this definition. It also decides how words and tags are compared.
+    pub fn format(&self) -> SegmentFormat {
+        self.format
+    }
+
+    /// How the words of TEXT fields are compared. It is the same for all documents and queries, whatever their own language.
+    pub(crate) fn word_folding(&self) -> Folding {
+        match self.format {
+            SegmentFormat::V2 => Folding::Lowercase,
+            SegmentFormat::V3 if self.options.language.is_turkish() => Folding::Turkish,
+            SegmentFormat::V3 => Folding::CaseAndWidth,
+        }
+    }
+
+    /// How tags are compared, unless their field is case-sensitive.
+    pub(crate) fn tag_folding(&self) -> Folding {
+        match self.format {
+            SegmentFormat::V2 => Folding::Lowercase,
+            SegmentFormat::V3 => Folding::Case,
+        }
+    }
+
+    pub(crate) fn vocabulary(&self) -> &Vocabulary {
+        self.derived.vocabulary.get_or_init(|| Vocabulary::of(self))
     }
 
     /// Finishes an FT.CREATE, FT.ALTER or FT.SYNUPDATE. If that command had SKIPINITIALSCAN, the index, fields or synonyms that it added
@@ -282,7 +322,11 @@ impl IndexDefinition {
         let group = args.next_value().map_err(|bad| bad.for_option("FT.SYNUPDATE"))?;
         check_name_length(group)?;
         self.pending_skips = args.accept("SKIPINITIALSCAN").then(Vec::new);
-        for word in args.map(|word| Bytes::from(into_lowercase(&word[..]))) {
+        for mut word in args.map(|word| word.to_vec()) {
+            if self.word_folding() == Folding::Turkish {
+                lowercase_turkish_i(&mut word);
+            }
+            let word = Bytes::from(into_lowercase(word));
             if self.synonyms.entry(word.clone()).or_default().insert(group.clone())
                 && let Some(pending_skips) = &mut self.pending_skips
             {
@@ -290,11 +334,6 @@ impl IndexDefinition {
             }
         }
         Ok(())
-    }
-
-    /// The groups of synonyms that have this word.
-    pub(crate) fn synonym_groups_of(&self, word: &[u8]) -> impl Iterator<Item = &Bytes> {
-        self.synonyms.get(word).into_iter().flatten()
     }
 
     /// The reply to FT.SYNDUMP.
@@ -375,24 +414,31 @@ impl IndexDefinition {
         stored
     }
 
-    /// A hash of everything that the index's segments depend on: the definition, and this build's segment format.
+    /// A hash of everything that the index's segments depend on: the definition, and its segment format.
     pub fn fingerprint(&self) -> [u8; 16] {
-        let hash = || digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT_VERSION]).chain_update(self.encode()));
-        *self.derived.fingerprint.get_or_init(hash)
+        *self.derived.fingerprint.get_or_init(|| self.fingerprint_in(self.format))
     }
 
-    /// As [`IndexDefinition::decode`], but parses only a definition that is not in the cache. `before_parsing` may charge for that.
+    /// The fingerprint that this definition has with a segment format.
+    pub fn fingerprint_in(&self, format: SegmentFormat) -> [u8; 16] {
+        digest_of(Sha256::new_with_prefix([format as u8]).chain_update(self.encode()))
+    }
+
+    /// As [`IndexDefinition::decode`] for a segment format, but parses only a definition that is not in the cache. `before_parsing` may charge for that.
     ///
     /// # Errors
     ///
     /// If `before_parsing` or the parser fails.
     pub fn decode_cached(
         stored: &[u8],
+        format: SegmentFormat,
         cache: &SegmentCache,
         before_parsing: impl Fn() -> Result<(), Error>,
     ) -> Result<Arc<IndexDefinition>, Error> {
-        let parse = || before_parsing().and_then(|()| IndexDefinition::decode(stored)).map(Arc::new);
-        let hash = u128::from(FixedState::default().hash_one(stored));
+        let parse = || {
+            before_parsing().and_then(|()| IndexDefinition::decode(stored)).map(|it| Arc::new(it.with_format(format)))
+        };
+        let hash = u128::from(FixedState::default().hash_one(stored)) | u128::from(format as u8) << 64;
         let cached = cache.get_or_derive(hash.to_le_bytes(), || {
             let index = parse()?;
             let parts = 1 + index.schema.fields.len() + index.synonyms.len();
@@ -403,7 +449,7 @@ impl IndexDefinition {
         if source == stored { Ok(index.clone()) } else { parse() }
     }
 
-    /// Deserializes a definition that [`IndexDefinition::encode`] wrote.
+    /// Deserializes a definition that [`IndexDefinition::encode`] wrote. It gets the latest segment format.
     ///
     /// # Errors
     ///

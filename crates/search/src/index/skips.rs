@@ -48,10 +48,6 @@ impl InitialScanSkips {
         self.skips_part(std::slice::from_ref(name), version)
     }
 
-    pub(crate) fn skips_synonym(&self, word: &[u8], group: &Bytes, version: u64) -> bool {
-        self.skips_part(&[Bytes::copy_from_slice(word), group.clone()], version)
-    }
-
     fn skips_part(&self, subject: &[Bytes], version: u64) -> bool {
         version < self.since(subject)
     }

@@ -4,7 +4,7 @@ use super::lexer::{Token, unescaped};
 use super::parser::{Operator, ParseResult, Parser, join_operands, phrase_node};
 use super::{Condition, Node};
 use crate::error::{Error, refuse};
-use crate::tokenizer::{Language, Pattern, PatternKind, into_lowercase, is_han, word_ranges};
+use crate::tokenizer::{Language, Pattern, PatternKind, is_han, word_ranges};
 
 fn count_han_characters(word: &[u8]) -> usize {
     word.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(|&character| is_han(character)).count()
@@ -27,9 +27,10 @@ impl Parser<'_> {
     /// becomes a prefix query.
     fn chinese_term_nodes(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
         let mut leaves = Vec::new();
-        for word in words.iter().map(|word| into_lowercase(unescaped(word))) {
+        for word in words {
+            let word = self.index.word_folding().fold(unescaped(word));
             let kind = if count_han_characters(&word) == 1 { PatternKind::Prefix } else { PatternKind::Exact };
-            if self.options.no_stop_words || !self.index.options.stop_words.contains(&word) {
+            if self.options.no_stop_words || !self.index.vocabulary().stop_words.contains(&word) {
                 leaves.push(self.add_term_node(kind, word, expands));
             }
         }

@@ -70,7 +70,8 @@ impl Expander<'_> {
         if node.phonetic.is_some() && !has_sounds {
             return refuse("field does not support phonetics");
         }
-        let synonyms = self.index.synonym_groups_of(&word).map(|group| prefixed_term(SYNONYM_TERM_PREFIX, group));
+        let groups = self.index.vocabulary().synonym_groups_of(&word, u64::MAX);
+        let synonyms = groups.map(|group| prefixed_term(SYNONYM_TERM_PREFIX, group));
         let phonetic_code = node
             .phonetic
             .unwrap_or(has_sounds)

@@ -13,7 +13,7 @@ use crate::geo::{Circle, Point};
 use crate::numbers::{format_significant, parse_float};
 use crate::schema::FieldKind;
 use crate::schema::distance::QueryVector;
-use crate::tokenizer::{Pattern, PatternKind, lowercase_in_place};
+use crate::tokenizer::{Pattern, PatternKind};
 
 impl<'a> Parser<'a> {
     /// Consumes an `@name` token, and returns the name with its offset for error messages.
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
                 return refuse(NEEDS_INDEXEMPTY_MESSAGE);
             }
             if matches!(field.kind, FieldKind::Tag(options) if !options.case_sensitive) {
-                lowercase_in_place(&mut pattern.text);
+                self.index.tag_folding().apply(&mut pattern.text);
             }
         }
         let patterns =

@@ -18,7 +18,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::tokenizer::{Language, Pattern, PatternKind, into_lowercase, word_ranges};
+use crate::tokenizer::{Language, Pattern, PatternKind, word_ranges};
 
 const FUZZY_EDITS_MAX: usize = 3;
 /// The cost of parsing and matching one query leaf. The budget is charged this many units of CPU work, and this many bytes of memory.
@@ -129,7 +129,7 @@ impl<'a> Parser<'a> {
     pub(super) fn add_term_node(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
         self.add_term_set_node(TermSetQuery {
             tag_field: None,
-            patterns: vec![Pattern { kind, text: into_lowercase(text) }],
+            patterns: vec![Pattern { kind, text: self.index.word_folding().fold(text) }],
             expands,
         })
     }
@@ -242,8 +242,8 @@ impl<'a> Parser<'a> {
         if self.is_chinese() && !text.is_ascii() {
             return self.unquoted_chinese_node(text);
         }
-        let text = into_lowercase(unescaped(text));
-        if !is_parameter && !self.options.no_stop_words && self.index.options.stop_words.contains(&text) {
+        let text = self.index.word_folding().fold(unescaped(text));
+        if !is_parameter && !self.options.no_stop_words && self.index.vocabulary().stop_words.contains(&text) {
             return Ok(None);
         }
         let expands = may_expand && !text.is_empty() && (self.is_dialect_1() || parse_float(&text).is_none());

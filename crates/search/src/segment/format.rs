@@ -23,8 +23,16 @@ use crate::collector::top_k::sortable_bits;
 use crate::error::{Error, damaged_segment_error};
 use crate::geo::Point;
 
-/// The format version. Increment it when the layout or any rule that turns documents into terms changes. Indexes are then rebuilt.
-pub(crate) const SEGMENT_FORMAT_VERSION: u8 = 2;
+/// The layout of segments, and the rules that turn documents into terms. A change of either needs a new variant and a feature level. Indexes
+/// are rebuilt when that level is reached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SegmentFormat {
+    /// Words and tags are in lower case.
+    V2 = 2,
+    /// Words and tags are case-folded.
+    #[default]
+    V3 = 3,
+}
 
 pub(crate) const TERMS_TABLE: usize = 0;
 pub(crate) const POSTINGS_TABLE: usize = 1;
@@ -106,6 +114,8 @@ pub(crate) enum TermKind {
     Tag = 6,
     /// A term of any TEXT field.
     Word = 7,
+    /// A tag in lower case, for FT.TAGVALS. A row has these terms for all tags of a field if case folding changes any of them further.
+    TagSpelling = 8,
 }
 
 impl TermKind {

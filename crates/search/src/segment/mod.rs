@@ -34,7 +34,7 @@ mod writer;
 pub use cache::SegmentCache;
 pub(crate) use file::digest_of;
 pub use file::{FileMeta, Page, PageSource};
-pub use format::StoredSegment;
+pub use format::{SegmentFormat, StoredSegment};
 pub use lists::IvfField;
 pub(crate) use lists::{IvfGroup, IvfGroupWriter};
 pub use merge::SegmentMerger;

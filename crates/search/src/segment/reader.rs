@@ -253,6 +253,31 @@ impl Segment {
         self.mark_rows_deleted(&forbidden, pages)
     }
 
+    /// The rows, also hidden ones, with a word or tag that `is_changed` accepts. It gets the field of a tag, and the term's value. The result
+    /// is cached by `fingerprint`, so `is_changed` must depend on nothing else.
+    pub(crate) fn refolded_rows(
+        &self,
+        fingerprint: [u8; 16],
+        is_changed: impl Fn(Option<usize>, &[u8]) -> bool,
+        pages: &dyn PageSource,
+    ) -> Result<Arc<RoaringBitmap>, Error> {
+        self.file_reader(pages).get_or_load(CacheKey::Refolded(fingerprint), || {
+            let (mut terms, mut entries) = (self.column(TERMS_TABLE, pages)?, self.column(POSTINGS_TABLE, pages)?);
+            let mut rows = RoaringBitmap::new();
+            for ordinal in terms.rows_between_prefixes(&[TermKind::Tag as u8], &[TermKind::Word as u8])? {
+                let &[kind, high, low, ref value @ ..] = terms.get(ordinal)? else {
+                    return Err(damaged_segment_error());
+                };
+                pages.spend(20 + value.len())?;
+                if is_changed((kind == TermKind::Tag as u8).then_some(u16::from_be_bytes([high, low]).into()), value) {
+                    collect_rows_with_term(&mut entries, ordinal, &mut rows)?;
+                }
+            }
+            let bytes = rows.serialized_size();
+            Ok((rows, bytes))
+        })
+    }
+
     /// The keys of the live documents that were too large to index. The segment stores only their keys.
     pub fn keys_of_oversized_documents(&self, pages: &dyn PageSource) -> Result<Vec<Vec<u8>>, Error> {
         let mut keys = self.column(KEYS_TABLE, pages)?;

@@ -48,6 +48,10 @@ impl Language {
         }
     }
 
+    pub(crate) fn is_turkish(self) -> bool {
+        self == Language::Stemmed(Algorithm::Turkish)
+    }
+
     /// An id of the language for in-memory use. It must not be persisted.
     pub(crate) fn in_memory_id(self) -> u8 {
         match self {

@@ -1,9 +1,10 @@
 //! Tokenization by Redis's rules: splits text into words, and derives the terms under which each word is indexed.
 //!
-//! A word is indexed as itself in lower case, as `+stem`, as `<code` for its phonetic code, and as `~group` for each of
+//! A word is indexed as itself after case folding, as `+stem`, as `<code` for its phonetic code, and as `~group` for each of
 //! its synonym groups.
 
 mod chinese;
+mod folding;
 mod language;
 mod pattern;
 
@@ -11,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub(crate) use chinese::is_han;
+pub(crate) use folding::{Folding, lowercase_turkish_i};
 pub(crate) use language::{Language, phonetic_code};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
@@ -72,8 +74,8 @@ fn split_at_separators(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Replaces `out` with a word of a document in lower case, without escapes and control characters.
-pub(crate) fn lowercase_and_unescape_word(word: &[u8], out: &mut Vec<u8>) {
+/// Replaces `out` with a folded word of a document, without escapes and control characters.
+pub(crate) fn fold_and_unescape_word(word: &[u8], folding: Folding, out: &mut Vec<u8>) {
     out.clear();
     let mut is_escape = false;
     for &byte in word {
@@ -82,11 +84,11 @@ pub(crate) fn lowercase_and_unescape_word(word: &[u8], out: &mut Vec<u8>) {
             out.push(byte);
         }
     }
-    lowercase_in_place(out);
+    folding.apply(out);
 }
 
 /// Changes a text to lower case: by Unicode's rules if it is UTF-8, or else by those of ASCII.
-pub(crate) fn lowercase_in_place(text: &mut Vec<u8>) {
+fn lowercase_in_place(text: &mut Vec<u8>) {
     if !text.is_ascii()
         && let Ok(unicode) = str::from_utf8(text)
     {
@@ -111,7 +113,7 @@ pub(crate) enum StopWords {
 }
 
 impl StopWords {
-    /// Whether `word`, which must be in lower case, is a stop word.
+    /// Whether `word`, which must be folded like the stop words, is a stop word.
     #[rustfmt::skip]
     pub(crate) fn contains(&self, word: &[u8]) -> bool {
         match self {

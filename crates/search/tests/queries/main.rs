@@ -5,6 +5,7 @@
 mod behaviour;
 mod chinese;
 mod costs;
+mod folding;
 mod hybrid;
 mod limits;
 mod neighbours;

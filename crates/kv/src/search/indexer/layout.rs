@@ -1,11 +1,11 @@
 //! Which sections a range should have: a chain for each prefix of each index, and before a split one more that begins at the cut.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_search::IndexDefinition;
+use dstore_search::{IndexDefinition, SegmentFormat};
 use dstore_storage::Direction;
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::library::catalog::{INDEX, SPAN};
@@ -23,7 +23,7 @@ const CHAIN_SECTIONS_MAX: usize = 3;
 #[derive(Debug, Default)]
 pub struct Catalog {
     pub(super) current: BTreeMap<IndexId, Arc<IndexDefinition>>,
-    /// Earlier definitions whose sections can serve a current one, with the id of that one.
+    /// Earlier definitions and segment formats whose sections can serve a current one, with the id of that one.
     predecessors: BTreeMap<IndexId, (Arc<IndexDefinition>, IndexId)>,
     /// Whether the feature level allows new sections to have a [`Manifest::index_name`].
     names_sections: bool,
@@ -35,25 +35,37 @@ impl Catalog {
     /// # Errors
     /// If the view fails.
     pub fn read(view: &dyn View, span: &Range<Bytes>, state: &RangeState) -> Result<Catalog, ViewError> {
-        let decode = |stored: &[u8]| IndexDefinition::decode_cached(stored, &state.segments, || Ok(())).ok();
-        let (mut current, mut predecessors) = (BTreeMap::new(), BTreeMap::new());
+        let decode =
+            |stored: &[u8], format| IndexDefinition::decode_cached(stored, format, &state.segments, || Ok(())).ok();
+        let (mut format, mut current) = (state.features.segment_format, Vec::new());
         view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
-            let index =
-                record.strip_prefix(&[INDEX]).and_then(decode).filter(|index| within(index, span).next().is_some());
-            current.extend(index.map(|index| (index.fingerprint(), index)));
+            let index = record.strip_prefix(&[INDEX]).and_then(|stored| decode(stored, format));
+            current.extend(index.filter(|index| within(index, span).next().is_some()));
             ControlFlow::Continue(())
         })?;
-        let names_sections = state.features.has_search_of_redis_8;
+        let sections = if current.is_empty() { Vec::new() } else { sections_in(view, &span.start..&span.end)? };
+        let ids = BTreeSet::from_iter(sections.iter().map(|section| section.index));
+        // A section of the later format proves that the level has risen. A leader that has not learned this yet must not remove it.
+        if format < SegmentFormat::V3 && current.iter().any(|it| ids.contains(&it.fingerprint_in(SegmentFormat::V3))) {
+            format = SegmentFormat::V3;
+            current = current.iter().filter_map(|index| decode(&index.encode(), format)).collect();
+        }
+        let current = BTreeMap::from_iter(current.into_iter().map(|index| (index.fingerprint(), index)));
+        let names_sections = state.features.has_search_of_redis_8 || format == SegmentFormat::V3;
         let by_name = BTreeMap::from_iter(current.values().map(|index| (index.name(), index)));
-        let may_have_predecessors = names_sections && !current.is_empty();
-        for section in if may_have_predecessors { sections_in(view, &span.start..&span.end)? } else { Vec::new() } {
-            if !current.contains_key(&section.index)
-                && !predecessors.contains_key(&section.index)
-                && let Some(old) = view.get(&definition_key(&section))?.as_deref().and_then(decode)
+        let by_v2_id = BTreeMap::from_iter(current.values().map(|it| (it.fingerprint_in(SegmentFormat::V2), it)));
+        let mut predecessors = BTreeMap::new();
+        for section in sections.iter().filter(|it| names_sections && !current.contains_key(&it.index)) {
+            let old = match by_v2_id.get(&section.index) {
+                _ if predecessors.contains_key(&section.index) => continue,
+                Some(index) => decode(&index.encode(), SegmentFormat::V2),
+                None => view.get(&definition_key(section))?.and_then(|stored| decode(&stored, format)),
+            };
+            if let Some(old) = old.filter(|old| old.fingerprint() == section.index)
                 && let Some(new) = by_name.get(old.name())
                 && new.can_use_segments_of(&old, &state.segments)
             {
-                predecessors.insert(old.fingerprint(), (old, new.fingerprint()));
+                predecessors.insert(section.index, (old, new.fingerprint()));
             }
         }
         Ok(Catalog { current, predecessors, names_sections })

@@ -1,12 +1,15 @@
 //! Stored indexes, while documents, leaders and ranges change. Each search must get the reply of a store that only has the documents.
 
+mod formats;
 mod large;
 mod writes;
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{Catalog, IndexStepDone, Indexer, Meter, Mode, PriorData, SegmentCache, check_indexes, settle};
+use dstore_kv::{
+    Catalog, IndexStepDone, Indexer, Meter, Mode, PriorData, SegmentCache, SegmentFormat, check_indexes, settle,
+};
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{key, tag};
 use dstore_testkit::requests::Random;
@@ -63,6 +66,14 @@ impl World {
         let mut indexer = Indexer::read(&self.store.data, span.clone()).unwrap();
         indexer.set_catalog(Catalog::read(&self.store.data, &span, &self.store.state).unwrap());
         Leader { span, indexer, done: None }
+    }
+
+    fn set_format(&mut self, format: SegmentFormat) {
+        self.store.state.features.segment_format = format;
+        self.plain.state.features.segment_format = format;
+        for Leader { span, indexer, .. } in &mut self.leaders {
+            indexer.set_catalog(Catalog::read(&self.store.data, span, &self.store.state).unwrap());
+        }
     }
 
     /// Runs a command in the log of both stores.
@@ -234,10 +245,14 @@ fn searches_are_exact_in_every_state_of_the_sections_and_a_drop_leaves_nothing()
         let mut world = World::new(seed, step_bytes);
         // Some worlds begin with the sections of an older feature level.
         world.store.state.features.has_search_of_redis_8 = seed % 4 != 3;
+        world.set_format(if seed % 2 == 1 { SegmentFormat::V2 } else { SegmentFormat::V3 });
         world.merge(0, 1);
         (0..2 * count).for_each(|_| world.change(count));
         for round in 0..1_500 {
             world.store.state.features.has_search_of_redis_8 |= round == 700;
+            if round == 1_000 {
+                world.set_format(SegmentFormat::V3);
+            }
             let (at, steps) = (world.random.below(world.leaders.len() as u64) as usize, world.random.below(12));
             let cut = key::encode_prefix(0, world.name(count).as_bytes()).into();
             match world.random.below(1_000) {

@@ -12,7 +12,7 @@ impl World {
         [self.leaders[0].indexer.status().map(|it| it.backlog).sum(), self.documents_read("*")]
     }
 
-    fn documents_read(&mut self, query: &str) -> u64 {
+    pub(super) fn documents_read(&mut self, query: &str) -> u64 {
         self.write(&format!("FT.SEARCH i {query} WITHSCORES"));
         let profile = self.store.run(&words(&format!("FT.PROFILE i SEARCH QUERY {query} LIMIT 0 0")));
         let profile = format!("{profile:?}");

@@ -12,7 +12,7 @@ use crate::index::IndexDefinition;
 use crate::index::field_values::FieldValues;
 use crate::schema::{FieldKind, FieldMask, TextOptions};
 use crate::tokenizer::{
-    Language, PHONETIC_TERM_PREFIX, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, lowercase_and_unescape_word, phonetic_code,
+    Language, PHONETIC_TERM_PREFIX, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, fold_and_unescape_word, phonetic_code,
     prefixed_term, word_ranges,
 };
 
@@ -116,8 +116,9 @@ impl<'a> Analyzer<'a> {
         options: TextOptions,
         terms: &mut TermTable<'_>,
     ) -> Result<Option<&[WordTerm]>, Error> {
-        lowercase_and_unescape_word(raw, &mut self.word);
-        if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
+        let vocabulary = self.index.vocabulary();
+        fold_and_unescape_word(raw, self.index.word_folding(), &mut self.word);
+        if self.word.is_empty() && !raw.is_empty() || vocabulary.stop_words.contains(&self.word) {
             return Ok(None);
         }
         // An English stem has the same first letter as its word. Testing that letter lets most words skip the stemmer and the cache.
@@ -155,9 +156,7 @@ impl<'a> Analyzer<'a> {
         {
             add(&prefixed_term(PHONETIC_TERM_PREFIX, &phonetic_code), false)?;
         }
-        for group in
-            self.index.synonym_groups_of(word).filter(|group| !self.index.skips.skips_synonym(word, group, self.epoch))
-        {
+        for group in vocabulary.synonym_groups_of(word, self.epoch) {
             add(&prefixed_term(SYNONYM_TERM_PREFIX, group), false)?;
         }
         self.scope.hold(WORD_CACHE_ENTRY_BYTES + word_len + size_of_val(&self.forms[start..]))?;

@@ -116,7 +116,9 @@ impl<'a> Matcher<'a> {
     pub(crate) fn analyze_document(&mut self, field_values: &FieldValues<'_>) -> Result<u32, Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
-            field_values.for_each_tag(self.index, field, self.budget, |tag| self.terms.record_tag(field, tag))?;
+            field_values.for_each_tag(self.index, field, self.index.tag_folding(), self.budget, |tag| {
+                self.terms.record_tag(field, tag)
+            })?;
         }
         self.analyzer.analyze_text_fields(field_values, &mut self.terms)
     }

@@ -1,0 +1,76 @@
+//! Sections of the older segment format serve by the new rules, until their successors are filled.
+
+use super::*;
+
+impl World {
+    /// A world whose index `i` has this definition, at the feature level of a release without named sections.
+    fn of_older_format(definition: &str) -> World {
+        let mut world = World::new(1, 3_000);
+        world.store.state.features.has_search_of_redis_8 = false;
+        world.set_format(SegmentFormat::V2);
+        world.write("FT.DROPINDEX i");
+        world.write(&format!("FT.CREATE i {definition}"));
+        world
+    }
+
+    fn finalize_upgrade(&mut self) {
+        self.store.state.features.has_search_of_redis_8 = true;
+        self.set_format(SegmentFormat::V3);
+    }
+
+    fn count(&mut self, query: &str) -> Reply {
+        self.write(&format!("FT.SEARCH i {query} WITHSCORES"));
+        let Reply::Array(mut parts) = self.write(&format!("FT.SEARCH i {query} LIMIT 0 0")) else { panic!("{query}") };
+        parts.remove(0)
+    }
+}
+
+#[test]
+fn old_segments_answer_for_all_documents_that_folding_does_not_change() {
+    let mut world = World::of_older_format("STOPWORDS 1 daß SCHEMA t TEXT NOSTEM g TAG");
+    world.write("FT.SYNUPDATE i 1 fuß pfote");
+    for (number, fields) in
+        ["t Straße", "t STRASSE", "g ΟΔΟΣ", "g οδος", "t dass,dog", "t FUSS", "t für"].iter().enumerate()
+    {
+        world.write(&format!("HSET e{number} {fields}"));
+    }
+    world.load(0..30);
+    let queries = ["strasse", "@g:{οδος}", "pfote"];
+    assert_eq!(queries.map(|query| world.count(query)), [1, 1, 0].map(Reply::Integer));
+    assert_eq!(world.disagreements(), 0);
+
+    world.finalize_upgrade();
+    assert_eq!(world.documents_read("dog"), 4);
+    world.write("FT.TAGVALS i g");
+    for step in 0.. {
+        if step % 8 == 0 {
+            assert_eq!(queries.map(|query| world.count(query)), [2, 2, 1].map(Reply::Integer));
+            assert!(world.documents_read("dog") <= 4);
+        }
+        if !world.advance(0) {
+            break;
+        }
+    }
+    assert_eq!((world.documents_read("dog"), world.leaders[0].indexer.len(), world.disagreements()), (0, 1, 0));
+}
+
+#[test]
+fn turkish_texts_are_read_until_they_are_indexed_again() {
+    let mut world = World::of_older_format("LANGUAGE turkish SCHEMA t TEXT");
+    world.write("HSET d1 t IRMAK");
+    world.rest();
+    world.finalize_upgrade();
+    assert_eq!((world.count("ırmak"), world.documents_read("*")), (Reply::Integer(1), 1));
+    world.rest();
+    assert_eq!((world.count("ırmak"), world.documents_read("*")), (Reply::Integer(1), 0));
+}
+
+#[test]
+fn a_leader_that_has_not_learned_the_level_keeps_the_new_sections() {
+    let mut world = World::new(1, 100_000);
+    world.load(0..3);
+    let before = world.store.data.0.clone();
+    world.set_format(SegmentFormat::V2);
+    world.rest();
+    assert!(world.store.data.0 == before);
+}
