@@ -5,6 +5,7 @@ use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
 use crate::error::{Error, refuse};
 use crate::execute::matcher::{Analyzer, TermDetail, TermTable};
+use crate::geo::shape::indexed_box;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues, IndexingOutcome};
 use crate::schema::values::{OwnedSortValue, sort_value};
@@ -14,7 +15,7 @@ use crate::segment::format::{
     WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, term_value, value_table_number,
 };
 use crate::segment::postings::PostingBlock;
-use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
+use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentFormat, SegmentWriter};
 use crate::tokenizer::{Folding, word_ranges};
 
 /// The size limit for a document's tags, numbers and points, and for each of its words. A document above a limit is *oversized*: it gets no
@@ -38,8 +39,8 @@ pub struct SegmentBuilder<'a> {
     terms: TermTable<'a>,
     /// The postings of each full-text term, by its id in `terms`.
     words: Vec<PostingBlock>,
-    /// The postings of the terms that are not full-text words, as `(term, row)`. These terms are tags, numbers, geo points, and markers
-    /// such as "failed to index".
+    /// The postings of the terms that are not full-text words, as `(term, row)`. These terms are tags, numbers, geo points, boxes of shapes,
+    /// and markers such as "failed to index".
     other_postings: Vec<(Term, u32)>,
     /// The values that the current document adds to the segment's columnar tables, indexed by table number.
     row_values: Vec<Vec<u8>>,
@@ -70,7 +71,7 @@ impl<'a> SegmentBuilder<'a> {
             other_postings: Vec::new(),
             row_values: vec![Vec::new(); tables],
             groups: ivf_fields(index).map(|ivf_field| IvfGroupWriter::new(ivf_field, 0)).collect(),
-            writer: SegmentWriter::new(file, tables),
+            writer: SegmentWriter::new(file, tables, index.format()),
             rows: 0,
             length: 0,
             document_bytes_max: INDEXED_BYTES_PER_DOCUMENT_MAX,
@@ -208,6 +209,15 @@ impl<'a> SegmentBuilder<'a> {
                 }
                 (&FieldValue::Vector(vector), FieldKind::Vector(options)) => {
                     dstore_vectors::encode(&options.element.widen_to_f64s(vector), options.metric, items)
+                }
+                (&FieldValue::Text(text), &FieldKind::Shape(coordinates))
+                    if self.index.format() >= SegmentFormat::V3 =>
+                {
+                    let Some(code) = indexed_box(text, coordinates, self.budget)? else { continue };
+                    format::encode_shape(text, items);
+                    self.other_postings
+                        .push((TermKind::ShapeBox.encode_term(at, code.encode().as_flattened()), self.rows));
+                    self.other_postings.push((TermKind::HasShape.encode_term(at, b""), self.rows));
                 }
                 _ => {}
             }

@@ -7,6 +7,7 @@ use roaring::{MultiOps, RoaringBitmap};
 
 use super::expansions::Expansions;
 use super::lists::take_ivf_candidates;
+use super::shapes::rows_with_shape;
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{VectorSearchKind, VectorSearchStats};
 use crate::documents::Documents;
@@ -120,6 +121,9 @@ impl CandidateFinder<'_> {
             }
             Condition::Near { clause, radius } => {
                 Candidates { rows: self.rows_within_radius(clause, *radius, among)?, are_exact: false }
+            }
+            Condition::Shape { field, clause } if self.segment.indexes_shapes() => {
+                Candidates::exact(rows_with_shape(self.segment, *field, clause, among, self.pages)?)
             }
             Condition::Shape { field, .. } => {
                 Candidates { rows: self.filter_by_column(*field, among, 10, |_| true)?, are_exact: false }

@@ -21,6 +21,7 @@ pub(crate) mod matcher;
 mod nearest;
 mod rows;
 pub(crate) mod score;
+mod shapes;
 mod top;
 
 use std::cmp::Reverse;
@@ -343,7 +344,8 @@ fn expand_patterns<'a>(
     let mut is_needed = detail > HitDetail::None || selections.iter().any(|selection| !selection.candidates.are_exact);
     query.root.walk(&mut |node| is_needed |= matches!(node.condition, Condition::Near { .. }));
     // A document that is tokenized again finds its terms' frequencies by their texts.
-    let detail = if detail == HitDetail::Scores && needs_documents(query, true) { HitDetail::Terms } else { detail };
+    let loads = selections.iter().any(|selection| needs_documents(query, selection.segment, true));
+    let detail = if detail == HitDetail::Scores && loads { HitDetail::Terms } else { detail };
     let expander = PatternExpander { query, documents, terms: &mut document_matcher.matcher.terms, detail, kept };
     if is_needed { expander.expand(&expansions, selections) } else { Ok(()) }
 }

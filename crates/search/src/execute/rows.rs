@@ -19,7 +19,8 @@ use crate::index::field_values::{FieldValue, FieldValues};
 use crate::query::{Condition, Node, Query, Scorer, VectorClause};
 use crate::schema::FieldKind;
 use crate::segment::format::{
-    KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload, decode_numbers, decode_points, value_table_number,
+    KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload, decode_numbers, decode_points, decode_shapes,
+    value_table_number,
 };
 use crate::segment::postings::PostingsCursor;
 use crate::segment::{Column, Segment};
@@ -91,12 +92,13 @@ fn collect_vector_ranges<'q>(node: &'q Node, ranges: &mut Vec<(&'q VectorClause,
     }
 }
 
-/// Whether rows can be matched only by loading their documents: for shapes, payloads, or several vector ranges on one field.
-pub(super) fn needs_documents(query: &Query, needs_scoring_inputs: bool) -> bool {
+/// Whether rows can be matched only by loading their documents: for payloads, several vector ranges on one field, or shapes that the
+/// segment does not index.
+pub(super) fn needs_documents(query: &Query, segment: &Segment, needs_scoring_inputs: bool) -> bool {
     let (mut vector_fields, mut needs) =
         (BTreeSet::new(), needs_scoring_inputs && query.options.scorer == Scorer::Hamming);
     query.root.walk(&mut |node| match &node.condition {
-        Condition::Shape { .. } => needs = true,
+        Condition::Shape { .. } => needs |= !segment.indexes_shapes(),
         Condition::Near { clause, .. } => needs |= !vector_fields.insert(clause.field),
         _ => {}
     });
@@ -119,12 +121,14 @@ impl<'a> RowMatcher<'a> {
         needs_scoring_inputs: bool,
         document_matcher: &DocumentMatcher<'_>,
     ) -> Result<RowMatcher<'a>, Error> {
-        let (mut fields, mut ranges) = (Vec::new(), Vec::new());
+        let (mut fields, mut shapes, mut ranges) = (Vec::new(), BTreeSet::new(), Vec::new());
         selection.query.root.walk(&mut |node| {
             if let Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } =
                 node.condition
             {
                 fields.push(field);
+            } else if let Condition::Shape { field, .. } = node.condition {
+                shapes.insert(field);
             }
         });
         collect_vector_ranges(&selection.query.root, &mut ranges);
@@ -136,21 +140,20 @@ impl<'a> RowMatcher<'a> {
             })
         };
         let column = |table| selection.segment.column(table, selection.documents);
-        if needs_documents(selection.query, needs_scoring_inputs) {
+        if needs_documents(selection.query, selection.segment, needs_scoring_inputs) {
             return Ok(RowMatcher::Documents(column(KEYS_TABLE)?));
         } else if selection.candidates.are_exact && !needs_scoring_inputs && ranges.is_empty() {
             return Ok(RowMatcher::AllMatch);
         }
+        let values = |field| Ok::<_, Error>((field, column(value_table_number(field))?));
         fields.sort_unstable();
         fields.dedup();
         let mut reader = Box::new(PostingReader {
             scope: ScopedBudget::new(selection.documents),
             cursors: Vec::with_capacity(selection.terms.len()),
             heap: BinaryHeap::new(),
-            items: fields
-                .into_iter()
-                .map(|field| Ok((field, column(value_table_number(field))?)))
-                .collect::<Result<_, Error>>()?,
+            items: fields.into_iter().map(values).collect::<Result<_, Error>>()?,
+            shapes: shapes.into_iter().map(values).collect::<Result<_, Error>>()?,
             copied: selection.copied.clone(),
             ranges: ranges.into_iter().map(open_range).collect::<Result<_, Error>>()?,
             keys: column(KEYS_TABLE)?,
@@ -191,6 +194,8 @@ pub(super) struct PostingReader<'a> {
     /// The segment columns that the query's numeric, geo and `ismissing` conditions read. Each is paired with its field's position in the
     /// schema.
     items: Vec<(usize, Column<'a>)>,
+    /// The same for the query's shape conditions.
+    shapes: Vec<(usize, Column<'a>)>,
     copied: Option<Rc<CopiedPostings>>,
     ranges: Vec<VectorRange<'a>>,
     keys: Column<'a>,
@@ -248,12 +253,18 @@ impl PostingReader<'_> {
             };
             self.field_values.set_values(distances.clause.field, items);
         }
-        let Some(matched) = document_matcher
-            .matcher
-            .match_without_knn(&self.field_values, &ScopedBudget::new(document_matcher.documents))?
-        else {
-            return Ok(None);
+        // Shapes borrow from their columns, so they go into a copy that lives only for this row.
+        let mut with_shapes = None;
+        for (field, column) in &mut self.shapes {
+            let items = column.get(row)?.get(1..).map(|items| decode_shapes(items).map(FieldValue::Text).collect());
+            with_shapes.get_or_insert_with(|| self.field_values.reborrow()).set_values(*field, items);
+        }
+        let scope = ScopedBudget::new(document_matcher.documents);
+        let matched = match &with_shapes {
+            Some(field_values) => document_matcher.matcher.match_without_knn(field_values, &scope)?,
+            None => document_matcher.matcher.match_without_knn(&self.field_values, &scope)?,
         };
+        let Some(matched) = matched else { return Ok(None) };
         document_matcher.build_unscored_match(matched, Norms::decode(self.norms.get(row)?), None).map(Some)
     }
 }

@@ -168,6 +168,12 @@ impl<'a> FieldValues<'a> {
         FieldValues { fields: Vec::new(), language: index.options.language, epoch: 0, score: 0.0, payload: None }
     }
 
+    /// A copy with a shorter lifetime. The compiler does not shorten it by itself, because `SmallVec` is invariant.
+    pub(crate) fn reborrow(&self) -> FieldValues<'_> {
+        let fields = self.fields.iter().map(|items| items.as_deref().map(FieldValueList::from_slice)).collect();
+        FieldValues { fields, epoch: self.epoch, language: self.language, score: self.score, payload: self.payload }
+    }
+
     pub(crate) fn set_values(&mut self, field: usize, items: Option<FieldValueList<'a>>) {
         self.fields.resize(self.fields.len().max(field + 1), None);
         self.fields[field] = items;

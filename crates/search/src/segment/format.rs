@@ -8,8 +8,9 @@
 //!  2         row, sorted           the document's key
 //!  3         row                   length:u32 | highest frequency:u32 | score:f32; little-endian, as below
 //!  4 + 2f    row                   what field f sorts by: nothing, 00 | f64, 01 | text, or 02 if that is too long
-//!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points or codes of vectors
+//!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points, shapes or codes of vectors
 //!
+//!  shape           = length:u32 | WKT
 //!  posting payload = frequency | mask length | field mask | position delta ...
 //! ```
 
@@ -29,7 +30,7 @@ use crate::geo::Point;
 pub enum SegmentFormat {
     /// Words and tags are in lower case.
     V2 = 2,
-    /// Words and tags are case-folded.
+    /// Words and tags are case-folded, and shapes are indexed.
     #[default]
     V3 = 3,
 }
@@ -87,6 +88,9 @@ pub(super) struct Footer {
     pub(super) kinds: u32,
     #[prost(message, repeated, tag = 3)]
     pub(super) groups: Vec<StoredIvfGroup>,
+    /// A flag, so that a footer of format 2 keeps its bytes.
+    #[prost(bool, tag = 4)]
+    pub(super) has_format_3: bool,
 }
 
 pub(crate) type Term = SmallVec<[u8; 32]>;
@@ -116,6 +120,10 @@ pub(crate) enum TermKind {
     Word = 7,
     /// A tag in lower case, for FT.TAGVALS. A row has these terms for all tags of a field if case folding changes any of them further.
     TagSpelling = 8,
+    /// The `BoxCode` of a shape's bounding box.
+    ShapeBox = 9,
+    /// Marks the rows with a shape in the term's field, unless that is known to be invalid.
+    HasShape = 10,
 }
 
 impl TermKind {
@@ -152,6 +160,19 @@ pub(crate) fn encode_point(point: Point) -> impl Iterator<Item = u8> {
 pub(crate) fn decode_points(items: &[u8]) -> impl Iterator<Item = Point> {
     let mut numbers = decode_numbers(items);
     std::iter::from_fn(move || Some(Point { longitude: numbers.next()?, latitude: numbers.next()? }))
+}
+
+pub(crate) fn encode_shape(text: &[u8], items: &mut Vec<u8>) {
+    items.extend((text.len() as u32).to_le_bytes());
+    items.extend_from_slice(text);
+}
+
+pub(crate) fn decode_shapes(mut items: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = items.split_first_chunk()?;
+        items = rest;
+        items.split_off(..u32::from_le_bytes(*length) as usize)
+    })
 }
 
 /// The per-document statistics for scoring.

@@ -34,7 +34,7 @@ impl SegmentMerger {
     /// Begins a merge into the file numbered `file`. `inputs` must not be empty, and no key may be live in two of them.
     pub fn new(inputs: Vec<Segment>, ivf_fields: impl Iterator<Item = IvfField>, file: u64) -> SegmentMerger {
         let ivf_rebuilds = ivf_fields.map(IvfRebuild::new).collect();
-        let writer = SegmentWriter::new(file, inputs[0].footer.tables.len());
+        let writer = SegmentWriter::new(file, inputs[0].footer.tables.len(), inputs[0].format());
         SegmentMerger {
             row_maps: vec![Vec::new(); inputs.len()],
             terms_read: vec![0; inputs.len()],

@@ -14,8 +14,8 @@ use sha2::{Digest as _, Sha256};
 use super::cache::CacheKey;
 use super::file::{FileReader, FileWriter, Page, PageSource, digest_of};
 use super::format::{
-    Footer, KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, StoredSegment, TERMS_TABLE, TermKind, term_value,
-    value_table_number,
+    Footer, KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE, TermKind,
+    term_value, value_table_number,
 };
 use super::lists::IvfGroup;
 use super::postings::{PostingsCursor, collect_rows_with_term, encode_bitmap, read_bitmap};
@@ -88,6 +88,15 @@ impl Segment {
 
     pub(crate) fn total_document_length(&self) -> u64 {
         self.length
+    }
+
+    pub(crate) fn format(&self) -> SegmentFormat {
+        if self.footer.has_format_3 { SegmentFormat::V3 } else { SegmentFormat::V2 }
+    }
+
+    /// Whether shapes can be tested without their documents.
+    pub(crate) fn indexes_shapes(&self) -> bool {
+        self.format() >= SegmentFormat::V3
     }
 
     fn file_reader<'a>(&'a self, pages: &'a dyn PageSource) -> FileReader<'a> {

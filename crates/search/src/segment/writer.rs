@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::file::{FileWriter, Page};
-use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, StoredSegment, TERMS_TABLE};
+use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE};
 use super::lists::{IvfGroupWriter, StoredIvfGroup};
 use super::postings::PostingsWriter;
 use super::reader::Segment;
@@ -15,17 +15,19 @@ pub(crate) struct SegmentWriter {
     tables: Vec<TableWriter>,
     postings: PostingsWriter,
     kinds: u32,
+    format: SegmentFormat,
     groups: Vec<StoredIvfGroup>,
 }
 
 impl SegmentWriter {
-    pub(crate) fn new(file: u64, tables: usize) -> SegmentWriter {
+    pub(crate) fn new(file: u64, tables: usize, format: SegmentFormat) -> SegmentWriter {
         let tables = (0..tables).map(|table| TableWriter::new(matches!(table, TERMS_TABLE | KEYS_TABLE))).collect();
         SegmentWriter {
             file: FileWriter::new(file),
             tables,
             postings: PostingsWriter::default(),
             kinds: 0,
+            format,
             groups: Vec::new(),
         }
     }
@@ -63,8 +65,10 @@ impl SegmentWriter {
     /// Completes the segment, and appends its remaining pages to `pages`. `length` is the sum of the documents' lengths.
     pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
         let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
-        let (rows, footer) =
-            (tables[KEYS_TABLE].row_count(), Footer { tables, kinds: self.kinds, groups: self.groups });
+        let (rows, footer) = (
+            tables[KEYS_TABLE].row_count(),
+            Footer { tables, kinds: self.kinds, groups: self.groups, has_format_3: self.format == SegmentFormat::V3 },
+        );
         let tables = self.file.finish(&footer.encode_to_vec(), pages);
         Segment::without_deletions(
             StoredSegment { tables, mask: None, rows, visible_rows: rows, length },

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dstore_search::SHAPE_POINTS_MAX;
+use dstore_search::{SHAPE_POINTS_MAX, SegmentFormat, profile};
 
+use crate::neighbours::noise;
 use crate::support::Fixture;
 
 fn find(fixture: &Fixture, relation: &str, shape: &str) -> String {
@@ -102,4 +103,100 @@ fn detailed_outlines_take_linear_work() {
     };
     let fixture = Fixture { work_max: 30_000_000, ..Fixture::with("SCHEMA t GEOSHAPE", &[&circle(9.0)]) };
     assert_eq!(find(&fixture, "WITHIN", &circle(9.01)), "1 a");
+}
+
+const RELATIONS: [&str; 4] = ["WITHIN", "CONTAINS", "INTERSECTS", "DISJOINT"];
+
+fn square(x: f64, y: f64, side: f64) -> String {
+    format!("POLYGON(({x} {y},{0} {y},{0} {1},{x} {1}))", x + side, y + side)
+}
+
+/// The number of matches, and of the documents that the search has loaded.
+fn count_and_loads(fixture: &Fixture, relation: &str, shape: &str) -> [usize; 2] {
+    let query = format!("QUERY @t:[{relation}\t$p] NOCONTENT DIALECT 2 PARAMS 2 p {}", shape.replace(' ', "\t"));
+    let reply = fixture.run(profile, "SEARCH", &query);
+    let loads = reply.split_once("Loader Counter=").map_or("0", |(_, rest)| rest);
+    [&reply[..], loads].map(|text| text.split(' ').find_map(|word| word.parse().ok()).expect(&reply))
+}
+
+#[test]
+fn a_search_among_many_shapes_loads_no_document_and_tests_few() {
+    for system in ["FLAT", "SPHERICAL"] {
+        let mut fixture = Fixture::new(&format!("SCHEMA t GEOSHAPE {system}"));
+        for at in 0..3_400 {
+            fixture.set(&at.to_string(), &[("t", &square(f64::from(at % 68 - 34), f64::from(at / 68 - 25), 0.9))]);
+        }
+        fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
+        // Parsing all shapes takes more than 3,000,000.
+        for (relation, shape, count, work_max) in [
+            ("CONTAINS", "POINT(7.5 3.5)".into(), 1, 30_000),
+            ("INTERSECTS", square(-0.5, -0.5, 1.0), 4, 60_000),
+            ("WITHIN", square(10.95, 10.95, 2.0), 4, 90_000),
+            ("DISJOINT", "POINT(7.5 3.5)".into(), 3_399, 400_000),
+        ] {
+            fixture.work_max = work_max;
+            assert_eq!(count_and_loads(&fixture, relation, &shape), [count, 0], "{system} {relation}");
+        }
+    }
+}
+
+#[test]
+fn boxes_lose_no_shape_at_any_scale_or_place() {
+    let places = [
+        ("FLAT", [0.0, 0.0], 9.0),
+        ("FLAT", [1e12, -1e12], 9.0),
+        ("FLAT", [0.0, 0.0], 1e60),
+        ("FLAT", [0.0, 0.0], 1e-60),
+    ];
+    let on_sphere =
+        [("SPHERICAL", [180.0, 0.0], 40.0), ("SPHERICAL", [0.0, 80.0], 4.0), ("SPHERICAL", [13.4, 52.5], 1e-5)];
+    for (system, [east, north], scale) in places.into_iter().chain(on_sphere) {
+        let shape = |seed: u64| {
+            // A coarse grid makes shapes touch.
+            let [x, y, side] = [0, 1, 2].map(|at| (f64::from(noise(3 * seed + at)) * 4.0).round() / 4.0 * scale);
+            let (x, y) = (east + x, north + y);
+            if seed % 4 == 0 { format!("POINT({x} {y})") } else { square(x, y, side) }
+        };
+        let mut fixture = Fixture::new(&format!("ON JSON SCHEMA $.t AS t GEOSHAPE {system}"));
+        for seed in 0..24 {
+            let second = [shape(seed + 100), "invalid".into(), "invalid".into()];
+            fixture.set_json(
+                &seed.to_string(),
+                &format!(r#"{{"t":["{}","{}"]}}"#, shape(seed), second[seed as usize % 3]),
+            );
+        }
+        let indexed = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
+        // With a limit, the fixture builds no segments of its own.
+        fixture.work_max -= 1;
+        let run = |fixture: &Fixture| {
+            Vec::from_iter((0..5).flat_map(|seed| RELATIONS.map(|relation| find(fixture, relation, &shape(7 * seed)))))
+        };
+        let scanned = run(&fixture);
+        fixture.documents = indexed;
+        assert_eq!(run(&fixture), scanned, "{system} {scale}");
+        assert!(
+            scanned.iter().filter(|reply| reply.starts_with(|it| ('1'..='9').contains(&it))).count() > 6,
+            "{scanned:?}"
+        );
+    }
+}
+
+#[test]
+fn shapes_combine_with_other_clauses_in_both_segment_formats() {
+    for format in [SegmentFormat::V2, SegmentFormat::V3] {
+        let mut fixture = Fixture::new("SCHEMA t GEOSHAPE FLAT INDEXMISSING w TEXT");
+        fixture.index = fixture.index.with_format(format);
+        for (at, key) in ('a'..='i').enumerate() {
+            fixture.set(&key.to_string(), &[("t", &square(at as f64, 0.0, 1.0)), ("w", ["cat", "dog"][at % 2])]);
+        }
+        fixture.set("j", &[("w", "dog")]);
+        fixture.set("k", &[("t", "POLYGON((50 50,52 52,52 50,50 52))")]);
+        for (query, expected) in [
+            ("@t:[INTERSECTS $p] do*", "1 b"),
+            ("-@t:[DISJOINT $p]", "4 a b j k"),
+            ("@t:[INTERSECTS $p] | ismissing(@t)", "3 a b j"),
+        ] {
+            assert_eq!(fixture.search(query, "NOCONTENT PARAMS 2 p POINT(1\t1)"), expected, "{query}");
+        }
+    }
 }

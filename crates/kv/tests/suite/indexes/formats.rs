@@ -55,6 +55,22 @@ fn old_segments_answer_for_all_documents_that_folding_does_not_change() {
 }
 
 #[test]
+fn shapes_are_found_in_old_new_and_merged_segments() {
+    let mut world = World::of_older_format("SCHEMA s GEOSHAPE FLAT");
+    for number in 0..100 {
+        world.write(&format!("HSET d{number} s POINT({number}\t1)"));
+    }
+    world.rest();
+    let search = "FT.SEARCH i @s:[INTERSECTS\t$p] NOCONTENT DIALECT 2 PARAMS 2 p POINT(7\t1)";
+    let old = world.cost(search);
+    world.finalize_upgrade();
+    assert_eq!(world.write(search), Reply::Array(vec![Reply::Integer(1), Reply::bulk_static("d7")]));
+    world.rest();
+    assert!(4 * world.cost(search) < old, "{old}");
+    assert_eq!(world.disagreements(), 0);
+}
+
+#[test]
 fn turkish_texts_are_read_until_they_are_indexed_again() {
     let mut world = World::of_older_format("LANGUAGE turkish SCHEMA t TEXT");
     world.write("HSET d1 t IRMAK");

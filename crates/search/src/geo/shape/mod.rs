@@ -6,18 +6,23 @@
 mod ring;
 mod space;
 mod wkt;
+mod z_order;
 
 use bytes::Bytes;
 
 use ring::{PointLocation, Ring};
 pub(crate) use space::CoordinateSystem;
-use space::Vertex;
+use space::{BoundingBox, Vertex};
+pub(crate) use z_order::{BoxCode, BoxFilter};
 
-use crate::budget::{Budget, ScopedBudget};
+use crate::budget::{Budget, CappedBudget, ScopedBudget};
 use crate::error::{Error, refuse};
 
 /// The maximum number of vertices in a shape.
 pub const SHAPE_POINTS_MAX: usize = 100_000;
+/// The work that indexing spends on validating a shape, for each byte of its text. An ordinary outline needs far less, but a jagged one can
+/// take quadratic time.
+const VALIDATION_COST_PER_BYTE_MAX: usize = 1_000;
 
 /// The spatial relation of a document's shape to the query's. FT.EXPLAIN prints the discriminants, so they must not
 /// change.
@@ -61,6 +66,11 @@ impl ShapeClause {
         }
     }
 
+    /// Accepts the boxes of all shapes that are not disjoint from the clause's shape.
+    pub(crate) fn box_filter(&self) -> BoxFilter {
+        BoxFilter::new(self.coordinates.with_tolerance(self.shape.bounds()))
+    }
+
     /// Whether any of a document's WKT strings is a valid shape that satisfies this clause.
     pub(crate) fn matches_any_wkt<'t>(
         &self,
@@ -92,6 +102,23 @@ impl ShapeClause {
     }
 }
 
+/// The box under which a document's shape is indexed; `None` if the shape is invalid. If its validation takes too long, the box is
+/// unbounded, so that each search tests the shape.
+pub(crate) fn indexed_box(
+    text: &[u8],
+    coordinates: CoordinateSystem,
+    budget: &dyn Budget,
+) -> Result<Option<BoxCode>, Error> {
+    let scope = ScopedBudget::new(budget);
+    let capped = CappedBudget::new(&scope, VALIDATION_COST_PER_BYTE_MAX.saturating_mul(text.len()), usize::MAX);
+    match Shape::parse(text, coordinates, &scope).and_then(|shape| shape.validate_rings(&capped).map(|()| shape)) {
+        _ if capped.is_exceeded() => Ok(Some(BoxCode::unbounded())),
+        Ok(shape) => Ok(Some(BoxCode::new(shape.bounds()))),
+        Err(Error::Refused(_)) => Ok(None),
+        Err(Error::Stopped) => Err(Error::Stopped),
+    }
+}
+
 #[derive(Debug)]
 enum Shape {
     Point(Vertex),
@@ -113,6 +140,13 @@ fn refuse_invalid_geometry<T>(flaw: &str) -> Result<T, Error> {
 }
 
 impl Shape {
+    fn bounds(&self) -> BoundingBox {
+        match self {
+            Shape::Point(point) => BoundingBox::from_point(*point),
+            Shape::Polygon(polygon) => polygon.shell.interior_bounds(),
+        }
+    }
+
     /// Refuses a polygon whose rings cross, or whose holes are misplaced.
     fn validate_rings(&self, budget: &dyn Budget) -> Result<(), Error> {
         let Shape::Polygon(Polygon { shell, holes }) = self else { return Ok(()) };

@@ -68,14 +68,18 @@ impl Ring {
         (0..self.vertices.len()).map(|at| self.edge(at))
     }
 
+    /// A box around the ring and its interior. On a sphere the interior can bulge out of `bounds`, so this is the larger box of an arc
+    /// between opposite corners.
+    pub(super) fn interior_bounds(&self) -> BoundingBox {
+        self.coordinates.edge_bounding_box([self.bounds.low, self.bounds.high])
+    }
+
     /// Locates a point by ray casting: counts the edges crossed between the point and the outside.
     pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<PointLocation, Error> {
         budget.spend(EDGE_TEST_COST)?;
         let space = self.coordinates;
-        // Quickly reject a point outside the ring's hemisphere or bounding box. On a sphere the ring's interior can bulge out of `bounds`,
-        // so use the larger box of an arc between opposite corners.
-        if point.dot(self.hemisphere_pole) <= 0.0
-            || !space.edge_bounding_box([self.bounds.low, self.bounds.high]).intersects(&BoundingBox::from_point(point))
+        // Quickly reject a point outside the ring's hemisphere or bounding box.
+        if point.dot(self.hemisphere_pole) <= 0.0 || !self.interior_bounds().intersects(&BoundingBox::from_point(point))
         {
             return Ok(PointLocation::Outside);
         }

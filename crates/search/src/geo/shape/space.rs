@@ -126,6 +126,12 @@ impl CoordinateSystem {
         BoundingBox { low: low - Vertex([bulge; 3]), high: high - Vertex([-bulge; 3]) }
     }
 
+    /// Widens a query's box on the sphere, because the node that has indexed a shape may round sines differently.
+    pub(super) fn with_tolerance(self, BoundingBox { low, high }: BoundingBox) -> BoundingBox {
+        let margin = if self == CoordinateSystem::Flat { 0.0 } else { ON_EDGE_TOLERANCE };
+        BoundingBox { low: low - Vertex([margin; 3]), high: high - Vertex([-margin; 3]) }
+    }
+
     /// A direction whose dot product with every vertex is positive. `None` if the vertices do not clearly fit in one hemisphere.
     pub(super) fn hemisphere_pole(self, vertices: &[Vertex]) -> Option<Vertex> {
         if self == CoordinateSystem::Flat {
