@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use memchr::memmem::Finder;
 use roaring::RoaringBitmap;
 
 use super::matcher::{TermId, TermTable};
@@ -60,7 +61,12 @@ impl<'a> Expansion<'a> {
         for pattern in probe.patterns.iter().filter(|pattern| pattern.kind != PatternKind::Exact) {
             let prefix = kind.encode_term(field, pattern.literal_prefix());
             let (mut span, mut misses) = (texts.rows_between_prefixes(&prefix, &prefix)?, 0);
-            while let Some(ordinal) = span.next() {
+            let required = Some(pattern.required_text()).filter(|text| !text.is_empty()).map(Finder::new);
+            loop {
+                if let Some(finder) = &required {
+                    span.start = texts.skip_to_text(finder, span.clone())?;
+                }
+                let Some(ordinal) = span.next() else { break };
                 pages.spend(30)?;
                 let text = term_value(texts.get(ordinal)?);
                 let matches =

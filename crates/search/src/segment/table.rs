@@ -8,6 +8,8 @@
 
 use std::ops::Range;
 
+use memchr::memmem::Finder;
+
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use crate::error::{Error, damaged_segment_error};
 
@@ -128,6 +130,36 @@ impl<'a> Column<'a> {
             self.rows = chunk.checked_sub(1).map_or(0, |before| ends[before])..end;
         }
         Ok(())
+    }
+
+    /// The first of `rows` whose value may contain the text of `finder`, or else their end. It searches whole chunks, which is much faster
+    /// than testing each value. The text may run on into the next row, so the caller must test the value.
+    pub(crate) fn skip_to_text(&mut self, finder: &Finder<'_>, mut rows: Range<u32>) -> Result<u32, Error> {
+        while !rows.is_empty() {
+            self.get(rows.start)?;
+            let found = self.find_in_loaded_chunk(finder, rows.start).ok_or_else(damaged_segment_error)?;
+            self.file.pages.spend(20 + 2 * (found - rows.start) as usize)?;
+            rows.start = found;
+            if found < self.rows.end {
+                break;
+            }
+        }
+        Ok(rows.start.min(rows.end))
+    }
+
+    /// The first row from `row` on in which the text begins, or else the end of the chunk. `None` if the chunk is damaged.
+    fn find_in_loaded_chunk(&self, finder: &Finder<'_>, row: u32) -> Option<u32> {
+        let ((width, rest), at) = (self.chunk.split_first_chunk()?, row.checked_sub(self.rows.start)? as usize);
+        let number = |bytes: &[u8; 2]| usize::from(u16::from_le_bytes(*bytes));
+        let skipped = if *width == VARIABLE_WIDTH_MARKER.to_le_bytes() {
+            let (starts, strings) = rest.split_at_checked(2 * self.rows.len())?;
+            let (first, later) = starts.as_chunks().0.get(at..)?.split_first()?;
+            let offset = finder.find(strings.get(number(first)..)?);
+            offset.map(|offset| later.partition_point(|start| number(start) <= number(first) + offset))
+        } else {
+            finder.find(rest.get(at * number(width)..)?).map(|offset| offset / number(width).max(1))
+        };
+        Some(skipped.map_or(self.rows.end, |skipped| row.saturating_add(skipped as u32).min(self.rows.end)))
     }
 
     /// The first row whose value is greater than or equal to `string`. The table must be sorted.

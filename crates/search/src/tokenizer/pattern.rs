@@ -40,6 +40,22 @@ impl Pattern {
         }
     }
 
+    /// A text that all matching terms contain, besides their prefix; may be empty.
+    pub(crate) fn required_text(&self) -> &[u8] {
+        match self.kind {
+            PatternKind::Suffix => &self.text,
+            // An infix is compared as lossy UTF-8, in which different invalid bytes are equal.
+            PatternKind::Infix if !String::from_utf8_lossy(&self.text).contains(char::REPLACEMENT_CHARACTER) => {
+                &self.text
+            }
+            PatternKind::Wildcard => {
+                let literals = self.text.split(|byte| b"*?\\".contains(byte)).skip(1);
+                literals.max_by_key(|literal| literal.len()).unwrap_or_default()
+            }
+            PatternKind::Exact | PatternKind::Prefix | PatternKind::Infix | PatternKind::Fuzzy(_) => &[],
+        }
+    }
+
     /// For a fuzzy pattern, returns the shortest prefix of `term` that no match begins with. A scan of sorted terms can seek past it.
     pub(crate) fn rejected_prefix<'t>(&self, term: &'t [u8], budget: &dyn Budget) -> Result<Option<&'t [u8]>, Error> {
         let PatternKind::Fuzzy(edits_max) = self.kind else { return Ok(None) };

@@ -141,3 +141,21 @@ fn a_long_text_is_searched_without_its_document() {
     assert_eq!(fixture.search("@g:{red}", "NOCONTENT"), "0");
     assert_eq!(fixture.search("\"last words\"", "NOCONTENT"), "1 a");
 }
+
+#[test]
+fn a_suffix_or_infix_skips_the_terms_that_lack_its_text() {
+    // Terms of equal length are stored without their offsets.
+    for width in [1, 5] {
+        let mut fixture = Fixture::new("SCHEMA t TEXT NOSTEM t AS g TAG");
+        for key in 0..10 {
+            let text = String::from_iter((0..500).map(|at| format!("s{key}x{at:0width$}z,")));
+            fixture.set(&key.to_string(), &[("t", &text)]);
+        }
+        index_all(&mut fixture);
+        // Testing each of the 5,000 terms takes more than 200,000.
+        fixture.work_max = 60_000;
+        for (query, count) in [("*499z", "10"), ("@g:{*123*}", "10"), ("w'?7*250?'", "1"), ("*zz", "0")] {
+            assert_eq!(fixture.search(query, "LIMIT 0 0"), count, "{query}");
+        }
+    }
+}
