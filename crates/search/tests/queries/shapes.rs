@@ -127,12 +127,12 @@ fn a_search_among_many_shapes_loads_no_document_and_tests_few() {
             fixture.set(&at.to_string(), &[("t", &square(f64::from(at % 68 - 34), f64::from(at / 68 - 25), 0.9))]);
         }
         fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
-        // Parsing all shapes takes more than 3,000,000.
+        // Testing all shapes takes more than 4,000,000.
         for (relation, shape, count, work_max) in [
-            ("CONTAINS", "POINT(7.5 3.5)".into(), 1, 30_000),
-            ("INTERSECTS", square(-0.5, -0.5, 1.0), 4, 60_000),
-            ("WITHIN", square(10.95, 10.95, 2.0), 4, 90_000),
-            ("DISJOINT", "POINT(7.5 3.5)".into(), 3_399, 400_000),
+            ("CONTAINS", "POINT(7.5 3.5)".into(), 1, 50_000),
+            ("INTERSECTS", square(-0.5, -0.5, 1.0), 4, 110_000),
+            ("WITHIN", square(10.95, 10.95, 2.0), 4, 110_000),
+            ("DISJOINT", "POINT(7.5 3.5)".into(), 3_399, 250_000),
         ] {
             fixture.work_max = work_max;
             assert_eq!(count_and_loads(&fixture, relation, &shape), [count, 0], "{system} {relation}");
