@@ -174,7 +174,13 @@ impl<'a> SegmentBuilder<'a> {
             self.words[term].push(self.rows, &payload);
         }
         self.row_values[NORMS_TABLE].extend(
-            Norms { length, frequency_max: self.terms.highest_term_frequency(), score: field_values.score }.encode(),
+            Norms {
+                length,
+                frequency_max: self.terms.highest_term_frequency(),
+                score: field_values.score,
+                version: document.version,
+            }
+            .encode(self.index.format()),
         );
         self.length += u64::from(length);
         Ok(())

@@ -5,16 +5,17 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_search::{Budget, CorpusStatistics, Error, Segment};
+use dstore_search::{Budget, CorpusStatistics, Error, LaterVersions, Segment};
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::key;
 
 use super::journal::{Outdated, Tail};
 use super::manifest::{Manifest, sections_in, spans_of, user_key_at};
 use super::predecessors::{Predecessors, Serving};
-use super::reader::Reader;
+use super::reader::{Reader, first_deadline_ms};
 use super::rights::Rights;
 use super::shard_requests::RemoteShards;
 use crate::eval::catalog::INDEXED_DB;
@@ -174,26 +175,27 @@ impl Opening<'_, '_> {
 
     /// `keys` are those that the view has changed, and others whose rows do not hold.
     fn add_section(&mut self, section: &SectionId, manifest: Manifest, mut keys: Keys) -> Result<(), Error> {
-        let (reader, mut new_deadlines) = (self.reader, Keys::new());
-        self.contents.journaled +=
-            reader.or_stop(self.read_journal(section, &manifest, &mut keys, &mut new_deadlines))?;
-        let (mut uncertain, end) = (Vec::new(), manifest.hidden_from());
+        let (reader, mut new_heads) = (self.reader, Keys::new());
+        self.contents.journaled += reader.or_stop(self.read_journal(section, &manifest, &mut keys, &mut new_heads))?;
+        let (mut uncertain, mut later, end) = (Vec::new(), LaterVersions::default(), manifest.hidden_from());
         for mut segment in reader.open(section, manifest.deadlines, end.clone())? {
-            segment.mark_keys_deleted(new_deadlines.iter().map(Vec::as_slice), reader)?;
+            segment.mark_keys_deleted(new_heads.iter().map(Vec::as_slice), reader)?;
             self.hide_rows(&mut segment, &keys, &mut uncertain)?;
+            later.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
         }
-        for key in new_deadlines {
-            if !keys.contains(&key)
-                && reader
-                    .or_stop(reader.deadline_ms(&key))?
-                    .is_some_and(|deadline_ms| deadline_ms <= reader.evaluation.time_ms())
-            {
+        for key in new_heads.into_iter().filter(|key| !keys.contains(key)) {
+            let Some(head) = reader.or_stop(reader.head(&key))? else { continue };
+            if first_deadline_ms(&head).is_some_and(|deadline_ms| deadline_ms <= reader.evaluation.time_ms()) {
                 uncertain.push(key);
+            } else {
+                later.recent.insert(key, head.version);
             }
         }
+        let later = Arc::new(later);
         keys.extend(uncertain.drain(..));
         for mut segment in reader.open(section, manifest.segments, end)? {
             self.hide_rows(&mut segment, &keys, &mut uncertain)?;
+            segment.set_later_versions(later.clone());
             self.contents.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
         }
         keys.extend(uncertain);
@@ -220,7 +222,7 @@ impl Opening<'_, '_> {
         section: &SectionId,
         manifest: &Manifest,
         keys: &mut Keys,
-        new_deadlines: &mut Keys,
+        new_heads: &mut Keys,
     ) -> Result<usize, Stop> {
         let (Opening { reader, rights, .. }, before) = (self, keys.len());
         let tail = Tail::get(reader.evaluation.view, section)?;
@@ -230,7 +232,7 @@ impl Opening<'_, '_> {
         tail.read(reader.evaluation.view, section, manifest.unread, &manifest.filled, |key, outdated| {
             let set = match outdated {
                 Outdated::Document => &mut *keys,
-                Outdated::Deadline => &mut *new_deadlines,
+                Outdated::Head => &mut *new_heads,
             };
             let bytes = KEY_BYTES + key.len();
             if rights.may_read(&key) && set.insert(key) {

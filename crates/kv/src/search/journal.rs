@@ -1,7 +1,7 @@
 //! The *journal* of a section lists the keys that were written, in the order of the log. A key is added in the entry that changes it.
 //!
 //! ```text
-//!  entry  = [FF if only a deadline has changed] | data key of a head
+//!  entry  = [FF if only the deadline or the version has changed] | data key of a head
 //!  record = entry ...
 //!  tail   = number of the next record (u64) | keys so far in all records (u64) | entry ...
 //! ```
@@ -22,15 +22,15 @@ use crate::eval::view::View;
 const TAIL_BYTES_MAX: usize = 256;
 
 /// No data key begins with this byte.
-const DEADLINE_MARKER: u8 = 0xFF;
+const HEAD_MARKER: u8 = 0xFF;
 
 /// The part of an index that a write has outdated for its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outdated {
     /// The row and the deadline.
     Document,
-    /// Only in a section that keeps deadlines apart.
-    Deadline,
+    /// The deadline or the version. Only in a section that keeps deadlines apart.
+    Head,
 }
 
 /// A place between two keys of a journal.
@@ -72,7 +72,7 @@ impl Tail {
 
     /// Adds a key. Returns the record that this completes, if any.
     pub(super) fn push(&mut self, head: &[u8], outdated: Outdated, section: &SectionId) -> Option<WriteOp> {
-        self.heads.extend((outdated == Outdated::Deadline).then_some(DEADLINE_MARKER));
+        self.heads.extend((outdated == Outdated::Head).then_some(HEAD_MARKER));
         self.heads.extend_from_slice(head);
         self.keys += 1;
         (self.heads.len() > TAIL_BYTES_MAX).then(|| {
@@ -103,7 +103,7 @@ impl Tail {
             };
             while let Some(rest @ [_, ..]) = heads.get(at.offset as usize..) {
                 let (outdated, rest) = match rest {
-                    [DEADLINE_MARKER, rest @ ..] => (Outdated::Deadline, rest),
+                    [HEAD_MARKER, rest @ ..] => (Outdated::Head, rest),
                     _ => (Outdated::Document, rest),
                 };
                 let decoded = key::decode(rest).map_err(|_| corrupt(at.record))?;

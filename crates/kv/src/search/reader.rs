@@ -61,7 +61,7 @@ pub(super) fn first_deadline_ms(head: &Head) -> Option<u64> {
 
 /// Some fields of a document, in memory.
 pub(super) struct Loaded {
-    head: Head,
+    pub(super) head: Head,
     content: Owned,
 }
 
@@ -171,10 +171,10 @@ impl<'a, 'e> Reader<'a, 'e> {
         stored.into_iter().map(open).collect()
     }
 
-    /// The first deadline of the document at a key, whether or not it has passed. Reads only its head.
-    pub(super) fn deadline_ms(&self, name: &[u8]) -> Result<Option<u64>, Stop> {
+    /// The head of the document at a key, whether or not it has expired.
+    pub(super) fn head(&self, name: &[u8]) -> Result<Option<Head>, Stop> {
         let record = Record::get(self.evaluation.view, &key::encode_buf(INDEXED_DB, name))?;
-        Ok(record.filter(|record| record.head.kind == self.kind).and_then(|record| first_deadline_ms(&record.head)))
+        Ok(record.filter(|record| record.head.kind == self.kind).map(|record| record.head))
     }
 
     /// The next keys of a span that have the index's type and are `wanted`, within about so many bytes. The span loses what was read.

@@ -145,9 +145,9 @@ fn a_skipped_scan_leaves_out_no_later_write_if_the_clock_goes_back() {
         store,
         "HSET c t x => 1
         HSET b t x => 0
-        FT.SEARCH i x NOCONTENT => 2 b c
+        FT.SEARCH i x NOCONTENT => 2 c b
         FT.ALTER i SCHEMA ADD u TAG => OK
-        FT.SEARCH i x NOCONTENT => 3 a b c
+        FT.SEARCH i x NOCONTENT => 3 a c b
         FT.AGGREGATE i * LOAD 1 @__key FILTER @__key>'a' GROUPBY 0 REDUCE FIRST_VALUE 1 @__key AS k => 1 k c
         FT.AGGREGATE i * SORTBY 2 @__key DESC GROUPBY 0 REDUCE FIRST_VALUE 1 @__key AS k => 1 k c",
     );

@@ -23,6 +23,8 @@ use crate::segment::format::Norms;
 pub(super) struct UnscoredMatch {
     pub(super) scoring_inputs: ScoringInputs,
     pub(super) distances: VectorDistances,
+    /// See `MatchedKey::version`.
+    pub(super) version: u64,
 }
 
 impl UnscoredMatch {
@@ -35,7 +37,7 @@ impl UnscoredMatch {
             frequency_max: 0,
             proximity_penalty: 1,
         };
-        UnscoredMatch { scoring_inputs, distances: VectorDistances::new() }
+        UnscoredMatch { scoring_inputs, distances: VectorDistances::new(), version: 0 }
     }
 
     pub(super) fn bytes_len(&self) -> usize {
@@ -48,6 +50,8 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) query: &'a Query,
     pub(super) documents: &'a dyn Documents,
     pub(super) detail: TermDetail,
+    /// Whether the matches in segments need their current versions.
+    pub(super) reads_versions: bool,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,
     pub(super) expansions: Expansions<'a>,
@@ -72,6 +76,7 @@ impl<'a> DocumentMatcher<'a> {
             query,
             documents,
             detail,
+            reads_versions: false,
             matcher,
             totals: CorpusTotals::default(),
             expansions: Expansions::new(),
@@ -172,8 +177,12 @@ impl<'a> DocumentMatcher<'a> {
         if self.query.options.in_keys.as_ref().is_some_and(|keys| !keys.contains(document.key)) {
             return Ok(None);
         }
-        let norms =
-            Norms { length, frequency_max: self.matcher.terms.highest_term_frequency(), score: field_values.score };
+        let norms = Norms {
+            length,
+            frequency_max: self.matcher.terms.highest_term_frequency(),
+            score: field_values.score,
+            version: document.version,
+        };
         self.matcher
             .match_current_document(&field_values, &scope)?
             .map(|matched| self.build_unscored_match(matched, norms, field_values.payload))
@@ -201,13 +210,14 @@ impl<'a> DocumentMatcher<'a> {
         norms: Norms,
         payload: Option<&[u8]>,
     ) -> Result<UnscoredMatch, Error> {
-        let Norms { length, frequency_max, score } = norms;
+        let Norms { length, frequency_max, score, version } = norms;
         let proximity_penalty =
             if self.detail >= TermDetail::Positions { self.matcher.proximity_penalty(&hit)? } else { 1 };
         let static_score = score::static_score(&self.query.options, score, payload);
         Ok(UnscoredMatch {
             scoring_inputs: ScoringInputs { hit, static_score, length, frequency_max, proximity_penalty },
             distances,
+            version,
         })
     }
 }

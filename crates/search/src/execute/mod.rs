@@ -53,6 +53,8 @@ const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct MatchedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
+    /// The version of the document's last write. Needs [`CollectOptions::versions`], and is 0 if only the document can tell it.
+    pub(crate) version: u64,
     pub(crate) distances: &'a [Option<f64>],
     /// The document's value for the field [`CollectOptions::sort_field`], if the value could be read from a segment.
     pub(crate) sort_value: SortValue<'a>,
@@ -117,6 +119,8 @@ pub(crate) struct CollectOptions {
     /// Whether each match comes with the query terms that it matched.
     pub(crate) terms: bool,
     pub(crate) sort_field: Option<usize>,
+    /// Whether ties are ordered by the documents' versions before their keys.
+    pub(crate) versions: bool,
     /// If set, the caller needs only this many of the highest-scoring matches. The search may count the other matches without delivering
     /// them.
     pub(crate) best: Option<usize>,
@@ -145,8 +149,9 @@ pub(crate) fn for_each_matched_key(
 ) -> Result<u64, Error> {
     let scope = ScopedBudget::new(documents);
     let detail = if wanted.scores { score::required_term_detail(query) } else { TermDetail::Verdict };
-    let mut searcher =
-        Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope, wanted.hit_detail())?;
+    let mut document_matcher = DocumentMatcher::new(index, query, detail, documents, &scope)?;
+    document_matcher.reads_versions = wanted.versions;
+    let mut searcher = Searcher::new(document_matcher, &scope, wanted.hit_detail())?;
     let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
         // Score bounds cover only the terms with cursors.
@@ -534,11 +539,12 @@ fn build_matched_key<'a>(
     with_score: bool,
     document_matcher: &'a DocumentMatcher<'a>,
 ) -> MatchedKey<'a> {
-    let (UnscoredMatch { scoring_inputs, distances }, terms) = (found, &document_matcher.matcher.terms);
+    let (UnscoredMatch { scoring_inputs, distances, version }, terms) = (found, &document_matcher.matcher.terms);
     let score = if with_score { document_matcher.scoring().score(scoring_inputs) } else { 0.0 };
     MatchedKey {
         key,
         score,
+        version: *version,
         distances,
         sort_value: SortValue::Unknown,
         document: None,

@@ -12,6 +12,7 @@ use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer, TermSetQuery};
+use crate::segment::SegmentFormat;
 use crate::segment::format::{KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload};
 use crate::segment::postings::PostingsCursor;
 
@@ -64,6 +65,7 @@ pub(super) fn prune_to_top_k(
     let matches = selection.candidates.rows.len();
     if document_matcher.query.options.scorer != Scorer::Bm25Std
         || !selection.candidates.are_exact
+        || (document_matcher.reads_versions && selection.segment.format() < SegmentFormat::V3)
         || matches <= 3 * count as u64
     {
         return Ok(0);
@@ -84,12 +86,15 @@ pub(super) fn prune_to_top_k(
         if best.worst_rank_if_full().is_some_and(|((bar, _), _)| *bar < highest) {
             continue;
         }
-        let length = keys.as_mut().map_or(Ok(0), |keys| keys.get(row).map(<[u8]>::len))?;
-        if best.worst_rank_if_full().is_none_or(|(bar, _)| (highest, length) < *bar)
+        let tie_breaker = match &mut keys {
+            Some(keys) => keys.get(row)?.len() as u64,
+            None => reader.version(row)?,
+        };
+        if best.worst_rank_if_full().is_none_or(|(bar, _)| (highest, tie_breaker) < *bar)
             && let Some(found) = reader.match_row(row, document_matcher)?
         {
             best.offer(
-                ((sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs)), length), row),
+                ((sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs)), tie_breaker), row),
                 (),
                 0,
                 &scope,

@@ -6,7 +6,7 @@
 //!  0         term, sorted          kind | field:u16 | value; big-endian
 //!  1         term                  its postings
 //!  2         row, sorted           the document's key
-//!  3         row                   length:u32 | highest frequency:u32 | score:f32; little-endian, as below
+//!  3         row                   length:u32 | highest frequency:u32 | score:f32 | version:u64, from format 3 on; little-endian
 //!  4 + 2f    row                   what field f sorts by: nothing, 00 | f64, 01 | text, or 02 if that is too long
 //!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points, shapes or codes of vectors
 //!
@@ -30,7 +30,7 @@ use crate::geo::Point;
 pub enum SegmentFormat {
     /// Words and tags are in lower case.
     V2 = 2,
-    /// Words and tags are case-folded, and shapes are indexed.
+    /// Words and tags are case-folded, shapes are indexed, and ties are ordered by the last write.
     #[default]
     V3 = 3,
 }
@@ -175,17 +175,24 @@ pub(crate) fn decode_shapes(mut items: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The per-document statistics for scoring.
+/// The per-document statistics for scoring and ranking.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Norms {
     pub(crate) length: u32,
     pub(crate) frequency_max: u32,
     pub(crate) score: f32,
+    /// The version of the write that the row was built from; 0 in format 2.
+    pub(crate) version: u64,
 }
 
 impl Norms {
-    pub(crate) fn encode(self) -> impl Iterator<Item = u8> {
-        [self.length, self.frequency_max, self.score.to_bits()].into_iter().flat_map(u32::to_le_bytes)
+    /// The length of the part before the version.
+    pub(super) const STATISTICS_BYTES: usize = 12;
+
+    pub(crate) fn encode(self, format: SegmentFormat) -> impl Iterator<Item = u8> {
+        let version = (format >= SegmentFormat::V3).then_some(self.version.to_le_bytes());
+        let words = [self.length, self.frequency_max, self.score.to_bits()];
+        words.into_iter().flat_map(u32::to_le_bytes).chain(version.into_iter().flatten())
     }
 
     /// Decodes a row's norms. A document that was excluded from the index stores none, and decodes to zeros.
@@ -193,7 +200,9 @@ impl Norms {
     pub(crate) fn decode(stored: &[u8]) -> Norms {
         let words = stored.as_chunks().0.first_chunk().copied().unwrap_or_default();
         let [length, frequency_max, score] = words.map(u32::from_le_bytes);
-        Norms { length, frequency_max, score: f32::from_bits(score) }
+        let version =
+            stored.get(Norms::STATISTICS_BYTES..).and_then(<[u8]>::first_chunk).map_or(0, |it| u64::from_le_bytes(*it));
+        Norms { length, frequency_max, score: f32::from_bits(score), version }
     }
 }
 

@@ -18,6 +18,7 @@
 //! | `lists` | the IVF indexes of vector fields |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
+//! | `versions` | the order in which the rows were written |
 //! | `merge`, `ivf_rebuild` | merging segments, and clustering their vectors anew |
 
 mod cache;
@@ -29,6 +30,7 @@ mod merge;
 pub(crate) mod postings;
 mod reader;
 mod table;
+mod versions;
 mod writer;
 
 pub use cache::SegmentCache;
@@ -40,4 +42,6 @@ pub(crate) use lists::{IvfGroup, IvfGroupWriter};
 pub use merge::SegmentMerger;
 pub use reader::Segment;
 pub(crate) use table::Column;
+pub use versions::LaterVersions;
+pub(crate) use versions::VersionReader;
 pub(crate) use writer::SegmentWriter;

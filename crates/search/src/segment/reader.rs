@@ -20,6 +20,7 @@ use super::format::{
 use super::lists::IvfGroup;
 use super::postings::{PostingsCursor, collect_rows_with_term, encode_bitmap, read_bitmap};
 use super::table::Column;
+use super::versions::LaterVersions;
 use crate::error::{Error, damaged_segment_error};
 
 /// The estimated ratio of a decoded footer's memory to its stored size, for cache accounting.
@@ -34,6 +35,7 @@ pub struct Segment {
     pub(super) visible: Arc<RoaringBitmap>,
     /// The total length of the live documents, for scoring.
     length: u64,
+    pub(super) later_versions: Option<Arc<LaterVersions>>,
 }
 
 fn bitmap_from_range(span: Range<u32>) -> RoaringBitmap {
@@ -58,11 +60,23 @@ impl Segment {
         let file = FileReader { file: mask, ..file };
         let visible =
             file.get_or_load(CacheKey::Footer, || Ok((read_bitmap(file, mask.footer)?, mask.bytes as usize)))?;
-        Ok(Segment { length: stored.length, stored, section, footer, visible })
+        Ok(Segment { length: stored.length, stored, section, footer, visible, later_versions: None })
     }
 
     pub(super) fn without_deletions(stored: StoredSegment, section: usize, footer: Arc<Footer>) -> Segment {
-        Segment { visible: bitmap_from_range(0..stored.rows).into(), length: stored.length, stored, section, footer }
+        Segment {
+            visible: bitmap_from_range(0..stored.rows).into(),
+            length: stored.length,
+            stored,
+            section,
+            footer,
+            later_versions: None,
+        }
+    }
+
+    /// Overrides the versions that the rows store, for this reader.
+    pub fn set_later_versions(&mut self, later: Arc<LaterVersions>) {
+        self.later_versions = Some(later);
     }
 
     /// The segment's metadata as it was opened, without later deletions.
@@ -319,6 +333,16 @@ impl Segment {
         self.mark_rows_deleted(&uncertain, pages).map(|()| next)
     }
 
+    /// Marks the rows without an expiry time as deleted.
+    pub fn hide_rows_without_deadline(&mut self, pages: &dyn PageSource) -> Result<(), Error> {
+        let mut lasting = RoaringBitmap::clone(&self.visible);
+        self.visit_terms(TermKind::Deadline, 0, pages, |_, rows| {
+            lasting -= rows;
+            Ok(true)
+        })?;
+        self.mark_rows_deleted(&lasting, pages)
+    }
+
     fn mark_rows_deleted(&mut self, rows: &RoaringBitmap, pages: &dyn PageSource) -> Result<(), Error> {
         let hidden = rows & &*self.visible;
         if hidden.is_empty() {
@@ -336,7 +360,8 @@ impl Segment {
     }
 
     /// A checksum of the postings and column values of all live rows. The wrapping sum over an index's segments does
-    /// not depend on how documents are divided among them. It is not stable across builds.
+    /// not depend on how documents are divided among them. It is not stable across builds. It leaves out the versions,
+    /// which depend on when a row was built.
     pub fn live_rows_checksum(&self, pages: &dyn PageSource) -> Result<u64, Error> {
         self.check_ivf_coverage(pages)?;
         let (hasher, mut sum) = (FixedState::default(), self.length);
@@ -347,7 +372,9 @@ impl Segment {
         for table in KEYS_TABLE..self.footer.tables.len() {
             let mut column = self.column(table, pages)?;
             for row in &*self.visible {
-                sum = sum.wrapping_add(hasher.hash_one((names[row as usize], table, column.get(row)?)));
+                let value = column.get(row)?;
+                let value = value.get(..Norms::STATISTICS_BYTES).filter(|_| table == NORMS_TABLE).unwrap_or(value);
+                sum = sum.wrapping_add(hasher.hash_one((names[row as usize], table, value)));
             }
         }
         let (mut terms, mut entries) = (self.column(TERMS_TABLE, pages)?, self.column(POSTINGS_TABLE, pages)?);

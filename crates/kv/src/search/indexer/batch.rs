@@ -7,7 +7,8 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Content, Document, IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache};
+use dstore_search::{Content, Document, IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache, SegmentFormat};
+use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::catalog::INDEXED_DB;
@@ -18,7 +19,7 @@ use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::meter::{Meter, RECORD_BYTES};
 use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
-use crate::search::reader::{Loaded, Reader};
+use crate::search::reader::{Loaded, Reader, first_deadline_ms};
 
 /// The definition for segments of deadlines. A schema needs a field, but no row has this one.
 pub(super) static DEADLINES: LazyLock<IndexDefinition> = LazyLock::new(|| {
@@ -74,8 +75,8 @@ enum Entry {
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
     entries: BTreeMap<Vec<u8>, Entry>,
-    /// The first deadline of each key, if the section keeps deadlines apart. It also has the keys of which nothing else has changed.
-    deadlines: Option<BTreeMap<Vec<u8>, Option<u64>>>,
+    /// Each key, if the section keeps deadlines apart, with its head if it needs a row there. It also has the keys whose own rows still hold.
+    deadlines: Option<BTreeMap<Vec<u8>, Option<Head>>>,
     bytes: u64,
     bytes_left: u64,
 }
@@ -105,11 +106,12 @@ impl<'a, 'e> Batch<'a, 'e> {
     }
 
     /// Adds a key whose row still holds.
-    pub(super) fn add_deadline(&mut self, key: Vec<u8>) -> Result<(), Stop> {
+    pub(super) fn add_head(&mut self, key: Vec<u8>) -> Result<(), Stop> {
         if let Some(deadlines) = self.deadlines.as_mut().filter(|deadlines| !deadlines.contains_key(&key)) {
-            let deadline_ms = self.reader.deadline_ms(&key)?;
+            let has_versions = self.reader.index.format() >= SegmentFormat::V3;
+            let head = self.reader.head(&key)?.filter(|head| has_versions || first_deadline_ms(head).is_some());
             self.bytes_left = self.bytes_left.saturating_sub(RECORD_BYTES + key.len() as u64);
-            deadlines.insert(key, deadline_ms);
+            deadlines.insert(key, head);
         }
         Ok(())
     }
@@ -149,8 +151,10 @@ impl<'a, 'e> Batch<'a, 'e> {
         let weight = if let Entry::Document(loaded) = &entry { weigh(loaded).unwrap_or(0) as u64 } else { 0 };
         self.bytes_left = self.bytes_left.saturating_sub(weight.max(meter.spent() - before) + key.len() as u64);
         if let Some(deadlines) = &mut self.deadlines {
-            deadlines
-                .insert(key.clone(), if let Entry::Document(loaded) = &entry { loaded.deadline_ms() } else { None });
+            deadlines.insert(
+                key.clone(),
+                if let Entry::Document(loaded) = &entry { loaded.deadline_ms().map(|_| loaded.head) } else { None },
+            );
         }
         self.entries.insert(key, entry);
         Ok(())
@@ -160,9 +164,9 @@ impl<'a, 'e> Batch<'a, 'e> {
     pub(super) fn build_deadlines(&self, file: u64, written: &mut Vec<Page>) -> Result<Option<Segment>, Stop> {
         let budget = Reader::new(self.reader.evaluation, &DEADLINES);
         let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
-        for (key, deadline_ms) in self.deadlines.iter().flatten().filter(|(_, deadline_ms)| deadline_ms.is_some()) {
-            let document = Document { key, version: 0, content: Content::Hash(&[]), exceeds_limits: false };
-            budget.conclude(builder.add(document, *deadline_ms))?;
+        for (key, head) in self.deadlines.iter().flatten().filter_map(|(key, head)| Some((key, head.as_ref()?))) {
+            let document = Document { key, version: head.version, content: Content::Hash(&[]), exceeds_limits: false };
+            budget.conclude(builder.add(document, first_deadline_ms(head)))?;
         }
         Ok(builder.finish(self.bytes as usize, written))
     }

@@ -165,7 +165,7 @@ impl Draft {
         *unread = self.tail.read(reader.evaluation.view, &self.section, *unread, filled, |key, outdated| {
             match outdated {
                 Outdated::Document => batch.add_key(key)?,
-                Outdated::Deadline => batch.add_deadline(key)?,
+                Outdated::Head => batch.add_head(key)?,
             }
             Ok::<_, Stop>(if batch.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;

@@ -4,7 +4,7 @@ use super::*;
 
 impl World {
     /// A world whose index `i` has this definition, at the feature level of a release without named sections.
-    fn of_older_format(definition: &str) -> World {
+    pub(super) fn of_older_format(definition: &str) -> World {
         let mut world = World::new(1, 3_000);
         world.store.state.features.has_search_of_redis_8 = false;
         world.set_format(SegmentFormat::V2);
@@ -13,7 +13,7 @@ impl World {
         world
     }
 
-    fn finalize_upgrade(&mut self) {
+    pub(super) fn finalize_upgrade(&mut self) {
         self.store.state.features.has_search_of_redis_8 = true;
         self.set_format(SegmentFormat::V3);
     }

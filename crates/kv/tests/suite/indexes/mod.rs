@@ -2,6 +2,7 @@
 
 mod formats;
 mod large;
+mod ties;
 mod writes;
 
 use std::ops::Range;

@@ -29,6 +29,7 @@ use crate::numbers::format_significant;
 use crate::query::{Query, Scorer};
 use crate::schema::Field;
 use crate::schema::values::{OwnedSortValue, sort_value};
+use crate::segment::SegmentFormat;
 use crate::segment::format::SortValue;
 
 /// FT.SEARCH: the number of matches, and the requested page of hits.
@@ -139,15 +140,15 @@ struct PageHit {
     distances: VectorDistances,
 }
 
-/// The key by which hits are sorted: first the value being sorted on, then the Redis key. A hit that lacks the value comes last in both
-/// ascending and descending order.
+/// The key by which hits are sorted: first the value being sorted on, then the version of the last write, then the Redis key. A hit
+/// that lacks the value comes last in both ascending and descending order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank<T> {
-    Ascending { is_missing: bool, value: Option<SortKey<T>>, key: T },
-    Descending(Reverse<(Option<SortKey<T>>, T)>),
+    Ascending { is_missing: bool, value: Option<SortKey<T>>, version: u64, key: T },
+    Descending(Reverse<(Option<SortKey<T>>, u64, T)>),
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SortKey<T> {
     Number(u64),
     Text(T),
@@ -155,11 +156,11 @@ enum SortKey<T> {
 
 impl<T> Rank<T> {
     #[inline]
-    fn new(value: Option<SortKey<T>>, key: T, descends: bool) -> Rank<T> {
+    fn new(value: Option<SortKey<T>>, version: u64, key: T, descends: bool) -> Rank<T> {
         if descends {
-            Rank::Descending(Reverse((value, key)))
+            Rank::Descending(Reverse((value, version, key)))
         } else {
-            Rank::Ascending { is_missing: value.is_none(), value, key }
+            Rank::Ascending { is_missing: value.is_none(), value, version, key }
         }
     }
 
@@ -167,12 +168,12 @@ impl<T> Rank<T> {
     /// strings.
     #[inline]
     fn map<'a, U>(&'a self, convert: impl Fn(&'a T) -> U) -> Rank<U> {
-        let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = self;
+        let (Rank::Ascending { value, version, key, .. } | Rank::Descending(Reverse((value, version, key)))) = self;
         let value = value.as_ref().map(|value| match value {
             SortKey::Number(number) => SortKey::Number(*number),
             SortKey::Text(text) => SortKey::Text(convert(text)),
         });
-        Rank::new(value, convert(key), matches!(self, Rank::Descending(_)))
+        Rank::new(value, *version, convert(key), matches!(self, Rank::Descending(_)))
     }
 }
 
@@ -189,13 +190,8 @@ fn collect_result_page(
     }
     let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
     let best = matches!(order, Order::Score).then_some(request.offset + request.count);
-    let wanted = CollectOptions {
-        scores: request.with_scores || best.is_some(),
-        in_order: false,
-        terms: false,
-        sort_field,
-        best,
-    };
+    let (scores, versions) = (request.with_scores || best.is_some(), index.format() >= SegmentFormat::V3);
+    let wanted = CollectOptions { scores, in_order: false, terms: false, sort_field, versions, best };
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = FieldsToLoad::default();
     if let Order::Field(_, field) = order {
@@ -220,15 +216,25 @@ fn collect_result_page(
             SortValue::Text(text) => (Some(SortKey::Text(text)), 0.0, text.len()),
             SortValue::Missing | SortValue::Unknown => (None, 0.0, 0),
         };
-        let rank = Rank::new(sort_key, matched.key, request.descending);
-        if best.worst_rank_if_full().is_some_and(|bar| bar.map(Vec::as_slice) <= rank) {
+        let rank_at = |version| Rank::new(sort_key, version, matched.key, request.descending);
+        let loses = |version| best.worst_rank_if_full().is_some_and(|bar| bar.map(Vec::as_slice) <= rank_at(version));
+        let mut version = if versions { matched.version } else { 0 };
+        // A segment of the older format has no versions. The document is loaded unless it loses even with the most favourable one.
+        if versions && version == 0 && !loses(if request.descending { u64::MAX } else { 0 }) {
+            matched.with_document(&FieldsToLoad::default(), documents, &mut |document| {
+                version = document.version;
+                Ok(())
+            })?;
+        }
+        if loses(version) {
             return Ok(());
         }
+        let rank = rank_at(version);
         let bytes = matched.key.len() + text_bytes + size_of_val(matched.distances);
         best.offer(rank.map(|text| text.to_vec()), (matched.score, number, matched.distances.into()), bytes, documents)
     })?;
     let page = best.into_sorted().skip(request.offset).map(|(rank, (score, number, distances))| {
-        let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = rank;
+        let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, _, key)))) = rank;
         let sort_value = value.filter(|_| !matches!(order, Order::Score)).map(|value| match value {
             SortKey::Number(_) => OwnedSortValue::Number(number),
             SortKey::Text(text) => OwnedSortValue::Text(text.into()),
