@@ -155,7 +155,7 @@ fn boxes_lose_no_shape_at_any_scale_or_place() {
             // A coarse grid makes shapes touch.
             let [x, y, side] = [0, 1, 2].map(|at| (f64::from(noise(3 * seed + at)) * 4.0).round() / 4.0 * scale);
             let (x, y) = (east + x, north + y);
-            if seed % 4 == 0 { format!("POINT({x} {y})") } else { square(x, y, side) }
+            if seed.is_multiple_of(4) { format!("POINT({x} {y})") } else { square(x, y, side) }
         };
         let mut fixture = Fixture::new(&format!("ON JSON SCHEMA $.t AS t GEOSHAPE {system}"));
         for seed in 0..24 {
