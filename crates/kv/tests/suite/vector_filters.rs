@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{Context, Direction, Memory, Meter, Mode, Overflow, View, ViewError, Visitor, evaluate};
+use dstore_kv::{
+    Context, DatabaseSet, Direction, Growth, Memory, Meter, Mode, Overflow, View, ViewError, Visitor, evaluate,
+};
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{collection, key};
 use dstore_testkit::requests::Random;
@@ -266,4 +268,21 @@ fn a_set_of_an_earlier_level_keeps_its_form_and_then_gains_the_index_in_small_st
     add(store, 700..702, product);
     converse(store, "VREM k 8 => 1");
     assert!(postings(store) == restored_postings(store));
+}
+
+#[test]
+fn removals_index_nothing_while_space_is_short() {
+    let store = &mut Store::new(1_000);
+    store.state.features.has_attribute_indexes = false;
+    add(store, 0..9, product);
+    store.state.features.has_attribute_indexes = true;
+    store.state.full = DatabaseSet::of(0);
+    converse(store, "VREM k 0 => 1");
+    store.state.full = DatabaseSet::NONE;
+    store.state.growth = Some(Growth { all_but_removals: false, why: "a disk is nearly full".into() });
+    converse(store, "VREM k 1 => 1");
+    assert!(postings(store).is_empty());
+    store.state.growth = None;
+    converse(store, "VREM k 2 => 1");
+    assert!(!postings(store).is_empty());
 }

@@ -312,7 +312,9 @@ impl<'a> VectorSet<'a> {
 
     /// Takes one step towards an attribute index of all elements, if the feature level allows it. A MULTI or script takes only a few.
     fn backfill(&mut self, evaluation: &Evaluation<'_>) -> Result<(), Stop> {
-        if !evaluation.context.state.features.has_attribute_indexes {
+        let state = evaluation.context.state;
+        // Removals still run while space is short, and must not grow the set then.
+        if !state.features.has_attribute_indexes || state.growth.is_some() || state.full.has(evaluation.context.db) {
             return Ok(());
         }
         let Totals { len, attributed, .. } = self.totals;
