@@ -191,7 +191,7 @@ impl PendingRdbValue<'_> {
                 }
             };
             match batch
-                .get_or_insert_with(|| VectorElementBatch::new(header, output.applier().value_bytes_max()))
+                .get_or_insert_with(|| VectorElementBatch::new(header, self.key, output.applier().value_bytes_max()))
                 .add(element)
             {
                 Some(payload) if is_created => output.put(self.key.build_command("KV.VRESTORE", &[&payload]))?,

@@ -20,6 +20,10 @@ const PAYLOAD_ELEMENTS_MAX: usize = 256;
 const PAYLOAD_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
+/// The most postings that an element's attributes get in the set's attribute index. Each is a record that repeats the set's key.
+const ELEMENT_POSTINGS_MAX: usize = 64;
+/// The approximate size of a posting in a log entry, without the set's key.
+const POSTING_OVERHEAD_BYTES: usize = 32;
 /// A vector set whose stored size is at most this fits into one RESTORE payload.
 const SMALL_SET_BYTES_MAX: u64 = 16 << 10;
 
@@ -76,7 +80,7 @@ fn emit_create_commands(
         })
     };
     let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-        batch.get_or_insert_with(|| VectorElementBatch::new(header, ALWAYS_ACCEPTED_ARGUMENT_BYTES)).add(element)
+        batch.get_or_insert_with(|| VectorElementBatch::new(header, to, ALWAYS_ACCEPTED_ARGUMENT_BYTES)).add(element)
     };
     while let Some(mut elements) = dump_vectors_from(value, count)? {
         while let Some((header, element)) = elements.next_element()? {
@@ -134,26 +138,33 @@ pub struct VectorElementBatch {
     /// once that payload is encoded.
     header: VectorSetHeader,
     elements: Vec<VectorSetElement>,
+    /// The size of the payload, and of the postings that it makes the cluster write.
     bytes: usize,
     bytes_max: usize,
+    /// The size of one posting, with the set's key.
+    posting_bytes: usize,
 }
 
 impl VectorElementBatch {
-    /// An empty batch for a cluster that accepts arguments of up to `value_bytes_max`.
-    pub fn new(header: &VectorSetHeader, value_bytes_max: usize) -> VectorElementBatch {
+    /// An empty batch for the set at `key`, in a cluster that accepts arguments of up to `value_bytes_max`.
+    pub fn new(header: &VectorSetHeader, key: &Key, value_bytes_max: usize) -> VectorElementBatch {
         let bytes = header.projection.as_ref().map_or(0, |(_, matrix)| matrix.len());
         VectorElementBatch {
             header: header.clone(),
             elements: Vec::new(),
             bytes,
             bytes_max: PAYLOAD_BYTES_MAX.min(value_bytes_max / 2),
+            posting_bytes: key.name.len() + POSTING_OVERHEAD_BYTES,
         }
     }
 
     /// Adds a vector set element. If the current payload has no room for it, returns that payload, and starts the next one with the
     /// element.
     pub fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
-        let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
+        // The shortest source of a posting is an array's item, such as `1,`.
+        let postings = ELEMENT_POSTINGS_MAX.min(element.attributes.len() / 2);
+        let strings_bytes = element.name.len() + element.attributes.len() + element.vector.len();
+        let bytes = strings_bytes + ELEMENT_OVERHEAD_BYTES + postings * self.posting_bytes;
         let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == PAYLOAD_ELEMENTS_MAX;
         let payload = (is_full && !self.elements.is_empty()).then(|| self.take_payload());
         self.bytes += bytes;
