@@ -241,7 +241,9 @@ impl<'a> SegmentBuilder<'a> {
             Ok::<_, Error>(start)
         };
         let folded = add(TermKind::Tag, self.index.tag_folding())?;
-        if field_values.texts(at).all(<[u8]>::is_ascii) {
+        let is_folded =
+            matches!(&self.index.schema.fields[at].kind, FieldKind::Tag(options) if !options.case_sensitive);
+        if self.index.format() < SegmentFormat::V3 || !is_folded || field_values.texts(at).all(<[u8]>::is_ascii) {
             return Ok(());
         }
         let spelled = add(TermKind::TagSpelling, Folding::Lowercase)?;
@@ -318,6 +320,10 @@ fn exceeds_term_limits(index: &IndexDefinition, field_values: &FieldValues<'_>) 
             FieldKind::Tag(_) | FieldKind::Numeric | FieldKind::Geo => {
                 other_bytes +=
                     field_values.values(at).iter().map(|item| indexed_value_bytes(field, item)).sum::<usize>();
+            }
+            // Each shape has two postings: for its box, and for its presence.
+            FieldKind::Shape(_) if index.format() >= SegmentFormat::V3 => {
+                other_bytes += 2 * INDEXED_VALUE_OVERHEAD_BYTES * field_values.values(at).len();
             }
             FieldKind::Vector(_) | FieldKind::Shape(_) => {}
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dstore_search::{SHAPE_POINTS_MAX, SegmentFormat, profile};
+use dstore_search::{Documents, SHAPE_POINTS_MAX, SegmentBuilder, SegmentFormat, profile};
 
 use crate::neighbours::noise;
 use crate::support::Fixture;
@@ -198,5 +198,28 @@ fn shapes_combine_with_other_clauses_in_both_segment_formats() {
         ] {
             assert_eq!(fixture.search(query, "NOCONTENT PARAMS 2 p POINT(1\t1)"), expected, "{query}");
         }
+    }
+}
+
+#[test]
+fn indexing_gives_up_the_validation_of_a_long_jagged_shape() {
+    // The boxes of all edges meet, so a validation takes quadratic time. The text has more than 250,000 bytes.
+    let teeth = String::from_iter((0..12_000).map(|at| format!("{at} 0,{} 100000,", at + 100_000)));
+    let fixture = Fixture::with("SCHEMA t GEOSHAPE FLAT", &[&format!("POLYGON(({teeth}200000 -9,0 -9,0 0))")]);
+    let documents = fixture.documents.index_view_with_budget(&fixture.index, 150_000_000, usize::MAX);
+    let mut builder = SegmentBuilder::new(&fixture.index, 0, &documents).unwrap();
+    documents.visit(&mut |document| builder.add(document, None)).unwrap();
+}
+
+#[test]
+fn the_postings_of_shapes_count_towards_the_limit_of_a_document() {
+    let mut fixture = Fixture::new("ON JSON SCHEMA $.t AS t GEOSHAPE FLAT");
+    fixture.set_json("a", &format!(r#"{{"t":[{}]}}"#, vec![r#""POINT(1.00000 1.00000)""#; 66_000].join(",")));
+    for (format, fits) in [(SegmentFormat::V2, true), (SegmentFormat::V3, false)] {
+        fixture.index = fixture.index.with_format(format);
+        let documents = fixture.documents.index_view(&fixture.index);
+        let mut builder = SegmentBuilder::new(&fixture.index, 0, &documents).unwrap();
+        builder.allow_long_values();
+        assert_eq!(documents.visit(&mut |document| builder.add(document, None)).is_ok(), fits, "{format:?}");
     }
 }

@@ -23,6 +23,8 @@ pub const SHAPE_POINTS_MAX: usize = 100_000;
 /// The work that indexing spends on validating a shape, for each byte of its text. An ordinary outline needs far less, but a jagged one can
 /// take quadratic time.
 const VALIDATION_COST_PER_BYTE_MAX: usize = 1_000;
+/// The same for a whole shape, so that a long text cannot hold up the indexer for seconds.
+const VALIDATION_COST_MAX: usize = 100_000_000;
 
 /// The spatial relation of a document's shape to the query's. FT.EXPLAIN prints the discriminants, so they must not
 /// change.
@@ -110,7 +112,8 @@ pub(crate) fn indexed_box(
     budget: &dyn Budget,
 ) -> Result<Option<BoxCode>, Error> {
     let scope = ScopedBudget::new(budget);
-    let capped = CappedBudget::new(&scope, VALIDATION_COST_PER_BYTE_MAX.saturating_mul(text.len()), usize::MAX);
+    let cost_max = VALIDATION_COST_PER_BYTE_MAX.saturating_mul(text.len()).min(VALIDATION_COST_MAX);
+    let capped = CappedBudget::new(&scope, cost_max, usize::MAX);
     match Shape::parse(text, coordinates, &scope).and_then(|shape| shape.validate_rings(&capped).map(|()| shape)) {
         _ if capped.is_exceeded() => Ok(Some(BoxCode::unbounded())),
         Ok(shape) => Ok(Some(BoxCode::new(shape.bounds()))),
