@@ -182,7 +182,7 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
 
 /// Names a definition in the steps of a drop. It does not change with the feature level.
 fn printed_fingerprint(index: &IndexDefinition) -> Bytes {
-    u128::from_be_bytes(index.fingerprint_in(SegmentFormat::default())).to_string().into()
+    u128::from_be_bytes(index.fingerprint_in(SegmentFormat::V3)).to_string().into()
 }
 
 /// One string with the fingerprint of an index and then its sorted keys, each behind its length as a `u32`.

@@ -54,7 +54,7 @@ pub(super) struct Manifest {
     /// deadlines apart.
     #[prost(bytes = "bytes", optional, tag = 10)]
     pub(super) index_name: Option<Bytes>,
-    /// Segments without fields, with a row for each document that has a deadline. So a new deadline leaves the document's row as it is.
+    /// Segments of deadlines and versions, without fields. Each document with a deadline has a row, so a new deadline leaves its own row as it is.
     /// From segment format 3 on, they also have a row for each document whose version is later than that in its own row.
     #[prost(message, repeated, tag = 11)]
     pub(super) deadlines: Vec<StoredSegment>,

@@ -11,8 +11,10 @@ use dstore_storage::layout::index::SectionId;
 use super::definitions;
 use super::manifest::{Manifest, definition_key, sections_in};
 use super::reader::Reader;
+use crate::eval::error::ViewError;
 use crate::eval::evaluation::Command;
 use crate::eval::stop::Stop;
+use crate::eval::view::View;
 
 /// Outdated keys may take one in so many bytes of a search's memory. With more of them, the search scans the documents.
 const OUTDATED_KEYS_SHARE: usize = 16;
@@ -68,17 +70,30 @@ impl<'a, 'e> Predecessors<'a, 'e> {
     /// The definition that a section was built for, if the section belongs to the command's index.
     fn definition_of(&self, section: &SectionId, manifest: &Manifest) -> Result<Option<Arc<IndexDefinition>>, Stop> {
         let Reader { evaluation, index, .. } = *self.reader;
-        let old = match &manifest.index_name {
-            Some(name) if name != index.name() => return Ok(None),
-            // A section from before feature level 17 stores no definition, so only the current one can be recognized.
-            _ if section.index == index.fingerprint_in(SegmentFormat::V2) => {
-                definitions::decode(evaluation, &index.encode(), SegmentFormat::V2)?
-            }
-            _ => match evaluation.view.get(&definition_key(section))? {
-                Some(stored) => definitions::decode(evaluation, &stored, index.format())?,
-                None => return Ok(None),
-            },
-        };
-        Ok(Some(old).filter(|old| old.fingerprint() == section.index))
+        if manifest.index_name.as_ref().is_some_and(|name| name != index.name()) {
+            return Ok(None);
+        }
+        let unchanged = Some(index).filter(|index| index.fingerprint_in(SegmentFormat::V2) == section.index);
+        former_definition(evaluation.view, section, unchanged, index.format(), |stored, format| {
+            definitions::decode(evaluation, stored, format).map(Some)
+        })
     }
+}
+
+/// The definition that a section was built for, if the section can be a predecessor while `format` is the current one.
+///
+/// `unchanged` is the current definition whose fingerprint in format 2 names the section, if any. A section from before feature level 17
+/// stores no definition, so it can be recognized only in this way.
+pub(super) fn former_definition<E: From<ViewError>>(
+    view: &dyn View,
+    section: &SectionId,
+    unchanged: Option<&IndexDefinition>,
+    format: SegmentFormat,
+    decode: impl Fn(&[u8], SegmentFormat) -> Result<Option<Arc<IndexDefinition>>, E>,
+) -> Result<Option<Arc<IndexDefinition>>, E> {
+    let old = match unchanged {
+        Some(index) => decode(&index.encode(), SegmentFormat::V2)?,
+        None => view.get(&definition_key(section))?.map_or(Ok(None), |stored| decode(&stored, format))?,
+    };
+    Ok(old.filter(|old| old.fingerprint() == section.index))
 }

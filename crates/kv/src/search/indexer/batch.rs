@@ -21,7 +21,8 @@ use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
 use crate::search::reader::{Loaded, Reader, first_deadline_ms};
 
-/// The definition for segments of deadlines. A schema needs a field, but no row has this one.
+/// The definition for segments of deadlines and later versions. A schema needs a field, but no row has this one.
+/// These segments always have format 3, also in a section of format 2, where no search reads their versions.
 pub(super) static DEADLINES: LazyLock<IndexDefinition> = LazyLock::new(|| {
     IndexDefinition::create(b"deadlines", &["SCHEMA", "none", "TAG"].map(Bytes::from)).expect("the schema is valid")
 });
@@ -75,7 +76,8 @@ enum Entry {
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
     entries: BTreeMap<Vec<u8>, Entry>,
-    /// Each key, if the section keeps deadlines apart, with its head if it needs a row there. It also has the keys whose own rows still hold.
+    /// Each key, if the section keeps deadlines apart, with its head if it needs a row there for its deadline or its later version.
+    /// It also has the keys whose own rows still hold.
     deadlines: Option<BTreeMap<Vec<u8>, Option<Head>>>,
     bytes: u64,
     bytes_left: u64,

@@ -125,12 +125,12 @@ impl Comparison {
     fn step(&mut self, reader: &Reader<'_, '_>) -> Result<ControlFlow<()>, Stop> {
         let journaled = self.journaled.take().map_or_else(|| self.read_journal(reader.evaluation.view), Ok)?;
         let journaled = &*self.journaled.insert(journaled);
-        let has_only_deadlines = self.manifest.segments.is_empty();
+        let is_deadline_segment = self.manifest.segments.is_empty();
         if let Some(stored) = self.manifest.segments.pop().or_else(|| self.manifest.deadlines.pop()) {
             for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
                 reader
                     .conclude(segment.mark_keys_deleted(journaled.union(&self.oversized).map(Vec::as_slice), reader))?;
-                if has_only_deadlines {
+                if is_deadline_segment {
                     // Rows that only hold a version depend on the history of the writes.
                     reader.conclude(segment.hide_rows_without_deadline(reader))?;
                 }

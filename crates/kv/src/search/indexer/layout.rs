@@ -14,7 +14,8 @@ use super::sections::Sections;
 use crate::eval::context::RangeState;
 use crate::eval::error::ViewError;
 use crate::eval::view::View;
-use crate::search::manifest::{Manifest, definition_key, sections_in, spans_of};
+use crate::search::manifest::{Manifest, sections_in, spans_of};
+use crate::search::predecessors::former_definition;
 
 /// Each merge of ranges makes a chain longer, and each section costs a search some lookups. In a longer chain, two sections become one.
 const CHAIN_SECTIONS_MAX: usize = 3;
@@ -56,12 +57,10 @@ impl Catalog {
         let by_v2_id = BTreeMap::from_iter(current.values().map(|it| (it.fingerprint_in(SegmentFormat::V2), it)));
         let mut predecessors = BTreeMap::new();
         for section in sections.iter().filter(|it| names_sections && !current.contains_key(&it.index)) {
-            let old = match by_v2_id.get(&section.index) {
-                _ if predecessors.contains_key(&section.index) => continue,
-                Some(index) => decode(&index.encode(), SegmentFormat::V2),
-                None => view.get(&definition_key(section))?.and_then(|stored| decode(&stored, format)),
-            };
-            if let Some(old) = old.filter(|old| old.fingerprint() == section.index)
+            let unchanged = by_v2_id.get(&section.index).map(|index| Arc::as_ref(index));
+            let decode = |stored: &[u8], format| Ok::<_, ViewError>(decode(stored, format));
+            if !predecessors.contains_key(&section.index)
+                && let Some(old) = former_definition(view, section, unchanged, format, decode)?
                 && let Some(new) = by_name.get(old.name())
                 && new.can_use_segments_of(&old, &state.segments)
             {
