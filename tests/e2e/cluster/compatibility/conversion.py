@@ -1,5 +1,9 @@
-"""A release's hashes, sets and sorted sets keep their members while writes convert them to pages."""
+"""A release's hashes, sets and sorted sets keep their members while writes convert them to pages.
 
+Its indexes keep their answers while they are built again.
+"""
+
+import json
 from pathlib import Path
 
 import stored
@@ -22,6 +26,20 @@ def members(client: Client, key: str, kind: str) -> list[tuple[str, ...]]:
     return sorted(tuple(found[at : at + width]) for at in range(0, len(found), width))
 
 
+def check_searches(client: Client, when: str) -> None:
+    """No recorded search has ties, whose order changes with the format of the segments."""
+    for words, expected in map(json.loads, Path("all.jsonl").read_text().splitlines()):
+        if words[0] in ("FT.SEARCH", "FT.AGGREGATE"):
+            found = stored.answer(client, words)
+            assert found == expected, f"{when}: {words!r:.200}\n  the release: {expected}\n  this build:  {found}"
+
+
+def are_indexes_built(client: Client) -> bool:
+    """INFO lists only the sections of the current format."""
+    built = [line for line in client("INFO search").splitlines() if line.endswith("filling=0")]
+    return all(any(f"name={index}," in line for line in built) for index in client("FT._LIST"))
+
+
 def check(program: Program, release: Path) -> None:
     stored.unpack(release / "node.tar.xz")
     node = program.node("data")
@@ -32,7 +50,9 @@ def check(program: Program, release: Path) -> None:
     sizes = {key: client("MEMORY USAGE", key) for key in kinds}
 
     until("the level is 14", lambda: "raft_feature_level:14\r" in client("INFO raft"))
+    check_searches(client, "before the finalization")
     program.run(f"cluster upgrade --finalize --connect {node.address()}")
+    check_searches(client, "right after the finalization")
     for key, kind in kinds.items():
         for line in COMMANDS[kind][1:] * ROUNDS:
             assert client(line.format(key)) == 1, line
@@ -43,3 +63,5 @@ def check(program: Program, release: Path) -> None:
     for key, kind in kinds.items():
         assert members(client, key, kind) == expected[key], key
         assert client("MEMORY USAGE", key) < sizes[key], f"{key} has no pages"
+    until("the indexes are built again", lambda: are_indexes_built(client))
+    check_searches(client, "with new segments")
