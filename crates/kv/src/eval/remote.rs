@@ -55,6 +55,9 @@ pub struct ShardRequest {
     /// Whether the search follows the rules of segment format 3. A range's own feature level may rise a moment earlier or later.
     #[prost(bool, tag = 9)]
     pub has_segment_format_3: bool,
+    /// Whether the search orders ties by key, because another range still reads segments of format 2.
+    #[prost(bool, tag = 10)]
+    pub ties_by_key: bool,
 }
 
 /// The answer to a [`ShardRequest`].

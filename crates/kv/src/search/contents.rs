@@ -49,6 +49,8 @@ pub(super) struct Share {
     pub(super) sums: Option<CorpusStatistics>,
     /// Otherwise this gets the counts of the share.
     pub(super) counts: Cell<CorpusStatistics>,
+    /// Whether the shard request demands ties in the order of their keys.
+    pub(super) ties_by_key: bool,
 }
 
 /// Documents that no segment answers for.

@@ -207,6 +207,7 @@ impl Documents for StoredDocuments<'_, '_> {
                     definition,
                     user,
                     has_segment_format_3,
+                    ties_by_key: has_segment_format_3 && self.orders_ties_by_key()?,
                     ..ShardRequest::default()
                 };
                 let partial_result =
@@ -218,6 +219,14 @@ impl Documents for StoredDocuments<'_, '_> {
             }
             (Role::Asks(_) | Role::Fetches, _) => Ok(None),
         }
+    }
+
+    fn orders_ties_by_key(&self) -> Result<bool, Error> {
+        let is_demanded = match self.role {
+            Role::Answers(share) => share.ties_by_key,
+            Role::Asks(_) | Role::Fetches => self.partial_result.get().is_some_and(|remote| remote.ties_by_key),
+        };
+        Ok(is_demanded || !self.segments()?.iter().all(Segment::has_versions))
     }
 
     fn shard_rows(&self, address: &Bytes) -> Result<Bytes, Error> {

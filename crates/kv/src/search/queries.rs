@@ -45,7 +45,9 @@ pub fn answer_shard_request(
     view: &dyn View,
     mut context: Context<'_>,
 ) -> Result<ShardResponse, ViewError> {
-    let ShardRequest { args, definition, user, left_out, sums, listed, page, has_segment_format_3, .. } = shard_request;
+    let ShardRequest {
+        args, definition, user, left_out, sums, listed, page, has_segment_format_3, ties_by_key, ..
+    } = shard_request;
     let format = if has_segment_format_3 { SegmentFormat::V3 } else { SegmentFormat::V2 };
     let page = page.map(|page| RowPage { bytes_max: listed_bytes_max as u64, ..page });
     let (Some(Ok(spec)), Ok(index)) = (
@@ -56,7 +58,7 @@ pub fn answer_shard_request(
     };
     let view = Metered { view, meter: context.meter };
     let evaluation = Evaluation::new(&view, context.borrowed());
-    let share = Share { span, left_out: left_out.into_iter().collect(), sums, counts: Default::default() };
+    let share = Share { span, left_out: left_out.into_iter().collect(), sums, counts: Default::default(), ties_by_key };
     let rights = Rights::from_record(user.as_ref(), Command { spec, args: &args });
     let documents = StoredDocuments::in_role(Role::Answers(&share), Reader::new(&evaluation, &index), rights);
     let found = dstore_search::execute_shard_request(

@@ -43,10 +43,14 @@ pub(super) fn collect(
     }
     let Some(mut first) = ask_all(reader, remote, ranges, &shard_request)? else { return Ok(None) };
     first.counts.add(own);
-    if !first.needs_sums {
+    // If one range orders ties by key, the shortlists of the others may lack matches of the page.
+    let changes_order = first.ties_by_key && !shard_request.ties_by_key;
+    if !first.needs_sums && !changes_order {
         return Ok(Some(first));
     }
-    let second = ask_all(reader, remote, ranges, &ShardRequest { sums: Some(first.counts.clone()), ..shard_request })?;
+    shard_request.ties_by_key |= changes_order;
+    shard_request.sums = first.needs_sums.then(|| first.counts.clone());
+    let second = ask_all(reader, remote, ranges, &shard_request)?;
     Ok(second.map(|second| PartialResult { counts: first.counts, ..second }))
 }
 

@@ -58,6 +58,9 @@ pub struct PartialResult {
     /// Only at the coordinator: the addresses of all shards' `rows`, in key order.
     #[prost(bytes = "bytes", repeated, tag = 12)]
     pub row_pages: Vec<Bytes>,
+    /// Whether a search of format 3 has ordered ties by key. All other shards and the coordinator must then do so too.
+    #[prost(bool, tag = 13)]
+    pub ties_by_key: bool,
 }
 
 /// The span of keys that a shard aggregates for one answer. The default has all keys.
@@ -150,6 +153,7 @@ impl PartialResult {
         self.unlisted = self.unlisted.saturating_add(later.unlisted);
         self.segments = self.segments.saturating_add(later.segments);
         self.needs_sums |= later.needs_sums;
+        self.ties_by_key |= later.ties_by_key;
         self.vectors = self.vectors.into_iter().chain(later.vectors).reduce(VectorSearchStats::plus);
     }
 }

@@ -155,6 +155,10 @@ impl Documents for ProfiledDocuments<'_> {
         }))
     }
 
+    fn orders_ties_by_key(&self) -> Result<bool, Error> {
+        self.documents.orders_ties_by_key()
+    }
+
     fn shard_rows(&self, address: &Bytes) -> Result<Bytes, Error> {
         self.documents.shard_rows(address)
     }

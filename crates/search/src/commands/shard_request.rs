@@ -11,6 +11,7 @@ use crate::documents::Documents;
 use crate::error::{Error, refuse};
 use crate::execute::indexed_keys;
 use crate::index::IndexDefinition;
+use crate::segment::SegmentFormat;
 
 /// Runs a search command on the `documents` of one key range, and returns a partial result for the coordinating node to merge. The command
 /// reports this range's scoring statistics through [`Documents::exchange`]. Set `has_global_stats` if `exchange` answers with the
@@ -46,5 +47,7 @@ pub fn execute_shard_request(
         CommandId::FtDrop | CommandId::FtDropIndex => PartialResult::from_items(indexed_keys(index, documents)?),
         _ => return refuse("ERR the command reads no index"),
     };
-    Ok(PartialResult { segments: documents.segments()?.len() as u32, ..partial_result })
+    let ties_by_key =
+        command == CommandId::FtSearch && index.format() >= SegmentFormat::V3 && documents.orders_ties_by_key()?;
+    Ok(PartialResult { segments: documents.segments()?.len() as u32, ties_by_key, ..partial_result })
 }

@@ -23,7 +23,7 @@ use crate::segment::format::Norms;
 pub(super) struct UnscoredMatch {
     pub(super) scoring_inputs: ScoringInputs,
     pub(super) distances: VectorDistances,
-    /// See `MatchedKey::version`.
+    /// The version of the document, or the one that its row stores.
     pub(super) version: u64,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) query: &'a Query,
     pub(super) documents: &'a dyn Documents,
     pub(super) detail: TermDetail,
-    /// Whether the matches in segments need their current versions.
+    /// Whether ties are ordered by the versions of the matches.
     pub(super) reads_versions: bool,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,

@@ -24,6 +24,7 @@ pub(crate) mod score;
 mod shapes;
 mod top;
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
@@ -53,8 +54,7 @@ const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct MatchedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
-    /// The version of the document's last write. Needs [`CollectOptions::versions`], and is 0 if only the document can tell it.
-    pub(crate) version: u64,
+    version: MatchVersion<'a>,
     pub(crate) distances: &'a [Option<f64>],
     /// The document's value for the field [`CollectOptions::sort_field`], if the value could be read from a segment.
     pub(crate) sort_value: SortValue<'a>,
@@ -66,7 +66,24 @@ pub(crate) struct MatchedKey<'a> {
     terms: &'a TermTable<'a>,
 }
 
+/// The source of [`MatchedKey::version`].
+#[derive(Clone, Copy)]
+enum MatchVersion<'a> {
+    Known(u64),
+    /// Reads the version of the match's row, given the limit.
+    InSegment(&'a dyn Fn(u64) -> Result<u64, Error>),
+}
+
 impl MatchedKey<'_> {
+    /// The version of the document's last write, or 0 if the search orders ties by key. If the version is above `limit`, the result may be
+    /// any version above `limit`. Needs [`CollectOptions::versions`].
+    pub(crate) fn version(&self, limit: u64) -> Result<u64, Error> {
+        match self.version {
+            MatchVersion::Known(version) => Ok(version),
+            MatchVersion::InSegment(read) => read(limit),
+        }
+    }
+
     /// The terms and tags that matched, in the order of the query. Needs [`CollectOptions::terms`].
     pub(crate) fn terms(&self) -> Vec<&[u8]> {
         let mut texts = Vec::new();
@@ -119,7 +136,7 @@ pub(crate) struct CollectOptions {
     /// Whether each match comes with the query terms that it matched.
     pub(crate) terms: bool,
     pub(crate) sort_field: Option<usize>,
-    /// Whether ties are ordered by the documents' versions before their keys.
+    /// Whether ties are ordered by the documents' versions before their keys, unless [`Documents::orders_ties_by_key`].
     pub(crate) versions: bool,
     /// If set, the caller needs only this many of the highest-scoring matches. The search may count the other matches without delivering
     /// them.
@@ -152,6 +169,10 @@ pub(crate) fn for_each_matched_key(
     let mut document_matcher = DocumentMatcher::new(index, query, detail, documents, &scope)?;
     document_matcher.reads_versions = wanted.versions;
     let mut searcher = Searcher::new(document_matcher, &scope, wanted.hit_detail())?;
+    // Only now have the remote shards told their order. A search that reads no segment must not depend on them.
+    if wanted.versions && inkeys_to_load_directly(&searcher.document_matcher).is_none() {
+        searcher.document_matcher.reads_versions = !documents.orders_ties_by_key()?;
+    }
     let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
         // Score bounds cover only the terms with cursors.
@@ -456,9 +477,15 @@ impl<'a> MatchEmitter<'a, '_> {
             self.streams.push(CandidateStream { segment, reader, keys, rows });
             return Ok(());
         }
+        let versions = selection.versions(document_matcher)?.map(RefCell::new);
         for row in rows {
             let Some(found) = reader.match_row(row, document_matcher)? else { continue };
+            let read_version =
+                versions.as_ref().map(|versions| move |limit: u64| versions.borrow_mut().get(row, limit));
             let mut matched = build_matched_key(keys.get(row)?, &found, scores, document_matcher);
+            if let Some(read_version) = &read_version {
+                matched.version = MatchVersion::InSegment(read_version);
+            }
             if let Some(values) = &mut sort_values {
                 matched.sort_value = SortValue::decode(values.get(row)?);
             }
@@ -544,7 +571,7 @@ fn build_matched_key<'a>(
     MatchedKey {
         key,
         score,
-        version: *version,
+        version: MatchVersion::Known(if document_matcher.reads_versions { *version } else { 0 }),
         distances,
         sort_value: SortValue::Unknown,
         document: None,

@@ -60,8 +60,12 @@ impl<'a> KnnCollector<'a> {
             let selection = &mut selections[own[0].1.at];
             selection.candidates.rows = own.iter().map(|(_, neighbour)| neighbour.row).collect();
             let mut reader = RowMatcher::new(selection, needs_scoring_inputs, document_matcher)?;
+            let mut versions = selection.versions(document_matcher)?;
             for (key, neighbour) in own {
                 let Some(mut found) = reader.match_row(neighbour.row, document_matcher)? else { continue };
+                if let Some(versions) = &mut versions {
+                    found.version = versions.get(neighbour.row, u64::MAX)?;
+                }
                 if let HitTree::Everything = found.scoring_inputs.hit {
                     found.scoring_inputs.hit = HitTree::Unscored;
                 }

@@ -70,6 +70,12 @@ impl<'a> SegmentCandidates<'a> {
         Ok(Some(SegmentCandidates { index, query, segment, documents, candidates, terms, copied: None }))
     }
 
+    /// A reader of the rows' versions, if the search orders ties by them.
+    pub(super) fn versions(&self, document_matcher: &DocumentMatcher<'_>) -> Result<Option<VersionReader<'a>>, Error> {
+        let is_needed = document_matcher.reads_versions && self.segment.has_versions();
+        is_needed.then(|| VersionReader::new(self.segment, self.documents)).transpose()
+    }
+
     /// Checks each candidate row against the query, and removes the rows that do not match.
     pub(super) fn verify_candidates(&mut self, document_matcher: &mut DocumentMatcher<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {
@@ -107,12 +113,7 @@ pub(super) fn needs_documents(query: &Query, segment: &Segment, needs_scoring_in
 
 /// Verifies a segment's candidate rows against the query, and collects their scoring inputs. Rows must be passed in
 /// ascending order.
-pub(super) struct RowMatcher<'a> {
-    test: RowTest<'a>,
-    versions: Option<VersionReader<'a>>,
-}
-
-enum RowTest<'a> {
+pub(super) enum RowMatcher<'a> {
     /// Every candidate matches, and neither scores nor matched terms are needed.
     AllMatch,
     Postings(Box<PostingReader<'a>>),
@@ -126,44 +127,6 @@ impl<'a> RowMatcher<'a> {
         needs_scoring_inputs: bool,
         document_matcher: &DocumentMatcher<'_>,
     ) -> Result<RowMatcher<'a>, Error> {
-        let versions = if document_matcher.reads_versions {
-            VersionReader::new(selection.segment, selection.documents)?
-        } else {
-            None
-        };
-        Ok(RowMatcher { test: RowTest::new(selection, needs_scoring_inputs, document_matcher)?, versions })
-    }
-
-    /// The version of a row's last write; 0 if the search needs none, or the segment has none.
-    #[inline]
-    pub(super) fn version(&mut self, row: u32) -> Result<u64, Error> {
-        self.versions.as_mut().map_or(Ok(0), |versions| versions.get(row))
-    }
-
-    #[inline]
-    pub(super) fn match_row(
-        &mut self,
-        row: u32,
-        document_matcher: &mut DocumentMatcher<'_>,
-    ) -> Result<Option<UnscoredMatch>, Error> {
-        let mut found = match &mut self.test {
-            RowTest::AllMatch => Some(UnscoredMatch::placeholder()),
-            RowTest::Postings(reader) => reader.match_row(row, document_matcher)?,
-            RowTest::Documents(keys) => return document_matcher.match_key(keys.get(row)?),
-        };
-        if let Some(found) = &mut found {
-            found.version = self.version(row)?;
-        }
-        Ok(found)
-    }
-}
-
-impl<'a> RowTest<'a> {
-    fn new(
-        selection: &SegmentCandidates<'a>,
-        needs_scoring_inputs: bool,
-        document_matcher: &DocumentMatcher<'_>,
-    ) -> Result<RowTest<'a>, Error> {
         let (mut fields, mut shapes, mut ranges) = (Vec::new(), BTreeSet::new(), Vec::new());
         selection.query.root.walk(&mut |node| {
             if let Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } =
@@ -184,9 +147,9 @@ impl<'a> RowTest<'a> {
         };
         let column = |table| selection.segment.column(table, selection.documents);
         if needs_documents(selection.query, selection.segment, needs_scoring_inputs) {
-            return Ok(RowTest::Documents(column(KEYS_TABLE)?));
+            return Ok(RowMatcher::Documents(column(KEYS_TABLE)?));
         } else if selection.candidates.are_exact && !needs_scoring_inputs && ranges.is_empty() {
-            return Ok(RowTest::AllMatch);
+            return Ok(RowMatcher::AllMatch);
         }
         let values = |field| Ok::<_, Error>((field, column(value_table_number(field))?));
         fields.sort_unstable();
@@ -210,7 +173,20 @@ impl<'a> RowTest<'a> {
             reader.heap.extend(cursor.advance_to_row(first)?.map(|row| Reverse((row, at))));
             reader.cursors.push((id, cursor));
         }
-        Ok(RowTest::Postings(reader))
+        Ok(RowMatcher::Postings(reader))
+    }
+
+    #[inline]
+    pub(super) fn match_row(
+        &mut self,
+        row: u32,
+        document_matcher: &mut DocumentMatcher<'_>,
+    ) -> Result<Option<UnscoredMatch>, Error> {
+        match self {
+            RowMatcher::AllMatch => Ok(Some(UnscoredMatch::placeholder())),
+            RowMatcher::Postings(reader) => reader.match_row(row, document_matcher),
+            RowMatcher::Documents(keys) => document_matcher.match_key(keys.get(row)?),
+        }
     }
 }
 

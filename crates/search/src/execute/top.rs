@@ -12,7 +12,6 @@ use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer, TermSetQuery};
-use crate::segment::SegmentFormat;
 use crate::segment::format::{KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload};
 use crate::segment::postings::PostingsCursor;
 
@@ -55,6 +54,9 @@ struct ScoreBound {
     sum: f64,
 }
 
+/// The order of a segment's matches: by score, then by key length or version, then by row. Rows are sorted by key.
+type RowRank = (u64, u64, u32);
+
 /// Keeps only the `count` highest-scoring matches of a segment, and returns how many it removed. Does nothing unless the scorer is BM25STD,
 /// all candidates are known to match, and there are many more than `count`. The scoring statistics must already cover the whole index.
 pub(super) fn prune_to_top_k(
@@ -65,44 +67,69 @@ pub(super) fn prune_to_top_k(
     let matches = selection.candidates.rows.len();
     if document_matcher.query.options.scorer != Scorer::Bm25Std
         || !selection.candidates.are_exact
-        || (document_matcher.reads_versions && selection.segment.format() < SegmentFormat::V3)
         || matches <= 3 * count as u64
     {
         return Ok(0);
     }
     let scope = ScopedBudget::new(selection.documents);
     let (score_bounds, margin) = score_bounds(selection, document_matcher, &scope)?;
-    let (mut best, mut reader) = (TopK::new(count), RowMatcher::new(selection, true, document_matcher)?);
+    // If tied rows were written in the reverse order of their keys, each would displace an earlier one. So the last rows then go first.
+    let mut last_rows = 0;
+    if let [first, .., last] = &score_bounds[..]
+        && first.sum == last.sum
+        && let Some(mut versions) = selection.versions(document_matcher)?
+        && versions.stored(first.row)? > versions.stored(last.row)?
+    {
+        last_rows = count;
+    }
+    let (mut best, (front, back)) = (TopK::new(count), score_bounds.split_at(score_bounds.len() - last_rows));
+    for part in [back, front].into_iter().filter(|part| !part.is_empty()) {
+        offer_rows(selection, part, margin, &mut best, document_matcher, &scope)?;
+    }
+    selection.candidates.rows = best.into_sorted().map(|((_, _, row), ())| row).collect();
+    Ok(matches - selection.candidates.rows.len())
+}
+
+/// Scores each row whose bound, multiplied by `margin`, lets it enter `best`. The rows must ascend.
+fn offer_rows(
+    selection: &SegmentCandidates<'_>,
+    score_bounds: &[ScoreBound],
+    margin: f64,
+    best: &mut TopK<RowRank, ()>,
+    document_matcher: &mut DocumentMatcher<'_>,
+    scope: &ScopedBudget<'_>,
+) -> Result<(), Error> {
+    let mut reader = RowMatcher::new(selection, true, document_matcher)?;
+    let mut versions = selection.versions(document_matcher)?;
     let mut keys = document_matcher
         .query
         .options
         .prefers_short_keys
         .then(|| selection.segment.column(KEYS_TABLE, selection.documents))
         .transpose()?;
-    // Rows are sorted by key, so the row number can stand in for the key in a tie.
-    for ScoreBound { row, static_score, sum, .. } in score_bounds {
+    for &ScoreBound { row, static_score, sum, .. } in score_bounds {
         let bound = f64::from(static_score.abs()) * sum * margin;
         let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
-        if best.worst_rank_if_full().is_some_and(|((bar, _), _)| *bar < highest) {
+        let bar = best.worst_rank_if_full().copied();
+        if bar.is_some_and(|(score, ..)| score < highest) {
             continue;
         }
-        let tie_breaker = match &mut keys {
-            Some(keys) => keys.get(row)?.len() as u64,
-            None => reader.version(row)?,
+        let tie_breaker = match (&mut keys, &mut versions) {
+            (Some(keys), _) => keys.get(row)?.len() as u64,
+            (None, Some(versions)) => {
+                let tied = bar.filter(|&(score, ..)| score == highest);
+                versions.get(row, tied.map_or(u64::MAX, |(_, version, _)| version))?
+            }
+            (None, None) => 0,
         };
-        if best.worst_rank_if_full().is_none_or(|(bar, _)| (highest, tie_breaker) < *bar)
+        if bar.is_none_or(|bar| (highest, tie_breaker, row) < bar)
             && let Some(found) = reader.match_row(row, document_matcher)?
         {
-            best.offer(
-                ((sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs)), tie_breaker), row),
-                (),
-                0,
-                &scope,
-            )?;
+            let score = sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs));
+            best.offer((score, tie_breaker, row), (), 0, scope)?;
         }
     }
-    selection.candidates.rows = best.into_sorted().map(|((_, row), ())| row).collect();
-    Ok(matches - selection.candidates.rows.len())
+    Ok(())
 }
 
 /// Returns an upper bound on each candidate row's score, and the factor by which the caller must multiply the bounds to allow for rounding

@@ -108,6 +108,11 @@ impl Segment {
         if self.footer.has_format_3 { SegmentFormat::V3 } else { SegmentFormat::V2 }
     }
 
+    /// Whether the rows store the versions of their documents.
+    pub fn has_versions(&self) -> bool {
+        self.format() >= SegmentFormat::V3
+    }
+
     /// Whether shapes can be tested without their documents.
     pub(crate) fn indexes_shapes(&self) -> bool {
         self.format() >= SegmentFormat::V3

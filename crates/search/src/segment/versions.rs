@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 
 use super::file::PageSource;
-use super::format::{KEYS_TABLE, NORMS_TABLE, Norms, SegmentFormat};
+use super::format::{KEYS_TABLE, NORMS_TABLE, Norms};
 use super::reader::Segment;
 use super::table::Column;
 use crate::error::Error;
 
 /// The cost of reading a row's version from one source, in budget units.
 const VERSION_COST: usize = 5;
+/// A cursor tries so many rows before a binary search. If a search joins most rows, the key is among these.
+const LINEAR_STEPS_MAX: u32 = 4;
 
 /// The versions of documents that were written after their rows were built. No key may occur twice.
 #[derive(Debug, Default)]
@@ -42,11 +44,8 @@ struct VersionCursor<'a> {
 }
 
 impl<'a> VersionReader<'a> {
-    /// `None` if the segment's format has no versions.
-    pub(crate) fn new(segment: &'a Segment, pages: &'a dyn PageSource) -> Result<Option<VersionReader<'a>>, Error> {
-        if segment.format() < SegmentFormat::V3 {
-            return Ok(None);
-        }
+    /// The segment must have versions.
+    pub(crate) fn new(segment: &'a Segment, pages: &'a dyn PageSource) -> Result<VersionReader<'a>, Error> {
         let later = segment.later_versions.as_deref();
         let mut cursors = Vec::new();
         for segment in later.into_iter().flat_map(|later| &later.segments) {
@@ -55,12 +54,20 @@ impl<'a> VersionReader<'a> {
         }
         let (keys, norms) = (segment.column(KEYS_TABLE, pages)?, segment.column(NORMS_TABLE, pages)?);
         let recent = later.map(|later| &later.recent).filter(|recent| !recent.is_empty());
-        Ok(Some(VersionReader { keys, norms, recent, cursors, pages }))
+        Ok(VersionReader { keys, norms, recent, cursors, pages })
     }
 
+    /// The version that a row was built from. Its document's version is never below that. The rows may come in any order.
     #[inline]
-    pub(crate) fn get(&mut self, row: u32) -> Result<u64, Error> {
-        if self.recent.is_some() || !self.cursors.is_empty() {
+    pub(crate) fn stored(&mut self, row: u32) -> Result<u64, Error> {
+        Ok(Norms::decode(self.norms.get(row)?).version)
+    }
+
+    /// The version of a row's last write. If that is above `limit`, the result may be any version above `limit`, which saves the join.
+    #[inline]
+    pub(crate) fn get(&mut self, row: u32, limit: u64) -> Result<u64, Error> {
+        let stored = self.stored(row)?;
+        if stored <= limit && (self.recent.is_some() || !self.cursors.is_empty()) {
             self.pages.spend(VERSION_COST * (1 + self.cursors.len()))?;
             let key = self.keys.get(row)?;
             if let Some(&version) = self.recent.and_then(|recent| recent.get(key)) {
@@ -72,7 +79,7 @@ impl<'a> VersionReader<'a> {
                 }
             }
         }
-        Ok(Norms::decode(self.norms.get(row)?).version)
+        Ok(stored)
     }
 }
 
@@ -80,8 +87,8 @@ impl VersionCursor<'_> {
     fn advance_to(&mut self, key: &[u8]) -> Result<Option<u64>, Error> {
         let (end, start) = (self.keys.row_count(), self.row);
         while self.row < end && self.keys.get(self.row)? < key {
-            // If most documents have later versions, the next row is the right one.
-            self.row = if self.row == start { start + 1 } else { self.keys.lower_bound(key)?.max(self.row + 1) };
+            let is_near = self.row - start < LINEAR_STEPS_MAX;
+            self.row = if is_near { self.row + 1 } else { self.keys.lower_bound(key)?.max(self.row + 1) };
         }
         if self.row < end && self.keys.get(self.row)? == key && self.segment.visible.contains(self.row) {
             return Ok(Some(Norms::decode(self.norms.get(self.row)?).version));

@@ -2,6 +2,7 @@
 
 mod formats;
 mod large;
+mod shards;
 mod ties;
 mod writes;
 
@@ -15,6 +16,7 @@ use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{key, tag};
 use dstore_testkit::requests::Random;
 
+use self::shards::{Sharded, Shards};
 use crate::support::{Store, owner, setting, words};
 
 const CREATE: &str = "FT.CREATE i PREFIX 2 d e\0 SCHEMA t TEXT u TEXT WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
@@ -51,12 +53,15 @@ struct World {
     leaders: Vec<Leader>,
     random: Random,
     step_bytes: u64,
+    /// Whether sections of format 2 may still serve after an upgrade. A search that reads one orders its ties by key.
+    is_upgrading: bool,
 }
 
 impl World {
     fn new(seed: u64, step_bytes: u64) -> World {
         let (store, plain) = (Store::new(1_000), Store::new(1_000));
-        let mut world = World { store, plain, leaders: Vec::new(), random: Random(seed), step_bytes };
+        let mut world =
+            World { store, plain, leaders: Vec::new(), random: Random(seed), step_bytes, is_upgrading: false };
         world.store.state.segments = SegmentCache::new(16 << 20);
         world.leaders.push(world.elect(owner().span));
         world.write(CREATE);
@@ -70,6 +75,7 @@ impl World {
     }
 
     fn set_format(&mut self, format: SegmentFormat) {
+        self.is_upgrading |= self.store.state.features.segment_format < format;
         self.store.state.features.segment_format = format;
         self.plain.state.features.segment_format = format;
         for Leader { span, indexer, .. } in &mut self.leaders {
@@ -83,7 +89,10 @@ impl World {
         let (store, mut effects) = (&mut self.store, Vec::new());
         let stamp = store.next_stamp();
         let outcome = store.evaluate(resolve(&args).unwrap(), &args, Mode::Write { stamp, ordinal: 0 });
-        assert_eq!(outcome.reply, self.plain.log(resolve(&args).unwrap(), &args).reply, "{line}");
+        let by_key = (self.is_upgrading && line.to_uppercase().contains("FT.SEARCH"))
+            .then(|| Sharded { store: &self.plain, shards: Shards::EmptyAndOld }.reply(&args));
+        let expected = self.plain.log(resolve(&args).unwrap(), &args).reply;
+        assert_eq!(outcome.reply, by_key.filter(|reply| *reply == outcome.reply).unwrap_or(expected), "{line}");
         settle(outcome.changes.clone(), &owner(), stamp, &store.data, &mut effects).unwrap();
         for Leader { indexer, .. } in &mut self.leaders {
             let mut journaled = effects.clone();
@@ -133,6 +142,7 @@ impl World {
                 }
             }
         }
+        self.is_upgrading = false;
     }
 
     fn name(&mut self, count: u64) -> String {

@@ -2,13 +2,23 @@
 
 use super::*;
 
+/// The numbers in the keys of a reply.
+fn numbers(reply: &Reply) -> String {
+    let Reply::Array(keys) = reply else { panic!("{reply:?}") };
+    let number =
+        |key: &Reply| if let Reply::Bulk(key) = key { Some(key[1..].escape_ascii().to_string()) } else { None };
+    Vec::from_iter(keys.iter().filter_map(number)).join(" ")
+}
+
 impl World {
     /// The numbers in the first keys that a search for all documents returns.
     fn order(&mut self, options: &str) -> String {
-        let Reply::Array(keys) = self.write(&format!("FT.SEARCH i * NOCONTENT {options}")) else { panic!("{options}") };
-        let number =
-            |key: &Reply| if let Reply::Bulk(key) = key { Some(key[1..].escape_ascii().to_string()) } else { None };
-        Vec::from_iter(keys.iter().filter_map(number)).join(" ")
+        numbers(&self.write(&format!("FT.SEARCH i * NOCONTENT {options}")))
+    }
+
+    /// The costs of the first page by score, and of the one by `n`.
+    fn page_costs(&mut self) -> [u64; 2] {
+        ["", " SORTBY n"].map(|options| self.cost(&format!("FT.SEARCH i * NOCONTENT{options}")))
     }
 }
 
@@ -50,11 +60,56 @@ fn later_versions_cost_a_search_little() {
 }
 
 #[test]
-fn ties_go_by_key_until_the_upgrade_is_final() {
+fn only_rows_that_can_enter_the_page_are_joined_with_later_versions() {
+    let costs = |bounds: &str, also: &str| {
+        let mut world = World::new(1, 10_000_000);
+        world.write(&format!("EVAL for\tn={bounds}\tdo\tredis.call('hset','d'..n,'n',1){also}end 0"));
+        world.rest();
+        world.page_costs()
+    };
+    let plain = costs("1000,2999", "");
+    let expiring = costs("1000,2999", "redis.call('expire','d'..n,9000)");
+    // A join costs 10 for each of the 2,000 rows.
+    assert!(expiring[0] < plain[0] + 10_000 && expiring[1] < plain[1] + 10_000, "{plain:?} {expiring:?}");
+    let reversed = costs("2999,1000,-1", "");
+    assert!(reversed[0] < plain[0] + 10_000, "{plain:?} {reversed:?}");
+}
+
+#[test]
+fn ties_go_by_key_at_the_old_cost_until_the_index_is_built_again() {
     let mut world = World::of_older_format("SCHEMA n NUMERIC");
-    (0..12).for_each(|number| _ = world.write(&format!("HSET d{number} n 1")));
+    world.step_bytes = 1_000_000;
+    world.write("EVAL for\tn=0,999\tdo\tredis.call('hset','d'..n,'n',1)end 0");
     world.rest();
-    assert_eq!(world.order("LIMIT 0 3"), "0 1 10");
+    let orders = |world: &mut World| [world.order("LIMIT 0 3"), world.order("SORTBY n DESC LIMIT 9 3")];
+    assert_eq!(orders(&mut world), ["0 1 10", "990 99 989"]);
+    let old = world.page_costs();
     world.finalize_upgrade();
-    assert_eq!([world.order("LIMIT 0 3"), world.order("SORTBY n DESC LIMIT 0 3")], ["0 1 2", "11 10 9"]);
+    assert_eq!(orders(&mut world), ["0 1 10", "990 99 989"]);
+    let costs = world.page_costs();
+    assert!(costs[0] < old[0] + 20_000 && costs[1] < old[1] + 20_000, "{old:?} {costs:?}");
+    world.rest();
+    assert_eq!(orders(&mut world), ["0 1 2", "990 989 988"]);
+}
+
+#[test]
+fn all_ranges_order_ties_by_key_while_one_has_old_segments() {
+    for first_built in 0..2 {
+        let mut world = World::of_older_format("SCHEMA n NUMERIC");
+        world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
+        world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',1)end 0");
+        world.rest();
+        world.finalize_upgrade();
+        for (built, first, last) in [(first_built, "0 1 10", "9 8 7"), (1 - first_built, "0 1 2", "39 38 37")] {
+            while world.advance(built) {}
+            for remote in [0..0, 0..1, 1..2, 0..2] {
+                let shards = Shards::Ranges(world.leaders[remote.clone()].iter().map(|it| it.span.clone()).collect());
+                let view = Sharded { store: &world.store, shards };
+                let orders = ["", " SORTBY n", " SORTBY n DESC"].map(|options| {
+                    numbers(&view.reply(&words(&format!("FT.SEARCH i * NOCONTENT LIMIT 0 3{options}"))))
+                });
+                assert_eq!(orders, [first, first, last], "{first_built} {built} {remote:?}");
+            }
+        }
+    }
 }

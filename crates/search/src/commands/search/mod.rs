@@ -218,14 +218,14 @@ fn collect_result_page(
         };
         let rank_at = |version| Rank::new(sort_key, version, matched.key, request.descending);
         let loses = |version| best.worst_rank_if_full().is_some_and(|bar| bar.map(Vec::as_slice) <= rank_at(version));
-        let mut version = if versions { matched.version } else { 0 };
-        // A segment of the older format has no versions. The document is loaded unless it loses even with the most favourable one.
-        if versions && version == 0 && !loses(if request.descending { u64::MAX } else { 0 }) {
-            matched.with_document(&FieldsToLoad::default(), documents, &mut |document| {
-                version = document.version;
-                Ok(())
-            })?;
+        // Most matches lose by their value alone, even with the most favourable version.
+        if loses(if request.descending { u64::MAX } else { 0 }) {
+            return Ok(());
         }
+        let version = matched.version(match best.worst_rank_if_full() {
+            Some(Rank::Ascending { version, .. }) if loses(u64::MAX) => *version,
+            _ => u64::MAX,
+        })?;
         if loses(version) {
             return Ok(());
         }
