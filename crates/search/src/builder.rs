@@ -8,6 +8,7 @@ use crate::execute::matcher::{Analyzer, TermDetail, TermTable};
 use crate::geo::shape::indexed_box;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues, IndexingOutcome};
+use crate::schema::distance::Vector;
 use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Algorithm, Field, FieldKind, FieldMask};
 use crate::segment::format::{
@@ -15,7 +16,7 @@ use crate::segment::format::{
     WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, term_value, value_table_number,
 };
 use crate::segment::postings::PostingBlock;
-use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentFormat, SegmentWriter};
+use crate::segment::{Page, Segment, SegmentFormat, SegmentWriter, VectorBuffer, VectorField, codes_in};
 use crate::tokenizer::{Folding, word_ranges};
 
 /// The size limit for a document's tags, numbers and points, and for each of its words. A document above a limit is *oversized*: it gets no
@@ -44,9 +45,8 @@ pub struct SegmentBuilder<'a> {
     other_postings: Vec<(Term, u32)>,
     /// The values that the current document adds to the segment's columnar tables, indexed by table number.
     row_values: Vec<Vec<u8>>,
-    /// Builds the IVF (inverted file) vector indexes. Each field declared as HNSW or SVS-VAMANA gets such an index, and has one writer
-    /// here.
-    groups: Vec<IvfGroupWriter>,
+    /// The vectors of each vector field, for its copies and its IVF (inverted file) index.
+    vectors: Vec<VectorBuffer>,
     writer: SegmentWriter,
     rows: u32,
     length: u64,
@@ -70,7 +70,7 @@ impl<'a> SegmentBuilder<'a> {
             words: Vec::new(),
             other_postings: Vec::new(),
             row_values: vec![Vec::new(); tables],
-            groups: ivf_fields(index).map(|ivf_field| IvfGroupWriter::new(ivf_field, 0)).collect(),
+            vectors: vector_fields(index).map(VectorBuffer::new).collect(),
             writer: SegmentWriter::new(file, tables, index.format()),
             rows: 0,
             length: 0,
@@ -141,8 +141,8 @@ impl<'a> SegmentBuilder<'a> {
 
     fn end_row(&mut self, key: &[u8]) {
         self.writer.push_column_value(KEYS_TABLE, key);
-        for group in &mut self.groups {
-            group.push(self.rows, &self.row_values[value_table_number(group.ivf_field.field)]);
+        for buffer in &mut self.vectors {
+            buffer.end_row(self.rows, codes_in(&self.row_values[value_table_number(buffer.field())]));
         }
         for (table, string) in self.row_values.iter_mut().enumerate().skip(NORMS_TABLE) {
             self.writer.push_column_value(table, string);
@@ -214,7 +214,11 @@ impl<'a> SegmentBuilder<'a> {
                     self.other_postings.push((term, self.rows));
                 }
                 (&FieldValue::Vector(vector), FieldKind::Vector(options)) => {
-                    dstore_vectors::encode(&options.element.widen_to_f64s(vector), options.metric, items)
+                    let blob = options.element.blob_of(vector);
+                    dstore_vectors::encode(&options.element.widen_to_f64s(Vector::Blob(&blob)), options.metric, items);
+                    if let Some(buffer) = self.vectors.iter_mut().find(|buffer| buffer.field() == at) {
+                        buffer.push_copy(&blob);
+                    }
                 }
                 (&FieldValue::Text(text), &FieldKind::Shape(coordinates))
                     if self.index.format() >= SegmentFormat::V3 =>
@@ -268,10 +272,8 @@ impl<'a> SegmentBuilder<'a> {
             self.writer.end_term(&TermKind::Word.encode_term(0, text));
         }
         write_postings(&self.other_postings[words_at..], &mut self.writer);
-        for group in self.groups {
-            if !IvfField::is_too_small_for_ivf(group.buffered_bytes(), step_bytes) {
-                self.writer.add_ivf_group(group);
-            }
+        for buffer in self.vectors {
+            buffer.finish(self.index.format(), step_bytes, &mut self.writer);
         }
         (self.rows > 0).then(|| self.writer.finish(self.length, written))
     }
@@ -285,12 +287,16 @@ fn write_postings(sorted: &[(Term, u32)], writer: &mut SegmentWriter) {
     }
 }
 
-/// The vector fields that get an IVF index: those declared as HNSW or SVS-VAMANA.
-pub fn ivf_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
+/// The vector fields of an index.
+pub fn vector_fields(index: &IndexDefinition) -> impl Iterator<Item = VectorField> {
     index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
-        FieldKind::Vector(options) if options.algorithm != Algorithm::Flat => {
-            Some(IvfField { field, dimensions: options.dimensions, metric: options.metric })
-        }
+        FieldKind::Vector(options) => Some(VectorField {
+            field,
+            dimensions: options.dimensions,
+            metric: options.metric,
+            element: options.element,
+            has_lists: options.algorithm != Algorithm::Flat,
+        }),
         _ => None,
     })
 }

@@ -54,7 +54,7 @@ mod segment;
 mod tokenizer;
 
 pub use budget::Budget;
-pub use builder::{INDEXED_BYTES_PER_DOCUMENT_MAX, SegmentBuilder, ivf_fields};
+pub use builder::{INDEXED_BYTES_PER_DOCUMENT_MAX, SegmentBuilder, vector_fields};
 pub use collector::partial_result::{CorpusStatistics, PartialResult, RowPage, VectorSearchStats};
 pub use commands::aggregate::{
     AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPBY_CLAUSES_MAX, RowSpool, aggregate, aggregate_with_spool,
@@ -82,6 +82,6 @@ pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 pub use rdb::{check_rdb_can_store_index, commands_from_ft_info, commands_from_rdb, save_dictionaries, save_indexes};
 pub use schema::{DIMENSIONS_MAX, DocumentType, FIELDS_MAX, TEXT_FIELDS_MAX};
 pub use segment::{
-    FileMeta, IvfField, LaterVersions, Page, PageSource, Segment, SegmentCache, SegmentFormat, SegmentMerger,
-    StoredSegment,
+    FileMeta, LaterVersions, Page, PageSource, Segment, SegmentCache, SegmentFormat, SegmentMerger, StoredSegment,
+    VectorField,
 };

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use dstore_json::{Node as _, Value};
 
 use crate::budget::{Budget, ScopedBudget};
-use crate::builder::SegmentBuilder;
+use crate::builder::{SegmentBuilder, vector_fields};
 use crate::documents::fields::{FieldPath, FieldsToLoad};
 use crate::documents::{Content, Document, DocumentVisitor, Documents, JsonSelections, SelectedJson};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::fields_for_indexing;
 use crate::schema::DocumentType;
-use crate::segment::{Page, PageSource, Segment, SegmentCache};
+use crate::segment::{Page, PageSource, Segment, SegmentCache, SegmentMerger};
 
 /// Hashes and JSON documents in memory.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ impl MemoryDocuments {
     ) -> MemoryDocuments {
         let (documents, mut result) =
             (self.index_view(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
-        let built = SegmentBuilder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {
+        let built = SegmentBuilder::new(index, self.next_file(), &documents).and_then(|mut builder| {
             builder.allow_long_values();
             documents.visit(&mut |document| {
                 if takes(document.key) && builder.add(document, None).is_ok() {
@@ -71,6 +71,20 @@ impl MemoryDocuments {
         });
         result.segments.extend(built.expect("the budget is unlimited"));
         result
+    }
+
+    /// Returns a copy whose segments are merged into one, in steps of `step_bytes`. There must be a segment.
+    #[must_use]
+    pub fn clone_with_merged_segments(&self, index: &IndexDefinition, step_bytes: usize) -> MemoryDocuments {
+        let (documents, mut result) = (self.index_view(index), self.clone());
+        let mut merger = SegmentMerger::new(self.segments.clone(), vector_fields(index), self.next_file());
+        while !merger.step(step_bytes, &documents, &mut result.pages).expect("all pages are in memory") {}
+        result.segments = vec![merger.finish(&self.segments, &mut result.pages)];
+        result
+    }
+
+    fn next_file(&self) -> u64 {
+        self.pages.last().map_or(0, |page| page.file + 1)
     }
 
     /// Returns a view through which commands read the documents of `index`, with no limit on CPU work or memory.

@@ -80,10 +80,11 @@ impl<'a> CoarseQuantizer<'a> {
         let mut ahead = blocks.clone().skip(PREFETCH_DISTANCE_BLOCKS);
         self.blocks.reserve(blocks.len());
         dispatch!(Level::new(), simd => {
-            let distance = scan.centroid_distance_and_priority(simd, Code::new(mean)).0;
+            let distance = scan.centroid_distance_and_priority(simd, source, Code::new(mean)).0;
+            let tables = &scan.query_for(source).tables;
             for (first, block) in (0..count).step_by(VECTORS_PER_BLOCK).zip(blocks) {
                 prefetch(simd, ahead.next().unwrap_or_default());
-                let ranks = (scan.tables.estimate_block_distances(simd, block).offsets + distance).to_array();
+                let ranks = (tables.estimate_block_distances(simd, block).offsets + distance).to_array();
                 let waiting = (1 << VECTORS_PER_BLOCK.min(count - first)) - 1;
                 self.sample.push(ranks[0]);
                 self.blocks.push(CentroidBlockEstimates { ranks, first: ListId { source, number: first as u32 }, waiting });

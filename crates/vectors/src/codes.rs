@@ -59,6 +59,16 @@ pub fn encode(numbers: &[f64], metric: Metric, out: &mut Vec<u8>) {
     WideCode::quantize(numbers, metric, i8::MAX.into()).encode_into(out);
 }
 
+/// The vector as a code represents it: for COSINE, scaled to length 1.
+pub(crate) fn scaled_for_metric(numbers: &[f64], metric: Metric) -> Vec<f64> {
+    let scale = if metric == Metric::Cosine {
+        deterministic_zip_sum(numbers, numbers, |a, b| a * b).sqrt().recip()
+    } else {
+        1.0
+    };
+    numbers.iter().map(|number| number * scale).collect()
+}
+
 /// Dequantizes a code into an approximation of its vector.
 pub fn decode(code: &[u8]) -> Vec<f64> {
     let Code { step, elements, .. } = Code::new(code);
@@ -176,7 +186,7 @@ pub struct DistanceEstimator {
     /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
     pub(crate) query: WideCode,
     /// The query vector without quantization; for COSINE, scaled to length 1.
-    exact: Vec<f64>,
+    pub(crate) exact: Vec<f64>,
     /// The largest magnitude among the elements of `exact`.
     largest: f64,
     /// The relative margin by which distance bounds are widened to allow for floating-point rounding, both in computing an exact distance
@@ -190,12 +200,7 @@ impl DistanceEstimator {
     pub fn new(numbers: &[f64], metric: Metric) -> DistanceEstimator {
         let steps_max = i16::try_from(i32::MAX as usize / 128 / numbers.len()).unwrap_or(i16::MAX);
         let slack = (numbers.len() / 8 + 64) as f64 * f64::from(f32::EPSILON);
-        let scale = if metric == Metric::Cosine {
-            deterministic_zip_sum(numbers, numbers, |a, b| a * b).sqrt().recip()
-        } else {
-            1.0
-        };
-        let exact = Vec::from_iter(numbers.iter().map(|number| number * scale));
+        let exact = scaled_for_metric(numbers, metric);
         DistanceEstimator {
             metric,
             query: WideCode::quantize(numbers, metric, steps_max),

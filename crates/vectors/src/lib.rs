@@ -39,6 +39,7 @@
 //! assert!(scan.into_candidates().iter().any(|candidate| candidate.id == 42));
 //! ```
 
+mod centres;
 mod centroid_index;
 mod cluster;
 mod codes;
@@ -49,6 +50,7 @@ mod refinement;
 mod scan;
 mod top_k;
 
+pub use centres::{Centre, Centres, is_denser_than_codes};
 pub use centroid_index::{CoarseQuantizer, build_centroid_index};
 pub use cluster::{Cluster, cluster_codes, nearest_centroid};
 pub use codes::{DistanceBounds, DistanceEstimator, code_bytes, decode, encode, quantization_error};

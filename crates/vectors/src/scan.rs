@@ -11,8 +11,9 @@ use std::ops::Deref;
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch};
 
-use crate::codes::{Code, DistanceEstimator, code_bytes};
-use crate::kernels::prefetch;
+use crate::centres::residual;
+use crate::codes::{Code, DistanceEstimator, WideCode, code_bytes};
+use crate::kernels::{deterministic_zip_sum, prefetch};
 use crate::list::{BlockEstimates, LookupTables, VECTORS_PER_BLOCK, block_bytes, id_at};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
@@ -154,12 +155,32 @@ impl EarlyStopping {
     }
 }
 
+/// The query, prepared for the IVF indexes whose vectors have one centre subtracted, or none.
+#[derive(Debug)]
+pub(crate) struct PreparedQuery {
+    code: WideCode,
+    pub(crate) tables: LookupTables,
+    /// Under the inner product metric, the query's product with the centre.
+    centre_product: f64,
+}
+
+impl PreparedQuery {
+    fn new(code: WideCode, centre_product: f64) -> PreparedQuery {
+        PreparedQuery { tables: dispatch!(Level::new(), simd => LookupTables::new(simd, &code)), code, centre_product }
+    }
+}
+
 /// The state of one approximate nearest-neighbour search, which reads the IVF lists nearest to the query first. The [crate] documentation
 /// has an example.
 #[derive(Debug)]
 pub struct IvfScan {
-    estimator: DistanceEstimator,
-    pub(crate) tables: LookupTables,
+    metric: Metric,
+    /// The query vector without quantization; for COSINE, scaled to length 1.
+    exact: Vec<f64>,
+    /// The first is for the IVF indexes without a centre.
+    queries: Vec<PreparedQuery>,
+    /// The index in `queries` for each source. The sources beyond its end have no centre.
+    query_of_source: Vec<usize>,
     centroids: Vec<Centroid>,
     /// A min-heap of the IVF lists not read yet, most promising first. Each value packs the centroid's adjusted distance into the high 32
     /// bits, and its index in `centroids` into the low 32 bits.
@@ -188,7 +209,7 @@ impl IvfScan {
     /// Begins a scan for the query vector `numbers`. Its results are valid only if [`DistanceEstimator::can_bound_distances`] holds for
     /// that vector.
     pub fn new(numbers: &[f64], metric: Metric, goal: SearchGoal) -> IvfScan {
-        let estimator = DistanceEstimator::new(numbers, metric);
+        let DistanceEstimator { query, exact, .. } = DistanceEstimator::new(numbers, metric);
         let (count, effort, radius) = match goal {
             SearchGoal::Nearest { count, effort } => (count, effort as f32, None),
             SearchGoal::Within { radius, epsilon } => {
@@ -198,8 +219,10 @@ impl IvfScan {
         };
         let effort = effort.clamp(1.0, SEARCH_EFFORT_MAX);
         IvfScan {
-            tables: dispatch!(Level::new(), simd => LookupTables::new(simd, &estimator.query)),
-            estimator,
+            metric,
+            exact,
+            queries: vec![PreparedQuery::new(query, 0.0)],
+            query_of_source: Vec::new(),
             centroids: Vec::new(),
             unread: BinaryHeap::new(),
             current: 0,
@@ -212,6 +235,36 @@ impl IvfScan {
             ties: 0,
             scale_mismatches: 0,
         }
+    }
+
+    /// Declares that the IVF index `source` holds residuals from `centre`. Call it before adding the centroids of that index. Returns false
+    /// if the query's own residual is too long or too short for a code; the scan cannot rank that index then.
+    #[must_use]
+    pub fn set_centre(&mut self, source: u32, centre: &[f64]) -> bool {
+        if centre.len() != self.dimensions() {
+            return false;
+        }
+        // Moving both vectors keeps their distance, but not their product.
+        let (numbers, centre_product) = match self.metric {
+            Metric::L2 | Metric::Cosine => (residual(&self.exact, centre), 0.0),
+            Metric::InnerProduct => (self.exact.clone(), deterministic_zip_sum(&self.exact, centre, |a, b| a * b)),
+        };
+        let estimator = DistanceEstimator::new(&numbers, Metric::L2);
+        let can_rank = estimator.can_bound_distances();
+        self.query_of_source.resize(self.query_of_source.len().max(source as usize + 1), 0);
+        self.query_of_source[source as usize] = self.queries.len();
+        self.queries.push(PreparedQuery::new(estimator.query, centre_product));
+        can_rank
+    }
+
+    #[inline(always)]
+    fn query_index(&self, source: u32) -> usize {
+        self.query_of_source.get(source as usize).copied().unwrap_or(0)
+    }
+
+    #[inline(always)]
+    pub(crate) fn query_for(&self, source: u32) -> &PreparedQuery {
+        &self.queries[self.query_index(source)]
     }
 
     /// Makes the scan keep more candidates, by letting an estimate exceed the pruning threshold by `deviations` more standard deviations.
@@ -241,7 +294,7 @@ impl IvfScan {
     }
 
     pub(crate) fn dimensions(&self) -> usize {
-        self.estimator.query.elements.len()
+        self.exact.len()
     }
 
     pub(crate) fn add_to_total_ivf_lists(&mut self, count: usize) {
@@ -253,7 +306,7 @@ impl IvfScan {
         dispatch!(Level::new(), simd => for (at, &(list, code)) in centroids.iter().enumerate() {
             prefetch(simd, centroids.get(at + PREFETCH_DISTANCE_CENTROIDS).map_or(&[], |later| later.1));
             let code = Code::new(code);
-            let (distance, rank) = self.centroid_distance_and_priority(simd, code);
+            let (distance, rank) = self.centroid_distance_and_priority(simd, list.source, code);
             added.push(Reverse(SortableF32::from_f32(rank).pack_with_index(self.centroids.len())));
             self.centroids.push(Centroid { list, distance, step: code.step as f32, error: code.error as f32 });
         });
@@ -263,15 +316,21 @@ impl IvfScan {
     /// Returns the query's distance to a centroid, and that distance adjusted for the cluster's radius. The search reads IVF lists in order
     /// of the adjusted distance.
     #[inline(always)]
-    pub(crate) fn centroid_distance_and_priority<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
-        let DistanceEstimator { metric, query, .. } = &self.estimator;
-        let spread = wide_cluster_penalty(centroid, *metric);
-        let (distance, penalty) = match metric {
+    pub(crate) fn centroid_distance_and_priority<S: Simd>(
+        &self,
+        simd: S,
+        source: u32,
+        centroid: Code<'_>,
+    ) -> (f32, f32) {
+        let PreparedQuery { code: query, centre_product, .. } = self.query_for(source);
+        let spread = wide_cluster_penalty(centroid, self.metric);
+        let (distance, penalty) = match self.metric {
             Metric::L2 => (query.squared_distance(simd, centroid), spread),
             Metric::Cosine => (query.squared_distance(simd, centroid) / 2.0, spread),
-            Metric::InnerProduct => {
-                (1.0 - query.dot_product(simd, centroid), -INNER_PRODUCT_RADIUS_BONUS * query.norm * centroid.error)
-            }
+            Metric::InnerProduct => (
+                1.0 - centre_product - query.dot_product(simd, centroid),
+                -INNER_PRODUCT_RADIUS_BONUS * query.norm * centroid.error,
+            ),
         };
         (distance as f32, (distance + penalty) as f32)
     }
@@ -298,7 +357,7 @@ impl IvfScan {
     /// Whether many lists read so far hold much shorter or longer vectors than the query. Clusters of short vectors crowd around the origin,
     /// and are all about equally near. They can use up the scan's patience before it reaches the query's own, wider cluster.
     pub(crate) fn has_read_other_scales(&self) -> bool {
-        self.estimator.metric == Metric::L2
+        self.metric == Metric::L2
             && LISTS_PER_SCALE_MISMATCH_MAX * self.scale_mismatches >= self.centroids.len() - self.unread.len()
     }
 
@@ -344,7 +403,8 @@ impl IvfScan {
     ) {
         let centroid @ Centroid { list: ListId { source, .. }, distance, .. } = self.centroids[self.current as usize];
         let (squares, rounding) = self.distance_error_terms(centroid);
-        let deviation = self.tables.estimate_error_std_dev(squares);
+        let query = self.query_index(source);
+        let deviation = self.queries[query].tables.estimate_error_std_dev(squares);
         let bytes = block_bytes(self.dimensions());
         for (at, block) in list.chunks_exact(bytes).enumerate() {
             let ahead = (at + PREFETCH_DISTANCE_BLOCKS) * bytes;
@@ -356,7 +416,8 @@ impl IvfScan {
             {
                 self.stopping.admitted_blocks += BLOCKS_PER_SELECTIVITY_SAMPLE;
             }
-            let BlockEstimates { offsets, factors, products } = self.tables.estimate_block_distances(simd, block);
+            let BlockEstimates { offsets, factors, products } =
+                self.queries[query].tables.estimate_block_distances(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
             let (lows, highs) =
                 (estimates - deviations * self.deviations - rounding, estimates + deviations * 0.5 + rounding);
@@ -382,12 +443,12 @@ impl IvfScan {
     /// Returns two measures of how inexact an IVF list's distance estimates are: the squared length to pass to
     /// [`LookupTables::estimate_error_std_dev`], and the error from rounding the vectors to 8 bits. The latter matters only when the
     /// vectors are close to their centroid, so it is estimated from the centroid.
-    fn distance_error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
-        let DistanceEstimator { metric, query, .. } = &self.estimator;
+    fn distance_error_terms(&self, Centroid { list, distance, step, error: radius }: Centroid) -> (f32, f32) {
+        let query = &self.query_for(list.source).code;
         let root = (self.dimensions() as f32).sqrt();
         // Estimate a vector's 8-bit rounding error: its norm, and its largest likely component along one direction.
         let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
-        let scale = match metric {
+        let scale = match self.metric {
             Metric::L2 => 1.0,
             Metric::Cosine => 0.5,
             Metric::InnerProduct => return (query.norm.powi(2) as f32, query.norm as f32 * directed),
@@ -455,7 +516,8 @@ impl IvfScan {
                 Refinement::decode_entry(&refinements_of(centroid.list)?, self.dimensions(), place as usize)
             {
                 let (squares, rounding) = self.distance_error_terms(centroid);
-                let (offset, deviation) = self.tables.two_bit_offset_and_std_dev(&refinement, product, squares);
+                let tables = &self.query_for(centroid.list.source).tables;
+                let (offset, deviation) = tables.two_bit_offset_and_std_dev(&refinement, product, squares);
                 let estimate = centroid.distance + offset;
                 candidate.low = estimate - confidence_margin_std_devs(self.stopping.effort) * deviation - rounding;
                 best.offer(candidate.source, candidate.id, estimate + rounding);

@@ -11,12 +11,13 @@ use prost::Message as _;
 use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, ScopedBudget};
-use crate::builder::is_too_large_to_index;
+use crate::builder::{is_too_large_to_index, vector_fields};
 use crate::documents::{Document, Documents, IndexingBacklog, fetch_remote_shard_items};
 use crate::error::{Error, damaged_segment_error, refuse};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::schema::{DocumentType, Field, FieldKind};
+use crate::segment::VectorField;
 use crate::segment::format::{KEYS_TABLE, TermKind, WHOLE_DOCUMENT_PSEUDO_FIELD};
 use crate::tokenizer::{Folding, Language, StopWords};
 
@@ -104,7 +105,7 @@ impl IndexStats {
             let (listed, stored) = (segment.searchable_rows(documents)?.len(), segment.stored_metadata());
             stats.count += listed as i64;
             stats.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
-            let vector_bytes: u64 = vector_fields(index).map(|(field, _)| segment.vector_bytes(field)).sum();
+            let vector_bytes: u64 = vector_fields(index).map(|it| segment.vector_bytes(it.field)).sum();
             stats.vector_bytes += vector_bytes * listed / u64::from(stored.rows.max(1));
             let exceeding = segment.rows_with_marker_term(TermKind::Failed, WHOLE_DOCUMENT_PSEUDO_FIELD, documents)?;
             if let Some(last) = exceeding.max() {
@@ -161,7 +162,7 @@ impl IndexStats {
         match FieldValues::extract_within_limits(index, document, &ScopedBudget::new(budget))? {
             IndexingOutcome::Indexed(field_values) => {
                 self.count += count;
-                for (field, dimensions) in vector_fields(index) {
+                for VectorField { field, dimensions, .. } in vector_fields(index) {
                     self.vector_bytes += (field_values.values(field).len() * code_bytes(dimensions)) as u64;
                 }
                 if is_too_large_to_index(index, &field_values) {
@@ -180,14 +181,6 @@ impl IndexStats {
         }
         Ok(())
     }
-}
-
-/// The position and the dimensions of each VECTOR field.
-fn vector_fields(index: &IndexDefinition) -> impl Iterator<Item = (usize, usize)> {
-    index.schema.fields.iter().enumerate().filter_map(|(position, field)| {
-        let FieldKind::Vector(options) = &field.kind else { return None };
-        Some((position, options.dimensions))
-    })
 }
 
 /// FT.INFO: the index's definition and statistics.

@@ -297,7 +297,15 @@ impl CandidateFinder<'_> {
         let may_be_near = |codes: &[u8]| {
             estimator.vector_distance_bounds(codes).any(|it| clause.origin.is_within_radius(it.low, radius))
         };
-        self.filter_by_column(clause.field, &rows, estimator.cost_per_code(), may_be_near)
+        let rows = self.filter_by_column(clause.field, &rows, estimator.cost_per_code(), may_be_near)?;
+        let mut copies = self.segment.copies(clause.field, self.pages);
+        if copies.is_empty() {
+            return Ok(rows);
+        }
+        filter_rows(&rows, |row| {
+            let distance = clause.origin.nearest_distance(copies.get(row)?, self.pages)?;
+            Ok(distance.is_none_or(|distance| clause.origin.is_within_radius(distance, radius)))
+        })
     }
 
     fn rows_in_numeric_interval(

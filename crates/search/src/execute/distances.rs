@@ -1,6 +1,6 @@
 //! [`RowDistances`]: the exact distances of a segment's rows from a query vector.
 //!
-//! A segment has only 8-bit quantized vectors (*codes*), so an exact distance needs the document. Nothing but the vector field is loaded.
+//! Most rows have only 8-bit quantized vectors (*codes*), so their exact distance needs the document. Nothing but the vector field is loaded.
 //! Of a JSON document with several vectors, only those are loaded that the codes cannot rule out as its nearest.
 
 use dstore_vectors::{DistanceBounds, DistanceEstimator};
@@ -39,8 +39,23 @@ impl<'a> RowDistances<'a> {
         self.estimator.vector_distance_bounds(codes).reduce(DistanceBounds::nearer)
     }
 
+    /// The distance of a row's nearest vector, from its exact copy in the segment; `None` if it has none.
+    #[inline]
+    pub(super) fn of_copy(&self, copy: &[u8]) -> Result<Option<f64>, Error> {
+        self.clause.origin.nearest_distance(copy, self.documents)
+    }
+
     /// Returns a row's distance, or a bound on the same side of `radius` if the reply cannot show the difference.
-    pub(super) fn for_radius(&mut self, key: &[u8], codes: &[u8], radius: f64) -> Result<Option<f64>, Error> {
+    pub(super) fn for_radius(
+        &mut self,
+        key: &[u8],
+        codes: &[u8],
+        copy: &[u8],
+        radius: f64,
+    ) -> Result<Option<f64>, Error> {
+        if !copy.is_empty() {
+            return self.of_copy(copy);
+        }
         self.documents.spend(codes.len() / 8)?;
         let Some(DistanceBounds { low, high }) = self.bounds(codes) else { return Ok(None) };
         let VectorClause { origin, yields, .. } = self.clause;

@@ -37,6 +37,8 @@ const CPU_CACHE_MISS_COST_FACTOR: usize = 3;
 const EXTRA_IVF_MARGIN_STDDEVS: f32 = 0.8;
 /// The CPU cost, in budget units per byte, of estimating a distance from a 2-bit quantized vector. This computation uses no SIMD.
 const TWO_BIT_ESTIMATE_BYTE_COST: usize = 2;
+/// The CPU cost, in budget units per element, of preparing the query for a centre.
+const CENTRE_ELEMENT_COST: usize = 10;
 
 /// The result of an IVF scan.
 enum Scanned {
@@ -44,7 +46,7 @@ enum Scanned {
     Ranked(Vec<Candidate>),
     /// The candidates, which are too close together for the lists. Their 8-bit codes give better bounds.
     Tied(Vec<Candidate>),
-    /// So many entries were tied that brute force is the better plan.
+    /// Brute force is the better plan: very many entries were tied, or the query has no code relative to a centre.
     Abandoned,
 }
 
@@ -59,12 +61,8 @@ pub(super) fn take_ivf_candidates(
     documents: &dyn Documents,
     scope: &dyn Budget,
 ) -> Result<Vec<Candidate>, Error> {
-    let (mut groups, mut matches) = (Vec::new(), 0);
-    for (at, (segment, rows)) in segments.iter().enumerate() {
-        let before = groups.len();
-        groups.extend(segment.ivf_groups(clause.field, documents).map(|group| (at, group)));
-        matches += if groups.len() > before { rows.len() } else { 0 };
-    }
+    let groups = groups_to_scan(segments, clause.field, documents);
+    let matches: u64 = groups.chunk_by(|a, b| a.0 == b.0).map(|own| segments[own[0].0].1.len()).sum();
     let wanted = match goal {
         SearchGoal::Nearest { count, effort } => count.max(effort) as u64,
         SearchGoal::Within { .. } => 0,
@@ -108,6 +106,24 @@ pub(super) fn take_ivf_candidates(
     Ok(candidates)
 }
 
+/// The IVF indexes of a field, each with the position of its segment.
+fn groups_to_scan<'a>(
+    segments: &[(&'a Segment, &mut RoaringBitmap)],
+    field: usize,
+    documents: &'a dyn Documents,
+) -> Vec<(usize, IvfGroup<'a>)> {
+    let mut groups = Vec::new();
+    for (at, &(segment, _)) in segments.iter().enumerate() {
+        groups.extend(segment.ivf_groups(field, documents).map(|group| (at, group)));
+    }
+    // The entries of a small dense segment would all tie, and make the scan give up on the centred segments too.
+    let centred = Vec::from_iter(groups.iter().filter(|(_, group)| group.has_centre()).map(|(at, _)| *at));
+    if !centred.is_empty() {
+        groups.retain(|(at, _)| centred.contains(at) || !segments[*at].0.is_small_and_dense(field));
+    }
+    groups
+}
+
 /// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`. `matches` is the
 /// number of rows in these segments that pass the filter.
 fn scan_ivf_indexes(
@@ -137,6 +153,9 @@ fn scan_ivf_indexes(
     let refines = is_knn && groups.iter().all(|(_, group)| group.has_second_quantization_bits());
     if refines {
         scan.widen_confidence_margin(EXTRA_IVF_MARGIN_STDDEVS);
+    }
+    if !set_centres(&mut scan, groups, &scope)? {
+        return Ok(Scanned::Abandoned);
     }
     let centroids = groups.iter().map(|(_, group)| group.read_centroids_and_index()).collect::<Result<Vec<_>, _>>()?;
     let mut quantizer = CoarseQuantizer::default();
@@ -176,6 +195,19 @@ fn scan_ivf_indexes(
         groups[list.source as usize].1.read_refinements(list.number)
     })?;
     Ok(Scanned::Ranked(refined))
+}
+
+/// Prepares the scan for the groups that hold residuals. Returns false if it cannot rank one of them.
+fn set_centres(scan: &mut IvfScan, groups: &[(usize, IvfGroup<'_>)], scope: &dyn Budget) -> Result<bool, Error> {
+    for (source, (_, group)) in (0..).zip(groups) {
+        let Some(centre) = group.read_centre()? else { continue };
+        scope.spend(CENTRE_ELEMENT_COST * centre.len())?;
+        scope.hold(size_of_val(&centre[..]))?;
+        if !scan.set_centre(source, &centre) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Adapts the effort of a KNN `goal` to the segments. Returns the number of IVF lists, and of the blocks that a scan is expected to read.

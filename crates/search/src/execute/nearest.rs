@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use dstore_vectors::{SearchGoal, code_bytes};
+use dstore_vectors::{DistanceBounds, SearchGoal, code_bytes};
 
 use super::distances::RowDistances;
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
@@ -18,6 +18,7 @@ use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::query::{Condition, KnnClause};
 use crate::schema::DocumentType;
+use crate::segment::codes_in;
 use crate::segment::format::{KEYS_TABLE, value_table_number};
 
 /// The nearest matches so far.
@@ -97,15 +98,17 @@ impl<'a> KnnCollector<'a> {
             }
             let column = |table| selections[at].segment.column(table, documents);
             let (mut keys, mut items) = (column(KEYS_TABLE)?, column(value_table_number(clause.field))?);
-            // The exact vector of a hash is as cheap to load as its code, and evicts no IVF lists from the cache.
-            let codes = match index.document_type() {
-                DocumentType::Hash => &[],
-                DocumentType::Json => items.get(row)?.get(1..).unwrap_or_default(),
-            };
             let key = keys.get(row)?;
-            if let Some(distance) =
-                distances.exact(key, codes, |low| bar.is_some_and(|bar| bar < sortable_bits(low)))?
-            {
+            let mut distance = distances.of_copy(selections[at].segment.copies(clause.field, documents).get(row)?)?;
+            if distance.is_none() {
+                // The exact vector of a hash is as cheap to load as its code, and evicts no IVF lists from the cache.
+                let codes = match index.document_type() {
+                    DocumentType::Hash => &[],
+                    DocumentType::Json => codes_in(items.get(row)?),
+                };
+                distance = distances.exact(key, codes, |low| bar.is_some_and(|bar| bar < sortable_bits(low)))?;
+            }
+            if let Some(distance) = distance {
                 let length = if self.prefers_short_keys { key.len() } else { 0 };
                 best.offer(
                     (sortable_bits(distance), (length, key.to_vec())),
@@ -166,18 +169,24 @@ fn find_knn_candidates(
     let single_code_bytes = code_bytes(clause.origin.dimensions());
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let mut items = segment.column(value_table_number(clause.field), documents)?;
+        let mut copies = segment.copies(clause.field, documents);
         for row in &**rows {
-            let codes = items.get(row)?.get(1..).unwrap_or_default();
-            if codes.len() > single_code_bytes {
-                scope.spend(estimator.cost_per_code() * (codes.len() / single_code_bytes - 1))?;
-            }
-            if codes.len() == single_code_bytes
-                && let Some(high) = highs.worst_rank_if_full()
-                && sortable_bits(estimator.lower_bound_from_header(codes)) > *high
-            {
-                continue;
-            }
-            let Some(bounds) = distances.bounds(codes) else { continue };
+            let bounds = if let Some(distance) = distances.of_copy(copies.get(row)?)? {
+                DistanceBounds { low: distance, high: distance }
+            } else {
+                let codes = codes_in(items.get(row)?);
+                if codes.len() > single_code_bytes {
+                    scope.spend(estimator.cost_per_code() * (codes.len() / single_code_bytes - 1))?;
+                }
+                if codes.len() == single_code_bytes
+                    && let Some(high) = highs.worst_rank_if_full()
+                    && sortable_bits(estimator.lower_bound_from_header(codes)) > *high
+                {
+                    continue;
+                }
+                let Some(bounds) = distances.bounds(codes) else { continue };
+                bounds
+            };
             let low = sortable_bits(bounds.low);
             if highs.worst_rank_if_full().is_none_or(|high| low <= *high) {
                 highs.offer(sortable_bits(bounds.high), (), 0, scope)?;

@@ -23,7 +23,7 @@ use crate::segment::format::{
     value_table_number,
 };
 use crate::segment::postings::PostingsCursor;
-use crate::segment::{Column, Segment, VersionReader};
+use crate::segment::{Column, Copies, Segment, VersionReader};
 
 /// The rows (doc ids) of one segment that may match a query.
 pub(super) struct SegmentCandidates<'a> {
@@ -143,6 +143,7 @@ impl<'a> RowMatcher<'a> {
                 distances: RowDistances::new(selection.index, clause, selection.documents)?,
                 radius,
                 codes: selection.segment.column(value_table_number(clause.field), selection.documents)?,
+                copies: selection.segment.copies(clause.field, selection.documents),
             })
         };
         let column = |table| selection.segment.column(table, selection.documents);
@@ -214,6 +215,7 @@ struct VectorRange<'a> {
     distances: RowDistances<'a>,
     radius: f64,
     codes: Column<'a>,
+    copies: Copies<'a>,
 }
 
 impl PostingReader<'_> {
@@ -246,11 +248,11 @@ impl PostingReader<'_> {
                 });
             self.field_values.set_values(*field, items);
         }
-        for VectorRange { distances, radius, codes } in &mut self.ranges {
+        for VectorRange { distances, radius, codes, copies } in &mut self.ranges {
             let items = match codes.get(row)?.get(1..) {
                 Some(codes) => Some(
                     distances
-                        .for_radius(self.keys.get(row)?, codes, *radius)?
+                        .for_radius(self.keys.get(row)?, codes, copies.get(row)?, *radius)?
                         .map(FieldValue::Distance)
                         .into_iter()
                         .collect(),

@@ -4,11 +4,15 @@
 //! `i` is added to partial sum `i % PARTIAL_SUM_LANES`, and the partial sums are added last. The compiler can vectorize this loop, but may
 //! neither reorder nor fuse its operations.
 
+use std::borrow::Cow;
 use std::ops::{Add, Mul, Sub};
 
 use dstore_json::Value;
 use dstore_vectors::{DistanceEstimator, Metric};
 use half::{bf16, f16};
+
+use crate::budget::Budget;
+use crate::error::Error;
 
 /// The number of independent partial sums used to compute a vector distance. Changing this number reorders the floating-point additions,
 /// and so changes the last digits of distances.
@@ -72,6 +76,14 @@ impl ScalarType {
         }
     }
 
+    /// The elements of a vector, rounded to this type.
+    pub(crate) fn blob_of(self, vector: Vector<'_>) -> Cow<'_, [u8]> {
+        match vector {
+            Vector::Blob(blob) => Cow::Borrowed(blob),
+            Vector::Numbers(numbers) => Cow::Owned(self.encode(numbers)),
+        }
+    }
+
     /// The elements of a vector, rounded to this type and widened to `f64`.
     pub(crate) fn widen_to_f64s(self, vector: Vector<'_>) -> Vec<f64> {
         fn decode_elements<const BYTES: usize, T: Into<f64>>(
@@ -80,10 +92,7 @@ impl ScalarType {
         ) -> Vec<f64> {
             blob.as_chunks().0.iter().map(|bytes| decode(*bytes).into()).collect()
         }
-        let blob = match vector {
-            Vector::Blob(blob) => blob,
-            Vector::Numbers(numbers) => &self.encode(numbers),
-        };
+        let blob = &*self.blob_of(vector);
         match self {
             ScalarType::Float32 => decode_elements(blob, f32::from_le_bytes),
             ScalarType::Float64 => decode_elements(blob, f64::from_le_bytes),
@@ -211,13 +220,21 @@ impl QueryVector {
         self.element.encode_f64s(numbers.map(|number| number.parse().unwrap_or_default()))
     }
 
+    /// The distance from the query to the nearest of the vectors in `blobs`; `None` if that is empty.
+    #[inline]
+    pub(crate) fn nearest_distance(&self, blobs: &[u8], budget: &dyn Budget) -> Result<Option<f64>, Error> {
+        if blobs.is_empty() {
+            return Ok(None);
+        }
+        let blobs = blobs.chunks_exact(self.blob.len());
+        budget.spend(blobs.len() * self.distance_cost())?;
+        Ok(blobs.map(|blob| self.distance(Vector::Blob(blob))).reduce(f64::min))
+    }
+
     /// The distance from the query to a vector of the same dimension.
     pub(crate) fn distance(&self, vector: Vector<'_>) -> f64 {
         let element = self.element;
-        let other = match vector {
-            Vector::Blob(blob) => blob,
-            Vector::Numbers(numbers) => &element.encode(numbers),
-        };
+        let other = &*element.blob_of(vector);
         element.round_distance(match self.metric {
             Metric::L2 => element.squared_l2_or_dot::<true>(&self.blob, other),
             Metric::InnerProduct => 1.0 - element.squared_l2_or_dot::<false>(&self.blob, other),

@@ -17,6 +17,7 @@
 use dstore_numbers::{put_varint, take_varint_u32};
 use smallvec::SmallVec;
 
+use super::copies::StoredCopies;
 use super::file::FileMeta;
 use super::lists::StoredIvfGroup;
 use super::table::TableDirectory;
@@ -30,7 +31,7 @@ use crate::geo::Point;
 pub enum SegmentFormat {
     /// Words and tags are in lower case.
     V2 = 2,
-    /// Words and tags are case-folded, shapes are indexed, and ties are ordered by the last write.
+    /// Words and tags are case-folded, shapes are indexed, dense vectors have exact copies, and ties are ordered by the last write.
     #[default]
     V3 = 3,
 }
@@ -91,6 +92,8 @@ pub(super) struct Footer {
     /// A flag, so that a footer of format 2 keeps its bytes.
     #[prost(bool, tag = 4)]
     pub(super) has_format_3: bool,
+    #[prost(message, repeated, tag = 5)]
+    pub(super) copies: Vec<StoredCopies>,
 }
 
 pub(crate) type Term = SmallVec<[u8; 32]>;

@@ -1,21 +1,24 @@
 //! The IVF lists of a vector field with an approximate index. They are stored in the segment, and are immutable like it.
 //!
 //! Clustering needs the 8-bit quantized vectors (*codes*) in memory. To bound that memory, a large segment divides a field's vectors among
-//! several independent IVF indexes, called *groups*.
+//! several independent IVF indexes, called *groups*. Vectors that are too close together for their codes get a group of their own, which
+//! holds their residuals from a *centre*.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use dstore_vectors::{
-    Cluster, ListWriter, Metric, build_centroid_index, cluster_codes, code_bytes, quantization_error, refinement_bytes,
-    vector_ids_in_list,
+    Centres, Cluster, ListWriter, Metric, build_centroid_index, cluster_codes, code_bytes, quantization_error,
+    refinement_bytes, vector_ids_in_list,
 };
 use roaring::RoaringBitmap;
 
 use super::cache::PageBundle;
 use super::file::{Chunk, Extent, FileReader, FileWriter};
+use super::format::decode_numbers;
 use super::postings::{encode_bitmap, read_bitmap};
 use crate::error::{Error, damaged_segment_error};
+use crate::schema::distance::{ScalarType, Vector};
 
 /// The target length of an IVF list. Shorter lists quantize their vectors better, but leave more centroids to compare.
 const LIST_TARGET_ENTRIES: usize = 128;
@@ -32,15 +35,23 @@ const STEPS_PER_CLUSTERING_MAX: usize = 8;
 /// size is the bytes of one indexing step (`step_bytes`) divided by this number.
 const IVF_SIZE_THRESHOLD_DIVISOR: usize = 32;
 
-/// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
+/// The 8-bit quantized vectors in a row's entry of a vector field's value column.
+pub(crate) fn codes_in(items: &[u8]) -> &[u8] {
+    items.get(1..).unwrap_or_default()
+}
+
+/// The properties of a vector field that its segments depend on.
 #[derive(Clone, Copy, Debug)]
-pub struct IvfField {
+pub struct VectorField {
     pub(crate) field: usize,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
+    pub(crate) element: ScalarType,
+    /// Whether it is indexed with IVF lists, as it is if declared HNSW or SVS-VAMANA.
+    pub has_lists: bool,
 }
 
-impl IvfField {
+impl VectorField {
     /// Whether a field whose quantized vectors total `codes_bytes` is too small to benefit from an IVF index.
     pub(crate) fn is_too_small_for_ivf(codes_bytes: usize, step_bytes: usize) -> bool {
         codes_bytes <= step_bytes / IVF_SIZE_THRESHOLD_DIVISOR
@@ -52,9 +63,18 @@ impl IvfField {
             .clamp(1, VECTORS_PER_CLUSTERING_MAX * code_bytes(self.dimensions))
     }
 
-    /// Splits a document's entry in this field's value column into its 8-bit quantized vectors.
-    pub(super) fn quantized_vectors_of_row(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
-        items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.dimensions))
+    pub(super) fn split_codes(self, codes: &[u8]) -> impl Iterator<Item = &[u8]> {
+        codes.chunks_exact(code_bytes(self.dimensions))
+    }
+
+    /// The size of one exact vector.
+    pub(super) fn blob_bytes(self) -> usize {
+        self.dimensions * self.element.element_bytes()
+    }
+
+    /// The elements of each vector in a row's copy.
+    pub(super) fn widen_copy(self, copy: &[u8]) -> impl Iterator<Item = Vec<f64>> {
+        copy.chunks_exact(self.blob_bytes()).map(move |blob| self.element.widen_to_f64s(Vector::Blob(blob)))
     }
 }
 
@@ -82,12 +102,15 @@ pub(super) struct StoredIvfGroup {
     /// were written. They are stored in small pages, because a search reads only a few.
     #[prost(message, repeated, tag = 7)]
     refinements: Vec<Extent>,
+    /// The point that was subtracted from all vectors, as little-endian `f64`s. Only format 3 has it.
+    #[prost(message, optional, tag = 8)]
+    centre: Option<Extent>,
 }
 
 impl StoredIvfGroup {
     /// The locations of all parts of this IVF index.
     pub(super) fn extents(&self) -> impl Iterator<Item = &Extent> {
-        [&self.centroids, &self.centroid_index, &self.unquantized_rows]
+        [&self.centroids, &self.centroid_index, &self.unquantized_rows, &self.centre]
             .into_iter()
             .flatten()
             .chain(&self.lists)
@@ -95,41 +118,66 @@ impl StoredIvfGroup {
     }
 }
 
-/// Builds one IVF index: collects vectors that are quantized to 8 bits per element, clusters them, and writes the clusters.
+/// Collects vectors that are quantized to 8 bits per element, and writes an IVF index for each centre and one for the other vectors.
 #[derive(Debug)]
-pub(crate) struct IvfGroupWriter {
-    pub(crate) ivf_field: IvfField,
+pub(super) struct IvfGroupWriter<'a> {
+    vector_field: VectorField,
+    centres: &'a Centres,
     codes: Vec<u8>,
-    /// The row (doc id) of each buffered vector.
-    rows: Vec<u32>,
+    /// The row (doc id) of each buffered vector, and the number of its centre.
+    rows: Vec<(u32, Option<u8>)>,
 }
 
-impl IvfGroupWriter {
+impl<'a> IvfGroupWriter<'a> {
     /// Creates a writer whose buffer has room for `bytes` bytes of quantized vectors, plus one more vector.
-    pub(crate) fn new(ivf_field: IvfField, bytes: usize) -> IvfGroupWriter {
-        IvfGroupWriter {
-            ivf_field,
-            codes: Vec::with_capacity(bytes + code_bytes(ivf_field.dimensions)),
-            rows: Vec::new(),
-        }
+    pub(super) fn new(vector_field: VectorField, centres: &'a Centres, bytes: usize) -> IvfGroupWriter<'a> {
+        let codes = Vec::with_capacity(bytes + code_bytes(vector_field.dimensions));
+        IvfGroupWriter { vector_field, centres, codes, rows: Vec::new() }
     }
 
-    pub(crate) fn buffered_bytes(&self) -> usize {
+    pub(super) fn buffered_bytes(&self) -> usize {
         self.codes.len()
     }
 
-    /// Buffers the quantized vectors of the document in `row`. `items` is that document's entry in the field's value column.
-    pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
-        for code in self.ivf_field.quantized_vectors_of_row(items) {
-            self.codes.extend_from_slice(code);
-            self.rows.push(row);
+    /// Buffers the vectors of the document in `row`. They must stay in one group, so the first one chooses the centre for all.
+    pub(super) fn push(&mut self, row: u32, codes: &[u8], copy: &[u8]) {
+        let (field, mut centre) = (self.vector_field, None);
+        let mut numbers = field.widen_copy(copy);
+        for (at, code) in field.split_codes(codes).enumerate() {
+            if at == 0 && !copy.is_empty() {
+                centre = self.centres.find(code);
+            }
+            match centre.and_then(|centre| Some((&self.centres.all()[centre], numbers.next()?))) {
+                Some((centre, numbers)) if quantization_error(code).is_finite() => {
+                    centre.encode_residual(&numbers, &mut self.codes);
+                }
+                _ => self.codes.extend_from_slice(code),
+            }
+            self.rows.push((row, centre.map(|centre| centre as u8)));
         }
     }
 
-    pub(super) fn finish(self, file: &mut FileWriter) -> StoredIvfGroup {
-        let IvfField { field, dimensions, metric } = self.ivf_field;
+    pub(super) fn finish(self, file: &mut FileWriter) -> Vec<StoredIvfGroup> {
+        let mut groups = Vec::new();
+        for (number, centre) in (0..).zip(self.centres.all()) {
+            if self.rows.iter().any(|(_, own)| *own == Some(number)) {
+                let group = self.write_group(Some(number), file);
+                let point = Vec::from_iter(centre.point().iter().flat_map(|number| number.to_le_bytes()));
+                groups.push(StoredIvfGroup { centre: Some(file.append(&point)), ..group });
+            }
+        }
+        if groups.is_empty() || self.rows.iter().any(|(_, centre)| centre.is_none()) {
+            groups.push(self.write_group(None, file));
+        }
+        groups
+    }
+
+    /// Clusters the vectors of one centre, and writes their lists.
+    fn write_group(&self, centre: Option<u8>, file: &mut FileWriter) -> StoredIvfGroup {
+        let VectorField { field, dimensions, metric, .. } = self.vector_field;
         let (mut codes, mut rows, mut unquantized_rows) = (Vec::new(), Vec::new(), RoaringBitmap::new());
-        for (code, row) in self.codes.chunks(code_bytes(dimensions)).zip(self.rows) {
+        let buffered = self.vector_field.split_codes(&self.codes).zip(&self.rows);
+        for (code, &(row, _)) in buffered.filter(|(_, (_, own))| *own == centre) {
             if quantization_error(code).is_finite() {
                 codes.push(code);
                 rows.push(row);
@@ -149,7 +197,6 @@ impl IvfGroupWriter {
             refinements.push(own);
             centroids.extend(centroid);
         }
-        drop(self.codes);
         let centroid_index =
             (!centroids.is_empty()).then(|| file.append(&build_centroid_index(&centroids, dimensions, metric)));
         let centroids = (!centroids.is_empty()).then(|| file.append(&centroids));
@@ -163,6 +210,7 @@ impl IvfGroupWriter {
             unquantized_rows,
             centroid_index,
             refinements,
+            centre: None,
         }
     }
 }
@@ -187,6 +235,17 @@ impl<'a> IvfGroup<'a> {
             return Ok(Default::default());
         };
         Ok((self.file.read(centroids)?, self.file.read(centroid_index)?))
+    }
+
+    pub(crate) fn has_centre(self) -> bool {
+        self.stored.centre.is_some()
+    }
+
+    /// Reads the point that was subtracted from the vectors, if any.
+    pub(crate) fn read_centre(self) -> Result<Option<Vec<f64>>, Error> {
+        let Some(extent) = self.stored.centre else { return Ok(None) };
+        let chunk = self.file.read(extent)?;
+        Ok(Some(Vec::from_iter(decode_numbers(&chunk))))
     }
 
     pub(crate) fn open_lists(self) -> Result<IvfListReader<'a>, Error> {

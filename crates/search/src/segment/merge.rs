@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
+use dstore_vectors::Centres;
+
+use super::copy_merge::CopyMerge;
 use super::file::{Page, PageSource};
 use super::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, value_table_number};
-use super::ivf_rebuild::{IvfRebuild, LiveRow};
-use super::lists::IvfField;
+use super::ivf_rebuild::{DELETED_ROW, IvfRebuild, live_rows};
+use super::lists::{VectorField, codes_in};
 use super::postings::PostingsCursor;
 use super::reader::Segment;
 use super::table::Column;
 use super::writer::SegmentWriter;
 use crate::error::{Error, damaged_segment_error};
-
-/// The entry in `SegmentMerger::row_maps` for a deleted row.
-const DELETED_ROW: u32 = u32::MAX;
 
 /// The state of an incremental merge of several search segments into one.
 #[derive(Debug)]
@@ -27,13 +27,17 @@ pub struct SegmentMerger {
     rows: u32,
     /// The state of rebuilding the IVF lists, for each field that has them.
     ivf_rebuilds: Vec<IvfRebuild>,
+    /// The state of merging the copies, for each vector field that has them in an input.
+    copy_merges: Vec<CopyMerge>,
     writer: SegmentWriter,
 }
 
 impl SegmentMerger {
     /// Begins a merge into the file numbered `file`. `inputs` must not be empty, and no key may be live in two of them.
-    pub fn new(inputs: Vec<Segment>, ivf_fields: impl Iterator<Item = IvfField>, file: u64) -> SegmentMerger {
-        let ivf_rebuilds = ivf_fields.map(IvfRebuild::new).collect();
+    pub fn new(inputs: Vec<Segment>, vector_fields: impl Iterator<Item = VectorField>, file: u64) -> SegmentMerger {
+        let fields = Vec::from_iter(vector_fields);
+        let ivf_rebuilds = fields.iter().copied().filter(|field| field.has_lists).map(IvfRebuild::new).collect();
+        let copy_merges = fields.iter().filter_map(|&field| CopyMerge::new(field, &inputs)).collect();
         let writer = SegmentWriter::new(file, inputs[0].footer.tables.len(), inputs[0].format());
         SegmentMerger {
             row_maps: vec![Vec::new(); inputs.len()],
@@ -41,6 +45,7 @@ impl SegmentMerger {
             inputs,
             rows: 0,
             ivf_rebuilds,
+            copy_merges,
             writer,
         }
     }
@@ -55,6 +60,7 @@ impl SegmentMerger {
         let until = self.writer.bytes_written().saturating_add(bytes);
         let is_done = self.merge_rows(until, pages)?
             && self.merge_terms(until, pages)?
+            && self.merge_copies(until, pages)?
             && self.write_ivf_groups(until, bytes, pages)?;
         self.writer.file.drain_full_pages(written);
         Ok(is_done)
@@ -81,9 +87,15 @@ impl SegmentMerger {
                 }
                 for rebuild in &mut self.ivf_rebuilds {
                     let columns = tables
-                        .get_mut(value_table_number(rebuild.ivf_field.field) - KEYS_TABLE)
+                        .get_mut(value_table_number(rebuild.vector_field.field) - KEYS_TABLE)
                         .ok_or_else(damaged_segment_error)?;
                     rebuild.add_quantized_size_of_row(columns[input].get(row)?);
+                }
+                for CopyMerge { survey, .. } in &mut self.copy_merges {
+                    let columns = tables
+                        .get_mut(value_table_number(survey.vector_field.field) - KEYS_TABLE)
+                        .ok_or_else(damaged_segment_error)?;
+                    survey.count_row(self.rows, codes_in(columns[input].get(row)?));
                 }
                 self.row_maps[input].push(self.rows);
                 self.rows += 1;
@@ -120,19 +132,28 @@ impl SegmentMerger {
         Ok(false)
     }
 
+    fn merge_copies(&mut self, until: usize, pages: &dyn PageSource) -> Result<bool, Error> {
+        for merge in &mut self.copy_merges {
+            if !merge.step((&self.inputs, &self.row_maps), until, pages, &mut self.writer)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Does one step of rebuilding the merged segment's vector indexes. Returns whether all vector fields are done.
     fn write_ivf_groups(&mut self, until: usize, step_bytes: usize, pages: &dyn PageSource) -> Result<bool, Error> {
-        let rows = self.row_maps.iter().enumerate().flat_map(|(input, row_maps)| {
-            (0..).zip(row_maps).filter(|(_, new_row)| **new_row != DELETED_ROW).map(move |(row, &new_row)| LiveRow {
-                input,
-                row,
-                new_row,
-            })
-        });
+        let no_centres = Centres::default();
         for rebuild in self.ivf_rebuilds.iter_mut().filter(|rebuild| !rebuild.is_done(step_bytes)) {
             if self.writer.bytes_written() < until {
-                let mut columns = open_input_columns(&self.inputs, value_table_number(rebuild.ivf_field.field), pages)?;
-                self.writer.add_ivf_group(rebuild.next_codes_to_cluster(rows.clone(), &mut columns, step_bytes)?);
+                let field = rebuild.vector_field.field;
+                let mut columns = open_input_columns(&self.inputs, value_table_number(field), pages)?;
+                let mut copies = Vec::from_iter(self.inputs.iter().map(|input| input.copies(field, pages)));
+                let copy_merge = self.copy_merges.iter().find(|merge| merge.survey.vector_field.field == field);
+                let (rows, centres) =
+                    (live_rows(&self.row_maps), copy_merge.map_or(&no_centres, |merge| &merge.centres));
+                let group = rebuild.next_codes_to_cluster(rows, &mut columns, &mut copies, centres, step_bytes)?;
+                self.writer.add_ivf_groups(group);
             }
             if !rebuild.is_done(step_bytes) {
                 return Ok(false);

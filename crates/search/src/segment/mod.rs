@@ -16,12 +16,15 @@
 //! | `table` | arrays of byte strings: the term dictionary and the columns |
 //! | `postings` | the rows that have one term |
 //! | `lists` | the IVF indexes of vector fields |
+//! | `copies` | exact vectors, where their codes cannot tell them apart |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
 //! | `versions` | the order in which the rows were written |
-//! | `merge`, `ivf_rebuild` | merging segments, and clustering their vectors anew |
+//! | `merge`, `copy_merge`, `ivf_rebuild` | merging segments, and clustering their vectors anew |
 
 mod cache;
+mod copies;
+mod copy_merge;
 mod file;
 pub(crate) mod format;
 mod ivf_rebuild;
@@ -34,11 +37,12 @@ mod versions;
 mod writer;
 
 pub use cache::SegmentCache;
+pub(crate) use copies::{Copies, VectorBuffer};
 pub(crate) use file::digest_of;
 pub use file::{FileMeta, Page, PageSource};
 pub use format::{SegmentFormat, StoredSegment};
-pub use lists::IvfField;
-pub(crate) use lists::{IvfGroup, IvfGroupWriter};
+pub use lists::VectorField;
+pub(crate) use lists::{IvfGroup, codes_in};
 pub use merge::SegmentMerger;
 pub use reader::Segment;
 pub(crate) use table::Column;

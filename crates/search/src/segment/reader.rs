@@ -12,6 +12,7 @@ use roaring::RoaringBitmap;
 use sha2::{Digest as _, Sha256};
 
 use super::cache::CacheKey;
+use super::copies::{CENTRED_VECTORS_MIN, Copies, StoredCopies};
 use super::file::{FileReader, FileWriter, Page, PageSource, digest_of};
 use super::format::{
     Footer, KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE, TermKind,
@@ -136,11 +137,27 @@ impl Segment {
         groups.map(|stored| IvfGroup { file: self.file_reader(pages), stored })
     }
 
-    /// The stored size of a vector field's codes and IVF indexes.
+    pub(super) fn stored_copies(&self, field: usize) -> Option<&StoredCopies> {
+        self.footer.copies.iter().find(|stored| stored.field as usize == field)
+    }
+
+    /// Whether a field has copies, but the segment has so few rows that it may be too small for centres.
+    pub(crate) fn is_small_and_dense(&self, field: usize) -> bool {
+        self.stored_copies(field).is_some() && (self.stored.rows as usize) < CENTRED_VECTORS_MIN
+    }
+
+    /// The exact copies of a vector field.
+    pub(crate) fn copies<'a>(&'a self, field: usize, pages: &'a dyn PageSource) -> Copies<'a> {
+        Copies(self.stored_copies(field).map(|stored| Column::new(self.file_reader(pages), &stored.table)))
+    }
+
+    /// The stored size of a vector field's codes, copies and IVF indexes. Provisional copies are left out: they do not grow with the index.
     pub(crate) fn vector_bytes(&self, field: usize) -> u64 {
         let groups = self.footer.groups.iter().filter(|stored| stored.field as usize == field);
-        let codes = self.footer.tables.get(value_table_number(field)).into_iter().flat_map(|table| &table.extents);
-        codes.chain(groups.flat_map(|group| group.extents())).map(|extent| u64::from(extent.len)).sum()
+        let copies = self.stored_copies(field).filter(|stored| !stored.are_provisional).map(|stored| &stored.table);
+        let tables = self.footer.tables.get(value_table_number(field)).into_iter().chain(copies);
+        let extents = tables.flat_map(|table| &table.extents).chain(groups.flat_map(|group| group.extents()));
+        extents.map(|extent| u64::from(extent.len)).sum()
     }
 
     /// Checks that the IVF indexes of each field cover every live row that has a vector.
@@ -365,8 +382,8 @@ impl Segment {
     }
 
     /// A checksum of the postings and column values of all live rows. The wrapping sum over an index's segments does
-    /// not depend on how documents are divided among them. It is not stable across builds. It leaves out the versions,
-    /// which depend on when a row was built.
+    /// not depend on how documents are divided among them. It is not stable across builds. It leaves out the versions
+    /// and the copies of vectors, which depend on when a row was built.
     pub fn live_rows_checksum(&self, pages: &dyn PageSource) -> Result<u64, Error> {
         self.check_ivf_coverage(pages)?;
         let (hasher, mut sum) = (FixedState::default(), self.length);

@@ -1,7 +1,9 @@
-//! [`SegmentWriter`]: writes a segment's file. The caller adds the rows in key order, then the terms in sorted order, then the IVF lists.
+//! [`SegmentWriter`]: writes a segment's file. The caller adds the rows in key order, then the terms in sorted order, then the vectors' copies
+//! and IVF lists.
 
 use prost::Message as _;
 
+use super::copies::StoredCopies;
 use super::file::{FileWriter, Page};
 use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE};
 use super::lists::{IvfGroupWriter, StoredIvfGroup};
@@ -17,6 +19,8 @@ pub(crate) struct SegmentWriter {
     kinds: u32,
     format: SegmentFormat,
     groups: Vec<StoredIvfGroup>,
+    /// Each field that has copies, with the writer of their table.
+    copies: Vec<(StoredCopies, TableWriter)>,
 }
 
 impl SegmentWriter {
@@ -29,6 +33,7 @@ impl SegmentWriter {
             kinds: 0,
             format,
             groups: Vec::new(),
+            copies: Vec::new(),
         }
     }
 
@@ -57,17 +62,39 @@ impl SegmentWriter {
         }
     }
 
+    /// Begins the copies of a vector field. The caller then pushes a value for every row.
+    pub(super) fn begin_copies(&mut self, field: usize, are_provisional: bool) {
+        let stored = StoredCopies { field: field as u32, are_provisional, ..StoredCopies::default() };
+        self.copies.push((stored, TableWriter::new(false)));
+    }
+
+    /// Appends the next row's vectors to the copies that were begun last.
+    pub(super) fn push_copy(&mut self, copy: &[u8]) {
+        self.copies.last_mut().expect("the copies were begun").1.push(copy, &mut self.file);
+    }
+
     /// Clusters the vectors buffered in `group`, and writes their IVF lists.
-    pub(crate) fn add_ivf_group(&mut self, group: IvfGroupWriter) {
-        self.groups.push(group.finish(&mut self.file));
+    pub(super) fn add_ivf_groups(&mut self, group: IvfGroupWriter<'_>) {
+        self.groups.extend(group.finish(&mut self.file));
     }
 
     /// Completes the segment, and appends its remaining pages to `pages`. `length` is the sum of the documents' lengths.
     pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
         let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
+        let copies = Vec::from_iter(
+            self.copies
+                .into_iter()
+                .map(|(stored, table)| StoredCopies { table: table.finish(&mut self.file), ..stored }),
+        );
         let (rows, footer) = (
             tables[KEYS_TABLE].row_count(),
-            Footer { tables, kinds: self.kinds, groups: self.groups, has_format_3: self.format == SegmentFormat::V3 },
+            Footer {
+                tables,
+                kinds: self.kinds,
+                groups: self.groups,
+                has_format_3: self.format == SegmentFormat::V3,
+                copies,
+            },
         );
         let tables = self.file.finish(&footer.encode_to_vec(), pages);
         Segment::without_deletions(

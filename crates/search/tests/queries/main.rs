@@ -9,6 +9,7 @@ mod folding;
 mod hybrid;
 mod limits;
 mod neighbours;
+mod offsets;
 mod properties;
 mod redis_8;
 mod saved;

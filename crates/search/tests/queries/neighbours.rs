@@ -24,7 +24,7 @@ fn point(number: u64) -> Vec<f32> {
     (0..DIMENSIONS as u64).map(element).collect()
 }
 
-fn blob(element: &str, numbers: &[f32]) -> Bytes {
+pub(crate) fn blob(element: &str, numbers: &[f32]) -> Bytes {
     Bytes::from_iter(numbers.iter().flat_map(|&number| match element {
         "FLOAT32" => number.to_le_bytes().to_vec(),
         "FLOAT64" => f64::from(number).to_le_bytes().to_vec(),

@@ -295,7 +295,7 @@ impl Indexer {
     /// A new merge, or else the latest one, or else the removal of what an earlier leader has left.
     fn upkeep(&self, Section { id, manifest, index, built_ms, .. }: &Section, now_ms: u64) -> Option<Task> {
         let busy = self.busy_files(id);
-        let has_lists = dstore_search::ivf_fields(index.as_ref()?).next().is_some();
+        let has_lists = dstore_search::vector_fields(index.as_ref()?).any(|field| field.has_lists);
         let new = [(&manifest.segments, has_lists), (&manifest.deadlines, false)].into_iter().find_map(
             |(list, has_lists)| {
                 let free = list.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));

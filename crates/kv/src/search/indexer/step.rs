@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use dstore_call::Limits;
-use dstore_search::{IndexDefinition, Page, SegmentCache, SegmentMerger, StoredSegment, ivf_fields};
+use dstore_search::{IndexDefinition, Page, SegmentCache, SegmentMerger, StoredSegment, vector_fields};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
@@ -234,7 +234,7 @@ impl Draft {
         let inputs = reader.conclude(reader.open(&self.section, inputs, self.manifest.hidden_from()))?;
         let (file, mut merge) = merging.running.take().unwrap_or_else(|| {
             let file = self.manifest.next_file();
-            (file, SegmentMerger::new(inputs.clone(), ivf_fields(index), file).into())
+            (file, SegmentMerger::new(inputs.clone(), vector_fields(index), file).into())
         });
         if !reader.conclude(merge.step(self.bytes as usize, reader, &mut self.pages))? {
             self.busy.push(file);
