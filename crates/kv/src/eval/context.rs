@@ -135,6 +135,8 @@ pub struct Features {
     pub has_member_pages: bool,
     /// Indexes of the attributes of vector sets.
     pub has_attribute_indexes: bool,
+    /// Centres in the indexes of dense vector sets.
+    pub has_vector_centres: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -177,6 +179,7 @@ impl Default for Features {
             has_vector_sets: true,
             has_member_pages: true,
             has_attribute_indexes: true,
+            has_vector_centres: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

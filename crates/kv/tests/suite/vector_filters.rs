@@ -241,6 +241,39 @@ fn restored_postings(store: &mut Store) -> Vec<Vec<u8>> {
 }
 
 #[test]
+fn a_set_far_from_the_origin_is_searched_in_few_reads_from_feature_level_18_on() {
+    const LEN: usize = 800;
+    let random = &mut Random(1);
+    let vectors = Vec::from_iter((0..LEN).map(|_| {
+        Vec::from_iter((0..16).map(|at| (f64::from(7 * at - 50) + random.below(1000) as f64 / 2e3).to_string()))
+            .join(" ")
+    }));
+    let reads = [false, true].map(|has_centres| {
+        let store = &mut Store::new(1_000);
+        for (name, vector) in vectors.iter().enumerate() {
+            // The level that the set's index began with decides its form.
+            store.state.features.has_vector_centres = has_centres || name > 200;
+            store.run(&words(&format!("VADD k VALUES 16 {vector} {name} NOQUANT")));
+        }
+        store.state.features.has_vector_centres = false;
+        let reads = (0..LEN).step_by(80).map(|name| {
+            let (found, cost) = measure(store, &format!("VSIM k ELE {name} WITHSCORES COUNT"), "10");
+            assert_eq!(found, measure(store, &format!("VSIM k ELE {name} WITHSCORES TRUTH COUNT"), "10").0);
+            cost.reads
+        });
+        let reads = reads.max().unwrap();
+        if has_centres {
+            for name in (1..LEN).rev() {
+                store.run(&words(&format!("VREM k {name}")));
+            }
+            assert_eq!(crate::json::parts(store).len(), 2, "the centre goes with the last list");
+        }
+        reads
+    });
+    assert!(reads[0] > LEN && reads[1] < LEN / 4, "{reads:?}");
+}
+
+#[test]
 fn a_set_of_an_earlier_level_keeps_its_form_and_then_gains_the_index_in_small_steps() {
     let store = &mut Store::new(1_000);
     store.state.features.has_attribute_indexes = false;

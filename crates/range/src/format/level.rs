@@ -100,6 +100,9 @@ const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 /// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
 const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
 
+/// Once a cluster is upgraded to this feature level, the index of a dense vector set may have a centre.
+const VECTOR_CENTRES_LEVEL: u32 = 18;
+
 /// Once a cluster is upgraded to this feature level, its search indexes are rebuilt in segment format 3.
 const SEGMENT_FORMAT_3_LEVEL: u32 = 18;
 
@@ -119,6 +122,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_vector_sets: level >= VECTOR_SETS_LEVEL,
         has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
         has_attribute_indexes: level >= ATTRIBUTE_INDEXES_LEVEL,
+        has_vector_centres: level >= VECTOR_CENTRES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }

@@ -84,7 +84,7 @@ pub(crate) enum Table {
     Places = 30,
     /// The pages of these lists.
     Lists = 31,
-    /// The nodes of a vector set's tree, with the centroids of their children.
+    /// The nodes of a vector set's tree, with the centroids of their children; and its centre.
     Centroids = 32,
     /// The parent of each list and node in that tree.
     Parents = 33,

@@ -81,7 +81,7 @@ impl<'a> VectorSet<'a> {
         let (fields, corrupt) = (&mut &value[..], || Record::corrupt(slot.data_key()));
         let settings = Settings::decode(fields).ok_or_else(corrupt)?;
         let totals = Totals::decode(fields).ok_or_else(corrupt)?;
-        let index = Index::decode(fields).ok_or_else(corrupt)?;
+        let index = Index::decode(fields, evaluation.context.state.features.has_vector_centres).ok_or_else(corrupt)?;
         let attribute_index =
             if fields.is_empty() { None } else { Some(AttributeIndex::decode(fields).ok_or_else(corrupt)?) };
         let records = Records::new(evaluation.view, slot.data_key(), record.head.generation.ok_or_else(corrupt)?);
@@ -117,7 +117,7 @@ impl<'a> VectorSet<'a> {
             expires_at_ms,
             totals: Totals::default(),
             elements,
-            index: Index::default(),
+            index: Index::new(evaluation.context.state.features.has_vector_centres),
             attribute_index: None,
         })
     }

@@ -2,6 +2,7 @@
 
 use dstore_vectors::{Cluster, Metric, cluster_codes, encode};
 
+use super::centre::Centre;
 use crate::eval::stop::Stop;
 use crate::types::vector_set::elements::Elements;
 use crate::types::vector_set::{Embedding, Settings};
@@ -21,10 +22,10 @@ pub(super) fn point(embedding: &Embedding<'_>, settings: Settings) -> Vec<f64> {
 }
 
 /// The code of a stored element.
-pub(super) fn code_of(elements: &Elements<'_>, id: u32) -> Result<Vec<u8>, Stop> {
+pub(super) fn code_of(elements: &Elements<'_>, centre: &Centre, id: u32) -> Result<Vec<u8>, Stop> {
     elements.spend(3 * elements.settings.dim)?;
     let mut code = Vec::new();
-    encode(&point(&elements.element(id)?.embedding(), elements.settings), METRIC, &mut code);
+    encode(&centre.residual(point(&elements.element(id)?.embedding(), elements.settings)), METRIC, &mut code);
     Ok(code)
 }
 

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use dstore_vectors::{IvfScan, SearchGoal, decode, nearest_centroid};
 
+use super::centre::Centre;
 use super::codes::{METRIC, code_of, halve, mean};
 use super::list::{LEN_MAX, LEN_MIN, List};
 use super::tree::{Child, Node, Tree};
@@ -35,8 +36,13 @@ impl Cell {
 }
 
 /// Puts more than [`LEN_MAX`] elements, which are in no list, into new lists and their neighbours. All these end with an allowed length.
-pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u32]) -> Result<(), Stop> {
-    let codes = members.iter().map(|&id| code_of(elements, id)).collect::<Result<Vec<_>, _>>();
+pub(super) fn divide(
+    tree: &mut Tree,
+    elements: &mut Elements<'_>,
+    centre: &Centre,
+    members: &[u32],
+) -> Result<(), Stop> {
+    let codes = members.iter().map(|&id| code_of(elements, centre, id)).collect::<Result<Vec<_>, _>>();
     let codes = codes.inspect_err(|_| elements.look_ahead(members.iter().copied()))?;
     let codes = Vec::from_iter(codes.iter().map(Vec::as_slice));
     elements.spend(2 * NEIGHBOURS * IvfScan::cost_of_scanning(codes.len() * elements.settings.dim))?;
@@ -55,7 +61,7 @@ pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u3
     }
     let (neighbours, new) = cells.split_at_mut(first_new);
     for cell in new {
-        attract(elements, cell, neighbours)?;
+        attract(elements, centre, cell, neighbours)?;
     }
     for cell in cells {
         cell.list.store(elements);
@@ -97,7 +103,7 @@ fn prefers(code: &[u8], other_centroid: &[u8], own_centroid: &[u8]) -> bool {
 }
 
 /// Moves elements from the neighbours to a new list. Their 1-bit codes tell which are worth reading.
-fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell]) -> Result<(), Stop> {
+fn attract(elements: &mut Elements<'_>, centre: &Centre, new: &mut Cell, neighbours: &mut [Cell]) -> Result<(), Stop> {
     let mut scan =
         IvfScan::new(&decode(&new.centroid), METRIC, SearchGoal::Nearest { count: TESTED, effort: NEIGHBOURS });
     for (source, neighbour) in (0..).zip(neighbours.iter()) {
@@ -113,7 +119,7 @@ fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell])
         if old.list.len() <= KEPT_MIN || new.list.len() >= LEN_MAX - KEPT_MIN {
             continue;
         }
-        let code = code_of(elements, candidate.id)
+        let code = code_of(elements, centre, candidate.id)
             .inspect_err(|_| elements.look_ahead(candidates.by_ref().map(|next| next.id)))?;
         if prefers(&code, &new.centroid, &old.centroid) {
             old.list.remove(elements, candidate.id)?;

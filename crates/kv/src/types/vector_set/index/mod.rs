@@ -3,6 +3,7 @@
 //! A small set has no index. Otherwise each element is in exactly one [`list`], usually that of the nearest centroid, and the centroids are in
 //! a [`tree`]. A command leaves every list with [`LEN_MIN`] to [`LEN_MAX`] elements.
 
+mod centre;
 mod codes;
 mod division;
 mod list;
@@ -12,6 +13,7 @@ use std::ops::ControlFlow;
 
 use dstore_vectors::{Candidate, IvfScan, SearchGoal, decode, nearest_centroid};
 
+use self::centre::Centre;
 use self::codes::{METRIC, code_of, point};
 use self::division::divide;
 use self::list::{LEN_MAX, LEN_MIN, List};
@@ -29,23 +31,30 @@ const COMPARED_EACH: usize = 16;
 const ABSENT_LISTS_MAX: usize = 64;
 /// The check of a candidate is one lookup, so a search takes more candidates than one that must read documents.
 const EXTRA_DEVIATIONS: f32 = 0.7;
+/// The distance of two elements is computed in `f32`, and may be less than that of their residuals by about this much.
+const DISTANCE_ROUNDING: f32 = 2.0 * f32::EPSILON;
 
 /// Says whether an element may be a candidate, or ends the search.
 pub(super) type Admission<'f> = dyn FnMut(u32) -> Result<ControlFlow<(), bool>, Stop> + 'f;
 
 /// See the [module](self).
-#[derive(Default)]
 pub(super) struct Index {
     tree: Tree,
+    /// Whether the feature level lets a new tree have a [`Centre`].
+    may_centre: bool,
 }
 
 impl Index {
+    pub(super) fn new(may_centre: bool) -> Index {
+        Index { tree: Tree::default(), may_centre }
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         self.tree.encode(out);
     }
 
-    pub(super) fn decode(fields: &mut &[u8]) -> Option<Index> {
-        Tree::decode(fields).map(|tree| Index { tree })
+    pub(super) fn decode(fields: &mut &[u8], may_centre: bool) -> Option<Index> {
+        Tree::decode(fields).map(|tree| Index { tree, may_centre })
     }
 
     /// The levels of centroids; 0 if the set has no index.
@@ -53,17 +62,26 @@ impl Index {
         self.tree.height()
     }
 
+    fn centre(&self, elements: &Elements<'_>) -> Result<Centre, Stop> {
+        if self.tree.has_centre { Centre::read(elements) } else { Ok(Centre::default()) }
+    }
+
+    /// Makes the first lists, of the elements `0..=last`.
+    fn build(&mut self, elements: &mut Elements<'_>, last: u32) -> Result<(), Stop> {
+        let members = Vec::from_iter(0..=last);
+        let centre = if self.may_centre { Centre::choose(elements, &members)? } else { Centre::default() };
+        self.tree.has_centre = !centre.is_empty();
+        divide(&mut self.tree, elements, &centre, &members)
+    }
+
     /// Adds a stored element.
     pub(super) fn insert(&mut self, elements: &mut Elements<'_>, id: u32) -> Result<(), Stop> {
         if self.height() == 0 {
             // Ids have no gaps, so this id shows that the set has just become too long for one list.
-            return if id as usize >= LEN_MAX {
-                divide(&mut self.tree, elements, &Vec::from_iter(0..=id))
-            } else {
-                Ok(())
-            };
+            return if id as usize >= LEN_MAX { self.build(elements, id) } else { Ok(()) };
         }
-        let code = code_of(elements, id)?;
+        let centre = self.centre(elements)?;
+        let code = code_of(elements, &centre, id)?;
         let leaves = self.tree.walk(&decode(&code)).next_leaves(elements, COMPARED_LISTS)?;
         let (lists, centroids): (Vec<_>, Vec<_>) = leaves.iter().flat_map(Node::entries).unzip();
         let nearest = nearest_centroid(&code, &centroids);
@@ -75,7 +93,7 @@ impl Index {
         }
         self.tree.detach(elements, list.id())?;
         let members = list.delete(elements);
-        divide(&mut self.tree, elements, &members)
+        divide(&mut self.tree, elements, &centre, &members)
     }
 
     /// Removes an element. The members of a list that becomes too short go to other lists.
@@ -91,6 +109,10 @@ impl Index {
         }
         self.tree.detach(elements, list.id())?;
         let members = list.delete(elements);
+        if self.height() == 0 && self.tree.has_centre {
+            self.tree.has_centre = false;
+            Centre::delete(elements);
+        }
         for &member in &members {
             elements.remove(Table::Places, member);
             self.insert(elements, member).inspect_err(|_| elements.look_ahead(members.iter().copied()))?;
@@ -107,6 +129,10 @@ impl Index {
         admits: &mut Admission<'_>,
     ) -> Result<Vec<Candidate>, Stop> {
         let point = point(origin, elements.settings);
+        // Rounding has changed the query's length. That shifts all its cosine distances alike, by more than near neighbours may differ.
+        let shift = 1.0 - point.iter().map(|number| number * number).sum::<f64>() as f32;
+        let shift = if self.tree.has_centre { shift - 2.0 * DISTANCE_ROUNDING } else { shift };
+        let point = self.centre(elements)?.residual(point);
         let (mut scan, mut walk) = (IvfScan::new(&point, METRIC, goal), self.tree.walk(&point));
         scan.widen_confidence_margin(EXTRA_DEVIATIONS);
         // The source of a leaf's centroids is the place of its first list here.
@@ -134,8 +160,6 @@ impl Index {
         if absent > 0 {
             return Err(elements.corrupt());
         }
-        // Rounding has changed the query's length. That shifts all its cosine distances alike, by more than near neighbours may differ.
-        let shift = 1.0 - point.iter().map(|number| number * number).sum::<f64>() as f32;
         let as_cosine = |candidate: Candidate| Candidate { low: (candidate.low + shift) / 2.0, ..candidate };
         verdict.map(|_| scan.into_candidates().into_iter().map(as_cosine).collect())
     }

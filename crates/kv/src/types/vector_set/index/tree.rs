@@ -1,7 +1,7 @@
 //! [`Tree`]: the centroids of all lists, grouped by similarity. Like a B-tree, it grows at its root.
 //!
 //! ```text
-//! in the head      height (u8) | root (u32) | last id (u32)
+//! in the head      height (u8), plus 128 if the set has a centre | root (u32) | last id (u32)
 //! table Centroids    node (u32)            the id of each child (u32) | the centroid of each child
 //! table Parents    list or node (u32)    node (u32)
 //! ```
@@ -20,6 +20,7 @@ use crate::types::collection::records::Table;
 use crate::types::vector_set::elements::Elements;
 
 const ID_BYTES: usize = 4;
+const CENTRE_FLAG: u8 = 128;
 /// The record cache takes no larger node.
 const NODE_BYTES: usize = 64 << 10;
 /// Above the leaves, a walk has compared so many centroids of a level before it takes one, and so many more for each that it took.
@@ -101,18 +102,22 @@ pub(super) struct Tree {
     root: u32,
     /// Lists and nodes share their ids.
     last_id: u32,
+    /// Whether the centroids and lists are relative to a [`Centre`](super::centre::Centre). From feature level 18 on.
+    pub(super) has_centre: bool,
 }
 
 impl Tree {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u8(self.height);
+        out.put_u8(self.height | if self.has_centre { CENTRE_FLAG } else { 0 });
         out.put_u32(self.root);
         out.put_u32(self.last_id);
     }
 
     pub(super) fn decode(fields: &mut &[u8]) -> Option<Tree> {
+        let first = fields.try_get_u8().ok()?;
         Some(Tree {
-            height: fields.try_get_u8().ok()?,
+            height: first & !CENTRE_FLAG,
+            has_centre: first & CENTRE_FLAG != 0,
             root: fields.try_get_u32().ok()?,
             last_id: fields.try_get_u32().ok()?,
         })
