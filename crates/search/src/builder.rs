@@ -2,13 +2,13 @@
 //! the same terms whether or not it is indexed yet.
 
 use crate::budget::{Budget, ScopedBudget};
+use crate::distance::Vector;
 use crate::documents::Document;
 use crate::error::{Error, refuse};
 use crate::execute::matcher::{Analyzer, TermDetail, TermTable};
 use crate::geo::shape::indexed_box;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues, IndexingOutcome};
-use crate::schema::distance::Vector;
 use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Algorithm, Field, FieldKind, FieldMask};
 use crate::segment::format::{

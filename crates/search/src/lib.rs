@@ -15,6 +15,7 @@
 //! | `execute` | finds and scores the matches |
 //! | `collector` | keeps the top k, or a range's partial result |
 //! | `commands` | arguments and replies |
+//! | `distance` | the element types of vectors, and their exact distances |
 //! | `geo`, `rdb` | points and shapes; definitions in Redis's files |
 //!
 //! CPU work and memory are charged to a [`Budget`], which may abort the command. Each command's function takes the
@@ -39,6 +40,7 @@ mod builder;
 mod collector;
 mod commands;
 mod dictionary;
+mod distance;
 mod documents;
 mod error;
 mod execute;

@@ -5,13 +5,13 @@
 
 use dstore_vectors::{DistanceBounds, DistanceEstimator};
 
+use crate::distance::Vector;
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Content, Documents, SelectedJson};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::query::VectorClause;
 use crate::schema::FieldLocator;
-use crate::schema::distance::Vector;
 
 pub(super) struct RowDistances<'a> {
     pub(super) clause: &'a VectorClause,

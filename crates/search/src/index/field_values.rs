@@ -7,13 +7,13 @@ use dstore_json::Value;
 use smallvec::SmallVec;
 
 use crate::budget::{Budget, CappedBudget};
+use crate::distance::{QueryVector, Vector};
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
 use crate::geo::Point;
 use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
-use crate::schema::distance::{QueryVector, Vector};
 use crate::schema::{Field, FieldKind, TagOptions};
 use crate::tokenizer::{Folding, Language};
 

@@ -7,12 +7,12 @@ use super::lexer::{Atom, Token, TokenLocation, unescaped};
 use super::parser::{ParseResult, Parser};
 use super::tree::Bound;
 use super::{Condition, Interval, Node, Proximity, TermSetQuery, VectorClause};
+use crate::distance::QueryVector;
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::shape::{Relation, ShapeClause};
 use crate::geo::{Circle, Point};
 use crate::numbers::{format_significant, parse_float};
 use crate::schema::FieldKind;
-use crate::schema::distance::QueryVector;
 use crate::tokenizer::{Pattern, PatternKind};
 
 impl<'a> Parser<'a> {

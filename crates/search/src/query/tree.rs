@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
+use crate::distance::QueryVector;
 use crate::error::{Error, excerpt};
 use crate::geo::Circle;
 use crate::geo::shape::ShapeClause;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::schema::distance::QueryVector;
 use crate::tokenizer::Pattern;
 
 #[derive(Debug)]

@@ -1,6 +1,5 @@
 //! [`Schema`]: the fields of an index, each with the hash field or JSON path that supplies its values.
 
-pub(crate) mod distance;
 mod field;
 pub(crate) mod values;
 mod vector;

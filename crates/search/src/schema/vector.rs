@@ -5,8 +5,8 @@ use dstore_resp::Reply;
 use dstore_vectors::Metric;
 
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
+use crate::distance::ScalarType;
 use crate::error::{Error, excerpt, refuse};
-use crate::schema::distance::ScalarType;
 
 /// The maximum number of elements in a vector. It leaves ample room, since large embeddings have about 4,096.
 pub const DIMENSIONS_MAX: usize = 32_768;

@@ -17,8 +17,8 @@ use super::cache::PageBundle;
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use super::format::decode_numbers;
 use super::postings::{encode_bitmap, read_bitmap};
+use crate::distance::{ScalarType, Vector};
 use crate::error::{Error, damaged_segment_error};
-use crate::schema::distance::{ScalarType, Vector};
 
 /// The target length of an IVF list. Shorter lists quantize their vectors better, but leave more centroids to compare.
 const LIST_TARGET_ENTRIES: usize = 128;
