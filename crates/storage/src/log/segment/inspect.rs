@@ -167,7 +167,7 @@ fn refusal(disk: &dyn Disk, here: &Path, numbers: &[u64], spares: &[String]) -> 
     if numbers.is_empty() {
         return None;
     }
-    recovery::recover(disk, numbers, 0).err()
+    recovery::recover(disk, numbers, 0, false).err()
 }
 
 /// A segment file with its header, if that is valid.

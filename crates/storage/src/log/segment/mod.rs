@@ -203,7 +203,7 @@ impl SegmentLog {
         }
         // Makes renames durable that a previous process did not sync.
         disk.sync().map_err(|error| LogError::io("fsync", &here, error))?;
-        let mut recovered = recovery::recover(&*disk, &numbers, options.cache_bytes_max)?;
+        let mut recovered = recovery::recover(&*disk, &numbers, options.cache_bytes_max, created)?;
         recovered.settle()?;
         marker.advance(&*disk, numbers[numbers.len() - 1])?;
         if recovered.ledger.ranges_len() > recovery::ranges_max(options.segment_bytes) {

@@ -84,7 +84,13 @@ pub(crate) fn check_numbers(path: &Path, numbers: &[u64], spares: &[String]) -> 
 }
 
 /// Reads all segments, oldest first, without changing them. `numbers` are consecutive and not empty.
-pub(crate) fn recover(disk: &dyn Disk, numbers: &[u64], cache_bytes_max: usize) -> Result<Recovered, LogError> {
+/// `is_new` says that this process has just created the only segment.
+pub(crate) fn recover(
+    disk: &dyn Disk,
+    numbers: &[u64],
+    cache_bytes_max: usize,
+    is_new: bool,
+) -> Result<Recovered, LogError> {
     let mut found = Vec::new();
     for &number in numbers {
         found.push(open_segment(disk, number)?);
@@ -98,7 +104,7 @@ pub(crate) fn recover(disk: &dyn Disk, numbers: &[u64], cache_bytes_max: usize) 
             return Err(next.damaged(0, format!("it says that the one before ends at {}", next.header.previous_end)));
         }
     }
-    let mut replay = Replay::default();
+    let mut replay = Replay { is_new, ..Replay::default() };
     let mut end = HEADER_BYTES;
     let mut progress = Progress::begin();
     for (i, segment) in found.iter().enumerate() {
@@ -229,6 +235,8 @@ struct Replay {
     slots: BTreeMap<RangeId, VecDeque<(u64, Slot)>>,
     /// The last frame of the newest segment.
     last_frame: Option<(u32, Vec<u8>)>,
+    /// A new log has only zeros behind its header. A search for frames would read the whole segment.
+    is_new: bool,
 }
 
 impl Replay {
@@ -244,6 +252,7 @@ impl Replay {
                         let what = format!("a frame cannot be read, but the segment is complete up to {end}");
                         return Err(segment.damaged(offset.into(), what));
                     }
+                    None if self.is_new => {}
                     None => refuse_frames_behind(&mut window, offset)?,
                 }
                 break;
