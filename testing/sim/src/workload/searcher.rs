@@ -338,7 +338,8 @@ impl Errand for Search {
         self.requests += 1;
         self.paged.clear();
         let (pair, filter, ticks) = (random.below(PAIRS), Filter::draw(random), recorder.ticks.unwrap_or(0));
-        let parity = self.recovered_parity.unwrap_or(pair as usize % 2);
+        // The last cursor asks for all documents, since an empty result needs no FT.CURSOR READ.
+        let (parity, filter) = self.recovered_parity.map_or((pair as usize % 2, filter), |it| (it, Filter::Colored));
         self.asked = match if self.is_recovering { 0 } else { random.below(12) } {
             _ if self.recovered_parity.is_some() => Asked::Page(filter),
             1.. if ticks > 0 && matches!(self.asked, Asked::Increment) => Asked::Counter,
