@@ -19,6 +19,7 @@ mod expansions;
 mod lists;
 pub(crate) mod matcher;
 mod nearest;
+pub(crate) mod ordered;
 mod rows;
 pub(crate) mod score;
 mod shapes;

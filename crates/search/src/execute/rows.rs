@@ -76,6 +76,13 @@ impl<'a> SegmentCandidates<'a> {
         is_needed.then(|| VersionReader::new(self.segment, self.documents)).transpose()
     }
 
+    /// Whether all candidates match without a check, if the caller needs neither scores nor terms.
+    pub(super) fn all_match(&self) -> bool {
+        let mut ranges = Vec::new();
+        collect_vector_ranges(&self.query.root, &mut ranges);
+        self.candidates.are_exact && ranges.is_empty() && !needs_documents(self.query, self.segment, false)
+    }
+
     /// Checks each candidate row against the query, and removes the rows that do not match.
     pub(super) fn verify_candidates(&mut self, document_matcher: &mut DocumentMatcher<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {

@@ -3,13 +3,13 @@
 use std::cmp::Ordering;
 
 use super::functions::{Call, Function, Implementation, quote_for_error};
-use super::{Expression, Node, Operator, Value, time};
+use super::{Expression, Node, Operator, Value, ValueRef, time};
 use crate::budget::{Budget, ScopedBudget};
 use crate::error::{Error, excerpt, refuse};
 
 /// A callback that returns a property's value, given its index in [`Expression::properties`]. `None` if the value is
 /// missing.
-type PropertyLookup<'p, 'v> = &'p dyn Fn(usize) -> Option<&'v Value>;
+type PropertyLookup<'p, 'v> = &'p dyn Fn(usize) -> Option<ValueRef<'v>>;
 
 impl Expression {
     /// Evaluates the expression. The caller must charge the result's memory to its budget.
@@ -29,7 +29,7 @@ impl Evaluator<'_, '_> {
         let value = match node {
             Node::Literal(value) => value.clone(),
             Node::Property(position) => {
-                (self.properties)(*position).ok_or_else(|| self.missing_property_error(*position))?.clone()
+                (self.properties)(*position).ok_or_else(|| self.missing_property_error(*position))?.to_value()
             }
             Node::Not(operand) => Value::from(!self.value_of(operand)?.is_true()),
             Node::Chain(first, rest) => self.evaluate_operator_chain(first, rest)?,
@@ -48,7 +48,10 @@ impl Evaluator<'_, '_> {
     fn evaluate_operator_chain(&self, first: &Node, rest: &[(Operator, Node)]) -> Result<Value, Error> {
         let scope = ScopedBudget::new(self.budget);
         scope.spend(5 * rest.len())?;
-        let mut left = self.value_of(first)?.charge_to_budget(&scope)?;
+        let mut left = self.value_of(first)?;
+        if !matches!(left, Value::Number(_)) {
+            left = left.charge_to_budget(&scope)?;
+        }
         for (operator, right) in rest {
             left = match (operator, left.is_true()) {
                 (Operator::And, decided @ false) | (Operator::Or, decided @ true) => decided.into(),
@@ -82,10 +85,8 @@ impl Evaluator<'_, '_> {
                 let wanted = if arguments.len() > 1 { number(1)?.filter(|&count| count >= 1.0) } else { None };
                 let count = wanted.map_or(usize::MAX, |count| count as usize);
                 let Node::Property(position) = arguments[0] else { unreachable!("the parser adds the property") };
-                match (self.properties)(position) {
-                    Some(Value::List(terms)) if !terms.is_empty() => {
-                        Value::List(terms.iter().take(count).cloned().collect())
-                    }
+                match (self.properties)(position).and_then(ValueRef::as_list) {
+                    Some(terms) if !terms.is_empty() => Value::List(terms.iter().take(count).cloned().collect()),
                     _ => Value::Null,
                 }
             }

@@ -1,6 +1,6 @@
 //! [`Filter`]: the FILTER expression of FT.CREATE, which decides whether a document is indexed.
 
-use super::{Expression, KEY_PROPERTY, Value};
+use super::{Expression, KEY_PROPERTY, Value, ValueRef};
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
 use crate::documents::fields::FieldsToLoad;
@@ -39,7 +39,7 @@ impl Filter {
             };
             values.push(value.map(|value| value.charge_to_budget(&scope)).transpose()?);
         }
-        match self.0.evaluate(&|position| values[position].as_ref(), budget) {
+        match self.0.evaluate(&|position| values[position].as_ref().map(ValueRef::Value), budget) {
             Ok(value) => Ok(value.is_true()),
             Err(Error::Refused(_)) => Ok(false),
             Err(Error::Stopped) => Err(Error::Stopped),

@@ -13,12 +13,14 @@ mod strptime;
 mod tests;
 mod time;
 mod value;
+mod value_ref;
 
 use bytes::Bytes;
 
 pub(crate) use filter::Filter;
 use functions::Function;
 pub(crate) use value::Value;
+pub(crate) use value_ref::ValueRef;
 
 /// The maximum length of an expression, which bounds parsing time.
 pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;

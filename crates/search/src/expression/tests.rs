@@ -26,7 +26,7 @@ impl Budget for Unlimited {
 /// Evaluates an expression, and formats its result or error. `@gone` has no value, and every other property is 5.
 fn result(text: &str) -> String {
     let value = Expression::parse(text.as_bytes()).and_then(|expression| {
-        expression.evaluate(&|at| (expression.properties[at] != "gone").then_some(&Value::Number(5.0)), &Unlimited)
+        expression.evaluate(&|at| (expression.properties[at] != "gone").then_some(ValueRef::Number(5.0)), &Unlimited)
     });
     match value {
         Ok(Value::Null) => "null".into(),

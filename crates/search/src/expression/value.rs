@@ -74,9 +74,7 @@ impl Value {
     pub(crate) fn to_number(&self) -> Option<f64> {
         match self {
             Value::Number(number) => Some(*number),
-            Value::Text(text) if text.is_empty() => Some(0.0),
-            Value::Text(text) if text.eq_ignore_ascii_case(b"nan") => Some(f64::NAN),
-            Value::Text(text) => parse_float(text.trim_ascii_start()),
+            Value::Text(text) => text_to_number(text),
             Value::Printed(value, _) => value.to_number(),
             Value::Null | Value::List(_) | Value::Map(_) => None,
         }
@@ -126,7 +124,7 @@ impl Value {
         Ok(self)
     }
 
-    fn rank_of_type(&self) -> u8 {
+    pub(super) fn rank_of_type(&self) -> u8 {
         match self {
             Value::Null => 0,
             Value::Number(_) => 1,
@@ -135,6 +133,16 @@ impl Value {
             Value::Map(_) => 4,
             Value::Printed(value, _) => value.rank_of_type(),
         }
+    }
+}
+
+pub(super) fn text_to_number(text: &[u8]) -> Option<f64> {
+    if text.is_empty() {
+        Some(0.0)
+    } else if text.eq_ignore_ascii_case(b"nan") {
+        Some(f64::NAN)
+    } else {
+        parse_float(text.trim_ascii_start())
     }
 }
 

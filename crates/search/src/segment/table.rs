@@ -105,7 +105,7 @@ impl<'a> Column<'a> {
     #[inline]
     pub(crate) fn get(&mut self, row: u32) -> Result<&[u8], Error> {
         if !self.rows.contains(&row) {
-            self.load_chunk(self.table.ends.partition_point(|&end| end <= row))?;
+            self.load_chunk_of(row)?;
         }
         self.get_from_loaded_chunk(row).ok_or_else(damaged_segment_error)
     }
@@ -120,6 +120,12 @@ impl<'a> Column<'a> {
         let (starts, strings) = rest.split_at_checked(2 * self.rows.len())?;
         let start = |at: usize| starts.as_chunks().0.get(at).map(number);
         strings.get(start(at)?..start(at + 1).unwrap_or(strings.len()))
+    }
+
+    /// Not inlined, so that [`Column::get`] is small enough to be inlined into loops over rows.
+    #[inline(never)]
+    fn load_chunk_of(&mut self, row: u32) -> Result<(), Error> {
+        self.load_chunk(self.table.ends.partition_point(|&end| end <= row))
     }
 
     fn load_chunk(&mut self, chunk: usize) -> Result<(), Error> {

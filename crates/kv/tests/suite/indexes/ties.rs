@@ -47,6 +47,38 @@ fn ties_follow_the_last_write_in_journals_segments_and_ranges() {
 }
 
 #[test]
+fn first_value_finds_the_oldest_write_in_journals_segments_and_ranges() {
+    let mut world = World::new(1, 100_000);
+    world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
+    world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',n%2,'name',n)end 0");
+    let request = words("FT.AGGREGATE i * LOAD 1 name GROUPBY 1 @n REDUCE FIRST_VALUE 1 @name AS first");
+    let row = |n: &'static str, first: &'static str| {
+        Reply::Map(
+            [("n", n), ("first", first)]
+                .map(|(name, value)| (Reply::Bulk(name.into()), Reply::Bulk(value.into())))
+                .into(),
+        )
+    };
+    for (line, even, odd) in [
+        ("HSET x n 1", "0", "1"),
+        ("HSET d0 g new", "2", "1"),
+        ("HSET d1 other 1", "2", "3"),
+        ("EXPIRE d3 9000", "2", "5"),
+        ("HSET d2 other 1", "4", "5"),
+    ] {
+        world.write(line);
+        let expected = Reply::Array(vec![Reply::Integer(2), row("0", even), row("1", odd)]);
+        for _ in 0..2 {
+            for remote in [0..0, 0..1, 1..2, 0..2] {
+                let shards = Shards::Ranges(world.leaders[remote.clone()].iter().map(|it| it.span.clone()).collect());
+                assert_eq!(Sharded { store: &world.store, shards }.reply(&request), expected, "{line} {remote:?}");
+            }
+            world.rest();
+        }
+    }
+}
+
+#[test]
 fn later_versions_cost_a_search_little() {
     let mut world = World::new(1, 1_000_000);
     world.load(0..300);

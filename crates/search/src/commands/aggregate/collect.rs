@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::columns::Columns;
 use super::request::strip_at_sign;
-use super::row::{Row, Slot};
+use super::row::{CowRow, Row, Slot};
 use super::sort::{Direction, LimitWindow, Sorter, parse_order};
 use crate::arguments::Arguments;
 use crate::budget::{Budget, ScopedBudget};
@@ -62,9 +62,36 @@ impl CollectReducer {
     }
 
     pub(super) fn new_group_state(&self) -> CollectState<'_> {
-        // With DISTINCT all rows are kept, since any number of duplicates may precede the LIMIT window.
-        let count = if self.is_distinct { usize::MAX } else { self.window.end() };
-        CollectState { collect: self, sorter: Sorter::new(&self.order, LimitWindow { offset: 0, count }) }
+        let window = LimitWindow { offset: 0, count: self.entries_max() };
+        let entries = if self.order.is_empty() {
+            Entries::InArrivalOrder(Vec::new())
+        } else {
+            Entries::Sorted(Sorter::new(&self.order, window))
+        };
+        CollectState { collect: self, entries }
+    }
+
+    /// With DISTINCT all rows are kept, since any number of duplicates may precede the LIMIT window.
+    fn entries_max(&self) -> usize {
+        if self.is_distinct { usize::MAX } else { self.window.end() }
+    }
+
+    pub(super) fn reads_unknown_values(&self, row: &CowRow<'_>) -> bool {
+        self.fields.iter().any(|&(_, slot)| row.is_unknown(slot))
+            || self.order.iter().any(|&(slot, _)| row.is_unknown(slot))
+    }
+
+    /// The map of a row's selected fields, without the missing ones. Its memory is charged to `budget`.
+    fn entry_of(&self, row: &CowRow<'_>, budget: &dyn Budget) -> Result<Value, Error> {
+        budget.spend(50 + 20 * self.fields.len())?;
+        let present = || self.fields.iter().filter_map(|(name, slot)| Some((name, row.get(*slot)?)));
+        let mut pairs = Vec::with_capacity(present().count());
+        for (name, value) in present() {
+            budget.hold(size_of::<(Bytes, Value)>() + name.len() + value.heap_bytes())?;
+            budget.spend(value.heap_bytes())?;
+            pairs.push((name.clone(), value.to_value()));
+        }
+        Ok(Value::Map(pairs))
     }
 }
 
@@ -72,22 +99,46 @@ impl CollectReducer {
 /// fields.
 pub(super) struct CollectState<'p> {
     collect: &'p CollectReducer,
-    sorter: Sorter<'p>,
+    entries: Entries<'p>,
+}
+
+enum Entries<'p> {
+    InArrivalOrder(Vec<Value>),
+    /// Each row has the entry in its first slot.
+    Sorted(Sorter<'p>),
 }
 
 impl CollectState<'_> {
-    pub(super) fn add(&mut self, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
-        let entry = Value::Map(row.project(&self.collect.fields, &ScopedBudget::new(budget))?);
-        self.sorter.push(self.sorter.keys_of(row), Row::from(vec![entry]), budget)
+    pub(super) fn add(&mut self, row: &CowRow<'_>, budget: &dyn Budget) -> Result<(), Error> {
+        let collect = self.collect;
+        match &mut self.entries {
+            Entries::InArrivalOrder(entries) => {
+                if entries.len() < collect.entries_max() {
+                    budget.hold(2 * size_of::<Value>())?;
+                    entries.push(collect.entry_of(row, budget)?);
+                }
+            }
+            Entries::Sorted(sorter) => {
+                if let Some(keys) = sorter.keys_if_in_window(row, budget)? {
+                    let entry = collect.entry_of(row, &ScopedBudget::new(budget))?;
+                    sorter.insert(keys, Row::from(vec![entry]), budget)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn finish(self, budget: &dyn Budget) -> Result<Value, Error> {
-        let scope = ScopedBudget::new(budget);
-        let mut seen = BTreeSet::new();
-        let mut entries = Vec::new();
-        for entry in self.sorter.into_rows().filter_map(|row| row.get(0).cloned()) {
-            if !self.collect.is_distinct || seen.insert(entry.clone().charge_to_budget(&scope)?) {
-                entries.push(entry);
+        let mut entries = match self.entries {
+            Entries::InArrivalOrder(entries) => entries,
+            Entries::Sorted(sorter) => sorter.into_rows().filter_map(|mut row| row.take(0)).collect(),
+        };
+        if self.collect.is_distinct {
+            let (scope, mut seen) = (ScopedBudget::new(budget), BTreeSet::new());
+            for entry in std::mem::take(&mut entries) {
+                if seen.insert(entry.clone().charge_to_budget(&scope)?) {
+                    entries.push(entry);
+                }
             }
         }
         let LimitWindow { offset, count } = self.collect.window;

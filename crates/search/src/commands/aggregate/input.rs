@@ -86,21 +86,14 @@ pub(super) fn read_row(
 }
 
 impl SlotSource<'_> {
-    pub(super) fn read(
-        &self,
-        source: &RowSource<'_>,
-        dialect: u8,
-        budget: &dyn Budget,
-    ) -> Result<Option<Value>, Error> {
+    fn read(&self, source: &RowSource<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
         let &RowSource { document, numbers, found } = source;
         let load = |locator| Value::from_document_field(locator, document, dialect, budget);
         Ok(match (self, document.content) {
             (SlotSource::Key, _) => Some(Value::from_text(document.key)),
-            (SlotSource::Version, _) => Some(Value::Text(format!("v{:016x}", document.version).into())),
+            (SlotSource::Version, _) => Some(Value::from_text(&version_text(document.version))),
             (SlotSource::Score, _) => found.map(|found| Value::Number(found.score)),
-            (SlotSource::MatchedTerms, _) => found.map(|found| {
-                Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect())
-            }),
+            (SlotSource::MatchedTerms, _) => found.map(matched_terms),
             (SlotSource::Number(at), _) => numbers[*at].map(Value::Number),
             (SlotSource::Field(field), Content::Json(_)) if field.sortable && dialect >= 3 => {
                 load_sortable_value(field, document, dialect, budget)?
@@ -123,6 +116,16 @@ impl SlotSource<'_> {
             (SlotSource::Hash, Content::Json(_)) => None,
         })
     }
+}
+
+pub(super) fn matched_terms(found: &MatchedKey<'_>) -> Value {
+    Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect())
+}
+
+/// The value of [`SlotSource::Version`]: `v` and 16 hex digits.
+#[inline]
+pub(super) fn version_text(version: u64) -> [u8; 17] {
+    std::array::from_fn(|at| if at == 0 { b'v' } else { b"0123456789abcdef"[(version >> (64 - 4 * at)) as usize & 15] })
 }
 
 fn parse_if_numeric_field(field: &Field, text: &Value) -> Option<Value> {

@@ -4,11 +4,14 @@
 //! (*slot*), which avoids a lookup by name for every row.
 //!
 //! Rows stream through the pipeline one at a time. SORTBY buffers only its top rows, and GROUPBY keeps one accumulator per group and
-//! reducer. Input values come from the segments' columns where possible (`match_reader`). Remote ranges run the first steps themselves
-//! (`shard`), and the rows of a large cursor go to a temporary file (`output`).
+//! reducer. Input rows borrow their values from the segments' columns where possible (`match_reader`), and are copied only by a step that
+//! changes or keeps them. Remote ranges run the first steps themselves (`shard`), and the rows of a large cursor go to a temporary file
+//! (`output`).
 
+mod buffered_budget;
 mod collect;
 mod columns;
+mod distinct;
 mod group;
 mod input;
 mod match_reader;
@@ -21,6 +24,7 @@ mod reply;
 mod request;
 mod row;
 mod row_budget;
+mod segment_columns;
 mod shard;
 mod shard_rows;
 mod sort;
@@ -30,6 +34,7 @@ mod tests;
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
+use buffered_budget::BufferedBudget;
 use match_reader::MatchReader;
 use output::Output;
 pub use output::RowSpool;
@@ -42,11 +47,10 @@ pub(crate) use request::{Request, check_argument_count};
 pub(crate) use shard::aggregate_shard;
 use shard_rows::ShardRows;
 
-use crate::budget::ScopedBudget;
 use crate::collector::partial_result::CorpusStatistics;
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::execute::for_each_matched_key;
+use crate::execute::ordered::for_each_match_in_order;
 use crate::index::IndexDefinition;
 use crate::query::Query;
 
@@ -84,12 +88,14 @@ pub fn aggregate_with_spool(
         Some((cursor, spool)) => Output::with_spool(spool, cursor.count, protocol),
         None => Output::default(),
     };
-    let mut pipeline = Pipeline::new(&plan, output, documents);
-    let fed = feed_matches(index, &request, &query, &mut pipeline, documents);
+    let budget = BufferedBudget::new(documents);
+    let mut pipeline = Pipeline::new(&plan, output, &budget);
+    let fed = feed_matches(index, &request, &query, &mut pipeline, &budget, documents);
     if !pipeline.is_limit_clause_satisfied() {
         fed?;
     }
     let (total, output) = pipeline.finish()?;
+    budget.flush()?;
     let (rows, handle) = output.finish()?;
     let page = rows_reply(total, rows, protocol);
     Ok(if request.cursor.is_some() {
@@ -112,6 +118,7 @@ fn feed_matches(
     request: &Request<'_>,
     query: &Query,
     pipeline: &mut Pipeline<'_>,
+    budget: &BufferedBudget<'_>,
     documents: &dyn Documents,
 ) -> Result<(), Error> {
     let remote =
@@ -127,9 +134,11 @@ fn feed_matches(
         Ok::<(), Error>(())
     };
     let mut reader = MatchReader::new(index, pipeline.plan(), request.options.dialect, documents);
-    for_each_matched_key(index, query, reader.collect_options(), documents, &mut |matched| {
-        feed_remote_rows_before(Some(matched.key), pipeline)?;
-        reader.read(&matched, &ScopedBudget::new(documents), &mut |row| pipeline.push(row))?;
+    for_each_match_in_order(index, query, reader.collect_options(), documents, |matched| {
+        if !remote.row_pages.is_empty() {
+            feed_remote_rows_before(Some(reader.key_of(matched)?), pipeline)?;
+        }
+        reader.read(matched, budget, pipeline)?;
         pipeline.stop_if_satisfied()
     })?;
     feed_remote_rows_before(None, pipeline)

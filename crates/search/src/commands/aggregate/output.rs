@@ -47,7 +47,7 @@ impl Output {
         Output { rows: Vec::new(), spooling: Some(spooling) }
     }
 
-    pub(super) fn push(&mut self, row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<(), Error> {
+    pub(super) fn push(&mut self, row: Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<(), Error> {
         let Some(spooling) = &mut self.spooling else {
             self.rows.push(row_reply(row, plan, budget)?);
             return Ok(());
@@ -55,6 +55,9 @@ impl Output {
         let scope = ScopedBudget::new(budget);
         let reply = row_reply(row, plan, &scope)?;
         let bytes = scope.held_bytes();
+        if spooling.spooled_rows > 0 {
+            return if spooling.write(&[reply], bytes) { Ok(()) } else { refuse(NO_SPACE) };
+        }
         drop(scope);
         if self.rows.len() < spooling.first_page_rows {
             budget.hold(bytes)?;
@@ -70,17 +73,15 @@ impl Output {
         budget.hold(ROW_OVERHEAD_BYTES + size_of::<Bytes>() + encoded.len())?;
         spooling.pending_bytes += size_of::<Bytes>() + encoded.len();
         self.rows.push(Reply::Encoded(encoded.into_boxed_slice().into()));
-        if spooling.spooled_rows == 0 && spooling.pending_bytes <= spooling.spool.threshold_bytes() {
+        if spooling.pending_bytes <= spooling.spool.threshold_bytes() {
             return Ok(());
         }
-        if spooling.write(&self.rows[spooling.first_page_rows..]) {
+        if spooling.write(&self.rows[spooling.first_page_rows..], spooling.pending_bytes) {
             let count = self.rows.drain(spooling.first_page_rows..).count();
             budget.release(count * ROW_OVERHEAD_BYTES + std::mem::take(&mut spooling.pending_bytes));
-        } else if spooling.spooled_rows == 0 {
+        } else {
             // The disk is full, but the result may still fit into memory.
             self.spooling = None;
-        } else {
-            return refuse(NO_SPACE);
         }
         Ok(())
     }
@@ -95,8 +96,9 @@ impl Output {
 }
 
 impl Spooling {
-    fn write(&mut self, rows: &[Reply]) -> bool {
-        let mut encoded = Vec::with_capacity(self.pending_bytes);
+    /// Appends rows of about `bytes` to the spool. Returns false if there is no room.
+    fn write(&mut self, rows: &[Reply], bytes: usize) -> bool {
+        let mut encoded = Vec::with_capacity(bytes);
         for row in rows {
             match self.protocol {
                 ProtocolVersion::Resp2 => encode(row, self.protocol, &mut encoded),

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::group::Groups;
 use super::output::Output;
 use super::plan::{BoundExpression, Plan, Step};
-use super::row::{Row, Slot};
+use super::row::{CowRow, Row, RowSink, Slot};
 use super::row_budget::{CPU_COST_PER_ROW_MAX, RowBudget};
 use super::sort::{LimitWindow, Sorter};
 use crate::budget::{Budget, ScopedBudget};
@@ -58,17 +58,12 @@ impl<'p> Pipeline<'p> {
         if self.limit_reached { Err(Error::Stopped) } else { Ok(()) }
     }
 
-    /// Feeds the row of a matching document into the first stage.
-    pub(super) fn push(&mut self, row: Row) -> Result<(), Error> {
-        self.push_at(0, row)
-    }
-
     /// Feeds in a shard's partial group, or a row that has passed the leading APPLY and FILTER steps at its shard.
     pub(super) fn push_from_shard(&mut self, row: Row) -> Result<(), Error> {
         let first = self.plan.leading_row_steps();
         match self.stages.get_mut(first) {
             Some(Stage::Group(groups, memory)) if groups.are_mergeable() => groups.merge(&row, memory),
-            _ => self.push_at(first, row),
+            _ => self.push_at(first, CowRow::Owned(row)),
         }
     }
 
@@ -77,7 +72,8 @@ impl<'p> Pipeline<'p> {
         self.total = self.total.saturating_add(count);
     }
 
-    fn push_at(&mut self, first_stage: usize, row: Row) -> Result<(), Error> {
+    #[inline]
+    fn push_at(&mut self, first_stage: usize, row: CowRow<'_>) -> Result<(), Error> {
         self.total = self.total.saturating_add(1);
         self.limit_reached = self.run_stages(first_stage, row)?;
         Ok(())
@@ -85,14 +81,15 @@ impl<'p> Pipeline<'p> {
 
     /// Passes a row down the pipeline, until a stage buffers or discards the row, or it reaches the output. Returns whether this was the
     /// last row that a LIMIT needs.
-    fn run_stages(&mut self, first_stage: usize, mut row: Row) -> Result<bool, Error> {
+    fn run_stages(&mut self, first_stage: usize, mut row: CowRow<'_>) -> Result<bool, Error> {
         let scope = ScopedBudget::new(self.budget);
         let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(CPU_COST_PER_ROW_MAX) };
         let mut is_last = false;
         for stage in self.stages.range_mut(first_stage..) {
             match stage {
                 Stage::Apply(formula, slot) => {
-                    row.set(*slot, formula.evaluate(&row, &row_budget)?.charge_to_budget(&scope)?)
+                    let value = formula.evaluate(&row, &row_budget)?;
+                    row = row.with_value(*slot, value, &scope)?;
                 }
                 Stage::Filter(formula) => {
                     if !formula.evaluate(&row, &row_budget)?.is_true() {
@@ -107,13 +104,18 @@ impl<'p> Pipeline<'p> {
                     }
                     is_last = *seen == window.end() && !self.plan.counts_all;
                 }
-                Stage::Sort(sorter, memory) => return sorter.push_row(row, memory).map(|()| is_last),
+                Stage::Sort(sorter, memory) => {
+                    if let Some(keys) = sorter.keys_if_in_window(&row, memory)? {
+                        sorter.insert(keys, row.into_owned(&scope)?, memory)?;
+                    }
+                    return Ok(is_last);
+                }
                 Stage::Group(groups, memory) => {
                     return groups.push(&row, &RowBudget { budget: memory, ..row_budget }).map(|()| is_last);
                 }
             }
         }
-        self.output.push(&row, self.plan, self.budget)?;
+        self.output.push(row.into_owned(&scope)?, self.plan, self.budget)?;
         Ok(is_last)
     }
 
@@ -136,10 +138,25 @@ impl<'p> Pipeline<'p> {
 
     fn run_stages_on_all(&mut self, rows: impl Iterator<Item = Result<Row, Error>>) -> Result<(), Error> {
         for row in rows {
-            if self.run_stages(0, row?)? {
+            if self.run_stages(0, CowRow::Owned(row?))? {
                 break;
             }
         }
         Ok(())
+    }
+}
+
+impl RowSink for Pipeline<'_> {
+    fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool {
+        match self.stages.front() {
+            Some(Stage::Sort(sorter, _)) => sorter.needs_unknown_values(row),
+            Some(Stage::Group(groups, _)) => groups.needs_unknown_values(row),
+            Some(Stage::Apply(..) | Stage::Filter(_) | Stage::Limit { .. }) | None => true,
+        }
+    }
+
+    #[inline]
+    fn push(&mut self, row: CowRow<'_>) -> Result<(), Error> {
+        self.push_at(0, row)
     }
 }

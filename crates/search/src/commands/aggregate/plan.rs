@@ -7,7 +7,7 @@ use super::columns::Columns;
 use super::group::Grouping;
 use super::input::SlotSource;
 use super::request::{Clause, Request, SortLimit};
-use super::row::{Row, Slot};
+use super::row::{CowRow, Slot};
 use super::sort::{Direction, LimitWindow};
 use crate::budget::Budget;
 use crate::error::Error;
@@ -54,7 +54,7 @@ impl BoundExpression {
         Ok(BoundExpression { slots: slots.collect::<Result<_, _>>()?, expression })
     }
 
-    pub(super) fn evaluate(&self, row: &Row, budget: &dyn Budget) -> Result<Value, Error> {
+    pub(super) fn evaluate(&self, row: &CowRow<'_>, budget: &dyn Budget) -> Result<Value, Error> {
         self.expression.evaluate(&|position| row.get(self.slots[position]), budget)
     }
 }

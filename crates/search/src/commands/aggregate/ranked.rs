@@ -9,6 +9,7 @@ use super::output::Output;
 use super::pipeline::Pipeline;
 use super::plan::{Plan, SCORE_PROPERTY, Step};
 use super::request::{Clause, Request};
+use super::row::{CowRow, RowSink as _};
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
@@ -91,7 +92,7 @@ impl<'s> HybridPlan<'s> {
             let mut push = |document: Document<'_>| {
                 let source = RowSource { document, numbers: &[Some(score), first, second, distance], found: None };
                 let scope = ScopedBudget::new(documents);
-                pipeline.push(read_row(&plan.inputs, &source, self.dialect, &scope)?)
+                pipeline.push(CowRow::Owned(read_row(&plan.inputs, &source, self.dialect, &scope)?))
             };
             if needs_content {
                 documents.load_fields(key, &fields, &mut push)?;

@@ -1,25 +1,24 @@
 //! The aggregate functions of REDUCE. All return exact results, even where Redis returns an estimate.
 
-use std::collections::BTreeSet;
-
 use dstore_numbers::SplitMix64;
 
 use super::collect::{CollectReducer, CollectState};
 use super::columns::Columns;
+use super::distinct::DistinctValues;
 use super::request::{ReduceClause, strip_at_sign, unknown_argument};
-use super::row::{Row, Slot};
+use super::row::{CowRow, Slot};
 use super::shard_rows::damaged_rows_error;
 use super::sort::{Direction, SortKey};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::budget::Budget;
 use crate::collector::top_k::sortable_bits;
 use crate::error::{Error, excerpt, refuse};
-use crate::expression::Value;
+use crate::expression::{Value, ValueRef};
 
 /// The largest RANDOM_SAMPLE, as in Redis.
 const SAMPLE_SIZE_MAX: usize = 1000;
-/// The estimated memory of a `BTreeSet`'s first node.
-const BTREE_SET_OVERHEAD_BYTES: usize = 12 * size_of::<Value>();
+/// The CPU cost of adding a number to an accumulator.
+pub(super) const ACCUMULATE_COST: usize = 15;
 
 /// A REDUCE clause.
 pub(super) struct Reducer {
@@ -34,7 +33,7 @@ enum Function {
     Statistic(fn(&RunningStats) -> f64),
     Quantile(f64),
     /// COUNT_DISTINCT or TOLIST, over a group's distinct values.
-    Distinct(fn(BTreeSet<Value>) -> Value),
+    Distinct(fn(DistinctValues) -> Value),
     First(Option<(Slot, Direction)>),
     Sample(usize),
     Collect(CollectReducer),
@@ -64,9 +63,9 @@ impl Reducer {
             "STDDEV" => (Some(property(args)?), Function::Statistic(RunningStats::sample_std_deviation)),
             "QUANTILE" => (Some(property(args)?), Function::Quantile(parse_quantile(args, &name)?)),
             "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => {
-                (Some(property(args)?), Function::Distinct(|all| all.len().into()))
+                (Some(property(args)?), Function::Distinct(DistinctValues::into_count))
             }
-            "TOLIST" => (Some(property(args)?), Function::Distinct(|all| Value::List(Vec::from_iter(all)))),
+            "TOLIST" => (Some(property(args)?), Function::Distinct(DistinctValues::into_sorted_list)),
             "RANDOM_SAMPLE" => (Some(property(args)?), Function::Sample(parse_sample_size(args)?)),
             "FIRST_VALUE" => {
                 let slot = property(args)?;
@@ -82,8 +81,20 @@ impl Reducer {
         }
     }
 
-    pub(super) fn input_value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
+    #[inline]
+    pub(super) fn input_value<'r>(&self, row: &'r CowRow<'_>) -> Option<ValueRef<'r>> {
         row.get(self.slot?)
+    }
+
+    /// Whether the reducer would read an unknown value of a row. `state` is its accumulator, if the row's group exists.
+    pub(super) fn needs_unknown_values(&self, row: &CowRow<'_>, state: Option<&Accumulator<'_>>) -> bool {
+        let is_input_unknown = self.slot.is_some_and(|slot| row.is_unknown(slot));
+        match (&self.function, state) {
+            (Function::Collect(collect), _) => collect.reads_unknown_values(row),
+            (Function::First(Some((by, _))), _) if row.is_unknown(*by) => true,
+            (_, Some(Accumulator::First { by, best })) => is_input_unknown && comes_first(row, *by, best.as_deref()),
+            _ => is_input_unknown,
+        }
     }
 
     /// Whether the reducer's states can be merged. Those that depend on the order of the rows cannot.
@@ -99,7 +110,7 @@ impl Reducer {
             Function::Count => Accumulator::Count(0),
             Function::Statistic(result) => Accumulator::Statistic(RunningStats::EMPTY, *result),
             Function::Quantile(quantile) => Accumulator::Quantile(Vec::new(), *quantile),
-            Function::Distinct(result) => Accumulator::Distinct(BTreeSet::new(), *result),
+            Function::Distinct(result) => Accumulator::Distinct(DistinctValues::default(), *result),
             Function::First(by) => Accumulator::First { by: *by, best: None },
             Function::Sample(size) => Accumulator::Sample { size: *size, seen: 0, sample: Vec::new() },
             Function::Collect(collect) => Accumulator::Collect(collect.new_group_state()),
@@ -133,41 +144,46 @@ pub(super) enum Accumulator<'p> {
     Count(usize),
     Statistic(RunningStats, fn(&RunningStats) -> f64),
     Quantile(Vec<f64>, f64),
-    Distinct(BTreeSet<Value>, fn(BTreeSet<Value>) -> Value),
+    Distinct(DistinctValues, fn(DistinctValues) -> Value),
     First { by: Option<(Slot, Direction)>, best: Option<Box<(SortKey, Value)>> },
     Sample { size: usize, seen: usize, sample: Vec<Value> },
     Collect(CollectState<'p>),
 }
 
 impl Accumulator<'_> {
-    /// Accumulates one row. `value` is the reducer's input in that row.
-    pub(super) fn add(&mut self, value: Option<&Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
-        let bytes = value.map_or(0, Value::bytes_len);
-        budget.spend(10 + bytes)?;
+    /// Accumulates one row. `value` is the reducer's input in that row. The caller charges [`ACCUMULATE_COST`].
+    #[inline]
+    pub(super) fn add(
+        &mut self,
+        value: Option<ValueRef<'_>>,
+        row: &CowRow<'_>,
+        budget: &dyn Budget,
+    ) -> Result<(), Error> {
+        if let bytes @ 1.. = value.map_or(0, ValueRef::heap_bytes) {
+            budget.spend(bytes)?;
+        }
         match self {
             Accumulator::Count(count) => *count = count.saturating_add(1),
             Accumulator::Statistic(statistics, _) => {
-                if let Some(number) = value.and_then(Value::to_number) {
+                if let Some(number) = value.and_then(ValueRef::to_number) {
                     statistics.add(number);
                 }
             }
             Accumulator::Quantile(numbers, _) => {
                 budget.hold(2 * size_of::<f64>())?;
-                numbers.extend(value.and_then(Value::to_number));
+                numbers.extend(value.and_then(ValueRef::to_number));
             }
             Accumulator::Distinct(values, _) => {
-                budget.spend(bytes / 2 * (values.len() + 1).ilog2() as usize)?;
-                if value.is_some_and(|value| values.insert(value.clone())) {
-                    budget
-                        .hold(bytes + if values.len() == 1 { BTREE_SET_OVERHEAD_BYTES } else { size_of::<Value>() })?;
+                if let Some(value) = value {
+                    values.insert(value, budget)?;
                 }
             }
             Accumulator::First { by, best } => {
-                let key = by.map_or(SortKey::Missing, |(slot, direction)| SortKey::new(row.get(slot), direction));
-                budget.spend(key.bytes_len())?;
-                if best.as_deref().is_none_or(|(best_key, _)| key < *best_key) {
+                budget.spend(by.and_then(|(slot, _)| row.get(slot)).map_or(0, ValueRef::heap_bytes))?;
+                if comes_first(row, *by, best.as_deref()) {
+                    let key = by.map_or(SortKey::Missing, |(slot, direction)| SortKey::new(row.get(slot), direction));
                     budget.hold(key.bytes_len())?;
-                    let value = value.cloned().unwrap_or(Value::Null).charge_to_budget(budget)?;
+                    let value = value.map_or(Value::Null, ValueRef::to_value).charge_to_budget(budget)?;
                     if let Some((key, value)) = best.replace(Box::new((key, value))).as_deref() {
                         budget.release(key.bytes_len() + value.bytes_len());
                     }
@@ -178,9 +194,9 @@ impl Accumulator<'_> {
                 let Some(value) = value else { return Ok(()) };
                 *seen += 1;
                 if sample.len() < *size {
-                    sample.push(value.clone().charge_to_budget(budget)?);
+                    sample.push(value.to_value().charge_to_budget(budget)?);
                 } else if let Some(place) = sample.get_mut(pseudorandom_below(*seen)) {
-                    budget.release(std::mem::replace(place, value.clone().charge_to_budget(budget)?).bytes_len());
+                    budget.release(std::mem::replace(place, value.to_value().charge_to_budget(budget)?).bytes_len());
                 }
             }
             Accumulator::Collect(collected) => collected.add(row, budget)?,
@@ -196,7 +212,7 @@ impl Accumulator<'_> {
                 Value::List([count, sum, min, max, mean, squares].map(Value::Number).into())
             }
             Accumulator::Quantile(numbers, _) => Value::List(numbers.into_iter().map(Value::Number).collect()),
-            Accumulator::Distinct(values, _) => Value::List(Vec::from_iter(values)),
+            Accumulator::Distinct(values, _) => values.into_sorted_list(),
             Accumulator::First { .. } | Accumulator::Sample { .. } | Accumulator::Collect(_) => return None,
         })
     }
@@ -215,7 +231,8 @@ impl Accumulator<'_> {
             }
             (Accumulator::Quantile(..) | Accumulator::Distinct(..), Some(Value::List(values))) => {
                 for value in values {
-                    self.add(Some(value), &Row::default(), budget)?;
+                    budget.spend(ACCUMULATE_COST)?;
+                    self.add(Some(ValueRef::Value(value)), &CowRow::Borrowed(&[]), budget)?;
                 }
             }
             _ => return Err(damaged_rows_error()),
@@ -239,6 +256,12 @@ impl Accumulator<'_> {
             Accumulator::Collect(collected) => collected.finish(budget)?,
         })
     }
+}
+
+/// Whether a row precedes the best one that FIRST_VALUE has seen.
+#[inline]
+fn comes_first(row: &CowRow<'_>, by: Option<(Slot, Direction)>, best: Option<&(SortKey, Value)>) -> bool {
+    best.is_none_or(|(key, _)| SortKey::compare(by.and_then(|(slot, _)| row.get(slot)), key).is_lt())
 }
 
 /// Returns a pseudorandom number below `bound`, taken from position `bound` of a fixed SplitMix64 sequence. The number is deterministic

@@ -13,15 +13,19 @@ use crate::numbers::format_number;
 /// The per-row memory overhead: a slot in a growing vector, and the RESP3 wrapper map.
 pub(super) const ROW_OVERHEAD_BYTES: usize = 6 * size_of::<Reply>();
 
-/// Converts a row to a map of its properties, and charges the memory to `budget`.
-pub(super) fn row_reply(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
-    let mut pairs = row.project(plan.columns.properties(), budget)?;
-    if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.get(slot)) {
-        for (name, value) in fields.iter().filter(|(name, _)| !plan.columns.has(name)) {
-            budget.hold(size_of::<Reply>() + name.len())?;
-            pairs.push((name.clone(), value.clone().charge_to_budget(budget)?));
-        }
+/// Converts a row to a map of its properties, and charges the memory to `budget`. The values move, so their size costs no work here.
+pub(super) fn row_reply(mut row: Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
+    let properties = plan.columns.properties();
+    budget.spend(20 * properties.len())?;
+    let mut pairs = Vec::from_iter(properties.iter().filter_map(|(name, slot)| {
+        let value = row.take(*slot)?;
+        Some((name.clone(), value))
+    }));
+    if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.take(slot)) {
+        pairs.extend(fields.into_iter().filter(|(name, _)| !plan.columns.has(name)));
     }
+    budget.spend(30 * pairs.len())?;
+    budget.hold(pairs.iter().map(|(name, value)| size_of::<Reply>() + name.len() + value.bytes_len()).sum())?;
     budget.hold(ROW_OVERHEAD_BYTES)?;
     map_reply(pairs, budget)
 }

@@ -1,10 +1,9 @@
-//! [`Row`]: the values of one document or group.
-
-use bytes::Bytes;
+//! [`Row`]: the values of one document or group. [`CowRow`] may borrow them from a segment's columns instead.
 
 use crate::budget::Budget;
 use crate::error::Error;
-use crate::expression::Value;
+use crate::expression::{Value, ValueRef};
+use crate::segment::format::SortValue;
 
 /// The index of a value in a row. Each slot is written at most once: a property that changes gets a new slot.
 pub(super) type Slot = usize;
@@ -22,6 +21,10 @@ impl Row {
             self.0.resize(slot + 1, None);
         }
         self.0[slot] = Some(value);
+    }
+
+    pub(super) fn take(&mut self, slot: Slot) -> Option<Value> {
+        self.0.get_mut(slot)?.take()
     }
 
     pub(super) fn slots(&self) -> &[Option<Value>] {
@@ -48,23 +51,6 @@ impl Row {
     pub(super) fn bytes_len(&self) -> usize {
         self.0.capacity() * size_of::<Value>() + self.0.iter().flatten().map(Value::bytes_len).sum::<usize>()
     }
-
-    /// Returns this row's values for `properties` as name-value pairs, skipping the missing ones. Their memory is charged to `budget`.
-    pub(super) fn project(
-        &self,
-        properties: &[(Bytes, Slot)],
-        budget: &dyn Budget,
-    ) -> Result<Vec<(Bytes, Value)>, Error> {
-        budget.spend(20 * properties.len())?;
-        let mut pairs = Vec::new();
-        for (name, slot) in properties {
-            if let Some(value) = self.get(*slot) {
-                budget.hold(size_of::<Value>() + name.len())?;
-                pairs.push((name.clone(), value.clone().charge_to_budget(budget)?));
-            }
-        }
-        Ok(pairs)
-    }
 }
 
 impl From<Vec<Value>> for Row {
@@ -77,4 +63,73 @@ impl FromIterator<Option<Value>> for Row {
     fn from_iter<I: IntoIterator<Item = Option<Value>>>(slots: I) -> Row {
         Row(Vec::from_iter(slots))
     }
+}
+
+/// A copy-on-write row. GROUPBY, FILTER and LIMIT read borrowed values in place, and SORTBY copies only the rows that it keeps.
+pub(super) enum CowRow<'a> {
+    /// The value of each slot. A value may be `Unknown` only if [`RowSink::needs_unknown_values`] is false for the row.
+    Borrowed(&'a [SortValue<'a>]),
+    Owned(Row),
+}
+
+impl CowRow<'_> {
+    #[inline]
+    pub(super) fn get(&self, slot: Slot) -> Option<ValueRef<'_>> {
+        match self {
+            CowRow::Borrowed(values) => match *values.get(slot)? {
+                SortValue::Number(number) => Some(ValueRef::Number(number)),
+                SortValue::Text(text) => Some(ValueRef::Text(text)),
+                SortValue::Missing | SortValue::Unknown => None,
+            },
+            CowRow::Owned(row) => row.get(slot).map(ValueRef::Value),
+        }
+    }
+
+    /// Whether only the document has the value of a slot.
+    pub(super) fn is_unknown(&self, slot: Slot) -> bool {
+        matches!(self, CowRow::Borrowed(values) if matches!(values.get(slot), Some(SortValue::Unknown)))
+    }
+
+    /// The memory of the row once it is owned.
+    pub(super) fn bytes_len(&self) -> usize {
+        match self {
+            CowRow::Borrowed(values) => {
+                let heap_bytes = (0..values.len()).filter_map(|slot| self.get(slot)).map(ValueRef::heap_bytes);
+                2 * values.len() * size_of::<Value>() + heap_bytes.sum::<usize>()
+            }
+            CowRow::Owned(row) => row.bytes_len(),
+        }
+    }
+
+    /// Copies borrowed values, and charges them to `budget`.
+    pub(super) fn into_owned(self, budget: &dyn Budget) -> Result<Row, Error> {
+        let slots = match self {
+            CowRow::Borrowed(values) => values.len(),
+            CowRow::Owned(row) => return Ok(row),
+        };
+        budget.spend(50 + 20 * slots)?;
+        let mut row = Row::default();
+        // Fill the last slot first, so that the row is resized only once.
+        for slot in (0..slots).rev() {
+            if let Some(value) = self.get(slot) {
+                row.set(slot, value.to_value().charge_to_budget(budget)?);
+            }
+        }
+        Ok(row)
+    }
+
+    /// Sets a value, after [`CowRow::into_owned`].
+    pub(super) fn with_value(self, slot: Slot, value: Value, budget: &dyn Budget) -> Result<CowRow<'static>, Error> {
+        let mut row = self.into_owned(budget)?;
+        row.set(slot, value.charge_to_budget(budget)?);
+        Ok(CowRow::Owned(row))
+    }
+}
+
+/// Takes the input rows of an aggregation.
+pub(super) trait RowSink {
+    /// Whether the result could depend on the row's `Unknown` values. If not, its document need not be loaded.
+    fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool;
+    /// Takes the row of the next match.
+    fn push(&mut self, row: CowRow<'_>) -> Result<(), Error>;
 }

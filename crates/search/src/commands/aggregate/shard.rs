@@ -7,11 +7,12 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
+use super::buffered_budget::BufferedBudget;
 use super::group::Groups;
 use super::match_reader::MatchReader;
 use super::plan::{Plan, Step};
 use super::request::Request;
-use super::row::Row;
+use super::row::{CowRow, Row, RowSink};
 use super::row_budget::{CPU_COST_PER_ROW_MAX, RowBudget};
 use super::shard_rows::encode_rows;
 use super::sort::{LimitWindow, Sorter};
@@ -19,6 +20,7 @@ use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{PartialResult, RowPage};
 use crate::documents::Documents;
 use crate::error::Error;
+use crate::execute::ordered::Match;
 use crate::execute::{for_each_match_from, list_shard_matching_keys};
 use crate::index::IndexDefinition;
 use crate::query::Query;
@@ -47,7 +49,8 @@ pub(crate) fn aggregate_shard(
     };
     let plan = Plan::new(&index.schema, &request, &query, documents)?;
     let mut reader = MatchReader::new(index, &plan, request.options.dialect, documents);
-    let (mut builder, mut bounds) = (PageBuilder::new(&plan, documents), PageBounds::default());
+    let budget = BufferedBudget::new(documents);
+    let (mut builder, mut bounds) = (PageBuilder::new(&plan, &budget), PageBounds::default());
     let (mut matches, mut is_done) = (0, false);
     let has_filter = builder.row_steps.iter().any(|step| matches!(step, Step::Filter(_)));
     let visited = for_each_match_from(index, &query, reader.collect_options(), &page.from, documents, &mut |matched| {
@@ -62,13 +65,14 @@ pub(crate) fn aggregate_shard(
             documents.spend(40)
         } else {
             matches += 1;
-            let scope = ScopedBudget::new(documents);
-            reader.read(&matched, &scope, &mut |row| builder.push(matched.key, row, &scope))
+            let sink = &mut KeyedSink { builder: &mut builder, key: matched.key, scope: ScopedBudget::new(&budget) };
+            reader.read(Match::Keyed(&matched), &budget, sink)
         }
     });
     if !is_done {
         visited?;
     }
+    budget.flush()?;
     Ok(PartialResult { page_bounds: bounds.finish(), ..builder.finish() })
 }
 
@@ -112,18 +116,19 @@ impl<'p> PageBuilder<'p> {
         PageBuilder { row_steps, step, rows_needed, passed: 0, first_key: Vec::new(), listed_keys: Vec::new(), memory }
     }
 
-    /// Runs the leading APPLY and FILTER steps. Returns whether the row passes.
-    fn run_row_steps(&self, row: &mut Row, budget: &RowBudget<'_>) -> Result<bool, Error> {
+    /// Runs the leading APPLY and FILTER steps. Returns the row if it passes.
+    fn run_row_steps<'r>(&self, mut row: CowRow<'r>, budget: &RowBudget<'_>) -> Result<Option<CowRow<'r>>, Error> {
         for step in self.row_steps {
             if let Step::Apply(formula, slot) = step {
-                row.set(*slot, formula.evaluate(row, budget)?.charge_to_budget(budget.budget)?);
+                let value = formula.evaluate(&row, budget)?;
+                row = row.with_value(*slot, value, budget.budget)?;
             } else if let Step::Filter(formula) = step
-                && !formula.evaluate(row, budget)?.is_true()
+                && !formula.evaluate(&row, budget)?.is_true()
             {
-                return Ok(false);
+                return Ok(None);
             }
         }
-        Ok(true)
+        Ok(Some(row))
     }
 
     /// Leaves a match to the coordinator, which fetches its document.
@@ -132,19 +137,19 @@ impl<'p> PageBuilder<'p> {
         self.memory.hold(size_of::<Bytes>() + key.len())
     }
 
-    fn push(&mut self, key: &[u8], mut row: Row, scope: &dyn Budget) -> Result<(), Error> {
+    fn push(&mut self, key: &[u8], row: CowRow<'_>, scope: &dyn Budget) -> Result<(), Error> {
         let row_budget = RowBudget { budget: scope, work_left: &Cell::new(CPU_COST_PER_ROW_MAX) };
-        match self.run_row_steps(&mut row, &row_budget) {
-            Ok(true) if row.bytes_len() <= SHARD_ROW_BYTES_MAX => {}
-            Ok(true) => return self.list_key(key),
-            Ok(false) => return Ok(()),
+        let row = match self.run_row_steps(row, &row_budget) {
+            Ok(Some(row)) if row.bytes_len() <= SHARD_ROW_BYTES_MAX => row,
+            Ok(Some(_)) => return self.list_key(key),
+            Ok(None) => return Ok(()),
             // The coordinator meets the same error, unless a LIMIT stops it before. Either way it needs no later row.
             Err(Error::Refused(_)) => {
                 self.rows_needed = 0;
                 return self.list_key(key);
             }
             Err(Error::Stopped) => return Err(Error::Stopped),
-        }
+        };
         if self.passed == 0 {
             self.first_key = key.to_vec();
         }
@@ -152,10 +157,13 @@ impl<'p> PageBuilder<'p> {
         match &mut self.step {
             PartialStep::Rows(rows, count) if rows.len() == *count => Ok(()),
             PartialStep::Rows(rows, _) => {
-                let row = row.with_key(key);
+                let row = row.into_owned(scope)?.with_key(key);
                 self.memory.hold(row.bytes_len()).map(|()| rows.push(row))
             }
-            PartialStep::Sort(sorter) => sorter.push(sorter.keys_of(&row), row.with_key(key), &self.memory),
+            PartialStep::Sort(sorter) => match sorter.keys_if_in_window(&row, &self.memory)? {
+                Some(keys) => sorter.insert(keys, row.into_owned(scope)?.with_key(key), &self.memory),
+                None => Ok(()),
+            },
             PartialStep::Group(groups) => groups.push(&row, &RowBudget { budget: &self.memory, ..row_budget }),
         }
     }
@@ -177,6 +185,27 @@ impl<'p> PageBuilder<'p> {
         };
         let unlisted = unreduced.saturating_sub(rows.len()) as u64;
         PartialResult { unlisted, rows: encode_rows(rows), ..PartialResult::from_items(self.listed_keys) }
+    }
+}
+
+/// Passes the row of the match at `key` to a page.
+struct KeyedSink<'a, 'p> {
+    builder: &'a mut PageBuilder<'p>,
+    key: &'a [u8],
+    scope: ScopedBudget<'a>,
+}
+
+impl RowSink for KeyedSink<'_, '_> {
+    fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool {
+        match (self.builder.row_steps, &self.builder.step) {
+            ([], PartialStep::Sort(sorter)) => sorter.needs_unknown_values(row),
+            ([], PartialStep::Group(groups)) => groups.needs_unknown_values(row),
+            _ => true,
+        }
+    }
+
+    fn push(&mut self, row: CowRow<'_>) -> Result<(), Error> {
+        self.builder.push(self.key, row, &self.scope)
     }
 }
 

@@ -1,15 +1,15 @@
 //! SORTBY and LIMIT: top-k sorting and pagination of an aggregation's rows.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
 
-use super::row::{Row, Slot};
+use super::row::{CowRow, Row, Slot};
 use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
 use crate::collector::top_k::TopK;
 use crate::error::{Error, excerpt, refuse};
-use crate::expression::Value;
+use crate::expression::{Value, ValueRef};
 
 /// The maximum number of SORTBY keys, as in Redis.
 const SORT_KEYS_MAX: usize = 8;
@@ -75,11 +75,23 @@ pub(super) enum SortKey {
 }
 
 impl SortKey {
-    pub(super) fn new(value: Option<&Value>, direction: Direction) -> SortKey {
-        match (value, direction) {
-            (Some(value), Direction::Ascending) => SortKey::Ascending(value.underlying_value().clone()),
-            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value.underlying_value().clone())),
+    pub(super) fn new(value: Option<ValueRef<'_>>, direction: Direction) -> SortKey {
+        match (value.map(|value| value.underlying_value().to_value()), direction) {
+            (Some(value), Direction::Ascending) => SortKey::Ascending(value),
+            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value)),
             (None, _) => SortKey::Missing,
+        }
+    }
+
+    /// Compares the key that `value` would give with `other`, without building it.
+    #[inline]
+    pub(super) fn compare(value: Option<ValueRef<'_>>, other: &SortKey) -> Ordering {
+        match (value, other) {
+            (Some(value), SortKey::Ascending(other)) => value.compare(other),
+            (Some(value), SortKey::Descending(Reverse(other))) => value.compare(other).reverse(),
+            (Some(_), SortKey::Missing) => Ordering::Less,
+            (None, SortKey::Missing) => Ordering::Equal,
+            (None, SortKey::Ascending(_) | SortKey::Descending(_)) => Ordering::Greater,
         }
     }
 
@@ -105,23 +117,39 @@ impl<'p> Sorter<'p> {
         Sorter { order, offset: window.offset, best: TopK::new(window.end()), tie_breaker: 0 }
     }
 
-    pub(super) fn keys_of(&self, row: &Row) -> Vec<SortKey> {
-        self.order.iter().map(|&(slot, direction)| SortKey::new(row.get(slot), direction)).collect()
+    fn prefers_later_rows(&self) -> bool {
+        matches!(self.order.last(), Some((_, Direction::Descending)))
     }
 
-    /// Adds a row that holds its own sort keys. Most rows lose by their first key, which is checked without copying it.
-    pub(super) fn push_row(&mut self, row: Row, budget: &dyn Budget) -> Result<(), Error> {
-        let worst = self.best.worst_rank_if_full().and_then(|(keys, _)| keys.first());
-        let loses = match (self.order.first().and_then(|&(slot, _)| row.get(slot)), worst) {
-            (Some(value), Some(SortKey::Ascending(worst))) => value > worst,
-            (Some(value), Some(SortKey::Descending(Reverse(worst)))) => value < worst,
-            (None, _) | (_, None | Some(SortKey::Missing)) => false,
-        };
-        if loses { budget.spend(20) } else { self.push(self.keys_of(&row), row, budget) }
+    /// Whether a row sorts behind the window.
+    #[inline]
+    fn rejects(&self, row: &CowRow<'_>) -> bool {
+        let Some((worst, _)) = self.best.worst_rank_if_full() else { return false };
+        let mut orderings = self.order.iter().zip(worst).map(|(&(slot, _), key)| SortKey::compare(row.get(slot), key));
+        orderings.find(|ordering| ordering.is_ne()).map_or(!self.prefers_later_rows(), Ordering::is_gt)
     }
 
-    pub(super) fn push(&mut self, keys: Vec<SortKey>, row: Row, budget: &dyn Budget) -> Result<(), Error> {
-        self.tie_breaker += if matches!(self.order.last(), Some((_, Direction::Descending))) { -1 } else { 1 };
+    /// See [`RowSink::needs_unknown_values`](super::row::RowSink::needs_unknown_values).
+    pub(super) fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool {
+        self.order.iter().any(|&(slot, _)| row.is_unknown(slot)) || !self.rejects(row)
+    }
+
+    /// Returns the sort keys of a row, unless it sorts behind the window. Most rows do, and so are never copied.
+    #[inline]
+    pub(super) fn keys_if_in_window(
+        &self,
+        row: &CowRow<'_>,
+        budget: &dyn Budget,
+    ) -> Result<Option<Vec<SortKey>>, Error> {
+        let key_bytes: usize = self.order.iter().filter_map(|&(slot, _)| row.get(slot)).map(ValueRef::heap_bytes).sum();
+        budget.spend(20 + key_bytes / 8)?;
+        let keys = self.order.iter().map(|&(slot, direction)| SortKey::new(row.get(slot), direction));
+        Ok((!self.rejects(row)).then(|| keys.collect()))
+    }
+
+    /// Adds a row under the keys that [`Sorter::keys_if_in_window`] has returned.
+    pub(super) fn insert(&mut self, keys: Vec<SortKey>, row: Row, budget: &dyn Budget) -> Result<(), Error> {
+        self.tie_breaker += if self.prefers_later_rows() { -1 } else { 1 };
         let bytes = row.bytes_len() + keys.iter().map(SortKey::bytes_len).sum::<usize>();
         self.best.offer((keys, self.tie_breaker), row, bytes, budget)
     }
