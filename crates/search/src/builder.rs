@@ -10,7 +10,7 @@ use crate::geo::shape::indexed_box;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues, IndexingOutcome};
 use crate::schema::values::{OwnedSortValue, sort_value};
-use crate::schema::{Algorithm, Field, FieldKind, FieldMask};
+use crate::schema::{Algorithm, DocumentType, Field, FieldKind, FieldMask};
 use crate::segment::format::{
     self, FIELD_PRESENT_MARKER, KEYS_TABLE, NORMS_TABLE, Norms, PostingPayload, SortValue, Term, TermKind,
     WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, term_value, value_table_number,
@@ -296,6 +296,7 @@ pub fn vector_fields(index: &IndexDefinition) -> impl Iterator<Item = VectorFiel
             metric: options.metric,
             element: options.element,
             has_lists: options.algorithm != Algorithm::Flat,
+            is_in_json: index.document_type() == DocumentType::Json,
         }),
         _ => None,
     })

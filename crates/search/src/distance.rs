@@ -104,6 +104,7 @@ impl ScalarType {
     }
 
     /// Rounds a distance to the precision that Redis has for this type.
+    #[inline]
     pub(crate) fn round_distance(self, distance: f64) -> f64 {
         if self == ScalarType::Float64 { distance } else { f64::from(distance as f32) }
     }
@@ -136,6 +137,7 @@ fn widen_f16(bytes: [u8; 2]) -> f32 {
     f32::from_bits(magnitude.to_bits() | infinite | (bits & 0x8000) << 16)
 }
 
+#[inline(always)]
 fn lanewise_squared_l2_or_dot<const DIFFERENCES: bool, const BYTES: usize, T>(
     left: &[u8],
     right: &[u8],
@@ -148,8 +150,17 @@ where
         let (left, right) = (decode(left), decode(right));
         if DIFFERENCES { (left - right) * (left - right) } else { left * right }
     };
-    let (left, left_rest) = left.as_chunks::<BYTES>().0.as_chunks::<PARTIAL_SUM_LANES>();
-    let (right, right_rest) = right.as_chunks::<BYTES>().0.as_chunks::<PARTIAL_SUM_LANES>();
+    let (left, right) = (left.as_chunks::<BYTES>().0, right.as_chunks::<BYTES>().0);
+    if left.len() < PARTIAL_SUM_LANES {
+        // Each lane would hold one term or zero, so this sum has the same bits.
+        let mut sum = T::default();
+        for at in 0..left.len().min(right.len()) {
+            sum = sum + term(left[at], right[at]);
+        }
+        return sum.into();
+    }
+    let (left, left_rest) = left.as_chunks::<PARTIAL_SUM_LANES>();
+    let (right, right_rest) = right.as_chunks::<PARTIAL_SUM_LANES>();
     let mut lanes = [T::default(); PARTIAL_SUM_LANES];
     for (left, right) in left.iter().zip(right) {
         for lane in 0..PARTIAL_SUM_LANES {
@@ -199,6 +210,12 @@ impl QueryVector {
         self.blob.len() / self.element.element_bytes()
     }
 
+    /// The size of one vector.
+    #[inline]
+    pub(crate) fn blob_bytes(&self) -> usize {
+        self.blob.len()
+    }
+
     /// Whether no element is NaN or infinite.
     pub(crate) fn is_finite(&self) -> bool {
         self.norm.is_finite() || self.to_f64s().iter().all(|number| number.is_finite())
@@ -228,13 +245,18 @@ impl QueryVector {
         }
         let blobs = blobs.chunks_exact(self.blob.len());
         budget.spend(blobs.len() * self.distance_cost())?;
-        Ok(blobs.map(|blob| self.distance(Vector::Blob(blob))).reduce(f64::min))
+        Ok(blobs.map(|blob| self.distance_to_blob(blob)).reduce(f64::min))
     }
 
     /// The distance from the query to a vector of the same dimension.
     pub(crate) fn distance(&self, vector: Vector<'_>) -> f64 {
+        self.distance_to_blob(&self.element.blob_of(vector))
+    }
+
+    /// The same for a vector in the query's element type.
+    #[inline]
+    pub(crate) fn distance_to_blob(&self, other: &[u8]) -> f64 {
         let element = self.element;
-        let other = &*element.blob_of(vector);
         element.round_distance(match self.metric {
             Metric::L2 => element.squared_l2_or_dot::<true>(&self.blob, other),
             Metric::InnerProduct => 1.0 - element.squared_l2_or_dot::<false>(&self.blob, other),

@@ -1,7 +1,7 @@
 //! [`RowDistances`]: the exact distances of a segment's rows from a query vector.
 //!
-//! Most rows have only 8-bit quantized vectors (*codes*), so their exact distance needs the document. Nothing but the vector field is loaded.
-//! Of a JSON document with several vectors, only those are loaded that the codes cannot rule out as its nearest.
+//! A row's exact vectors are in the segment if it has a copy of them, and otherwise only in the document. Nothing but the vector field is
+//! loaded. Of a row with several vectors, only those are compared that their 8-bit quantized forms (*codes*) cannot rule out as its nearest.
 
 use dstore_vectors::{DistanceBounds, DistanceEstimator};
 
@@ -39,12 +39,6 @@ impl<'a> RowDistances<'a> {
         self.estimator.vector_distance_bounds(codes).reduce(DistanceBounds::nearer)
     }
 
-    /// The distance of a row's nearest vector, from its exact copy in the segment; `None` if it has none.
-    #[inline]
-    pub(super) fn of_copy(&self, copy: &[u8]) -> Result<Option<f64>, Error> {
-        self.clause.origin.nearest_distance(copy, self.documents)
-    }
-
     /// Returns a row's distance, or a bound on the same side of `radius` if the reply cannot show the difference.
     pub(super) fn for_radius(
         &mut self,
@@ -53,8 +47,8 @@ impl<'a> RowDistances<'a> {
         copy: &[u8],
         radius: f64,
     ) -> Result<Option<f64>, Error> {
-        if !copy.is_empty() {
-            return self.of_copy(copy);
+        if copy.len() == self.clause.origin.blob_bytes() {
+            return self.clause.origin.nearest_distance(copy, self.documents);
         }
         self.documents.spend(codes.len() / 8)?;
         let Some(DistanceBounds { low, high }) = self.bounds(codes) else { return Ok(None) };
@@ -64,28 +58,45 @@ impl<'a> RowDistances<'a> {
         } else if yields.is_none() && high.is_finite() && origin.is_within_radius(high, radius) {
             Ok(Some(high))
         } else {
-            self.exact(key, codes, |low| !origin.is_within_radius(low, radius))
+            self.exact(key, codes, copy, |low| !origin.is_within_radius(low, radius))
         }
     }
 
-    /// Loads the distance of a row's nearest vector. Ignores the vectors whose lower bound `is_too_far`. `codes` may be empty for a hash.
+    /// The distance of a row's nearest vector, from its `copy` or, if that is empty, from its document. Ignores the vectors whose lower
+    /// bound `is_too_far`. `codes` may be empty if the row has a copy, or is a hash.
     pub(super) fn exact(
         &mut self,
         key: &[u8],
         codes: &[u8],
+        copy: &[u8],
         is_too_far: impl Fn(f64) -> bool,
     ) -> Result<Option<f64>, Error> {
-        if !codes.is_empty() {
-            self.documents.spend(codes.len() / 8)?;
-            let bounds = Vec::from_iter(self.estimator.vector_distance_bounds(codes));
-            let limit = bounds.iter().map(|bounds| bounds.high).fold(f64::INFINITY, f64::min);
-            let wanted =
-                Vec::from_iter((0..bounds.len()).filter(|&at| !(bounds[at].low > limit || is_too_far(bounds[at].low))));
-            if wanted.is_empty() {
-                return Ok(None);
-            }
-            self.fields.narrow_to_unparsed_values(wanted);
+        let origin = &self.clause.origin;
+        if codes.is_empty() {
+            return if copy.is_empty() { self.of_document(key) } else { origin.nearest_distance(copy, self.documents) };
         }
+        let wanted = self.possibly_nearest(codes, is_too_far)?;
+        if wanted.is_empty() {
+            Ok(None)
+        } else if copy.is_empty() {
+            self.fields.narrow_to_unparsed_values(wanted);
+            self.of_document(key)
+        } else {
+            self.documents.spend(wanted.len() * origin.distance_cost())?;
+            let blobs = wanted.iter().filter_map(|&at| copy.chunks_exact(origin.blob_bytes()).nth(at));
+            Ok(blobs.map(|blob| origin.distance_to_blob(blob)).reduce(f64::min))
+        }
+    }
+
+    /// The positions of the vectors that may be a row's nearest, without those whose lower bound `is_too_far`.
+    fn possibly_nearest(&self, codes: &[u8], is_too_far: impl Fn(f64) -> bool) -> Result<Vec<usize>, Error> {
+        self.documents.spend(codes.len() / 8)?;
+        let bounds = Vec::from_iter(self.estimator.vector_distance_bounds(codes));
+        let limit = bounds.iter().map(|bounds| bounds.high).fold(f64::INFINITY, f64::min);
+        Ok((0..bounds.len()).filter(|&at| !(bounds[at].low > limit || is_too_far(bounds[at].low))).collect())
+    }
+
+    fn of_document(&self, key: &[u8]) -> Result<Option<f64>, Error> {
         let (origin, mut least) = (&self.clause.origin, None);
         let mut measure = |vector: Vector<'_>, parsed_bytes: usize| {
             self.documents.spend(origin.distance_cost() + 2 * parsed_bytes)?;

@@ -1,4 +1,5 @@
-//! Exact *copies* of vectors, which a segment of format 3 stores for a field whose vectors are too close together for their 8-bit codes.
+//! Exact *copies* of vectors. A segment of format 3 stores them for a field whose vectors are too close together for their 8-bit codes, and
+//! for every field of JSON documents, whose numbers are slow to parse.
 //!
 //! A search takes a row's distance from its copy, and so reads no document. A merge builds lists from the copies' residuals. Copies are
 //! optional for each row, and the codes are the same with and without them.
@@ -8,6 +9,7 @@ use roaring::RoaringBitmap;
 
 use super::format::SegmentFormat;
 use super::lists::{IvfGroupWriter, VectorField};
+use super::reader::Segment;
 use super::table::{Column, TableDirectory};
 use super::writer::SegmentWriter;
 use crate::error::Error;
@@ -18,6 +20,8 @@ const SAMPLE_VECTORS: usize = 64;
 const JUDGED_VECTORS_MIN: usize = 16;
 /// A segment with fewer vectors gets no centres. A search compares all its close vectors, which takes little time and misses none.
 pub(super) const CENTRED_VECTORS_MIN: usize = 4096;
+/// A row's copy is read as a whole. So a larger one is left out if the codes can tell which of its vectors to load from the document.
+const SPARSE_COPY_BYTES_MAX: usize = 1 << 20;
 
 /// The copies of one field.
 #[derive(Clone, prost::Message)]
@@ -30,6 +34,36 @@ pub(super) struct StoredCopies {
     /// For each row, nothing or all its vectors, in the field's type.
     #[prost(message, required, tag = 3)]
     pub(super) table: TableDirectory,
+    /// Whether the codes tell the vectors apart, so that the copies only spare the documents.
+    #[prost(bool, tag = 4)]
+    pub(super) are_sparse: bool,
+}
+
+impl StoredCopies {
+    /// The copies of a field, without their table.
+    pub(super) fn new(field: usize, density: Density) -> StoredCopies {
+        StoredCopies {
+            field: field as u32,
+            are_provisional: density == Density::Unknown,
+            table: TableDirectory::default(),
+            are_sparse: density == Density::Sparse,
+        }
+    }
+
+    pub(super) fn density(&self) -> Density {
+        match (self.are_provisional, self.are_sparse) {
+            (true, _) => Density::Unknown,
+            (false, true) => Density::Sparse,
+            (false, false) => Density::Dense,
+        }
+    }
+}
+
+impl Segment {
+    /// Whether a field has copies although its codes rank its vectors well. The codes are smaller, so a search compares them first.
+    pub(crate) fn has_sparse_copies(&self, field: usize) -> bool {
+        self.stored_copies(field).is_some_and(|stored| stored.are_sparse)
+    }
 }
 
 /// Reads the copies of one field in a segment, which may have none.
@@ -56,6 +90,13 @@ pub(super) enum Density {
     Unknown,
     Dense,
     Sparse,
+}
+
+impl Density {
+    /// The copy that a segment of this density stores for a row: all of it, or nothing.
+    pub(super) fn copy_to_store(self, copy: &[u8]) -> &[u8] {
+        if self == Density::Sparse && copy.len() > SPARSE_COPY_BYTES_MAX { &[] } else { copy }
+    }
 }
 
 /// Counts the vectors of a field in a new segment, and judges them by a sample.
@@ -161,10 +202,10 @@ impl VectorBuffer {
             }
             let (density, chosen) = survey.judge();
             centres = chosen;
-            if density != Density::Sparse {
-                writer.begin_copies(vector_field.field, density == Density::Unknown);
+            if density != Density::Sparse || vector_field.is_in_json {
+                writer.begin_copies(vector_field.field, density);
                 for row in rows.clone() {
-                    writer.push_copy(copy_of(row));
+                    writer.push_copy(density.copy_to_store(copy_of(row)));
                 }
             }
         }

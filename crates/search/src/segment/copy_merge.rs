@@ -2,7 +2,7 @@
 
 use dstore_vectors::Centres;
 
-use super::copies::{Density, DensitySurvey};
+use super::copies::{Density, DensitySurvey, StoredCopies};
 use super::file::PageSource;
 use super::format::value_table_number;
 use super::ivf_rebuild::{DELETED_ROW, live_rows};
@@ -17,6 +17,8 @@ pub(super) struct CopyMerge {
     pub(super) survey: DensitySurvey,
     /// The centres for the merged segment's lists. They are chosen by the first step.
     pub(super) centres: Centres,
+    /// The density of the merged copies. It is judged by the first step.
+    density: Density,
     /// For each input, whether its copies are kept. Empty before the first step.
     are_kept: Vec<bool>,
     /// For each input, the number of rows read so far.
@@ -29,6 +31,7 @@ impl CopyMerge {
         inputs.iter().any(|input| input.stored_copies(vector_field.field).is_some()).then(|| CopyMerge {
             survey: DensitySurvey::new(vector_field),
             centres: Centres::default(),
+            density: Density::Unknown,
             are_kept: Vec::new(),
             rows_read: vec![0; inputs.len()],
         })
@@ -44,13 +47,10 @@ impl CopyMerge {
     ) -> Result<bool, Error> {
         let field = self.survey.vector_field.field;
         if self.are_kept.is_empty() {
-            let density = self.judge(inputs, row_maps, pages)?;
-            // A dense input keeps its copies anyway: a sample of many small clusters looks sparse.
-            self.are_kept = Vec::from_iter(inputs.iter().map(|input| {
-                input.stored_copies(field).is_some_and(|stored| density != Density::Sparse || !stored.are_provisional)
-            }));
+            let verdict = self.judge(inputs, row_maps, pages)?;
+            self.choose_inputs(inputs, verdict);
             if self.are_kept.contains(&true) {
-                writer.begin_copies(field, density == Density::Unknown);
+                writer.begin_copies(field, self.density);
             }
         }
         if !self.are_kept.contains(&true) {
@@ -62,10 +62,21 @@ impl CopyMerge {
                 return Ok(false);
             }
             let copy: &[u8] = if self.are_kept[input] { copies[input].get(self.rows_read[input] as u32)? } else { &[] };
-            writer.push_copy(copy);
+            writer.push_copy(self.density.copy_to_store(copy));
             self.rows_read[input] += 1;
         }
         Ok(true)
+    }
+
+    /// Decides which inputs keep their copies. A dense input does so whatever the `verdict`: a sample of many small clusters looks sparse.
+    fn choose_inputs(&mut self, inputs: &[Segment], verdict: Density) {
+        let VectorField { field, is_in_json, .. } = self.survey.vector_field;
+        let densities =
+            Vec::from_iter(inputs.iter().map(|input| input.stored_copies(field).map(StoredCopies::density)));
+        let is_kept = |own: Density| is_in_json || verdict != Density::Sparse || own == Density::Dense;
+        self.are_kept = densities.iter().map(|own| own.is_some_and(is_kept)).collect();
+        let has_dense_input = densities.contains(&Some(Density::Dense));
+        self.density = if verdict == Density::Sparse && has_dense_input { Density::Dense } else { verdict };
     }
 
     fn judge(&mut self, inputs: &[Segment], row_maps: &[Vec<u32>], pages: &dyn PageSource) -> Result<Density, Error> {

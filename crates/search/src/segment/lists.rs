@@ -49,6 +49,8 @@ pub struct VectorField {
     pub(crate) element: ScalarType,
     /// Whether it is indexed with IVF lists, as it is if declared HNSW or SVS-VAMANA.
     pub has_lists: bool,
+    /// Whether its documents hold the vectors as JSON text.
+    pub(crate) is_in_json: bool,
 }
 
 impl VectorField {

@@ -3,7 +3,7 @@
 
 use prost::Message as _;
 
-use super::copies::StoredCopies;
+use super::copies::{Density, StoredCopies};
 use super::file::{FileWriter, Page};
 use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE};
 use super::lists::{IvfGroupWriter, StoredIvfGroup};
@@ -63,9 +63,8 @@ impl SegmentWriter {
     }
 
     /// Begins the copies of a vector field. The caller then pushes a value for every row.
-    pub(super) fn begin_copies(&mut self, field: usize, are_provisional: bool) {
-        let stored = StoredCopies { field: field as u32, are_provisional, ..StoredCopies::default() };
-        self.copies.push((stored, TableWriter::new(false)));
+    pub(super) fn begin_copies(&mut self, field: usize, density: Density) {
+        self.copies.push((StoredCopies::new(field, density), TableWriter::new(false)));
     }
 
     /// Appends the next row's vectors to the copies that were begun last.

@@ -8,6 +8,7 @@ mod chinese;
 mod costs;
 mod folding;
 mod hybrid;
+mod json_vectors;
 mod limits;
 mod neighbours;
 mod offsets;

@@ -2,11 +2,14 @@
 //! candidates in that order until no remaining one can be among the K nearest. Bounds from 8-bit quantized vectors (*codes*) always hold;
 //! bounds from the IVF index hold with high probability. Only the vectors are loaded: the neighbours get their scores from the postings.
 
+mod shortlist;
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use dstore_vectors::{DistanceBounds, SearchGoal, code_bytes};
+use dstore_vectors::SearchGoal;
 
+use self::shortlist::{KnnCandidate, Shortlist};
 use super::distances::RowDistances;
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
 use super::lists::take_ivf_candidates;
@@ -99,16 +102,13 @@ impl<'a> KnnCollector<'a> {
             let column = |table| selections[at].segment.column(table, documents);
             let (mut keys, mut items) = (column(KEYS_TABLE)?, column(value_table_number(clause.field))?);
             let key = keys.get(row)?;
-            let mut distance = distances.of_copy(selections[at].segment.copies(clause.field, documents).get(row)?)?;
-            if distance.is_none() {
-                // The exact vector of a hash is as cheap to load as its code, and evicts no IVF lists from the cache.
-                let codes = match index.document_type() {
-                    DocumentType::Hash => &[],
-                    DocumentType::Json => codes_in(items.get(row)?),
-                };
-                distance = distances.exact(key, codes, |low| bar.is_some_and(|bar| bar < sortable_bits(low)))?;
-            }
-            if let Some(distance) = distance {
+            let mut copies = selections[at].segment.copies(clause.field, documents);
+            let copy = copies.get(row)?;
+            // A single exact vector is as cheap to load as its code, which would evict IVF lists from the cache.
+            let is_single = index.document_type() == DocumentType::Hash || copy.len() == clause.origin.blob_bytes();
+            let codes = if is_single { &[] } else { codes_in(items.get(row)?) };
+            let is_too_far = |distance: f64| bar.is_some_and(|bar| bar < sortable_bits(distance));
+            if let Some(distance) = distances.exact(key, codes, copy, is_too_far)?.filter(|it| !is_too_far(*it)) {
                 let length = if self.prefers_short_keys { key.len() } else { 0 };
                 best.offer(
                     (sortable_bits(distance), (length, key.to_vec())),
@@ -125,16 +125,6 @@ impl<'a> KnnCollector<'a> {
     pub(super) fn into_sorted(self) -> Vec<(Vec<u8>, UnscoredMatch)> {
         self.best.into_sorted().map(|((_, (_, key)), found)| (key, found)).collect()
     }
-}
-
-/// A KNN candidate whose exact distance has not been computed yet.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct KnnCandidate {
-    /// A lower bound on the candidate's distance from the query vector, converted by `sortable_bits` to an integer with the same order.
-    low: u64,
-    /// The row's segment, as an index into the search's list of `SegmentCandidates`.
-    at: usize,
-    row: u32,
 }
 
 /// A row with its exact distance. `at` is as in [`KnnCandidate`].
@@ -157,48 +147,16 @@ fn find_knn_candidates(
     let goal = SearchGoal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
     let listed = take_ivf_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
-    scope.hold(2 * size_of::<KnnCandidate>() * listed.len())?;
-    let mut knn_candidates = Vec::from_iter(listed.iter().map(|it| KnnCandidate {
-        low: sortable_bits(it.low.into()),
-        at: it.source as usize,
-        row: it.id,
-    }));
-
-    let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), TopK::new(count));
+    let mut shortlist = Shortlist::new(count, &listed, scope)?;
+    let compared: u64 = segments.iter().map(|(_, rows)| rows.len()).sum();
     scope.spend(estimator.cost_per_code() * compared as usize)?;
-    let single_code_bytes = code_bytes(clause.origin.dimensions());
     for (at, (segment, rows)) in segments.iter().enumerate() {
-        let mut items = segment.column(value_table_number(clause.field), documents)?;
-        let mut copies = segment.copies(clause.field, documents);
-        for row in &**rows {
-            let bounds = if let Some(distance) = distances.of_copy(copies.get(row)?)? {
-                DistanceBounds { low: distance, high: distance }
-            } else {
-                let codes = codes_in(items.get(row)?);
-                if codes.len() > single_code_bytes {
-                    scope.spend(estimator.cost_per_code() * (codes.len() / single_code_bytes - 1))?;
-                }
-                if codes.len() == single_code_bytes
-                    && let Some(high) = highs.worst_rank_if_full()
-                    && sortable_bits(estimator.lower_bound_from_header(codes)) > *high
-                {
-                    continue;
-                }
-                let Some(bounds) = distances.bounds(codes) else { continue };
-                bounds
-            };
-            let low = sortable_bits(bounds.low);
-            if highs.worst_rank_if_full().is_none_or(|high| low <= *high) {
-                highs.offer(sortable_bits(bounds.high), (), 0, scope)?;
-                scope.hold(2 * size_of::<KnnCandidate>())?;
-                knn_candidates.push(KnnCandidate { low, at, row });
-            }
-        }
+        shortlist.compare_rows(at, segment, rows, distances, documents)?;
     }
     let is_filtered = !matches!(document_matcher.query.root.condition, Condition::Everything);
     documents.note(VectorSearchStats::from_kind_and_row_count(
         if is_filtered { VectorSearchKind::FilteredKnn } else { VectorSearchKind::Knn },
         compared + listed.len() as u64,
     ));
-    Ok(knn_candidates.into_iter().map(Reverse).collect())
+    Ok(shortlist.into_heap())
 }
