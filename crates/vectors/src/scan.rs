@@ -530,9 +530,18 @@ impl IvfScan {
 
 /// Sorts the candidates by their lower distance bound. If an id has several vectors in one IVF index, keeps only the one with the lowest
 /// bound.
-fn dedup_and_sort(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
-    candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, SortableF32::from_f32(candidate.low)));
-    candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));
-    candidates.sort_by_key(|candidate| SortableF32::from_f32(candidate.low));
-    candidates
+fn dedup_and_sort(candidates: Vec<Candidate>) -> Vec<Candidate> {
+    // Plain integers sort faster than structs. The first sort is by `source | id | low | place`, and the second by `low | rank in the first`.
+    let mut by_id = Vec::from_iter(candidates.iter().enumerate().map(|(place, candidate)| {
+        u128::from(candidate.source) << 96
+            | u128::from(candidate.id) << 64
+            | u128::from(SortableF32::from_f32(candidate.low).pack_with_index(place))
+    }));
+    by_id.sort_unstable();
+    by_id.dedup_by_key(|key| *key >> 64);
+    let of_rank = |rank: usize| candidates[by_id[rank] as u32 as usize];
+    let mut by_low =
+        Vec::from_iter((0..by_id.len()).map(|rank| SortableF32::from_f32(of_rank(rank).low).pack_with_index(rank)));
+    by_low.sort_unstable();
+    by_low.into_iter().map(|key| of_rank(key as u32 as usize)).collect()
 }

@@ -34,9 +34,9 @@ impl SortableF32 {
 pub(crate) struct TopK {
     estimates: BinaryHeap<SortableF32>,
     count: usize,
-    /// The IVF index number and id of every vector ever added to the heap. This set keeps a document with several vectors from counting
-    /// more than once.
-    counted: BTreeSet<(u32, u32)>,
+    /// The IVF index number and id of every vector ever added to the heap, packed for fast comparison. This set keeps a document with several
+    /// vectors from counting more than once.
+    counted: BTreeSet<u64>,
 }
 
 impl TopK {
@@ -60,12 +60,11 @@ impl TopK {
     /// Adds a vector's estimated distance if it is among the k smallest so far and `(source, id)` was not added before. Returns whether the
     /// distance was added.
     pub(crate) fn offer(&mut self, source: u32, id: u32, estimate: f32) -> bool {
-        let is_better = estimate < self.kth_distance() && self.counted.insert((source, id));
-        if is_better {
+        let is_better = estimate < self.kth_distance() && self.counted.insert(u64::from(source) << 32 | u64::from(id));
+        if is_better && !self.is_full() {
             self.estimates.push(SortableF32::from_f32(estimate));
-            if self.estimates.len() > self.count {
-                self.estimates.pop();
-            }
+        } else if is_better && let Some(mut worst) = self.estimates.peek_mut() {
+            *worst = SortableF32::from_f32(estimate);
         }
         is_better
     }

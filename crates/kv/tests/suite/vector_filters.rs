@@ -49,6 +49,8 @@ struct Cost {
     reads: usize,
     scans: usize,
     writes: usize,
+    /// The keys that were announced before their lookups.
+    preloads: usize,
 }
 
 struct Counting<'a>(&'a Data, Cell<Cost>);
@@ -65,6 +67,10 @@ impl View for Counting<'_> {
             self.1.update(|cost| Cost { reads: cost.reads + 1, ..cost });
             visit(key, record)
         })
+    }
+
+    fn preload(&self, keys: &[&[u8]]) {
+        self.1.update(|cost| Cost { preloads: cost.preloads + keys.len(), ..cost });
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
@@ -100,6 +106,17 @@ fn search(store: &mut Store, options: &str, filter: &str) -> Cost {
     let (found, cost) = measure(store, &format!("{command} FILTER"), filter);
     assert_eq!(found, measure(store, &format!("{command} TRUTH FILTER"), filter).0, "{filter}");
     cost
+}
+
+#[test]
+fn a_search_preloads_the_elements_that_it_compares() {
+    let store = &mut Store::new(1_000);
+    add(store, 0..700, product);
+    let (exact, cost) = measure(store, "VSIM k VALUES 4 1 2 3 4 COUNT 40", "TRUTH");
+    assert_eq!(cost.preloads, 700);
+    let (found, cost) = measure(store, "VSIM k VALUES 4 1 2 3 4 COUNT", "40");
+    assert_eq!(found, exact);
+    assert!((40..350).contains(&cost.preloads), "{cost:?}");
 }
 
 #[test]

@@ -15,6 +15,8 @@ use crate::types::collection::records::{Records, Table};
 
 /// So many elements are [looked up ahead](Elements::look_ahead).
 const AHEAD_MAX: usize = 512;
+/// So many elements are [preloaded](Elements::preload) together.
+pub(super) const PRELOADED_MAX: usize = 16;
 
 /// See the [module](self).
 pub(super) struct Elements<'a> {
@@ -86,6 +88,11 @@ impl Elements<'_> {
             (Ok(norm), Ok(range)) if rest.len() >= name_at => Ok(Element { norm, range, rest, name_at }),
             _ => Err(self.corrupt()),
         }
+    }
+
+    /// Says that the first of these elements are about to be read, so that the processor waits for their memory only once.
+    pub(super) fn preload(&self, ids: impl ExactSizeIterator<Item = u32>) {
+        self.records.preload_numbered(Table::Vectors, ids.take(PRELOADED_MAX));
     }
 
     /// After a failed read, looks up the elements that would have come next. In a transaction over another node's range, a record seems absent

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use dstore_vectors::SearchGoal;
 
 use super::Embedding;
-use super::elements::Elements;
+use super::elements::{Elements, PRELOADED_MAX};
 use super::filter::Filter;
 use super::index::{Admission, Index};
 use super::prefilter::{Prefilter, Searched};
@@ -54,11 +54,10 @@ impl Nearest {
     }
 
     fn offer(&mut self, found: Found) {
-        if self.last().is_none_or(|last| found < last) {
+        if self.found.len() < self.count {
             self.found.push(found);
-        }
-        if self.found.len() > self.count {
-            self.found.pop();
+        } else if let Some(mut last) = self.found.peek_mut().filter(|last| found < **last) {
+            *last = found;
         }
     }
 }
@@ -159,7 +158,7 @@ impl<'q> Query<'q> {
         Ok(Found { distance_bits: distance.to_bits(), id })
     }
 
-    fn among(&self, elements: &Elements<'_>, ids: impl Iterator<Item = u32>) -> Result<Nearest, Stop> {
+    fn among(&self, elements: &Elements<'_>, ids: impl ExactSizeIterator<Item = u32> + Clone) -> Result<Nearest, Stop> {
         self.among_admitted(elements, ids, &mut |id| {
             self.filter.as_ref().map_or(Ok(true), |filter| elements.matches(filter, id)).map(ControlFlow::Continue)
         })
@@ -168,13 +167,16 @@ impl<'q> Query<'q> {
     fn among_admitted(
         &self,
         elements: &Elements<'_>,
-        mut ids: impl Iterator<Item = u32>,
+        mut ids: impl ExactSizeIterator<Item = u32> + Clone,
         admits: &mut Admission<'_>,
     ) -> Result<Nearest, Stop> {
         let mut nearest = Nearest::new(self.count);
-        while let Some(id) = ids.next()
-            && let ControlFlow::Continue(is_admitted) = admits(id)?
-        {
+        for at in 0..ids.len() {
+            if self.filter.is_none() && at.is_multiple_of(PRELOADED_MAX) {
+                elements.preload(ids.clone());
+            }
+            let Some(id) = ids.next() else { break };
+            let ControlFlow::Continue(is_admitted) = admits(id)? else { break };
             if is_admitted {
                 nearest.offer(self.measure(elements, id, &mut ids)?);
             }
@@ -190,12 +192,16 @@ impl<'q> Query<'q> {
     ) -> Result<Nearest, Stop> {
         let goal = SearchGoal::Nearest { count: self.count, effort: self.ef.div_ceil(EF_PER_EFFORT) };
         let mut nearest = Nearest::new(self.count);
-        let mut candidates = index.candidates(elements, &self.origin, goal, admits)?.into_iter();
-        while let Some(candidate) = candidates.next() {
+        let candidates = index.candidates(elements, &self.origin, goal, admits)?;
+        for (at, candidate) in candidates.iter().enumerate() {
             if nearest.last().is_some_and(|last| candidate.low > last.distance()) {
                 break;
             }
-            nearest.offer(self.measure(elements, candidate.id, candidates.by_ref().map(|next| next.id))?);
+            let ids = candidates[at..].iter().map(|next| next.id);
+            if at.is_multiple_of(PRELOADED_MAX) {
+                elements.preload(ids.clone());
+            }
+            nearest.offer(self.measure(elements, candidate.id, ids.skip(1))?);
         }
         Ok(nearest)
     }
