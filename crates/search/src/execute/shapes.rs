@@ -4,10 +4,10 @@ use roaring::RoaringBitmap;
 
 use super::candidates::filter_rows;
 use crate::error::{Error, damaged_segment_error};
-use crate::geo::shape::{BoxCode, BoxFilter, Relation, ShapeClause};
+use crate::geo::shape::{BoxCode, BoxPlacement, Relation, ShapeClause};
 use crate::segment::format::{POSTINGS_TABLE, TERMS_TABLE, TermKind, decode_shapes, term_value, value_table_number};
 use crate::segment::postings::collect_rows_with_term;
-use crate::segment::{PageSource, Segment};
+use crate::segment::{Column, PageSource, Segment};
 
 /// So few rows are tested without a search of the boxes, which may meet many other rows.
 const DIRECTLY_TESTED_ROWS_MAX: u64 = 4;
@@ -22,14 +22,22 @@ pub(super) fn rows_with_shape(
     among: &RoaringBitmap,
     pages: &dyn PageSource,
 ) -> Result<RoaringBitmap, Error> {
-    let near = if among.len() <= DIRECTLY_TESTED_ROWS_MAX {
-        among.clone()
+    let boxes = if among.len() <= DIRECTLY_TESTED_ROWS_MAX {
+        NearRows { unknown: among.clone(), ..NearRows::default() }
     } else {
-        rows_with_box(segment, field, &clause.box_filter(), pages)? & among
+        BoxSearch::run(segment, field, clause, pages)?
     };
+    let near = (&boxes.inside | &boxes.meeting | &boxes.unknown) & among;
     let mut items = segment.column(value_table_number(field), pages)?;
     let passed = filter_rows(&near, |row| {
-        clause.matches_any_wkt(decode_shapes(items.get(row)?.get(1..).unwrap_or_default()), pages)
+        let stored = items.get(row)?.get(1..).unwrap_or_default();
+        let mut shapes = decode_shapes(stored);
+        // Only with a single shape is it known which shape the box belongs to.
+        match (shapes.next(), shapes.next()) {
+            (Some(_), None) if boxes.inside.contains(row) => Ok(clause.relation.holds_for_inner_shape()),
+            (Some(text), None) if boxes.meeting.contains(row) => clause.matches_valid_wkt(text, pages),
+            _ => clause.matches_any_wkt(decode_shapes(stored), pages),
+        }
     })?;
     Ok(match clause.relation {
         Relation::Contains | Relation::Within | Relation::Intersects => passed,
@@ -39,29 +47,60 @@ pub(super) fn rows_with_shape(
     })
 }
 
-/// The rows with a box that meets the query's. Halves the sorted terms, and skips each part whose common prefix rules that out.
-fn rows_with_box(
-    segment: &Segment,
-    field: usize,
-    filter: &BoxFilter,
-    pages: &dyn PageSource,
-) -> Result<RoaringBitmap, Error> {
-    let (mut terms, mut entries) = (segment.column(TERMS_TABLE, pages)?, segment.column(POSTINGS_TABLE, pages)?);
-    let prefix = TermKind::ShapeBox.encode_term(field, b"");
-    // The stack has at most one span for each halving.
-    let (mut spans, mut rows) = (vec![terms.rows_between_prefixes(&prefix, &prefix)?], RoaringBitmap::new());
-    let mut code = |ordinal| BoxCode::decode(term_value(terms.get(ordinal)?)).ok_or_else(damaged_segment_error);
-    while let Some(span) = spans.pop() {
-        pages.spend(BOX_TEST_COST)?;
-        if span.is_empty() || !filter.may_meet(code(span.start)?, code(span.end - 1)?) {
-            continue;
+/// The rows with a box that meets the query's, by its [`BoxPlacement`].
+#[derive(Default)]
+struct NearRows {
+    inside: RoaringBitmap,
+    meeting: RoaringBitmap,
+    unknown: RoaringBitmap,
+}
+
+/// A term's ordinal, and its code.
+type BoxTerm = (u32, BoxCode);
+
+/// Halves the sorted terms of a field's boxes, and skips each part whose common prefix rules out that it meets the query's box.
+struct BoxSearch<'a> {
+    terms: Column<'a>,
+    entries: Column<'a>,
+    clause: &'a ShapeClause,
+    pages: &'a dyn PageSource,
+    rows: NearRows,
+}
+
+impl BoxSearch<'_> {
+    fn run(segment: &Segment, field: usize, clause: &ShapeClause, pages: &dyn PageSource) -> Result<NearRows, Error> {
+        let (mut terms, entries) = (segment.column(TERMS_TABLE, pages)?, segment.column(POSTINGS_TABLE, pages)?);
+        let prefix = TermKind::ShapeBox.encode_term(field, b"");
+        let span = terms.rows_between_prefixes(&prefix, &prefix)?;
+        let mut search = BoxSearch { terms, entries, clause, pages, rows: NearRows::default() };
+        if !span.is_empty() {
+            let (first, last) = (search.term(span.start)?, search.term(span.end - 1)?);
+            search.descend(first, last)?;
         }
-        if span.len() == 1 {
-            collect_rows_with_term(&mut entries, span.start, &mut rows)?;
-        } else {
-            let middle = span.start.midpoint(span.end);
-            spans.extend([middle..span.end, span.start..middle]);
-        }
+        Ok(search.rows)
     }
-    Ok(rows)
+
+    fn term(&mut self, ordinal: u32) -> Result<BoxTerm, Error> {
+        Ok((ordinal, BoxCode::decode(term_value(self.terms.get(ordinal)?)).ok_or_else(damaged_segment_error)?))
+    }
+
+    /// Searches the terms from `first` to `last`, inclusive.
+    fn descend(&mut self, first: BoxTerm, last: BoxTerm) -> Result<(), Error> {
+        if !self.clause.box_filter().may_meet(first.1, last.1) {
+            return Ok(());
+        }
+        if first.0 == last.0 {
+            let rows = match self.clause.place_box(first.1, self.pages)? {
+                BoxPlacement::Inside => &mut self.rows.inside,
+                BoxPlacement::Meeting => &mut self.rows.meeting,
+                BoxPlacement::Unknown => &mut self.rows.unknown,
+            };
+            return collect_rows_with_term(&mut self.entries, first.0, rows);
+        }
+        self.pages.spend(2 * BOX_TEST_COST)?;
+        let middle = first.0.midpoint(last.0);
+        let (left_end, right_start) = (self.term(middle)?, self.term(middle + 1)?);
+        self.descend(first, left_end)?;
+        self.descend(right_start, last)
+    }
 }

@@ -25,6 +25,8 @@ pub const SHAPE_POINTS_MAX: usize = 100_000;
 const VALIDATION_COST_PER_BYTE_MAX: usize = 1_000;
 /// The same for a whole shape, so that a long text cannot hold up the indexer for seconds.
 const VALIDATION_COST_MAX: usize = 100_000_000;
+/// The cost of turning a code back into a box, in budget units.
+const BOX_DECODING_COST: usize = 200;
 
 /// The spatial relation of a document's shape to the query's. FT.EXPLAIN prints the discriminants, so they must not
 /// change.
@@ -43,6 +45,21 @@ impl Relation {
         ("DISJOINT", Relation::Disjoint),
         ("INTERSECTS", Relation::Intersects),
     ];
+
+    /// Whether the relation holds for a shape in the interior of the query's.
+    pub(crate) fn holds_for_inner_shape(self) -> bool {
+        matches!(self, Relation::Within | Relation::Intersects)
+    }
+}
+
+/// What an indexed box that meets the query's box says about its shape.
+pub(crate) enum BoxPlacement {
+    /// The shape is valid, and lies in the interior of the query's shape.
+    Inside,
+    /// The shape is valid.
+    Meeting,
+    /// The box is unbounded, so the shape may be invalid.
+    Unknown,
 }
 
 /// A clause such as `[WITHIN $shape]`.
@@ -52,6 +69,7 @@ pub(crate) struct ShapeClause {
     pub(crate) text: Bytes,
     coordinates: CoordinateSystem,
     shape: Shape,
+    box_filter: BoxFilter,
 }
 
 impl ShapeClause {
@@ -62,15 +80,40 @@ impl ShapeClause {
         budget: &dyn Budget,
     ) -> Result<ShapeClause, Error> {
         match Shape::parse(text, coordinates, budget).and_then(|shape| shape.validate_rings(budget).map(|()| shape)) {
-            Ok(shape) => Ok(ShapeClause { relation, text: Bytes::copy_from_slice(text), coordinates, shape }),
+            Ok(shape) => {
+                let box_filter = BoxFilter::new(coordinates.with_tolerance(shape.bounds()));
+                Ok(ShapeClause { relation, text: Bytes::copy_from_slice(text), coordinates, shape, box_filter })
+            }
             Err(Error::Refused(why)) => refuse(format!("Error querying geoshape index: {why}")),
             Err(stopped) => Err(stopped),
         }
     }
 
     /// Accepts the boxes of all shapes that are not disjoint from the clause's shape.
-    pub(crate) fn box_filter(&self) -> BoxFilter {
-        BoxFilter::new(self.coordinates.with_tolerance(self.shape.bounds()))
+    pub(crate) fn box_filter(&self) -> &BoxFilter {
+        &self.box_filter
+    }
+
+    /// Places a box that [`indexed_box`] has returned, and that the filter accepts.
+    pub(crate) fn place_box(&self, code: BoxCode, budget: &dyn Budget) -> Result<BoxPlacement, Error> {
+        budget.spend(BOX_DECODING_COST)?;
+        let Some(bounds) = code.outer_bounds() else { return Ok(BoxPlacement::Unknown) };
+        let is_inside = match &self.shape {
+            Shape::Polygon(Polygon { shell, holes }) if holes.is_empty() => {
+                shell.has_in_kernel(&self.coordinates.with_tolerance(bounds), budget)?
+            }
+            Shape::Polygon(_) | Shape::Point(_) => false,
+        };
+        Ok(if is_inside { BoxPlacement::Inside } else { BoxPlacement::Meeting })
+    }
+
+    /// Whether a shape that is known to be valid satisfies this clause.
+    pub(crate) fn matches_valid_wkt(&self, text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
+        let scope = ScopedBudget::new(budget);
+        match Shape::parse(text, self.coordinates, &scope).and_then(|shape| self.holds_for(&shape, &scope)) {
+            Err(Error::Refused(_)) => Ok(false),
+            result => result,
+        }
     }
 
     /// Whether any of a document's WKT strings is a valid shape that satisfies this clause.
@@ -90,17 +133,21 @@ impl ShapeClause {
 
     fn matches_wkt(&self, text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
         let shape = Shape::parse(text, self.coordinates, budget)?;
-        let holds = match self.relation {
-            Relation::Contains => self.shape.is_within(&shape, budget)?,
-            Relation::Within => shape.is_within(&self.shape, budget)?,
-            Relation::Disjoint => !shape.intersects(&self.shape, budget)?,
-            Relation::Intersects => shape.intersects(&self.shape, budget)?,
-        };
+        let holds = self.holds_for(&shape, budget)?;
         // Checking that a polygon is valid is costly, so do it only for the few shapes that match.
         if holds {
             shape.validate_rings(budget)?;
         }
         Ok(holds)
+    }
+
+    fn holds_for(&self, shape: &Shape, budget: &dyn Budget) -> Result<bool, Error> {
+        match self.relation {
+            Relation::Contains => self.shape.is_within(shape, budget),
+            Relation::Within => shape.is_within(&self.shape, budget),
+            Relation::Disjoint => Ok(!shape.intersects(&self.shape, budget)?),
+            Relation::Intersects => shape.intersects(&self.shape, budget),
+        }
     }
 }
 

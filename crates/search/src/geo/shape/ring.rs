@@ -60,8 +60,10 @@ impl Ring {
         Ok(ring)
     }
 
+    /// The edge that begins at a vertex.
+    #[inline]
     fn edge(&self, at: usize) -> [Vertex; 2] {
-        [at, at + 1].map(|at| self.vertices[at % self.vertices.len()])
+        [self.vertices[at], *self.vertices.get(at + 1).unwrap_or(&self.vertices[0])]
     }
 
     fn edges(&self) -> impl Iterator<Item = [Vertex; 2]> {
@@ -72,6 +74,18 @@ impl Ring {
     /// between opposite corners.
     pub(super) fn interior_bounds(&self) -> BoundingBox {
         self.coordinates.edge_bounding_box([self.bounds.low, self.bounds.high])
+    }
+
+    /// Whether a box lies strictly to the left of all edges. That region is the ring's kernel: all of a convex ring's interior, and a part
+    /// of any other's.
+    pub(super) fn has_in_kernel(&self, bounds: &BoundingBox, budget: &dyn Budget) -> Result<bool, Error> {
+        for edge @ [from, to] in self.edges() {
+            budget.spend(EDGE_TEST_COST)?;
+            if self.coordinates.side_of_edge(edge, bounds.corner_against(from.cross(to - from))) <= 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Locates a point by ray casting: counts the edges crossed between the point and the outside.
@@ -90,8 +104,10 @@ impl Ring {
                 return Ok(PointLocation::Boundary);
             }
             // Count a vertex on the ray as right of the ray, so that no crossing counts twice.
-            let sides = edge.map(|end| if space.side_of_edge(ray, end) > 0 { 1 } else { -1 });
-            is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side_of_edge(edge, end)) == [sides[1], sides[0]];
+            let side_of_ray = |end| if space.side_of_edge(ray, end) > 0 { 1 } else { -1 };
+            let (from, to) = (side_of_ray(edge[0]), side_of_ray(edge[1]));
+            is_inside ^=
+                from != to && space.side_of_edge(edge, ray[0]) == to && space.side_of_edge(edge, ray[1]) == from;
         }
         Ok(if is_inside { PointLocation::Inside } else { PointLocation::Outside })
     }
@@ -127,7 +143,7 @@ impl Ring {
     /// Returns where a line from the ring's vertex `at` towards `point` leads first: 1 for into the ring, -1 for out of it, and 0 for along
     /// one of its edges.
     fn side_of_ray_from_vertex(&self, at: usize, point: Vertex) -> i8 {
-        let (before, after) = (self.edge(at + self.vertices.len() - 1), self.edge(at));
+        let (before, after) = (self.edge(at.checked_sub(1).unwrap_or(self.vertices.len() - 1)), self.edge(at));
         let [one, other] = [before, after].map(|edge| self.coordinates.side_of_edge(edge, point));
         if self.coordinates.side_of_edge(before, after[1]) > 0 { one.min(other) } else { one.max(other) }
     }
@@ -169,7 +185,7 @@ impl Ring {
             edges.sort_unstable_by(|(_, one), (_, other)| other.low.0[axis].total_cmp(&one.low.0[axis]));
             edges
         });
-        while let [Some(own), Some(theirs)] = waiting.each_ref().map(|edges| edges.last().copied()) {
+        while let (Some(&own), Some(&theirs)) = (waiting[0].last(), waiting[1].last()) {
             let first = usize::from(theirs.1.low.0[axis] < own.1.low.0[axis]);
             let (at, bounds) = [own, theirs][first];
             waiting[first].pop();

@@ -16,18 +16,29 @@ pub(super) struct Vertex(pub(super) [f64; 3]);
 impl Sub for Vertex {
     type Output = Vertex;
 
+    #[inline]
     fn sub(self, other: Vertex) -> Vertex {
         self.zip(other, f64::sub)
     }
 }
 
 impl Vertex {
-    fn zip(self, other: Vertex, combine: impl Fn(f64, f64) -> f64) -> Vertex {
-        Vertex(std::array::from_fn(|axis| combine(self.0[axis], other.0[axis])))
+    #[inline]
+    fn zip(self, Vertex([x, y, z]): Vertex, combine: impl Fn(f64, f64) -> f64) -> Vertex {
+        let Vertex([a, b, c]) = self;
+        Vertex([combine(a, x), combine(b, y), combine(c, z)])
     }
 
-    pub(super) fn dot(self, other: Vertex) -> f64 {
-        self.zip(other, |one, other| one * other).0.iter().sum()
+    #[inline]
+    pub(super) fn dot(self, Vertex([x, y, z]): Vertex) -> f64 {
+        let Vertex([a, b, c]) = self;
+        a * x + b * y + c * z
+    }
+
+    #[inline]
+    pub(super) fn cross(self, Vertex([x, y, z]): Vertex) -> Vertex {
+        let Vertex([a, b, c]) = self;
+        Vertex([b * z - c * y, c * x - a * z, a * y - b * x])
     }
 
     fn length(self) -> f64 {
@@ -36,9 +47,9 @@ impl Vertex {
 
     /// The orientation test: positive if the path `self`, `second`, `third` turns left. In the plane it is twice the
     /// triangle's signed area.
+    #[inline]
     pub(super) fn orientation(self, second: Vertex, third: Vertex) -> f64 {
-        let (Vertex([a, b, c]), Vertex([x, y, z])) = (second - self, third - self);
-        self.dot(Vertex([b * z - c * y, c * x - a * z, a * y - b * x]))
+        self.dot((second - self).cross(third - self))
     }
 }
 
@@ -50,16 +61,25 @@ pub(super) struct BoundingBox {
 }
 
 impl BoundingBox {
+    #[inline]
     pub(super) fn from_point(point: Vertex) -> BoundingBox {
         BoundingBox { low: point, high: point }
     }
 
+    #[inline]
     pub(super) fn union(self, other: BoundingBox) -> BoundingBox {
         BoundingBox { low: self.low.zip(other.low, f64::min), high: self.high.zip(other.high, f64::max) }
     }
 
+    #[inline]
     pub(super) fn intersects(&self, other: &BoundingBox) -> bool {
         (0..3).all(|axis| self.low.0[axis] <= other.high.0[axis] && other.low.0[axis] <= self.high.0[axis])
+    }
+
+    /// The corner whose dot product with `direction` is lowest.
+    pub(super) fn corner_against(&self, direction: Vertex) -> Vertex {
+        let end = |axis: usize| if direction.0[axis] > 0.0 { self.low.0[axis] } else { self.high.0[axis] };
+        Vertex([end(0), end(1), end(2)])
     }
 
     pub(super) fn longest_axis(&self) -> usize {
@@ -116,7 +136,8 @@ impl CoordinateSystem {
         let side = self.side_of_edge(one, other[0]);
         side != 0
             && self.side_of_edge(one, other[1]) == -side
-            && one.map(|end| self.side_of_edge(other, end)) == [-side, side]
+            && self.side_of_edge(other, one[0]) == -side
+            && self.side_of_edge(other, one[1]) == side
     }
 
     pub(super) fn edge_bounding_box(self, [from, to]: [Vertex; 2]) -> BoundingBox {

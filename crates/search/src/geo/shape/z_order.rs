@@ -3,7 +3,7 @@
 //! A box is a point in six dimensions: its lowest and its highest corner. Its code interleaves the bits of these coordinates, as `f32`.
 //! All codes between two codes share the prefix of those two, and that prefix bounds their boxes like a node of an R-tree.
 
-use super::space::BoundingBox;
+use super::space::{BoundingBox, Vertex};
 
 const DIMENSIONS: usize = 6;
 const WORDS: usize = 3;
@@ -51,12 +51,33 @@ impl BoxCode {
         self.0.map(u64::to_be_bytes)
     }
 
+    #[inline]
     pub(crate) fn decode(stored: &[u8]) -> Option<BoxCode> {
-        Some(BoxCode(stored.as_chunks().0.first_chunk::<WORDS>()?.map(u64::from_be_bytes)))
+        let &[high, middle, low] = stored.as_chunks().0.first_chunk::<WORDS>()?;
+        Some(BoxCode([u64::from_be_bytes(high), u64::from_be_bytes(middle), u64::from_be_bytes(low)]))
     }
 
-    fn coordinate(self, dimension: usize) -> [u64; WORDS] {
-        std::array::from_fn(|word| self.0[word] & MASKS[dimension][word])
+    /// A box around the one that the code was made from, whose coordinates were rounded. `None` if it is unbounded.
+    pub(super) fn outer_bounds(self) -> Option<BoundingBox> {
+        let mut corners = [[0.0; 3]; 2];
+        for (dimension, coordinate) in corners.as_flattened_mut().iter_mut().enumerate() {
+            let mut sortable = 0u32;
+            for place in 0..u32::BITS as usize {
+                let bit = place * DIMENSIONS + dimension;
+                sortable = sortable << 1 | (self.0[bit / WORD_BITS] << (bit % WORD_BITS) >> (WORD_BITS - 1)) as u32;
+            }
+            let rounded = f32::from_bits(if sortable >> 31 == 1 { sortable & !(1 << 31) } else { !sortable });
+            *coordinate = f64::from(if dimension < 3 { rounded.next_down() } else { rounded.next_up() });
+        }
+        let is_bounded = corners.as_flattened().iter().all(|coordinate| coordinate.is_finite());
+        is_bounded.then_some(BoundingBox { low: Vertex(corners[0]), high: Vertex(corners[1]) })
+    }
+
+    /// A value that compares like one coordinate.
+    #[inline]
+    fn coordinate(self, dimension: usize) -> (u64, u64, u64) {
+        let (BoxCode(words), masks) = (self, &MASKS[dimension]);
+        (words[0] & masks[0], words[1] & masks[1], words[2] & masks[2])
     }
 }
 
@@ -75,8 +96,9 @@ impl BoxFilter {
     /// Whether a box with a code from `first` to `last` may meet the query's box. It is exact for a single code.
     pub(crate) fn may_meet(&self, first: BoxCode, last: BoxCode) -> bool {
         let (mut least, mut greatest, mut has_differed) = (first, first, false);
-        for (word, (one, other)) in first.0.into_iter().zip(last.0).enumerate() {
-            let free = if has_differed { u64::MAX } else { u64::MAX.unbounded_shr((one ^ other).leading_zeros()) };
+        for word in 0..WORDS {
+            let differing = first.0[word] ^ last.0[word];
+            let free = if has_differed { u64::MAX } else { u64::MAX.unbounded_shr(differing.leading_zeros()) };
             least.0[word] &= !free;
             greatest.0[word] |= free;
             has_differed |= free != 0;
