@@ -69,16 +69,30 @@ impl Scoring<'_> {
     /// Computes a document's score. For BM25STD.NORM, the caller still has to divide by the highest score.
     pub(crate) fn score(&self, scoring_inputs: &ScoringInputs) -> f64 {
         let &ScoringInputs { ref hit, static_score, length, frequency_max, proximity_penalty } = scoring_inputs;
-        let sum = self.score_hit_tree(hit, length);
-        let normalized = |norm: u32| {
-            if norm == 0 { 0.0 } else { static_score * sum / f64::from(norm) / f64::from(proximity_penalty) }
-        };
+        let sum = self.score_hit_tree(hit, self.length_norm(length));
+        self.normalize(sum, static_score, self.divisor(length, frequency_max), proximity_penalty)
+    }
+
+    /// The statistic of a document that the TFIDF scorers divide by; 1 for the others.
+    #[inline]
+    pub(crate) fn divisor(&self, length: u32, frequency_max: u32) -> u32 {
+        match self.options.scorer {
+            Scorer::TfIdf => frequency_max,
+            Scorer::TfIdfDocNorm => length,
+            _ => 1,
+        }
+    }
+
+    /// Turns the sum of a document's term scores into its score.
+    #[inline]
+    pub(crate) fn normalize(&self, sum: f64, static_score: f64, divisor: u32, proximity_penalty: u32) -> f64 {
         match self.options.scorer {
             Scorer::Bm25Std | Scorer::Bm25StdNorm => static_score * sum,
             Scorer::Bm25StdTanh => (static_score * sum / self.options.tanh_factor).tanh(),
-            Scorer::Bm25 => normalized(1),
-            Scorer::TfIdf => normalized(frequency_max),
-            Scorer::TfIdfDocNorm => normalized(length),
+            Scorer::Bm25 | Scorer::TfIdf | Scorer::TfIdfDocNorm if divisor == 0 => 0.0,
+            Scorer::Bm25 | Scorer::TfIdf | Scorer::TfIdfDocNorm => {
+                static_score * sum / f64::from(divisor) / f64::from(proximity_penalty)
+            }
             Scorer::DisMax => sum,
             Scorer::DocScore | Scorer::Hamming => static_score,
         }
@@ -93,51 +107,60 @@ impl Scoring<'_> {
         self.totals.length as f64 / self.totals.documents as f64
     }
 
-    /// A term's inverse document frequency (IDF) under BM25STD.
-    pub(crate) fn idf(&self, term: TermId) -> f64 {
-        let (all, doc_frequency) = (self.totals.documents as f64, self.doc_frequency(term));
-        f64::from(1.0 + (all - doc_frequency + 0.5) as f32 / (doc_frequency + 0.5) as f32).ln()
+    /// Whether the scorer is BM25STD or one of its variants. These give NUMERIC and GEO conditions no score.
+    #[inline]
+    pub(crate) fn is_standard(&self) -> bool {
+        matches!(self.options.scorer, Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh)
     }
 
-    /// BM25STD's length normalization: `k1 * (1 - b + b * length / average length)`.
+    /// A term's inverse document frequency (IDF).
+    pub(crate) fn idf(&self, term: TermId) -> f64 {
+        let (all, doc_frequency) = (self.totals.documents as f64, self.doc_frequency(term));
+        if self.is_standard() {
+            f64::from(1.0 + (all - doc_frequency + 0.5) as f32 / (doc_frequency + 0.5) as f32).ln()
+        } else {
+            (1.0 + (all + 1.0) / doc_frequency).log2().floor()
+        }
+    }
+
+    /// The length normalization of the BM25 scorers. BM25STD has `k1 * (1 - b + b * length / average length)`.
     #[inline]
     pub(crate) fn length_norm(&self, length: u32) -> f64 {
         let average = self.average_document_length();
-        bm25_length_norm(BM25STD_B, if average > 0.0 { f64::from(length) / average } else { 1.0 })
+        if self.is_standard() {
+            bm25_length_norm(BM25STD_B, if average > 0.0 { f64::from(length) / average } else { 1.0 })
+        } else {
+            bm25_length_norm(LEGACY_BM25_B, average)
+        }
     }
 
-    fn score_hit_tree(&self, hit: &HitTree, length: u32) -> f64 {
-        let scorer = self.options.scorer;
-        let is_standard = matches!(scorer, Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh);
-        let all = self.totals.documents as f64;
-        let (frequency, idf) = match hit {
-            HitTree::Group { kind, weight, hits } => {
-                let parts = hits.iter().map(|hit| self.score_hit_tree(hit, length));
-                let takes_best =
-                    matches!((kind, scorer), (HitGroupKind::Pattern, _) | (HitGroupKind::Union, Scorer::DisMax));
-                return weight * if takes_best { parts.fold(0.0, f64::max) } else { parts.sum() };
-            }
-            HitTree::Unscored => return 0.0,
-            HitTree::Value if is_standard => return 0.0,
-            HitTree::Value | HitTree::Everything => (1.0, 1.0),
-            HitTree::Term { term, frequency } => {
-                let idf = if is_standard {
-                    self.idf(*term)
-                } else {
-                    (1.0 + (all + 1.0) / self.doc_frequency(*term)).log2().floor()
-                };
-                (f64::from(*frequency), idf)
-            }
-        };
-        match scorer {
+    /// One term's contribution to a score.
+    #[inline]
+    pub(crate) fn term_score(&self, idf: f64, frequency: f64, length_norm: f64) -> f64 {
+        match self.options.scorer {
             Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh => {
-                bm25(idf, frequency, self.length_norm(length))
+                idf * frequency * f64::from(BM25_K1 + 1.0) / (frequency + length_norm)
             }
-            Scorer::Bm25 => {
-                idf * frequency / (frequency + bm25_length_norm(LEGACY_BM25_B, self.average_document_length()))
-            }
+            Scorer::Bm25 => idf * frequency / (frequency + length_norm),
             Scorer::TfIdf | Scorer::TfIdfDocNorm => idf * frequency,
             Scorer::DisMax | Scorer::DocScore | Scorer::Hamming => frequency,
+        }
+    }
+
+    fn score_hit_tree(&self, hit: &HitTree, length_norm: f64) -> f64 {
+        match hit {
+            HitTree::Group { kind, weight, hits } => {
+                let parts = hits.iter().map(|hit| self.score_hit_tree(hit, length_norm));
+                let takes_best = matches!(
+                    (kind, self.options.scorer),
+                    (HitGroupKind::Pattern, _) | (HitGroupKind::Union, Scorer::DisMax)
+                );
+                weight * if takes_best { parts.fold(0.0, f64::max) } else { parts.sum() }
+            }
+            HitTree::Unscored => 0.0,
+            HitTree::Value if self.is_standard() => 0.0,
+            HitTree::Value | HitTree::Everything => self.term_score(1.0, 1.0, length_norm),
+            HitTree::Term { term, frequency } => self.term_score(self.idf(*term), f64::from(*frequency), length_norm),
         }
     }
 }
@@ -145,10 +168,4 @@ impl Scoring<'_> {
 #[inline]
 fn bm25_length_norm(b: f64, size: f64) -> f64 {
     f64::from(BM25_K1) * (1.0 - b + b * size)
-}
-
-/// One term's contribution to a BM25STD score. `idf` is the IDF, and `length_norm` the length normalization.
-#[inline]
-pub(crate) fn bm25(idf: f64, frequency: f64, length_norm: f64) -> f64 {
-    idf * frequency * f64::from(BM25_K1 + 1.0) / (frequency + length_norm)
 }

@@ -1,8 +1,8 @@
-//! Top-k pruning for the BM25STD scorer: finds a segment's highest-scoring documents without computing the exact score of every match.
+//! Top-k pruning: finds a segment's highest-scoring documents without computing the exact score of every match.
 //!
-//! A row's score is at most the sum of its terms' contributions, whether or not their subqueries match. Computing these
-//! upper bounds takes one pass over each term's postings. Only a row whose bound reaches the top-k threshold is scored
-//! exactly.
+//! A row's score is at most the sum of its terms' contributions, whether or not their subqueries match, without a proximity penalty.
+//! Computing these upper bounds takes one pass over each term's postings. Only a row whose bound reaches the top-k threshold is
+//! scored exactly.
 
 use super::candidates::POSTING_COST;
 use super::document_matcher::DocumentMatcher;
@@ -10,7 +10,6 @@ use super::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
-use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer, TermSetQuery};
 use crate::segment::format::{KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload};
 use crate::segment::postings::PostingsCursor;
@@ -25,6 +24,8 @@ struct LeafWeights {
     probes: Vec<f64>,
     /// The sum of the weights of the query's match-all (`*`) leaves.
     everything: f64,
+    /// The same for its NUMERIC and GEO leaves.
+    values: f64,
     /// Whether any node of the query tree has a weight other than 1.
     are_uneven: bool,
 }
@@ -40,6 +41,7 @@ impl LeafWeights {
             }
             Condition::TermSet(probe) => self.probes[probe] += weight,
             Condition::Everything => self.everything += above,
+            Condition::Numeric { .. } | Condition::Geo { .. } => self.values += above,
             Condition::Not(_) => {}
             _ => node.children().iter().for_each(|child| self.add_subtree(child, weight, probes)),
         }
@@ -50,6 +52,7 @@ impl LeafWeights {
 struct ScoreBound {
     row: u32,
     static_score: f32,
+    divisor: u32,
     length_norm: f64,
     sum: f64,
 }
@@ -57,15 +60,16 @@ struct ScoreBound {
 /// The order of a segment's matches: by score, then by key length or version, then by row. Rows are sorted by key.
 type RowRank = (u64, u64, u32);
 
-/// Keeps only the `count` highest-scoring matches of a segment, and returns how many it removed. Does nothing unless the scorer is BM25STD,
-/// all candidates are known to match, and there are many more than `count`. The scoring statistics must already cover the whole index.
+/// Keeps only the `count` highest-scoring matches of a segment, and returns how many it removed. Does nothing unless the scorer has
+/// bounds, all candidates are known to match, and there are many more than `count`. The scoring statistics must already cover the whole
+/// index.
 pub(super) fn prune_to_top_k(
     selection: &mut SegmentCandidates<'_>,
     count: usize,
     document_matcher: &mut DocumentMatcher<'_>,
 ) -> Result<u64, Error> {
     let matches = selection.candidates.rows.len();
-    if document_matcher.query.options.scorer != Scorer::Bm25Std
+    if !has_score_bounds(document_matcher.query.options.scorer)
         || !selection.candidates.are_exact
         || matches <= 3 * count as u64
     {
@@ -90,6 +94,14 @@ pub(super) fn prune_to_top_k(
     Ok(matches - selection.candidates.rows.len())
 }
 
+/// Whether a score follows from its sum of term scores by multiplications and divisions alone. Other steps may round two sums to a tie.
+fn has_score_bounds(scorer: Scorer) -> bool {
+    match scorer {
+        Scorer::Bm25Std | Scorer::Bm25 | Scorer::TfIdf | Scorer::TfIdfDocNorm | Scorer::DisMax => true,
+        Scorer::Bm25StdNorm | Scorer::Bm25StdTanh | Scorer::DocScore | Scorer::Hamming => false,
+    }
+}
+
 /// Scores each row whose bound, multiplied by `margin`, lets it enter `best`. The rows must ascend.
 fn offer_rows(
     selection: &SegmentCandidates<'_>,
@@ -107,8 +119,8 @@ fn offer_rows(
         .prefers_short_keys
         .then(|| selection.segment.column(KEYS_TABLE, selection.documents))
         .transpose()?;
-    for &ScoreBound { row, static_score, sum, .. } in score_bounds {
-        let bound = f64::from(static_score.abs()) * sum * margin;
+    for &ScoreBound { row, static_score, divisor, sum, .. } in score_bounds {
+        let bound = document_matcher.scoring().normalize(sum, static_score.abs().into(), divisor, 1) * margin;
         let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
         let bar = best.worst_rank_if_full().copied();
         if bar.is_some_and(|(score, ..)| score < highest) {
@@ -151,13 +163,14 @@ fn score_bounds(
     scope.spend(POSTING_COST * count)?;
     scope.hold(size_of::<ScoreBound>() * count)?;
     let mut score_bounds = Vec::with_capacity(count);
+    let constant = weights.everything + if scoring.is_standard() { 0.0 } else { weights.values };
     for row in &candidates.rows {
-        let Norms { length, score: static_score, .. } = Norms::decode(norms.get(row)?);
-        let length_norm = scoring.length_norm(length);
-        let sum = if weights.everything == 0.0 { 0.0 } else { weights.everything * bm25(1.0, 1.0, length_norm) };
-        score_bounds.push(ScoreBound { row, static_score, length_norm, sum });
+        let Norms { length, frequency_max, score: static_score, .. } = Norms::decode(norms.get(row)?);
+        let (length_norm, divisor) = (scoring.length_norm(length), scoring.divisor(length, frequency_max));
+        let sum = if constant == 0.0 { 0.0 } else { constant * scoring.term_score(1.0, 1.0, length_norm) };
+        score_bounds.push(ScoreBound { row, static_score, divisor, length_norm, sum });
     }
-    let (mut cursor, mut parts) = (PostingsCursor::new(&entries), weights.everything);
+    let (mut cursor, mut parts) = (PostingsCursor::new(&entries), constant);
     for &(term, ordinal) in terms {
         let weight: f64 =
             document_matcher.matcher.terms.get(term).probes.iter().map(|probe| weights.probes[*probe]).sum();
@@ -173,8 +186,8 @@ fn score_bounds(
             let found = rest.get_mut(skipped).filter(|bound| bound.row == row);
             let passed = skipped + usize::from(found.is_some());
             if let Some(bound) = found {
-                bound.sum +=
-                    weight * bm25(idf, PostingPayload::decode(cursor.payload())?.frequency.into(), bound.length_norm);
+                let frequency = PostingPayload::decode(cursor.payload())?.frequency;
+                bound.sum += weight * scoring.term_score(idf, frequency.into(), bound.length_norm);
             }
             (rest, steps) = (&mut rest[passed..], steps + 1);
         }
