@@ -138,15 +138,7 @@ impl CandidateFinder<'_> {
                     _ => all,
                 }
             }
-            Condition::Or(children) => {
-                children.iter().try_fold(Candidates::exact(RoaringBitmap::new()), |any, child| {
-                    let more = self.evaluate_node(child, among)?;
-                    Ok::<_, Error>(Candidates {
-                        rows: any.rows | more.rows,
-                        are_exact: any.are_exact && more.are_exact,
-                    })
-                })?
-            }
+            Condition::Or(children) => self.rows_matching_any_child(children, among)?,
             Condition::Not(child) => match self.evaluate_node(child, among)? {
                 Candidates { rows, are_exact: true } => Candidates::exact(among - rows),
                 _ => Candidates { rows: among.clone(), are_exact: false },
@@ -171,6 +163,17 @@ impl CandidateFinder<'_> {
         })
     }
 
+    /// Returns the rows of `among` that may match any of `children`. Uniting halves copies each row less often than adding child by child.
+    fn rows_matching_any_child(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
+        let (left, right) = match children {
+            [] => return Ok(Candidates::exact(RoaringBitmap::new())),
+            [child] => return self.evaluate_node(child, among),
+            _ => children.split_at(children.len() / 2),
+        };
+        let (left, right) = (self.rows_matching_any_child(left, among)?, self.rows_matching_any_child(right, among)?);
+        Ok(Candidates { rows: left.rows | right.rows, are_exact: left.are_exact && right.are_exact })
+    }
+
     fn expanded_ordinals(&self, probe: usize) -> Option<&RoaringBitmap> {
         let own =
             self.expansions.get(&probe)?.iter().rfind(|expansion| std::ptr::eq(expansion.segment, self.segment))?;
@@ -184,6 +187,9 @@ impl CandidateFinder<'_> {
         fields: FieldMask,
         among: &RoaringBitmap,
     ) -> Result<RoaringBitmap, Error> {
+        if self.probes[probe].is_empty() && self.expanded_ordinals(probe).is_none() {
+            return Ok(RoaringBitmap::new());
+        }
         let has_all_fields = self.query.probes[probe].tag_field.is_some()
             || self.index.schema.text_field_mask(|_, _| true) & !fields == 0;
         let terms = self.probes[probe].iter();

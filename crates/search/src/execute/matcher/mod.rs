@@ -4,6 +4,7 @@
 mod analyzer;
 mod proximity;
 mod terms;
+mod unions;
 
 use smallvec::{SmallVec, smallvec};
 
@@ -11,6 +12,7 @@ pub(crate) use analyzer::Analyzer;
 pub(crate) use proximity::SlopConstraint;
 pub(crate) use terms::{TermId, TermTable};
 
+use self::unions::UnionIndexes;
 use crate::budget::Budget;
 use crate::error::Error;
 use crate::index::IndexDefinition;
@@ -18,6 +20,9 @@ use crate::index::field_values::{FieldValue, FieldValues};
 use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, TextOptions};
 use crate::tokenizer::{Language, PatternKind};
+
+/// The cost of evaluating one node of a query, in budget units.
+const NODE_COST: usize = 20;
 
 /// A document's vector distances, in the order of `Query::distance_aliases`.
 pub(crate) type VectorDistances = SmallVec<[Option<f64>; 1]>;
@@ -86,7 +91,7 @@ pub(crate) struct Matcher<'a> {
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
     pub(crate) terms: TermTable<'a>,
-
+    unions: UnionIndexes,
     tag_fields: Vec<usize>,
 }
 
@@ -109,7 +114,9 @@ impl<'a> Matcher<'a> {
         let needed = if detail == TermDetail::Verdict { searched } else { FieldMask::MAX };
         let terms = TermTable::new(&query.probes, detail, budget)?;
         let tag_fields = terms.tag_fields().collect();
-        Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, needed, budget), terms, tag_fields })
+        let mut unions = UnionIndexes::default();
+        unions.add_subtree(&query.root, budget)?;
+        Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, needed, budget), terms, unions, tag_fields })
     }
 
     /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: the word count, weighted by field.
@@ -142,22 +149,27 @@ impl<'a> Matcher<'a> {
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
     ) -> Result<Option<(HitTree, VectorDistances)>, Error> {
-        let Some((hit, distances)) = self.match_without_knn(field_values, scope)? else { return Ok(None) };
-        let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
-        let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
+        let mut test = self.evaluation(field_values, scope);
+        let Some(hit) = test.match_node(&self.query.root)? else { return Ok(None) };
+        let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, test.distances))) };
         let hit = if let HitTree::Everything = hit { HitTree::Unscored } else { hit };
         Ok(test.match_vector_clause(&nearest.clause, None)?.then_some((hit, test.distances)))
     }
 
-    /// Evaluates the query on the current document, ignoring the KNN clause.
+    /// Evaluates the query on the current document, ignoring the KNN clause. The document must be a candidate row of a segment that
+    /// indexes shapes, or the query must have no shapes: see [`Evaluation::match_required_node`].
     pub(crate) fn match_without_knn(
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
     ) -> Result<Option<(HitTree, VectorDistances)>, Error> {
+        let mut test = self.evaluation(field_values, scope);
+        Ok(test.match_required_node(&self.query.root)?.map(|hit| (hit, test.distances)))
+    }
+
+    fn evaluation<'s, 'd>(&'s self, field_values: &'s FieldValues<'d>, budget: &'s dyn Budget) -> Evaluation<'s, 'd> {
         let distances = smallvec![None; self.query.distance_aliases().len()];
-        let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
-        Ok(test.match_node(&self.query.root)?.map(|hit| (hit, test.distances)))
+        Evaluation { query: self.query, terms: &self.terms, unions: &self.unions, field_values, budget, distances }
     }
 
     /// The proximity penalty of the current document: how far apart its matched terms are. At least 1.
@@ -178,20 +190,39 @@ pub(crate) fn slop_constraint_of(node: &Node, query: &Query) -> Option<SlopConst
     }
 }
 
+/// The hit of a node whose operands have these hits; `None` if there are none.
+fn group_hits(node: &Node, kind: HitGroupKind, hits: Vec<HitTree>) -> Option<HitTree> {
+    (!hits.is_empty()).then_some(HitTree::Group { kind, weight: node.weight, hits })
+}
+
 /// The state of evaluating the query tree against one document.
 struct Evaluation<'a, 'd> {
     query: &'a Query,
     terms: &'a TermTable<'a>,
+    unions: &'a UnionIndexes,
     field_values: &'a FieldValues<'d>,
     budget: &'a dyn Budget,
     distances: VectorDistances,
 }
 
 impl Evaluation<'_, '_> {
+    /// Matches the root or one of its conjuncts against a candidate row. Each candidate has passed the shape clauses among these, so
+    /// they are not tested again.
+    fn match_required_node(&mut self, node: &Node) -> Result<Option<HitTree>, Error> {
+        match &node.condition {
+            Condition::Shape { .. } => Ok(Some(HitTree::Unscored)),
+            Condition::And(children, proximity) => {
+                self.budget.spend(NODE_COST)?;
+                let hits = self.match_intersection(children, *proximity, Self::match_required_node)?;
+                Ok(group_hits(node, HitGroupKind::Intersection, hits))
+            }
+            _ => self.match_node(node),
+        }
+    }
+
     fn match_node(&mut self, node: &Node) -> Result<Option<HitTree>, Error> {
-        self.budget.spend(20)?;
-        let group =
-            |kind, hits: Vec<HitTree>| (!hits.is_empty()).then_some(HitTree::Group { kind, weight: node.weight, hits });
+        self.budget.spend(NODE_COST)?;
+        let group = |kind, hits| group_hits(node, kind, hits);
         Ok(match &node.condition {
             Condition::Everything => Some(HitTree::Everything),
             Condition::Nothing => None,
@@ -214,9 +245,9 @@ impl Evaluation<'_, '_> {
             }
             Condition::Missing { field } => self.field_values.is_missing(*field).then_some(HitTree::Unscored),
             Condition::And(children, proximity) => {
-                group(HitGroupKind::Intersection, self.match_intersection(children, *proximity)?)
+                group(HitGroupKind::Intersection, self.match_intersection(children, *proximity, Self::match_node)?)
             }
-            Condition::Or(children) => group(HitGroupKind::Union, self.match_union(children)?),
+            Condition::Or(children) => group(HitGroupKind::Union, self.match_union(node, children)?),
             Condition::Not(child) => self.match_node(child)?.is_none().then_some(HitTree::Unscored),
             Condition::Optional(child) => {
                 group(HitGroupKind::Union, Vec::from_iter(self.match_node(child)?)).or(Some(HitTree::Unscored))
@@ -225,6 +256,12 @@ impl Evaluation<'_, '_> {
     }
 
     fn match_term_set(&self, probe: usize, node: &Node) -> Result<Option<HitTree>, Error> {
+        // A group of one unweighted term would score like that term.
+        if node.weight == 1.0
+            && let Some(hit) = self.terms.only_hit_for_query_leaf(probe, node.fields)
+        {
+            return Ok(Some(hit));
+        }
         let mut hits = self.terms.hits_for_query_leaf(probe, node.fields, self.budget)?;
         if hits.is_empty() {
             return Ok(None);
@@ -248,11 +285,16 @@ impl Evaluation<'_, '_> {
 
     /// Matches an AND node against the current document, and returns one hit for each child. Returns an empty list if a child does not
     /// match, or if the slop and order constraint is not met.
-    fn match_intersection(&mut self, children: &[Node], proximity: Proximity) -> Result<Vec<HitTree>, Error> {
+    fn match_intersection(
+        &mut self,
+        children: &[Node],
+        proximity: Proximity,
+        match_child: fn(&mut Self, &Node) -> Result<Option<HitTree>, Error>,
+    ) -> Result<Vec<HitTree>, Error> {
         let distances = self.distances.clone();
         let mut hits = Vec::new();
         for child in children {
-            let Some(hit) = self.match_node(child)? else { break };
+            let Some(hit) = match_child(self, child)? else { break };
             hits.push(hit);
         }
         let limit = proximity::effective_slop_constraint(proximity, self.query.options.proximity);
@@ -265,10 +307,16 @@ impl Evaluation<'_, '_> {
         Ok(hits)
     }
 
-    fn match_union(&mut self, children: &[Node]) -> Result<Vec<HitTree>, Error> {
+    fn match_union(&mut self, node: &Node, children: &[Node]) -> Result<Vec<HitTree>, Error> {
         let mut hits = Vec::new();
-        for child in children {
-            hits.extend(self.match_node(child)?);
+        if let Some(index) = self.unions.get(node) {
+            for at in index.possible_operands(self.terms, self.budget)? {
+                hits.extend(self.match_node(&children[at])?);
+            }
+        } else {
+            for child in children {
+                hits.extend(self.match_node(child)?);
+            }
         }
         Ok(hits)
     }

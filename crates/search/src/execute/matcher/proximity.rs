@@ -78,6 +78,9 @@ impl SlopConstraint {
 /// The proximity penalty that TFIDF and BM25 scores are divided by: the L2 norm of the smallest position gaps between
 /// adjacent operands.
 pub(super) fn proximity_penalty(hits: &[HitTree], terms: &TermTable<'_>, budget: &dyn Budget) -> Result<u32, Error> {
+    if hits.len() == 1 {
+        return Ok(1);
+    }
     let scope = ScopedBudget::new(budget);
     let squares = positions_per_hit(hits, terms, &scope)?
         .windows(2)

@@ -322,6 +322,25 @@ impl<'a> TermTable<'a> {
         &self.terms[id.0].posting.positions
     }
 
+    /// The query leaves that the current document's terms match, once for each term.
+    pub(super) fn present_probes(&self) -> impl Iterator<Item = usize> {
+        self.present.iter().flat_map(|id| self.terms[id.0].probes.iter().copied())
+    }
+
+    /// The hit of the query leaf `probe`, if it matches exactly one term of the current document.
+    #[inline]
+    pub(super) fn only_hit_for_query_leaf(&self, probe: usize, fields: FieldMask) -> Option<HitTree> {
+        let [term] = self.found[probe][..] else { return None };
+        self.hit_of_term(term, probe, fields)
+    }
+
+    #[inline]
+    fn hit_of_term(&self, term: TermId, probe: usize, fields: FieldMask) -> Option<HitTree> {
+        let posting = &self.terms[term.0].posting;
+        let counts = posting.fields & fields != 0 || self.probes[probe].tag_field.is_some();
+        counts.then_some(HitTree::Term { term, frequency: posting.frequency })
+    }
+
     /// Returns a hit for each term of the current document that matches the query leaf `probe`. A TEXT term counts only if it occurs in one
     /// of `fields`.
     pub(super) fn hits_for_query_leaf(
@@ -337,12 +356,7 @@ impl<'a> TermTable<'a> {
         scope.spend(40 * found.len())?;
         scope.hold(found.len() * size_of::<HitTree>())?;
         let mut hits = Vec::with_capacity(found.len());
-        for &term in found {
-            let posting = &self.terms[term.0].posting;
-            if posting.fields & fields != 0 || self.probes[probe].tag_field.is_some() {
-                hits.push(HitTree::Term { term, frequency: posting.frequency });
-            }
-        }
+        hits.extend(found.iter().filter_map(|&term| self.hit_of_term(term, probe, fields)));
         // Floating-point sums depend on order, so sort the terms to give equal documents equal scores.
         let place = |id: &TermId| (id.0.min(self.exact_terms), &self.terms[id.0].text);
         hits.sort_by_key(|hit| if let HitTree::Term { term, .. } = hit { Some(place(term)) } else { None });
