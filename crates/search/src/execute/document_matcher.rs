@@ -94,7 +94,7 @@ impl<'a> DocumentMatcher<'a> {
     ) -> Result<Vec<StoredTerm>, Error> {
         let found = find_query_terms_in_segment(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
         for (at, probe) in self.query.probes.iter().enumerate() {
-            if let Some(expansion) = Expansion::find(segment, probe, self.documents)? {
+            if let Some(expansion) = Expansion::find(segment, probe, &self.index.schema, self.documents)? {
                 self.scope.hold(4 * size_of::<Expansion<'_>>() + expansion.ordinals.serialized_size())?;
                 self.expansions.entry(at).or_default().push(expansion);
             }

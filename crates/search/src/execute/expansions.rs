@@ -10,27 +10,25 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use memchr::memmem::Finder;
 use roaring::RoaringBitmap;
 
+use super::dictionary_scan::DictionaryScan;
 use super::matcher::{TermId, TermTable};
 use super::rows::SegmentCandidates;
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::query::{Condition, Query, TermSetQuery};
-use crate::schema::FieldMask;
-use crate::segment::format::{POSTINGS_TABLE, PostingPayload, TERMS_TABLE, TermKind, term_value};
+use crate::schema::{FieldMask, Schema};
+use crate::segment::format::{POSTINGS_TABLE, PostingPayload, TERMS_TABLE, term_value};
 use crate::segment::postings::{PostingsCursor, count_rows_with_term};
 use crate::segment::{PageSource, Segment};
-use crate::tokenizer::{PatternKind, is_hidden_from_patterns};
+use crate::tokenizer::PatternKind;
 
 /// The number of a query's expanded terms that get postings cursors. Cursors allow top-k pruning, but take about 400 bytes per segment.
 const CURSOR_TERMS_MAX: usize = 2_048;
 /// Any further term gets cursors if it has this many postings per segment, since copies of them could take more memory.
 const CURSOR_POSTINGS_MIN: u64 = 32;
-/// A scan for a fuzzy pattern tries to seek ahead after this many mismatches. A seek costs about as much as testing them.
-const MISSES_PER_SEEK: usize = 8;
 /// The cost of passing one term through the merge of term dictionaries, in budget units.
 const TERM_MERGE_COST: usize = 100;
 
@@ -54,40 +52,21 @@ impl<'a> Expansion<'a> {
     pub(super) fn find(
         segment: &'a Segment,
         probe: &TermSetQuery,
+        schema: &Schema,
         pages: &dyn PageSource,
     ) -> Result<Option<Expansion<'a>>, Error> {
-        let (kind, field) = probe.tag_field.map_or((TermKind::Word, 0), |field| (TermKind::Tag, field));
-        let (mut texts, mut ordinals) = (segment.column(TERMS_TABLE, pages)?, RoaringBitmap::new());
-        for pattern in probe.patterns.iter().filter(|pattern| pattern.kind != PatternKind::Exact) {
-            let prefix = kind.encode_term(field, pattern.literal_prefix());
-            let (mut span, mut misses) = (texts.rows_between_prefixes(&prefix, &prefix)?, 0);
-            let required = Some(pattern.required_text()).filter(|text| !text.is_empty()).map(Finder::new);
-            loop {
-                if let Some(finder) = &required {
-                    span.start = texts.skip_to_text(finder, span.clone())?;
-                }
-                let Some(ordinal) = span.next() else { break };
-                pages.spend(30)?;
-                let text = term_value(texts.get(ordinal)?);
-                let matches =
-                    (probe.tag_field.is_some() || !is_hidden_from_patterns(text)) && pattern.matches(text, pages)?;
-                if pattern.kind == PatternKind::Prefix {
-                    // All terms of the span have the prefix, so the first one decides for all.
-                    ordinals.insert_range(if matches { ordinal..span.end } else { 0..0 });
-                    break;
-                } else if matches {
-                    ordinals.insert(ordinal);
-                    continue;
-                }
-                misses += 1;
-                if misses % MISSES_PER_SEEK == 0
-                    && let Some(rejected) = pattern.rejected_prefix(text, pages)?
-                {
-                    let rejected = kind.encode_term(field, rejected);
-                    span.start = span.start.max(texts.end_of_prefix(&rejected)?);
-                }
-            }
+        let mut patterns = probe.patterns.iter().filter(|pattern| pattern.kind != PatternKind::Exact).peekable();
+        if patterns.peek().is_none() {
+            return Ok(None);
         }
+        // All TEXT fields share their terms.
+        let has_suffix_trie = match probe.tag_field {
+            Some(field) => schema.fields[field].has_suffix_trie,
+            None => schema.text_field_mask(|field, _| field.has_suffix_trie) != 0,
+        };
+        let mut scan = DictionaryScan::new(segment, probe.tag_field, pages)?;
+        patterns.try_for_each(|pattern| scan.add_matches(pattern, has_suffix_trie))?;
+        let ordinals = scan.into_ordinals();
         Ok((!ordinals.is_empty()).then_some(Expansion { segment, ordinals }))
     }
 }

@@ -13,6 +13,7 @@
 //! loaded and matched again here.
 
 mod candidates;
+mod dictionary_scan;
 mod distances;
 mod document_matcher;
 mod expansions;

@@ -22,7 +22,7 @@ pub(crate) struct Field {
     pub(crate) indexed: bool,
     pub(crate) indexes_empty: bool,
     pub(crate) indexes_missing: bool,
-    /// WITHSUFFIXTRIE. It has no effect on searches, and is only kept for FT.INFO and RDB export.
+    /// WITHSUFFIXTRIE. Searches for a suffix then keep the terms in the cache, sorted by their endings. It changes no result.
     pub(crate) has_suffix_trie: bool,
 }
 

@@ -38,6 +38,8 @@ pub(super) enum CacheKey {
     FirstDeadline(ContentHash),
     /// The rows whose terms differ under the case folding of the next segment format.
     Refolded(ContentHash),
+    /// A block of terms in the order of their endings, by the ordinal of its first term.
+    Suffixes(u32),
     /// A value that is derived from index definitions, and belongs to no file.
     Definition,
 }

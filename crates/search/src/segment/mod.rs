@@ -15,6 +15,7 @@
 //! | `file`, `cache` | files that consist of pages, and the cache of those |
 //! | `table` | arrays of byte strings: the term dictionary and the columns |
 //! | `postings` | the rows that have one term |
+//! | `suffixes` | terms in the order of their endings |
 //! | `lists` | the IVF indexes of vector fields |
 //! | `copies` | exact vectors, where their codes cannot tell them apart |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
@@ -32,6 +33,7 @@ mod lists;
 mod merge;
 pub(crate) mod postings;
 mod reader;
+mod suffixes;
 mod table;
 mod versions;
 mod writer;
@@ -45,6 +47,7 @@ pub use lists::VectorField;
 pub(crate) use lists::{IvfGroup, codes_in};
 pub use merge::SegmentMerger;
 pub use reader::Segment;
+pub(crate) use suffixes::for_each_suffix_candidate;
 pub(crate) use table::Column;
 pub use versions::LaterVersions;
 pub(crate) use versions::VersionReader;

@@ -6,6 +6,7 @@
 mod chinese;
 mod folding;
 mod language;
+mod levenshtein;
 mod pattern;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use std::ops::Range;
 pub(crate) use chinese::is_han;
 pub(crate) use folding::{Folding, lowercase_turkish_i};
 pub(crate) use language::{Language, phonetic_code};
+pub(crate) use levenshtein::{FuzzyVerdict, LevenshteinAutomaton};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
 pub(crate) const STEM_TERM_PREFIX: u8 = b'+';

@@ -1,11 +1,12 @@
 //! [`Pattern`]: a set of terms or tags, such as `hel*` or `%helo%`.
 
+use super::{FuzzyVerdict, LevenshteinAutomaton};
 use crate::budget::Budget;
 use crate::error::Error;
 
 /// The minimum length of a prefix, suffix or infix pattern, like Redis's MINPREFIX. A shorter pattern matches nothing.
 const AFFIX_BYTES_MIN: usize = 2;
-/// The maximum length of a non-exact pattern. A fuzzy comparison takes time quadratic in the length, and cannot be interrupted.
+/// The maximum length of a non-exact pattern. It bounds the time of a fuzzy comparison, which cannot be interrupted.
 pub(crate) const PATTERN_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,27 +57,6 @@ impl Pattern {
         }
     }
 
-    /// For a fuzzy pattern, returns the shortest prefix of `term` that no match begins with. A scan of sorted terms can seek past it.
-    pub(crate) fn rejected_prefix<'t>(&self, term: &'t [u8], budget: &dyn Budget) -> Result<Option<&'t [u8]>, Error> {
-        let PatternKind::Fuzzy(edits_max) = self.kind else { return Ok(None) };
-        let text = String::from_utf8_lossy(&self.text);
-        // The Levenshtein distance from the term's prefix to each prefix of the pattern.
-        let mut edits = Vec::from_iter(0..=text.chars().count());
-        for (start, letter) in str::from_utf8(term).unwrap_or_default().char_indices() {
-            budget.spend(20 + 3 * edits.len())?;
-            let mut diagonal = edits[0];
-            edits[0] += 1;
-            for (at, wanted) in text.chars().enumerate() {
-                let least = (diagonal + usize::from(wanted != letter)).min(edits[at].min(edits[at + 1]) + 1);
-                diagonal = std::mem::replace(&mut edits[at + 1], least);
-            }
-            if edits.iter().all(|&count| count > edits_max) {
-                return Ok(Some(&term[..start + letter.len_utf8()]));
-            }
-        }
-        Ok(None)
-    }
-
     pub(crate) fn matches(&self, term: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
         let text = self.text.as_slice();
 
@@ -94,28 +74,11 @@ impl Pattern {
                 }
             }
             PatternKind::Wildcard => wildcard_matches(text, term, budget)?,
-            PatternKind::Fuzzy(_) if term.is_empty() => false,
             PatternKind::Fuzzy(edits_max) => {
-                budget.spend(text.len() + term.len())?;
-                if edits_lower_bound(text, term) > edits_max {
-                    return Ok(false);
-                }
-                let (text, term) = (String::from_utf8_lossy(text), String::from_utf8_lossy(term));
-                if text.chars().count().abs_diff(term.chars().count()) > edits_max {
-                    return Ok(false);
-                }
-                budget.spend(100 + 3 * text.len() * term.len())?;
-                strsim::levenshtein(&text, &term) <= edits_max
+                matches!(LevenshteinAutomaton::new(text, edits_max).run(term, budget)?, FuzzyVerdict::Match)
             }
         })
     }
-}
-
-/// A cheap lower bound of the Levenshtein distance: each ASCII character that only one of the texts has needs an edit.
-fn edits_lower_bound(left: &[u8], right: &[u8]) -> usize {
-    let [left, right] =
-        [left, right].map(|text| text.iter().filter(|byte| byte.is_ascii()).fold(0u128, |set, byte| set | 1 << byte));
-    (left & !right).count_ones().max((right & !left).count_ones()) as usize
 }
 
 /// Glob matching. After a mismatch it backtracks only to the last `*`, so the time is at most the product of the lengths.
