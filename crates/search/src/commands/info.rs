@@ -2,11 +2,12 @@
 //!
 //! Clients read FT.INFO partly by position, so it has Redis's entries in Redis's order. Figures about Redis's own structures are zero.
 
-use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_vectors::code_bytes;
+use hashbrown::HashTable;
 use prost::Message as _;
 use roaring::RoaringBitmap;
 
@@ -336,36 +337,56 @@ pub fn tag_values(
     Ok(Reply::Set(collect_distinct_tags(index, args, documents)?.into_iter().map(Reply::Bulk).collect()))
 }
 
-/// The tags of the field that FT.TAGVALS names.
+/// A set of tags that keeps their order of insertion. Each segment adds a sorted run, so sorting them only merges these runs.
+#[derive(Default)]
+struct DistinctTags {
+    tags: Vec<Bytes>,
+    positions: HashTable<usize>,
+    /// Its seed is random, since clients choose the tags. No result depends on it.
+    hasher: foldhash::fast::RandomState,
+}
+
+impl DistinctTags {
+    fn insert(&mut self, tag: &[u8], budget: &dyn Budget) -> Result<(), Error> {
+        let DistinctTags { tags, positions, hasher } = self;
+        budget.spend(200)?;
+        let hash = hasher.hash_one(tag);
+        if positions.find(hash, |&at| tags[at] == tag).is_none() {
+            budget.hold(tag.len() + 2 * (size_of::<Reply>() + size_of::<usize>()))?;
+            positions.insert_unique(hash, tags.len(), |&at| hasher.hash_one(&tags[at][..]));
+            tags.push(Bytes::copy_from_slice(tag));
+        }
+        Ok(())
+    }
+
+    fn into_sorted(mut self) -> Vec<Bytes> {
+        self.tags.sort();
+        self.tags
+    }
+}
+
+/// The sorted tags of the field that FT.TAGVALS names.
 pub(crate) fn collect_distinct_tags(
     index: &IndexDefinition,
     args: &[Bytes],
     documents: &dyn Documents,
-) -> Result<BTreeSet<Bytes>, Error> {
+) -> Result<Vec<Bytes>, Error> {
     let Some(field) = args.first().and_then(|name| index.schema.field_position(name)) else {
         return refuse("No such field");
     };
     if !matches!(index.schema.fields[field].kind, FieldKind::Tag(_)) {
         return refuse("Not a tag field");
     }
-    let mut tags = BTreeSet::from_iter(fetch_remote_shard_items(documents)?);
-    let mut add = |tag: &[u8]| {
-        documents.spend(200)?;
-        if !tags.contains(tag) {
-            documents.hold(tag.len() + 2 * size_of::<Reply>())?;
-            tags.insert(Bytes::copy_from_slice(tag));
-        }
-        Ok(())
-    };
+    let mut tags = DistinctTags::default();
+    let mut add = |tag: &[u8]| tags.insert(tag, documents);
+    fetch_remote_shard_items(documents)?.iter().try_for_each(|tag| add(tag))?;
     for segment in documents.segments()? {
         let mut spelled = RoaringBitmap::new();
         segment.visit_terms(TermKind::TagSpelling, field, documents, |tag, rows| {
             spelled |= rows;
             add(tag).map(|()| true)
         })?;
-        segment.visit_terms(TermKind::Tag, field, documents, |tag, rows| {
-            if rows.is_subset(&spelled) { Ok(true) } else { add(tag).map(|()| true) }
-        })?;
+        segment.visit_term_values(TermKind::Tag, field, &spelled, documents, &mut add)?;
     }
     documents.visit(&mut |document| {
         let scope = ScopedBudget::new(documents);
@@ -375,5 +396,5 @@ pub(crate) fn collect_distinct_tags(
         };
         field_values.for_each_tag(index, field, Folding::Lowercase, documents, &mut add)
     })?;
-    Ok(tags)
+    Ok(tags.into_sorted())
 }

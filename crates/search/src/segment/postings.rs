@@ -147,7 +147,8 @@ pub(crate) fn collect_rows_with_term(
             rows.extend(postings_in(block).map(|(row, _)| row));
         }
         [OUT_OF_LINE_POSTINGS_TAG, links @ ..] => {
-            *rows |= read_bitmap(file, take_extent(&mut &links[..]).ok_or_else(damaged_segment_error)?)?
+            let own = read_bitmap(file, take_extent(&mut &links[..]).ok_or_else(damaged_segment_error)?)?;
+            if rows.is_empty() { *rows = own } else { *rows |= own }
         }
         _ => return Err(damaged_segment_error()),
     }
@@ -163,6 +164,17 @@ pub(crate) fn count_rows_with_term(entries: &mut Column<'_>, term: u32, among: &
     }
     collect_rows_with_term(entries, term, &mut rows)?;
     Ok(rows.intersection_len(among))
+}
+
+/// Whether any row in `among` contains a term.
+pub(super) fn has_row_with_term(entries: &mut Column<'_>, term: u32, among: &RoaringBitmap) -> Result<bool, Error> {
+    let (pages, mut rows) = (entries.file.pages, RoaringBitmap::new());
+    if let [INLINE_POSTINGS_TAG, block @ ..] = entries.get(term)? {
+        pages.spend(2 * block.len())?;
+        return Ok(postings_in(block).any(|(row, _)| among.contains(row)));
+    }
+    collect_rows_with_term(entries, term, &mut rows)?;
+    Ok(!rows.is_disjoint(among))
 }
 
 /// A forward cursor over a term's postings. It copies its current block, so that many open cursors do not pin many

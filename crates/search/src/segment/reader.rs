@@ -19,7 +19,7 @@ use super::format::{
     term_value, value_table_number,
 };
 use super::lists::IvfGroup;
-use super::postings::{PostingsCursor, collect_rows_with_term, encode_bitmap, read_bitmap};
+use super::postings::{PostingsCursor, collect_rows_with_term, encode_bitmap, has_row_with_term, read_bitmap};
 use super::table::Column;
 use super::versions::LaterVersions;
 use crate::error::{Error, damaged_segment_error};
@@ -50,14 +50,18 @@ impl Segment {
     /// [`PageSource::page`].
     pub fn open(stored: StoredSegment, section: usize, pages: &dyn PageSource) -> Result<Segment, Error> {
         let file = FileReader { pages, section, file: &stored.tables };
-        let footer = file.get_or_load(CacheKey::Footer, || {
+        let cached = file.get_or_load(CacheKey::Footer, || {
             let chunk = file.read(stored.tables.footer)?;
-            Ok((
-                Footer::decode(&chunk[..]).map_err(|_| damaged_segment_error())?,
-                FOOTER_MEMORY_PER_STORED_BYTE * chunk.len(),
-            ))
+            let footer = Footer::decode(&chunk[..]).map_err(|_| damaged_segment_error())?;
+            let all_rows = bitmap_from_range(0..stored.rows);
+            let bytes = FOOTER_MEMORY_PER_STORED_BYTE * (chunk.len() + all_rows.serialized_size());
+            Ok(((Arc::new(footer), Arc::new(all_rows)), bytes))
         })?;
-        let Some(mask) = &stored.mask else { return Ok(Segment::without_deletions(stored, section, footer)) };
+        let footer = cached.0.clone();
+        let Some(mask) = &stored.mask else {
+            let visible = cached.1.clone();
+            return Ok(Segment { length: stored.length, stored, section, footer, visible, later_versions: None });
+        };
         let file = FileReader { file: mask, ..file };
         let visible =
             file.get_or_load(CacheKey::Footer, || Ok((read_bitmap(file, mask.footer)?, mask.bytes as usize)))?;
@@ -225,6 +229,29 @@ impl Segment {
         Ok(())
     }
 
+    /// Calls `each`, in order, with the value of every term of this kind and field that has a live row outside `ignored`.
+    pub(crate) fn visit_term_values(
+        &self,
+        kind: TermKind,
+        field: usize,
+        ignored: &RoaringBitmap,
+        pages: &dyn PageSource,
+        mut each: impl FnMut(&[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (mut terms, mut entries, head) =
+            (self.column(TERMS_TABLE, pages)?, self.column(POSTINGS_TABLE, pages)?, kind.encode_term(field, b""));
+        let rows =
+            if ignored.is_empty() { Cow::Borrowed(&*self.visible) } else { Cow::Owned(&*self.visible - ignored) };
+        // Each term has a row, so the postings are needed only if some rows do not count.
+        let counts_all_rows = rows.len() == u64::from(self.stored.rows);
+        for term in terms.rows_between_prefixes(&head, &head)? {
+            if counts_all_rows || has_row_with_term(&mut entries, term, &rows)? {
+                each(term_value(terms.get(term)?))?;
+            }
+        }
+        Ok(())
+    }
+
     fn live_rows_of_term(&self, entries: &mut Column<'_>, term: u32) -> Result<RoaringBitmap, Error> {
         let mut rows = RoaringBitmap::new();
         collect_rows_with_term(entries, term, &mut rows)?;
@@ -366,6 +393,9 @@ impl Segment {
     }
 
     fn mark_rows_deleted(&mut self, rows: &RoaringBitmap, pages: &dyn PageSource) -> Result<(), Error> {
+        if rows.is_empty() {
+            return Ok(());
+        }
         let hidden = rows & &*self.visible;
         if hidden.is_empty() {
             return Ok(());
