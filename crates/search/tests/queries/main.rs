@@ -16,4 +16,5 @@ mod properties;
 mod redis_8;
 mod saved;
 mod shapes;
+mod skipping;
 mod support;
