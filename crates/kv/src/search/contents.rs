@@ -180,7 +180,7 @@ impl Opening<'_, '_> {
         let (reader, mut new_heads) = (self.reader, Keys::new());
         self.contents.journaled += reader.or_stop(self.read_journal(section, &manifest, &mut keys, &mut new_heads))?;
         let (mut uncertain, mut later, end) = (Vec::new(), LaterVersions::default(), manifest.hidden_from());
-        for mut segment in reader.open(section, manifest.deadlines, end.clone())? {
+        for mut segment in reader.open(section, manifest.head_segments, end.clone())? {
             segment.mark_keys_deleted(new_heads.iter().map(Vec::as_slice), reader)?;
             self.hide_rows(&mut segment, &keys, &mut uncertain)?;
             later.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));

@@ -29,7 +29,7 @@ const HEAD_MARKER: u8 = 0xFF;
 pub(super) enum Outdated {
     /// The row and the deadline.
     Document,
-    /// The deadline or the version. Only in a section that keeps deadlines apart.
+    /// The deadline or the version. Only in a section that has head segments.
     Head,
 }
 

@@ -50,14 +50,15 @@ pub(super) struct Manifest {
     /// Whether segments may have visible rows from `filled` on.
     #[prost(bool, tag = 9)]
     pub(super) is_clipped: bool,
-    /// The name of its index, if the section was created at feature level 17 or later. Such a section stores its definition, and keeps
-    /// deadlines apart.
+    /// The name of its index, if the section was created at feature level 17 or later. Such a section stores its definition, and has
+    /// head segments.
     #[prost(bytes = "bytes", optional, tag = 10)]
     pub(super) index_name: Option<Bytes>,
-    /// Segments of deadlines and versions, without fields. Each document with a deadline has a row, so a new deadline leaves its own row as it is.
-    /// From segment format 3 on, they also have a row for each document whose version is later than that in its own row.
+    /// Segments with the deadlines and versions from the heads of keys, without fields. Each document with a deadline has a row,
+    /// so a new deadline leaves its own row as it is. From segment format 3 on, they also have a row for each document whose version is later
+    /// than that in its own row.
     #[prost(message, repeated, tag = 11)]
-    pub(super) deadlines: Vec<StoredSegment>,
+    pub(super) head_segments: Vec<StoredSegment>,
 }
 
 impl Manifest {
@@ -94,13 +95,13 @@ impl Manifest {
         self.last_file
     }
 
-    /// Whether deadlines are in [`Manifest::deadlines`]. Otherwise they are terms in the documents' rows.
-    pub(super) fn keeps_deadlines_apart(&self) -> bool {
+    /// Whether deadlines are in [`Manifest::head_segments`]. Otherwise they are terms in the documents' rows.
+    pub(super) fn has_head_segments(&self) -> bool {
         self.index_name.is_some()
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &FileMeta> {
-        self.segments.iter().chain(&self.deadlines).flat_map(StoredSegment::files)
+        self.segments.iter().chain(&self.head_segments).flat_map(StoredSegment::files)
     }
 
     /// The size of its segments.

@@ -125,12 +125,12 @@ impl Comparison {
     fn step(&mut self, reader: &Reader<'_, '_>) -> Result<ControlFlow<()>, Stop> {
         let journaled = self.journaled.take().map_or_else(|| self.read_journal(reader.evaluation.view), Ok)?;
         let journaled = &*self.journaled.insert(journaled);
-        let is_deadline_segment = self.manifest.segments.is_empty();
-        if let Some(stored) = self.manifest.segments.pop().or_else(|| self.manifest.deadlines.pop()) {
+        let is_head_segment = self.manifest.segments.is_empty();
+        if let Some(stored) = self.manifest.segments.pop().or_else(|| self.manifest.head_segments.pop()) {
             for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
                 reader
                     .conclude(segment.mark_keys_deleted(journaled.union(&self.oversized).map(Vec::as_slice), reader))?;
-                if is_deadline_segment {
+                if is_head_segment {
                     // Rows that only hold a version depend on the history of the writes.
                     reader.conclude(segment.hide_rows_without_deadline(reader))?;
                 }
@@ -144,10 +144,10 @@ impl Comparison {
         if self.rest.is_empty() {
             return Ok(ControlFlow::Break(()));
         }
-        let mut batch = Batch::new(reader, BATCH_BYTES as u64, self.manifest.keeps_deadlines_apart());
+        let mut batch = Batch::new(reader, BATCH_BYTES as u64, self.manifest.has_head_segments());
         batch.add_span(&mut self.rest, |key| !journaled.contains(key) && !self.oversized.contains(key))?;
         let mut pages = [Vec::new(), Vec::new()];
-        let built = [batch.build_deadlines(0, &mut pages[0])?, batch.build(0, &mut pages[1])?];
+        let built = [batch.build_heads(0, &mut pages[0])?, batch.build(0, &mut pages[1])?];
         for (segment, pages) in built.into_iter().zip(pages) {
             let Some(segment) = segment else { continue };
             let pages = Unstored(pages, SegmentCache::new(BATCH_BYTES));

@@ -296,7 +296,7 @@ impl Indexer {
     fn upkeep(&self, Section { id, manifest, index, built_ms, .. }: &Section, now_ms: u64) -> Option<Task> {
         let busy = self.busy_files(id);
         let has_lists = dstore_search::vector_fields(index.as_ref()?).any(|field| field.has_lists);
-        let new = [(&manifest.segments, has_lists), (&manifest.deadlines, false)].into_iter().find_map(
+        let new = [(&manifest.segments, has_lists), (&manifest.head_segments, false)].into_iter().find_map(
             |(list, has_lists)| {
                 let free = list.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));
                 Some(merging::choose(free, now_ms >= built_ms + QUIET_MS && busy.is_empty(), has_lists))

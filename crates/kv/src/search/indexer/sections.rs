@@ -45,7 +45,7 @@ impl Section {
         let (Some(write), Some(index)) = (write, &self.index) else { return Some((Outdated::Document, 0)) };
         let spent_before = meter.spent();
         Some(match write.outdates(index, meter)? {
-            Outdated::Head if self.manifest.keeps_deadlines_apart() => (Outdated::Head, 0),
+            Outdated::Head if self.manifest.has_head_segments() => (Outdated::Head, 0),
             // A small write may outdate a large document. The comparison has read that twice.
             Outdated::Head | Outdated::Document => {
                 (Outdated::Document, write.bytes.get().max((meter.spent() - spent_before) / 2))

@@ -15,7 +15,7 @@ use dstore_search::{IndexDefinition, Page, SegmentCache, SegmentMerger, StoredSe
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
-use super::batch::{Batch, DEADLINES, blame_section, with_reader};
+use super::batch::{Batch, HEADS, blame_section, with_reader};
 use crate::eval::error::ViewError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
@@ -160,7 +160,7 @@ struct Draft {
 
 impl Draft {
     fn flush(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        let mut batch = Batch::new(reader, self.bytes, self.manifest.keeps_deadlines_apart());
+        let mut batch = Batch::new(reader, self.bytes, self.manifest.has_head_segments());
         let Manifest { unread, filled, .. } = &mut self.manifest;
         *unread = self.tail.read(reader.evaluation.view, &self.section, *unread, filled, |key, outdated| {
             match outdated {
@@ -177,7 +177,7 @@ impl Draft {
         if self.manifest.index_name.is_some() && self.manifest.filled == self.section.anchor {
             self.definition = Some(reader.index.encode());
         }
-        let mut batch = Batch::new(reader, self.bytes, self.manifest.keeps_deadlines_apart());
+        let mut batch = Batch::new(reader, self.bytes, self.manifest.has_head_segments());
         self.hide(&batch, reader)?;
         let mut rest = self.manifest.filled.clone()..self.manifest.reach.clone();
         batch.add_span(&mut rest, |_| true)?;
@@ -187,9 +187,9 @@ impl Draft {
 
     /// Hides the rows that a batch replaces for good, and those that do not count.
     fn hide(&mut self, batch: &Batch<'_, '_>, reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        let [segments, deadlines] = [&mut self.manifest.segments, &mut self.manifest.deadlines].map(std::mem::take);
+        let [segments, heads] = [&mut self.manifest.segments, &mut self.manifest.head_segments].map(std::mem::take);
         self.manifest.segments = self.hide_in(segments, &Vec::from_iter(batch.keys()), reader)?;
-        self.manifest.deadlines = self.hide_in(deadlines, &Vec::from_iter(batch.keys_of_deadlines()), reader)?;
+        self.manifest.head_segments = self.hide_in(heads, &Vec::from_iter(batch.keys_of_heads()), reader)?;
         self.manifest.is_clipped = false;
         Ok(())
     }
@@ -212,9 +212,9 @@ impl Draft {
     }
 
     fn add(&mut self, batch: Batch<'_, '_>) -> Result<(), Stop> {
-        if self.manifest.keeps_deadlines_apart() {
-            let built = batch.build_deadlines(self.manifest.next_file(), &mut self.pages)?;
-            self.manifest.deadlines.extend(built.map(|segment| segment.stored_metadata().clone()));
+        if self.manifest.has_head_segments() {
+            let built = batch.build_heads(self.manifest.next_file(), &mut self.pages)?;
+            self.manifest.head_segments.extend(built.map(|segment| segment.stored_metadata().clone()));
         }
         let built = batch.build(self.manifest.next_file(), &mut self.pages)?;
         self.manifest.segments.extend(built.map(|segment| segment.stored_metadata().clone()));
@@ -224,9 +224,9 @@ impl Draft {
     /// Returns the merge unless it has ended.
     fn merge(&mut self, mut merging: Merging, reader: &Reader<'_, '_>) -> Result<Option<Merging>, Stop> {
         let is_input = |segment: &StoredSegment| merging.inputs.contains(&segment.tables.number);
-        let merges_deadlines = self.manifest.deadlines.iter().any(is_input);
-        let (index, list) = if merges_deadlines {
-            (&*DEADLINES, &self.manifest.deadlines)
+        let merges_heads = self.manifest.head_segments.iter().any(is_input);
+        let (index, list) = if merges_heads {
+            (&*HEADS, &self.manifest.head_segments)
         } else {
             (reader.index, &self.manifest.segments)
         };
@@ -242,7 +242,7 @@ impl Draft {
         }
         let merged = Some(merge.finish(&inputs, &mut self.pages)).filter(|merged| !merged.is_empty());
         let stored = merged.map(|merged| merged.persist_deletions(self.manifest.next_file(), &mut self.pages));
-        let list = if merges_deadlines { &mut self.manifest.deadlines } else { &mut self.manifest.segments };
+        let list = if merges_heads { &mut self.manifest.head_segments } else { &mut self.manifest.segments };
         *list = others.into_iter().chain(stored).collect();
         Ok(None)
     }
@@ -265,7 +265,7 @@ impl Draft {
         let is_removed = after.end <= section.anchor;
         if is_removed {
             after.segments.clear();
-            after.deadlines.clear();
+            after.head_segments.clear();
             after.unread.record = tail.record.max(after.unread.record);
         }
         let mut orphans = std::mem::take(&mut before.orphans);
