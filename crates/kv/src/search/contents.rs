@@ -13,6 +13,7 @@ use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::key;
 
 use super::journal::{Outdated, Tail};
+use super::journal_reads::JournalReads;
 use super::manifest::{Manifest, sections_in, spans_of, user_key_at};
 use super::predecessors::{Predecessors, Serving};
 use super::reader::{Reader, first_deadline_ms};
@@ -228,8 +229,12 @@ impl Opening<'_, '_> {
     ) -> Result<usize, Stop> {
         let (Opening { reader, rights, .. }, before) = (self, keys.len());
         let tail = Tail::get(reader.evaluation.view, section)?;
-        if tail.keys_from(manifest.unread) >= BUSY_KEYS {
+        let unread = tail.keys_from(manifest.unread);
+        if unread >= BUSY_KEYS {
             reader.evaluation.context.meter.expect(BUSY_WORK)?;
+        }
+        if unread > 0 {
+            JournalReads::of(section, &reader.evaluation.context.state.segments).add(unread);
         }
         tail.read(reader.evaluation.view, section, manifest.unread, &manifest.filled, |key, outdated| {
             let set = match outdated {

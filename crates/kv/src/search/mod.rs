@@ -6,6 +6,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `manifest`, `journal` | the records of a section |
+//! | `journal_reads` | the work that a journal causes for searches |
 //! | `reader`, `hashes` | documents and pages, within the limits of an evaluation |
 //! | `contents`, `documents`, `predecessors` | an index as one search sees it |
 //! | `shard_requests` | what a search asks the ranges on other nodes |
@@ -20,6 +21,7 @@ pub(crate) mod handlers;
 mod hashes;
 pub(crate) mod indexer;
 mod journal;
+mod journal_reads;
 mod legacy;
 mod manifest;
 mod predecessors;

@@ -26,6 +26,7 @@
 mod cache;
 mod copies;
 mod copy_merge;
+mod counters;
 mod file;
 pub(crate) mod format;
 mod ivf_rebuild;

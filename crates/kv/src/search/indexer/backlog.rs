@@ -32,6 +32,11 @@ impl BacklogBytes {
         self.total
     }
 
+    /// Whether the journal has this document behind its first `keys`.
+    pub(super) fn has_from(&self, key_hash: u64, keys: u64) -> bool {
+        self.documents.get(&key_hash).is_some_and(|document| document.position >= keys)
+    }
+
     pub(super) fn add(&mut self, written: UnreadDocument) {
         if self.documents.len() < DOCUMENTS_MAX {
             let known = self.documents.entry(written.key_hash).or_insert(UnreadDocument { bytes: 0, ..written });

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_search::{IndexDefinition, SegmentFormat};
+use dstore_search::{IndexDefinition, SegmentCache, SegmentFormat};
 use dstore_storage::Direction;
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::library::catalog::{INDEX, SPAN};
@@ -28,6 +28,8 @@ pub struct Catalog {
     predecessors: BTreeMap<IndexId, (Arc<IndexDefinition>, IndexId)>,
     /// Whether the feature level allows new sections to have a [`Manifest::index_name`].
     names_sections: bool,
+    /// The cache that the searches of this node use.
+    pub(super) cache: SegmentCache,
 }
 
 impl Catalog {
@@ -67,7 +69,7 @@ impl Catalog {
                 predecessors.insert(section.index, (old, new.fingerprint()));
             }
         }
-        Ok(Catalog { current, predecessors, names_sections })
+        Ok(Catalog { current, predecessors, names_sections, cache: state.segments.clone() })
     }
 
     /// The definition of the sections with this id, if searches may use them.

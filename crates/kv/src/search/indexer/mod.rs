@@ -12,6 +12,7 @@
 mod backlog;
 mod batch;
 mod check;
+mod flushing;
 mod layout;
 mod merging;
 mod relevance;
@@ -37,10 +38,8 @@ use crate::eval::error::ViewError;
 use crate::eval::growth::Growth;
 use crate::eval::meter::Meter;
 use crate::eval::view::View;
+use crate::search::journal_reads::JournalReads;
 
-/// A journal is flushed when it has so many unread keys, and the last time was so many milliseconds ago. Larger segments cost less for
-/// each document, but every search reads the documents of the journal.
-const FLUSH_AFTER: [(u64, u64); 2] = [(1, 200), (32, 40)];
 /// A journal with so many unread keys is flushed at once.
 const URGENT_KEYS: u64 = 2_048;
 /// With more unread keys, the writers of a section wait.
@@ -255,7 +254,10 @@ impl Indexer {
     /// The next work, if any is due. All writes must be applied.
     pub fn next_step(&mut self, now_ms: u64) -> Option<IndexStep> {
         // No step runs before the definitions are read.
-        self.catalog.as_ref()?;
+        let cache = &self.catalog.as_ref()?.cache;
+        for section in self.sections.all.iter_mut().filter(|section| section.backlog() > 0) {
+            section.schedule.note_reads(JournalReads::of(&section.id, cache).take(), now_ms);
+        }
         let count = self.sections.all.len();
         // Every second step is for the longest journal, if its writers may have to wait soon.
         let longest = (0..count).max_by_key(|at| urgency(&self.sections.all[*at]))?;
@@ -278,7 +280,8 @@ impl Indexer {
         }
         let section = &mut self.sections.all[turn / 3 % count];
         match &mut task {
-            Task::Flush | Task::Fill => section.built_ms = now_ms,
+            Task::Flush => section.begin_flush(now_ms),
+            Task::Fill => section.built_ms = now_ms,
             Task::Merge(merging) => {
                 let mut begun =
                     self.merges.extract_if(.., |it| (&it.section, &it.inputs) == (&merging.section, &merging.inputs));
@@ -361,5 +364,5 @@ fn is_outrun(section: &Section) -> bool {
 fn needs_flush(section: &Section, now_ms: u64) -> bool {
     section.manifest.is_clipped
         || urgency(section) >= URGENT_KEYS
-        || FLUSH_AFTER.iter().any(|(keys, ms)| section.backlog() >= *keys && now_ms >= section.built_ms + ms)
+        || section.schedule.is_due(section.backlog(), &section.manifest, section.built_ms, now_ms)
 }

@@ -86,8 +86,9 @@ impl<'a> KeyWrite<'a> {
         Some(KeyWrite { records, cached: prior.cached, before, after, writes_content, bytes })
     }
 
-    /// The part of an index that the write outdates, if any. The meter limits the comparison.
-    pub(super) fn outdates(&self, index: &IndexDefinition, meter: &Meter<'_>) -> Option<Outdated> {
+    /// The part of an index that the write outdates, if any. The meter limits the comparison of fields. Without a meter, any
+    /// change of the value outdates the row.
+    pub(super) fn outdates(&self, index: &IndexDefinition, meter: Option<&Meter<'_>>) -> Option<Outdated> {
         let kind = kind_of(index);
         match [&self.before, &self.after].map(|stored| stored.as_ref().filter(|(head, _)| head.kind == kind)) {
             [None, None] => None,
@@ -99,7 +100,7 @@ impl<'a> KeyWrite<'a> {
         }
     }
 
-    fn keeps_row(&self, before: &Stored, after: &Stored, index: &IndexDefinition, meter: &Meter<'_>) -> bool {
+    fn keeps_row(&self, before: &Stored, after: &Stored, index: &IndexDefinition, meter: Option<&Meter<'_>>) -> bool {
         let ((old, old_record), (new, new_record)) = (before, after);
         if index.distinguishes_versions(old.version, new.version) || old.generation != new.generation {
             return false;
@@ -107,6 +108,7 @@ impl<'a> KeyWrite<'a> {
         if !self.writes_content && old_record[old.encoded_len()..] == new_record[new.encoded_len()..] {
             return true;
         }
+        let Some(meter) = meter else { return false };
         let Some(old) = self.load(before, self.cached, index, meter) else {
             if new.generation.is_some() {
                 self.bytes.update(|bytes| bytes.max(UNMEASURED_BYTES));

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::backlog::{BacklogBytes, UnreadDocument};
+use super::flushing::FlushSchedule;
 use super::layout::Catalog;
 use super::relevance::{KeyWrite, PriorData, RecordWrite};
 use crate::eval::error::ViewError;
@@ -31,20 +32,32 @@ pub(super) struct Section {
     pub(super) backlog_bytes: BacklogBytes,
     /// When its last documents were taken for a segment.
     pub(super) built_ms: u64,
+    pub(super) schedule: FlushSchedule,
+    /// The keys in its journal when the last flush began. The documents of later keys will be indexed again in any case.
+    flushed_keys: u64,
     /// The place of the section with the highest reach, among this one and those before it.
     widest: usize,
 }
 
 impl Section {
     fn new(id: SectionId, manifest: Manifest, tail: Tail, index: Option<Arc<IndexDefinition>>) -> Section {
-        Section { id, manifest, index, tail, backlog_bytes: BacklogBytes::default(), built_ms: 0, widest: 0 }
+        let (backlog_bytes, schedule) = Default::default();
+        Section { id, manifest, index, tail, backlog_bytes, built_ms: 0, schedule, flushed_keys: 0, widest: 0 }
+    }
+
+    pub(super) fn begin_flush(&mut self, now_ms: u64) {
+        self.built_ms = now_ms;
+        self.flushed_keys = self.tail.keys;
+        self.schedule.begin_flush();
     }
 
     /// The journal's entry for a write, if it needs one, and about the bytes that a search must then read.
-    fn entry_for(&self, write: Option<&KeyWrite<'_>>, meter: &Meter<'_>) -> Option<(Outdated, u64)> {
+    fn entry_for(&self, key_hash: u64, write: Option<&KeyWrite<'_>>, meter: &Meter<'_>) -> Option<(Outdated, u64)> {
         let (Some(write), Some(index)) = (write, &self.index) else { return Some((Outdated::Document, 0)) };
         let spent_before = meter.spent();
-        Some(match write.outdates(index, meter)? {
+        // A comparison cannot save a row that is outdated already.
+        let compares = !self.backlog_bytes.has_from(key_hash, self.flushed_keys);
+        Some(match write.outdates(index, compares.then_some(meter))? {
             Outdated::Head if self.manifest.has_head_segments() => (Outdated::Head, 0),
             // A small write may outdate a large document. The comparison has read that twice.
             Outdated::Head | Outdated::Document => {
@@ -156,9 +169,10 @@ impl Sections {
         let (mut tails, mut records) = (BTreeMap::new(), Vec::new());
         'keys: for of_key in written.chunk_by(|a, b| a.head == b.head) {
             let (head, write) = (of_key[0].head, KeyWrite::read(of_key, prior));
+            let key_hash = xxh3_64(head);
             for at in self.around(head) {
                 let section = &self.all[at];
-                let Some((outdated, bytes)) = section.entry_for(write.as_ref(), meter) else { continue };
+                let Some((outdated, bytes)) = section.entry_for(key_hash, write.as_ref(), meter) else { continue };
                 if bytes_left == 0 {
                     break 'keys;
                 }
@@ -167,7 +181,7 @@ impl Sections {
                     .entry(at)
                     .or_insert_with(|| Appended { tail: section.tail.clone(), documents: SmallVec::new() });
                 if bytes > 0 {
-                    documents.push(UnreadDocument { key_hash: xxh3_64(head), position: tail.keys, bytes });
+                    documents.push(UnreadDocument { key_hash, position: tail.keys, bytes });
                 }
                 records.extend(tail.push(head, outdated, &section.id));
             }

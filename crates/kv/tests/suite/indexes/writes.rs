@@ -83,6 +83,47 @@ fn writers_wait_for_the_bytes_of_different_unindexed_documents() {
 }
 
 #[test]
+fn a_journal_is_flushed_the_sooner_the_more_it_is_searched() {
+    for (searches, expected_ms) in [(0, 200), (1, 40), (13, 0)] {
+        let mut world = World::new(1, 100_000);
+        world.rest();
+        world.write("HSET d0 n 0");
+        while world.advance(0) {}
+        (0..40).for_each(|number| _ = world.write(&format!("HSET d{number} n 1")));
+        (0..searches).for_each(|_| _ = world.write("FT.SEARCH i dog"));
+        let mut waited_ms = 0;
+        while !world.advance(0) {
+            world.pass(10);
+            waited_ms += 10;
+        }
+        assert_eq!(waited_ms, expected_ms);
+    }
+}
+
+#[test]
+fn the_fields_of_a_document_are_not_compared_while_it_awaits_a_flush() {
+    let mut world = World::new(1, 100_000);
+    world.rest();
+    world.write("HSET d1 n 1");
+    // Such a flush has the first write, but not the second.
+    assert!(world.advance(0));
+    world.write("HSET d1 other 1");
+    while world.advance(0) {}
+    assert_eq!(world.documents_read("*"), 0, "the second write was compared");
+
+    world.write("HSET d1 n 2");
+    let args = words("HSET d1 other 2");
+    let (store, mut effects) = (&mut world.store, Vec::new());
+    let stamp = store.next_stamp();
+    let outcome = store.evaluate(resolve(&args).unwrap(), &args, Mode::Write { stamp, ordinal: 0 });
+    settle(outcome.changes, &owner(), stamp, &store.data, &mut effects).unwrap();
+    world.leaders[0].indexer.journal(&mut effects, PriorData { heads: &store.data, cached: &store.data }, usize::MAX);
+    let Some(dstore_storage::WriteOp::Put { value: tail, .. }) = effects.last() else { panic!("{effects:?}") };
+    let head = key::encode(0, b"d1");
+    assert!(tail.ends_with(&[&head[..], &head].concat()), "the last key has no mark");
+}
+
+#[test]
 fn only_the_first_search_parses_a_definition() {
     let mut world = World::new(1, 100_000);
     let fields = String::from_iter((0..1_000).map(|number| format!(" field{number} TAG")));
