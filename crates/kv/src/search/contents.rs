@@ -141,13 +141,13 @@ impl Opening<'_, '_> {
         while start < end {
             let section = SectionId { index: self.id, anchor: start };
             let (filled, next) = match reader.or_stop(self.find_serving(&section, &end))? {
-                Some(Serving { section, mut manifest, outdated }) => {
+                Some(Serving { section, mut manifest, outdated, reads_marked_keys }) => {
                     let next = manifest.end.clone().min(end.clone());
                     manifest.clip(&next);
                     let filled = manifest.filled.clone();
                     let mut keys = take_below(&mut changed, &filled);
                     keys.extend(outdated);
-                    self.add_section(&section, manifest, keys)?;
+                    self.add_section(&section, manifest, keys, reads_marked_keys)?;
                     (filled, next)
                 }
                 None => {
@@ -173,13 +173,27 @@ impl Opening<'_, '_> {
         {
             return Ok(Some(predecessor));
         }
-        Ok(own.map(|manifest| Serving { section: section.clone(), manifest, outdated: Vec::new() }))
+        Ok(own.map(|manifest| Serving {
+            section: section.clone(),
+            manifest,
+            outdated: Vec::new(),
+            reads_marked_keys: false,
+        }))
     }
 
-    /// `keys` are those that the view has changed, and others whose rows do not hold.
-    fn add_section(&mut self, section: &SectionId, manifest: Manifest, mut keys: Keys) -> Result<(), Error> {
+    /// `keys` are those that the view has changed, and others whose rows do not hold. See [`Serving::reads_marked_keys`].
+    fn add_section(
+        &mut self,
+        section: &SectionId,
+        manifest: Manifest,
+        mut keys: Keys,
+        reads_marked_keys: bool,
+    ) -> Result<(), Error> {
         let (reader, mut new_heads) = (self.reader, Keys::new());
         self.contents.journaled += reader.or_stop(self.read_journal(section, &manifest, &mut keys, &mut new_heads))?;
+        if reads_marked_keys {
+            keys.append(&mut new_heads);
+        }
         let (mut uncertain, mut later, end) = (Vec::new(), LaterVersions::default(), manifest.hidden_from());
         for mut segment in reader.open(section, manifest.head_segments, end.clone())? {
             segment.mark_keys_deleted(new_heads.iter().map(Vec::as_slice), reader)?;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_resp::CommandId;
-use dstore_search::{IndexDefinition, SegmentFormat};
+use dstore_search::{DocumentVisitor, Error, IndexDefinition, SegmentFormat};
 use dstore_storage::layout::index::SectionId;
 
 use super::definitions;
 use super::manifest::{Manifest, definition_key, sections_in};
-use super::reader::Reader;
+use super::reader::{Loaded, Reader};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::Command;
 use crate::eval::stop::Stop;
@@ -25,6 +25,8 @@ pub(super) struct Serving {
     pub(super) manifest: Manifest,
     /// The keys whose rows do not hold under the current definition.
     pub(super) outdated: Vec<Vec<u8>>,
+    /// Whether the marked keys of the journal are outdated too: their writes may have changed a field that the section does not cover.
+    pub(super) reads_marked_keys: bool,
 }
 
 /// Finds the predecessors for one command.
@@ -45,7 +47,7 @@ impl<'a, 'e> Predecessors<'a, 'e> {
 
     /// A predecessor that begins where a span does, and can answer the command.
     pub(super) fn find(&mut self, span: Range<&Bytes>) -> Result<Option<Serving>, Stop> {
-        let (reader, view, index) = (self.reader, self.reader.evaluation.view, self.reader.index);
+        let (reader, view) = (self.reader, self.reader.evaluation.view);
         // FT.INFO reports the progress of the new sections.
         if self.command.spec.id == CommandId::FtInfo || !reader.evaluation.context.state.features.has_search_of_redis_8
         {
@@ -58,13 +60,36 @@ impl<'a, 'e> Predecessors<'a, 'e> {
             let Some(mut manifest) = Manifest::get(view, &section)?.filter(serves) else { continue };
             let Some(old) = self.definition_of(&section, &manifest)? else { continue };
             manifest.clip(&span.end.min(&manifest.end).clone());
-            let segments = reader.conclude(reader.open(&section, manifest.segments.clone(), manifest.hidden_from()))?;
-            let outdated = index.outdated_keys(&old, &segments, &self.command.args[2..], &mut self.bytes_left, reader);
-            if let Some(outdated) = reader.conclude(outdated)? {
-                return Ok(Some(Serving { section, manifest, outdated }));
+            if let Some(serving) = reader.conclude(self.open(section, manifest, &old))? {
+                return Ok(Some(serving));
             }
         }
         Ok(None)
+    }
+
+    /// A section that was built for `old`, with its outdated keys, if it can answer the command.
+    fn open(
+        &mut self,
+        section: SectionId,
+        manifest: Manifest,
+        old: &IndexDefinition,
+    ) -> Result<Option<Serving>, Error> {
+        let (reader, index, args) = (self.reader, self.reader.index, &self.command.args[2..]);
+        let (command, bytes_left) = ((self.command.spec.id, args), &mut self.bytes_left);
+        let segments = reader.open(&section, manifest.segments.clone(), manifest.hidden_from())?;
+        let Some(mut outdated) = index.outdated_keys(old, &segments, args, bytes_left, reader)? else {
+            return Ok(None);
+        };
+        let reads_marked_keys = index.new_fields_may_affect(old, command, reader)?;
+        if reads_marked_keys {
+            let heads = reader.open(&section, manifest.head_segments.clone(), manifest.hidden_from())?;
+            let load = |key: &[u8], each: &mut DocumentVisitor<'_>| show_unexpired(reader, key, each);
+            let affected =
+                index.keys_affected_by_new_fields(old, command, [&segments, &heads], &load, bytes_left, reader)?;
+            let Some(affected) = affected else { return Ok(None) };
+            outdated.extend(affected);
+        }
+        Ok(Some(Serving { section, manifest, outdated, reads_marked_keys }))
     }
 
     /// The definition that a section was built for, if the section belongs to the command's index.
@@ -78,6 +103,14 @@ impl<'a, 'e> Predecessors<'a, 'e> {
             definitions::decode(evaluation, stored, format).map(Some)
         })
     }
+}
+
+/// Shows the covered fields of a document, unless it or any of its fields has expired.
+fn show_unexpired(reader: &Reader<'_, '_>, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
+    let loaded = reader.or_stop(reader.evaluation.open(key).and_then(|slot| reader.load_covered(slot)))?;
+    let is_unexpired =
+        |it: &Loaded| it.deadline_ms().is_none_or(|deadline_ms| deadline_ms > reader.evaluation.time_ms());
+    loaded.filter(is_unexpired).map_or(Ok(()), |loaded| each(loaded.named(key)))
 }
 
 /// The definition that a section was built for, if the section can be a predecessor while `format` is the current one.

@@ -5,6 +5,7 @@
 //! [`Budget`](crate::Budget), which can abort it.
 
 pub(crate) mod aggregate;
+mod altered;
 pub(crate) mod explain;
 pub(crate) mod hybrid;
 pub(crate) mod info;

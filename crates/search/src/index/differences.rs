@@ -7,12 +7,13 @@
 //! | the segment format | all commands. The rows with a word or tag that is now folded differently are outdated |
 //! | the segment format, with Turkish texts | no command: the old terms do not tell `I` from `i` |
 //! | a new TAG field of hashes | the commands that do not name the field |
-//! | any other new field | no command: a text changes all scores, and an invalid value removes its document from the index |
+//! | any other new field | the same, if the segments store versions. The rows that the field [affects](super::new_fields) are outdated |
 //!
 //! A command may depend on a word or a field if any of its arguments contains that text. This test is conservative, and holds for every
 //! command, dialect and parameter without parsing them.
 //!
-//! One difference remains: if a new TAG field takes a document beyond the memory limit for its covered fields, the old segments still have it.
+//! One difference remains: if a new TAG or TEXT field takes a hash beyond the memory limit for its covered fields, the old segments may
+//! still have it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::error::Error;
 use crate::schema::{DocumentType, FieldKind};
 use crate::segment::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, TermKind};
 use crate::segment::postings::collect_rows_with_term;
-use crate::segment::{PageSource, Segment, SegmentCache, digest_of};
+use crate::segment::{PageSource, Segment, SegmentCache, SegmentFormat, digest_of};
 use crate::tokenizer::{Folding, SYNONYM_TERM_PREFIX};
 
 /// The most bytes that are compared to find texts in a command. A longer command counts as containing them.
@@ -52,14 +53,15 @@ impl Differences {
             added.iter().flat_map(|field| [&field.name, &field.locator.identifier]).map(|name| needle(name)),
         );
         let skips_alike = |subject: &[Bytes]| old.skips.since(subject) == new.skips.since(subject);
+        let adds_only_hash_tags = added
+            .iter()
+            .all(|field| new.schema.source == DocumentType::Hash && matches!(field.kind, FieldKind::Tag(_)));
         let is_compatible = new.history.starts_with(&old.history)
             && old.format <= new.format
             && (old.format == new.format || !has_turkish_texts(new))
             && skips_alike(&[])
             && old.schema.fields.iter().all(|field| skips_alike(std::slice::from_ref(&field.name)))
-            && added
-                .iter()
-                .all(|field| new.schema.source == DocumentType::Hash && matches!(field.kind, FieldKind::Tag(_)))
+            && (old.format >= SegmentFormat::V3 || adds_only_hash_tags)
             && !new.options.filter.as_ref().is_some_and(|(text, _)| may_name(&normalize(text), &new_fields));
         if !is_compatible {
             return None;
@@ -179,13 +181,9 @@ impl IndexDefinition {
             if rows.is_empty() {
                 continue;
             }
-            let mut column = segment.column(KEYS_TABLE, pages)?;
-            for row in rows & &*segment.searchable_rows(pages)? {
-                let key = column.get(row)?;
-                let Some(left) = bytes_left.checked_sub(TEXT_COST + key.len()) else { return Ok(None) };
-                *bytes_left = left;
-                pages.hold(TEXT_COST + key.len())?;
-                keys.push(key.to_vec());
+            rows &= &*segment.searchable_rows(pages)?;
+            if !collect_keys(segment, &rows, &mut keys, bytes_left, pages)? {
+                return Ok(None);
             }
         }
         Ok(Some(keys))
@@ -201,6 +199,25 @@ impl IndexDefinition {
             None => differs(self.word_folding()) || self.vocabulary().refolded.contains(term),
         }
     }
+}
+
+/// Adds the keys of some rows to `keys`, and subtracts their memory from `bytes_left`. Returns false if that does not suffice.
+pub(super) fn collect_keys(
+    segment: &Segment,
+    rows: &RoaringBitmap,
+    keys: &mut Vec<Vec<u8>>,
+    bytes_left: &mut usize,
+    pages: &dyn PageSource,
+) -> Result<bool, Error> {
+    let mut column = segment.column(KEYS_TABLE, pages)?;
+    for row in rows {
+        let key = column.get(row)?;
+        let Some(left) = bytes_left.checked_sub(TEXT_COST + key.len()) else { return Ok(false) };
+        *bytes_left = left;
+        pages.hold(TEXT_COST + key.len())?;
+        keys.push(key.to_vec());
+    }
+    Ok(true)
 }
 
 fn rows_with_words(segment: &Segment, words: &[Vec<u8>], pages: &dyn PageSource) -> Result<RoaringBitmap, Error> {

@@ -15,6 +15,7 @@
 
 mod differences;
 pub(crate) mod field_values;
+pub(crate) mod new_fields;
 pub(crate) mod skips;
 mod vocabulary;
 

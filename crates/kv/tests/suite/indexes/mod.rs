@@ -1,5 +1,6 @@
 //! Stored indexes, while documents, leaders and ranges change. Each search must get the reply of a store that only has the documents.
 
+mod altered;
 mod formats;
 mod large;
 mod shards;

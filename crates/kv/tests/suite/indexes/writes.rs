@@ -14,7 +14,12 @@ impl World {
 
     pub(super) fn documents_read(&mut self, query: &str) -> u64 {
         self.write(&format!("FT.SEARCH i {query} WITHSCORES"));
-        let profile = self.store.run(&words(&format!("FT.PROFILE i SEARCH QUERY {query} LIMIT 0 0")));
+        self.documents_read_with(query, "LIMIT 0 0")
+    }
+
+    pub(super) fn documents_read_with(&mut self, query: &str, options: &str) -> u64 {
+        self.write(&format!("FT.SEARCH i {query} {options}"));
+        let profile = self.store.run(&words(&format!("FT.PROFILE i SEARCH QUERY {query} {options}")));
         let profile = format!("{profile:?}");
         let counter = profile.split_once("Counter").unwrap().1.split_once("Integer(").unwrap().1;
         counter.split_once(')').unwrap().0.parse().unwrap()
@@ -155,7 +160,7 @@ fn old_sections_serve_until_the_new_ones_are_filled() {
     }
     assert_eq!((world.documents_read("puppy"), world.leaders[0].indexer.len()), (0, 2));
     world.write("FT.ALTER i SCHEMA ADD other AS invalid NUMERIC");
-    assert_eq!(world.documents_read("*"), 32);
+    assert_eq!(["*", "@invalid:[0\t1]"].map(|query| world.documents_read(query)), [1, 32]);
 }
 
 #[test]

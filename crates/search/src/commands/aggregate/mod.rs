@@ -25,6 +25,7 @@ mod request;
 mod row;
 mod row_budget;
 mod segment_columns;
+pub(super) mod scored_query;
 mod shard;
 mod shard_rows;
 mod sort;

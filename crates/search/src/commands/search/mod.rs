@@ -3,6 +3,7 @@
 mod content;
 mod highlight;
 mod request;
+pub(super) mod scored_query;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
