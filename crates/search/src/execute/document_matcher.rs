@@ -25,6 +25,8 @@ pub(super) struct UnscoredMatch {
     pub(super) distances: VectorDistances,
     /// The version of the document, or the one that its row stores.
     pub(super) version: u64,
+    /// For a KNN neighbour in a segment: the position of that segment in `Documents::segments`, and the row.
+    pub(super) segment_row: Option<(usize, u32)>,
 }
 
 impl UnscoredMatch {
@@ -37,7 +39,7 @@ impl UnscoredMatch {
             frequency_max: 0,
             proximity_penalty: 1,
         };
-        UnscoredMatch { scoring_inputs, distances: VectorDistances::new(), version: 0 }
+        UnscoredMatch { scoring_inputs, distances: VectorDistances::new(), version: 0, segment_row: None }
     }
 
     pub(super) fn bytes_len(&self) -> usize {
@@ -218,6 +220,7 @@ impl<'a> DocumentMatcher<'a> {
             scoring_inputs: ScoringInputs { hit, static_score, length, frequency_max, proximity_penalty },
             distances,
             version,
+            segment_row: None,
         })
     }
 }

@@ -62,7 +62,7 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
-    /// The position of the match's segment in `Documents::segments`, and its row there. Only set for matches that come in key order.
+    /// The position of the match's segment in `Documents::segments`, and its row there. Only set for KNN, and for matches in key order.
     pub(crate) segment_row: Option<(usize, u32)>,
     hit: &'a HitTree,
     terms: &'a TermTable<'a>,
@@ -568,7 +568,8 @@ fn build_matched_key<'a>(
     with_score: bool,
     document_matcher: &'a DocumentMatcher<'a>,
 ) -> MatchedKey<'a> {
-    let (UnscoredMatch { scoring_inputs, distances, version }, terms) = (found, &document_matcher.matcher.terms);
+    let (UnscoredMatch { scoring_inputs, distances, version, segment_row }, terms) =
+        (found, &document_matcher.matcher.terms);
     let score = if with_score { document_matcher.scoring().score(scoring_inputs) } else { 0.0 };
     MatchedKey {
         key,
@@ -577,7 +578,7 @@ fn build_matched_key<'a>(
         distances,
         sort_value: SortValue::Unknown,
         document: None,
-        segment_row: None,
+        segment_row: *segment_row,
         hit: &scoring_inputs.hit,
         terms,
     }

@@ -65,6 +65,7 @@ impl<'a> KnnCollector<'a> {
             selection.candidates.rows = own.iter().map(|(_, neighbour)| neighbour.row).collect();
             let mut reader = RowMatcher::new(selection, needs_scoring_inputs, document_matcher)?;
             let mut versions = selection.versions(document_matcher)?;
+            let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
             for (key, neighbour) in own {
                 let Some(mut found) = reader.match_row(neighbour.row, document_matcher)? else { continue };
                 if let Some(versions) = &mut versions {
@@ -73,6 +74,7 @@ impl<'a> KnnCollector<'a> {
                 if let HitTree::Everything = found.scoring_inputs.hit {
                     found.scoring_inputs.hit = HitTree::Unscored;
                 }
+                found.segment_row = segment.map(|segment| (segment, neighbour.row));
                 found.distances.resize(document_matcher.query.distance_aliases().len(), None);
                 if let Some(name) = self.nearest.clause.yields {
                     found.distances[name] = Some(neighbour.distance);
