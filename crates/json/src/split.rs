@@ -4,6 +4,11 @@
 
 use crate::value::Type;
 
+/// A search looks at so many words of eight bytes itself. Most strings end before a call of `memchr` would pay.
+const NEAR_WORDS: usize = 4;
+/// Commas are counted in blocks of this size, which the compiler vectorizes.
+const BLOCK_BYTES: usize = 64;
+
 /// The type of the value.
 pub fn type_of(text: &[u8]) -> Type {
     match text.first() {
@@ -23,8 +28,39 @@ pub fn inside(text: &[u8]) -> &[u8] {
 
 /// The elements of an array.
 pub fn elements(array: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = inside(array);
-    std::iter::from_fn(move || take_value(&mut rest))
+    values(inside(array))
+}
+
+/// The values of a *list*: consecutive elements of an array, with the commas between them.
+pub fn values(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || take_value(&mut list))
+}
+
+/// The number of values in a list.
+pub fn value_count(list: &[u8]) -> usize {
+    if is_flat(list) { memchr::memchr_iter(b',', list).count() + 1 } else { values(list).count() }
+}
+
+/// Where a value begins in a list. `index` is below the number of values.
+pub fn value_offset(list: &[u8], mut index: usize) -> usize {
+    let mut offset = 0;
+    if index > 0 && is_flat(list) {
+        for block in list.as_chunks::<BLOCK_BYTES>().0 {
+            let commas = usize::from(block.iter().fold(0_u8, |sum, byte| sum.wrapping_add(u8::from(*byte == b','))));
+            if commas >= index {
+                break;
+            }
+            index -= commas;
+            offset += BLOCK_BYTES;
+        }
+        return memchr::memchr_iter(b',', &list[offset..]).nth(index - 1).map_or(list.len(), |at| offset + at + 1);
+    }
+    values(list).take(index).map(|value| value.len() + 1).sum::<usize>().min(list.len())
+}
+
+/// Whether a list has values, and each of its commas stands between two of them.
+fn is_flat(list: &[u8]) -> bool {
+    !list.is_empty() && memchr::memchr3(b'"', b'[', b'{', list).is_none()
 }
 
 /// The names and values of an object. A name has its escapes, but no quotes.
@@ -71,29 +107,63 @@ fn escapes(text: &[u8], end: usize) -> impl Iterator<Item = std::ops::Range<usiz
 }
 
 /// Takes a value or a name, and the comma or colon behind it.
+#[inline]
 fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (mut at, mut depth) = (0, 0_isize);
-    while let Some(byte) = rest.get(at) {
-        match byte {
-            b'"' => at = closing_quote(rest, at + 1)?,
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth -= 1,
-            b',' | b':' if depth == 0 => break,
-            _ => {}
-        }
-        at += 1;
-    }
-    let value = rest.split_off(..at).filter(|value| !value.is_empty());
+    let end = match *rest.first()? {
+        b'"' => closing_quote(rest, 1)? + 1,
+        b'[' => closing_bracket(rest, b'[', b']')? + 1,
+        b'{' => closing_bracket(rest, b'{', b'}')? + 1,
+        _ => rest.iter().position(|byte| *byte == b',').unwrap_or(rest.len()),
+    };
+    let value = rest.split_off(..end).filter(|value| !value.is_empty());
     rest.split_off_first();
     value
 }
 
+/// Brackets of the other kind come in pairs, so they need no counting.
+fn closing_bracket(text: &[u8], open: u8, close: u8) -> Option<usize> {
+    let (mut at, mut depth) = (0, 1_usize);
+    while depth > 0 {
+        at = find(text, at + 1, [b'"', open, close])?;
+        match text[at] {
+            b'"' => at = closing_quote(text, at + 1)?,
+            bracket if bracket == open => depth += 1,
+            _ => depth -= 1,
+        }
+    }
+    Some(at)
+}
+
+#[inline]
 fn closing_quote(text: &[u8], mut at: usize) -> Option<usize> {
     loop {
-        at += memchr::memchr2(b'"', b'\\', text.get(at..)?)?;
+        at = find(text, at, [b'"', b'\\', b'\\'])?;
         if text[at] == b'"' {
             return Some(at);
         }
         at += 2;
     }
+}
+
+/// The next of three bytes, from `at` on.
+#[inline(always)]
+fn find(text: &[u8], mut at: usize, [one, two, three]: [u8; 3]) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    for _ in 0..NEAR_WORDS {
+        let rest = text.get(at..)?;
+        let Some(word) = rest.first_chunk().copied().map(u64::from_le_bytes) else {
+            return rest.iter().position(|&byte| byte == one || byte == two || byte == three).map(|found| at + found);
+        };
+        // The subtraction sets the high bit of the first zero byte, and of no byte before it.
+        let matches = |byte: u8| {
+            let difference = word ^ (ONES * u64::from(byte));
+            difference.wrapping_sub(ONES) & !difference & (ONES << 7)
+        };
+        let found = matches(one) | matches(two) | matches(three);
+        if found != 0 {
+            return Some(at + found.trailing_zeros() as usize / 8);
+        }
+        at += 8;
+    }
+    memchr::memchr3(one, two, three, text.get(at..)?).map(|found| at + found)
 }

@@ -124,7 +124,11 @@ impl<'a, 'b, N: Node<'a>> Selection<'b, N> {
             }
             Segment::Children => node.each_child(&mut |step, child| self.add(after.below(step, child), tasks))?,
             Segment::Descendants => {
-                node.each_child(&mut |step, child| self.add(task.below(step, child), tasks))?;
+                let visits_scalars = after.rest.first().is_none_or(applies_to_scalars);
+                node.each_child(&mut |step, child| match visits_scalars || child.type_of().is_container() {
+                    true => self.add(task.below(step, child), tasks),
+                    false => self.budget.spend(STEP_WORK),
+                })?;
                 return Ok(Some(after));
             }
             Segment::Filter(filter) if node.type_of().is_container() => {
@@ -214,6 +218,19 @@ impl<'a, 'b, N: Node<'a>> Selection<'b, N> {
                 None => false,
             },
         })
+    }
+}
+
+/// Whether a segment can select anything from a scalar.
+fn applies_to_scalars(segment: &Segment) -> bool {
+    match segment {
+        Segment::Descendants | Segment::Filter(_) => true,
+        Segment::Name(_)
+        | Segment::Names(_)
+        | Segment::Index(_)
+        | Segment::Indexes(_)
+        | Segment::Slice { .. }
+        | Segment::Children => false,
     }
 }
 

@@ -9,6 +9,7 @@ const DOCUMENT: &str = r#"{"a":[1,2.5,{"a":"é\n","b":[[],{}]},null],"b":{"c":tr
 /// Both parsers agree, and the compact text can be read again, laid out and taken apart.
 pub(crate) fn text(text: &[u8]) {
     let _ = (split::members(text).count(), split::pieces(text, 3).count(), split::unescaped_len(text));
+    let _ = (split::value_count(text), split::value_offset(text, 2));
     let parsed = Value::parse(text, &Unlimited);
     let expected = parsed.clone().map(|value| Compact { text: value.to_text(), depth: value.depth() });
     assert_eq!(Compact::parse(text, None, &Unlimited), expected);
@@ -31,6 +32,12 @@ fn check_parts(text: &[u8], value: &Value) {
     match value {
         Value::Array(elements) => {
             assert_eq!(split::elements(text).count(), elements.len());
+            let (list, mut offset) = (split::inside(text), 0);
+            assert_eq!(split::value_count(list), elements.len());
+            for (index, element) in split::values(list).enumerate() {
+                assert_eq!(split::value_offset(list, index), offset);
+                offset += element.len() + 1;
+            }
             split::elements(text).zip(elements).for_each(|(text, value)| check_parts(text, value));
         }
         Value::Object(members) => {

@@ -55,6 +55,30 @@ fn changed_paths_are_refused_or_lead_to_what_they_select() {
 }
 
 #[test]
+fn long_lists_and_strings_are_taken_apart_at_every_offset() {
+    for len in 0..80 {
+        let string = format!(r#""{}\"]{}""#, "é".repeat(len % 3), "x".repeat(len));
+        hostile::text(format!("[{}0]", "12,".repeat(len)).as_bytes());
+        hostile::text(format!(r#"[{{{string}:[{}{{}}]}},{string},1]"#, "1,".repeat(len)).as_bytes());
+    }
+}
+
+#[test]
+fn a_descent_reaches_scalars_only_for_a_filter() {
+    let steps = |path: &str| {
+        let spent = Cell::new(0);
+        let budget = |work| -> Result<(), Stopped> {
+            spent.update(|spent| spent + work);
+            Ok(())
+        };
+        let list = parse(&format!("[{}0]", "0,".repeat(999))).unwrap();
+        Path::parse(path.as_bytes()).unwrap().select(&list, &budget).unwrap();
+        spent.get()
+    };
+    assert!(steps("$..a") < 1_000 * 40 && steps("$..[?(@.a)]") > 1_000 * 100);
+}
+
+#[test]
 fn every_float_survives_its_text() {
     let mut random = Random(seed());
     for float in (0..20_000).map(|_| f64::from_bits(random.next())).filter(|float| float.is_finite()) {
