@@ -20,6 +20,7 @@ mod golden;
 mod indexes;
 mod json;
 mod json_model;
+mod json_pages;
 mod loops;
 mod member_pages;
 mod meter;

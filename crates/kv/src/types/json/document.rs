@@ -152,13 +152,10 @@ impl<'a> Document<'a> {
         turns: &[Turn],
         change: impl FnOnce(&mut Item, &mut Parts<'a>) -> Result<T, Stop>,
     ) -> Result<Option<T>, Stop> {
-        let Some(mut item) = self.root.as_mut() else { return Ok(None) };
-        for turn in turns {
-            let Some(child) = item.child_mut(turn.step(), &mut self.parts)? else { return Ok(None) };
-            item = child;
-        }
-        self.is_changed = true;
-        change(item, &mut self.parts).map(Some)
+        let Some(root) = self.root.as_mut() else { return Ok(None) };
+        let result = root.change(turns.iter().map(Turn::step), &mut self.parts, change)?;
+        self.is_changed |= result.is_some();
+        Ok(result)
     }
 
     /// Replaces the value at a place. At the root, this also creates the key, and reads nothing of the old value.

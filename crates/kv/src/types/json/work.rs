@@ -51,6 +51,10 @@ impl<'a> Work<'a> {
         self.spent.get()
     }
 
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held_bytes.get()
+    }
+
     /// Counts work, in the meter's unit.
     pub(super) fn spend(&self, work: usize) -> Result<(), Stop> {
         self.spent.update(|spent| spent.saturating_add(work));

@@ -1,7 +1,7 @@
 //! The commands that change or search arrays.
 
 use bytes::Bytes;
-use dstore_json::{Node, Path, Step, Type, Value};
+use dstore_json::{Path, Step, Type, Value};
 use dstore_resp::Reply;
 
 use super::arguments::{self, WRONG_FORMAT, integer, or_root, wrong_count};
@@ -14,8 +14,6 @@ use crate::types::json::stored::Found;
 use crate::types::json::work::Work;
 
 const NO_ARRAY: &str = " or not an array";
-/// The work of looking at an element.
-const ELEMENT_WORK: usize = 30;
 
 /// The element that is nearest to an index; 0 in an empty array. A negative index counts from the end.
 fn nearest(index: i64, len: usize) -> usize {
@@ -131,16 +129,8 @@ pub(crate) fn arrindex(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
     let search = |Found { item: array, parts }: Found<'_>| {
         let len = array.len(parts)?;
         let end = if stop == 0 || stop >= len as i64 { len } else { nearest(stop, len) };
-        for index in nearest(start, len)..end {
-            work.spend(ELEMENT_WORK)?;
-            if let Some(element) = array.child(Step::Index(index), parts)?
-                && element.type_of() == wanted.type_of()
-                && work.briefly(|| element.value(parts))? == wanted
-            {
-                return Ok(replies::count(index));
-            }
-        }
-        Ok(Reply::Integer(-1))
+        let index = array.tree(parts)?.index_of(&wanted, nearest(start, len)..end, parts)?;
+        Ok(index.map_or(Reply::Integer(-1), replies::count))
     };
     each::read(&document, &path, Some(Type::Array), search, |found| {
         Err(found.map_or_else(|| no_path(path.as_str(), ""), |found| wrong_value("array", found)))

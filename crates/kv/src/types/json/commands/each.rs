@@ -45,9 +45,11 @@ pub(super) fn write<'a, T>(
 ) -> Result<Vec<Option<T>>, Stop> {
     let mut results = Vec::new();
     for place in document.locate(path)? {
+        // Changes of scalars move nothing.
+        let is_unmoved = results.is_empty() || !wanted.is_container();
         if place.type_of != wanted {
             results.push(None);
-        } else if results.is_empty() || document.get(&place.turns)?.is_none_or(|found| found.item.type_of() == wanted) {
+        } else if is_unmoved || document.get(&place.turns)?.is_none_or(|found| found.item.type_of() == wanted) {
             results.push(Some(change(document, &place.turns)?.ok_or_else(|| Stop::error(MOVED))?));
         } else {
             return Err(Stop::error(MOVED));

@@ -1,6 +1,6 @@
 //! The commands that describe values: JSON.TYPE, STRLEN, ARRLEN, OBJLEN, OBJKEYS, RESP and DEBUG.
 
-use dstore_json::{Path, Step, Type};
+use dstore_json::{Path, Type};
 use dstore_resp::Reply;
 
 use super::arguments::{self, is_resp3, or_root};
@@ -99,14 +99,9 @@ pub(crate) fn objkeys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 }
 
 fn names(Found { item, parts }: Found<'_>) -> Result<Reply, Stop> {
-    let mut names = Vec::new();
-    for (step, _) in item.tree(parts)?.children(parts)? {
-        if let Step::Name(name) = step {
-            parts.work.fill(REPLY_BYTES + name.len())?;
-            names.push(replies::string(name));
-        }
-    }
-    Ok(Reply::Array(names))
+    let object = item.tree(parts)?;
+    parts.work.fill(object.len() * REPLY_BYTES)?;
+    Ok(Reply::Array(object.names(parts)?.map(Reply::Bulk).collect()))
 }
 
 /// `JSON.RESP key [path]`

@@ -25,7 +25,7 @@ pub(super) fn count(count: usize) -> Reply {
     Reply::Integer(count as i64)
 }
 
-pub(super) fn string(string: &str) -> Reply {
+fn string(string: &str) -> Reply {
     Reply::Bulk(Bytes::copy_from_slice(string.as_bytes()))
 }
 

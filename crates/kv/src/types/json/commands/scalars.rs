@@ -20,11 +20,14 @@ pub(crate) fn calculate(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
     let work = &Work::new(evaluation);
     let mut document = Document::open(evaluation, work, &command.args[1])?.existing()?;
     let path = arguments::path(&command.args[2], work)?;
+    let mut operand = None;
     let results = each::write(&mut document, &path, Type::Number, |document, turns| {
         // As in Redis, the operand may be invalid if no number is selected.
-        let operand = Value::parse(&command.args[3], work).map_err(|error| work.stop_with("ERR ", error))?;
+        if operand.is_none() {
+            operand = Some(Value::parse(&command.args[3], work).map_err(|error| work.stop_with("ERR ", error))?);
+        }
         document.change(turns, |item, parts| {
-            let (Value::Number(left), Value::Number(right)) = (item.value(parts)?, operand) else {
+            let (Value::Number(left), &Some(Value::Number(right))) = (item.value(parts)?, &operand) else {
                 return Err(Stop::error("bad input number"));
             };
             let result = apply(command.spec.id, left, right)?;

@@ -18,6 +18,7 @@ use dstore_numbers::{put_varint, take_varint};
 
 use super::item::{Form, Item};
 use super::parts::{Part, Totals};
+use super::print::{NAME_SIGNS, tree_text_len};
 use super::tree::{Link, Member, Page, Summary, Tree};
 
 pub(super) const ELEMENTS: u8 = 0;
@@ -53,7 +54,7 @@ pub(super) fn put_tree(tree: &Tree, out: &mut Vec<u8>) {
 }
 
 pub(super) fn put_link(link: &Link, first_name: &[u8], out: &mut Vec<u8>) {
-    let part = link.part.expect("a page is written before the link to it");
+    let part = link.part().expect("a page is written before the link to it");
     let Summary { count, text_bytes, position_end } = link.summary;
     put_numbers([part.number, part.bytes, count, text_bytes, position_end, first_name.len()], out);
     out.extend_from_slice(first_name);
@@ -74,69 +75,138 @@ pub(super) fn encode_root(totals: Totals, item: &[u8]) -> Bytes {
 }
 
 pub(super) fn decode_root(record: &Bytes) -> Option<(Totals, Item)> {
-    let mut reader = Reader { record, rest: record };
+    let mut reader = Reader { rest: record };
     let totals = Totals { number_end: reader.number()?, count: reader.number()?, bytes: reader.number()? };
-    Some((totals, reader.item()?)).filter(|_| reader.rest.is_empty())
+    Some((totals, reader.item()?.decode(record))).filter(|_| reader.rest.is_empty())
 }
 
-pub(super) fn decode_page(record: &Bytes) -> Option<Page> {
-    let (kind, rest) = record.split_first()?;
-    let reader = Reader { record, rest };
-    match *kind {
-        ELEMENTS => reader.all(Reader::item).map(Page::Elements),
-        MEMBERS => reader.all(Reader::member).map(Page::Members),
-        BRANCH => reader.all(Reader::link).map(Page::Branch),
+/// Decodes consecutive entries of a page of this kind.
+pub(super) fn decode_entries(kind: u8, bytes: &Bytes) -> Option<Page> {
+    let reader = Reader { rest: bytes };
+    let member = |reader: &mut Reader<'_>| {
+        let (name, position) = reader.name()?;
+        Some((bytes.slice_ref(name), Member::new(position, reader.item()?.decode(bytes))))
+    };
+    match kind {
+        ELEMENTS => reader.all(|reader| Some(reader.item()?.decode(bytes))).map(Page::Elements),
+        MEMBERS => reader.all(member).map(Page::Members),
+        BRANCH => reader.all(|reader| Some(reader.link()?.decode(bytes))).map(Page::Branch),
         _ => None,
     }
 }
 
-struct Reader<'a> {
-    record: &'a Bytes,
-    rest: &'a [u8],
+/// Sums up consecutive entries of a page of this kind.
+pub(super) fn summary_of(kind: u8, bytes: &[u8]) -> Option<Summary> {
+    let (mut reader, mut summary) = (Reader { rest: bytes }, Summary::default());
+    while !reader.rest.is_empty() {
+        summary = summary.and(reader.entry(kind)?.1);
+    }
+    Some(summary)
 }
 
-impl Reader<'_> {
+/// An item that borrows the bytes of its page.
+pub(super) enum ItemRef<'a> {
+    Inline(&'a [u8]),
+    Apart(Type, Part),
+    Tree { type_of: Type, string_len: usize, root: LinkRef<'a> },
+}
+
+/// A link that borrows the bytes of its page.
+pub(super) struct LinkRef<'a> {
+    part: Part,
+    summary: Summary,
+    first_name: &'a [u8],
+}
+
+impl ItemRef<'_> {
+    /// `bytes` are those that it borrows.
+    pub(super) fn decode(self, bytes: &Bytes) -> Item {
+        Item::of(match self {
+            ItemRef::Inline(text) => Form::Text(bytes.slice_ref(text)),
+            ItemRef::Apart(type_of, part) => Form::Apart(type_of, part),
+            ItemRef::Tree { type_of, string_len, root } => {
+                Form::Tree(Box::new(Tree { type_of, string_len, root: root.decode(bytes), was_stored: true }))
+            }
+        })
+    }
+
+    #[inline(always)]
+    fn text_len(&self) -> usize {
+        match self {
+            ItemRef::Inline(text) => text.len(),
+            ItemRef::Apart(_, part) => part.bytes,
+            ItemRef::Tree { type_of, root, .. } => tree_text_len(*type_of, root.summary.count, root.summary.text_bytes),
+        }
+    }
+}
+
+impl LinkRef<'_> {
+    fn decode(self, bytes: &Bytes) -> Link {
+        Link::stored(self.part, self.summary, bytes.slice_ref(self.first_name))
+    }
+}
+
+/// Reads entries without allocating. Its methods are inlined, so that a loop over a page keeps only the fields that it uses.
+pub(super) struct Reader<'a> {
+    pub(super) rest: &'a [u8],
+}
+
+impl<'a> Reader<'a> {
     fn all<T, C: FromIterator<T>>(mut self, next: impl Fn(&mut Self) -> Option<T>) -> Option<C> {
         std::iter::from_fn(|| (!self.rest.is_empty()).then(|| next(&mut self))).collect()
     }
 
+    #[inline(always)]
     fn number(&mut self) -> Option<usize> {
         // No length or count reaches 2^63, so a larger number is damage.
         take_varint(&mut self.rest).filter(|number| *number < 1 << 63).map(|number| number as usize)
     }
 
-    fn take(&mut self, len: usize) -> Option<Bytes> {
-        Some(self.record.slice_ref(self.rest.split_off(..len)?))
-    }
-
-    fn bytes(&mut self) -> Option<Bytes> {
+    #[inline(always)]
+    fn bytes(&mut self) -> Option<&'a [u8]> {
         let len = self.number()?;
-        self.take(len)
+        self.rest.split_off(..len)
     }
 
+    #[inline(always)]
     fn part(&mut self) -> Option<Part> {
         Some(Part { number: self.number()?, bytes: self.number()? })
     }
 
-    fn link(&mut self) -> Option<Link> {
+    #[inline(always)]
+    fn link(&mut self) -> Option<LinkRef<'a>> {
         let part = self.part()?;
         let summary = Summary { count: self.number()?, text_bytes: self.number()?, position_end: self.number()? };
-        Some(Link::stored(part, summary, self.bytes()?))
+        Some(LinkRef { part, summary, first_name: self.bytes()? })
     }
 
-    fn member(&mut self) -> Option<(Bytes, Member)> {
-        Some((self.bytes()?, Member::new(self.number()?, self.item()?)))
+    /// The name and the position of a member.
+    #[inline(always)]
+    pub(super) fn name(&mut self) -> Option<(&'a [u8], usize)> {
+        Some((self.bytes()?, self.number()?))
     }
 
-    fn item(&mut self) -> Option<Item> {
+    #[inline(always)]
+    pub(super) fn item(&mut self) -> Option<ItemRef<'a>> {
         Some(match self.number()? {
-            form @ INLINE.. => Item::new(self.take(form - INLINE)?),
-            form @ ..TREE => Item::of(Form::Apart(TYPES[form], self.part()?)),
-            form => {
-                let type_of = *TYPES.get(form - TREE)?;
-                let tree = Tree { type_of, string_len: self.number()?, root: self.link()?, was_stored: true };
-                Item::of(Form::Tree(Box::new(tree)))
-            }
+            form @ INLINE.. => ItemRef::Inline(self.rest.split_off(..form - INLINE)?),
+            form @ ..TREE => ItemRef::Apart(TYPES[form], self.part()?),
+            form => ItemRef::Tree { type_of: *TYPES.get(form - TREE)?, string_len: self.number()?, root: self.link()? },
         })
+    }
+
+    /// Passes an entry of a page of this kind. Returns its first name and its summary.
+    #[inline(always)]
+    pub(super) fn entry(&mut self, kind: u8) -> Option<(&'a [u8], Summary)> {
+        match kind {
+            ELEMENTS => Some((&[], Summary { count: 1, text_bytes: self.item()?.text_len() + 1, position_end: 0 })),
+            MEMBERS => {
+                let (name, position) = self.name()?;
+                let text_bytes = name.len() + NAME_SIGNS + self.item()?.text_len() + 1;
+                Some((name, Summary { count: 1, text_bytes, position_end: position + 1 }))
+            }
+            BRANCH => self.link().map(|link| (link.first_name, link.summary)),
+            _ => None,
+        }
     }
 }

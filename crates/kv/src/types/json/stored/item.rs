@@ -6,8 +6,11 @@ use bytes::Bytes;
 use dstore_json::{Step, Type, Value, split};
 
 use super::parts::{Part, Parts};
-use super::tree::Tree;
+use super::tree::{Tree, escaped};
 use crate::eval::stop::Stop;
+
+/// Longest text that is not opened to change a value in it. Each such change copies it.
+const SPLICED_BYTES_MAX: usize = 256;
 
 /// A value of a document.
 pub(crate) struct Item {
@@ -102,8 +105,59 @@ impl Item {
         if self.has_children_like(step) { self.tree(parts)?.get(step, parts) } else { Ok(None) }
     }
 
-    pub(crate) fn child_mut(&mut self, step: Step<'_>, parts: &mut Parts<'_>) -> Result<Option<&mut Item>, Stop> {
+    fn child_mut(&mut self, step: Step<'_>, parts: &mut Parts<'_>) -> Result<Option<&mut Item>, Stop> {
         if self.has_children_like(step) { self.tree_mut(parts)?.get_mut(step, parts) } else { Ok(None) }
+    }
+
+    /// Changes the value that the steps lead to, if there is one.
+    pub(crate) fn change<'s, 'p, T>(
+        &mut self,
+        mut steps: impl ExactSizeIterator<Item = Step<'s>> + Clone,
+        parts: &mut Parts<'p>,
+        change: impl FnOnce(&mut Item, &mut Parts<'p>) -> Result<T, Stop>,
+    ) -> Result<Option<T>, Stop> {
+        let mut item = self;
+        while !item.is_short_text()
+            && let Some(step) = steps.next()
+        {
+            let Some(child) = item.child_mut(step, parts)? else { return Ok(None) };
+            item = child;
+        }
+        if steps.len() == 0 { change(item, parts).map(Some) } else { item.splice(steps, parts, change) }
+    }
+
+    fn is_short_text(&self) -> bool {
+        matches!(&self.form, Form::Text(text) if text.len() <= SPLICED_BYTES_MAX) && self.opened.get().is_none()
+    }
+
+    /// As [`Item::change`], by putting the value's new text in place of its old one.
+    fn splice<'s, 'p, T>(
+        &mut self,
+        steps: impl Iterator<Item = Step<'s>> + Clone,
+        parts: &mut Parts<'p>,
+        change: impl FnOnce(&mut Item, &mut Parts<'p>) -> Result<T, Stop>,
+    ) -> Result<Option<T>, Stop> {
+        let (work, text) = (parts.work, self.text(parts)?);
+        work.spend(text.len())?;
+        let Some(old) = steps.clone().try_fold(&text[..], child_text) else { return Ok(None) };
+        let (mut value, held_before) = (Item::new(text.slice_ref(old)), work.held_bytes());
+        let result = change(&mut value, parts)?;
+        let len = value.text_len(parts)?;
+        if len > SPLICED_BYTES_MAX {
+            // A long value may go to many places, which share its memory until the size of the document is checked.
+            let mut item = self;
+            for step in steps {
+                item = item.child_mut(step, parts)?.ok_or_else(|| parts.corrupt())?;
+            }
+            *item = value;
+            return Ok(Some(result));
+        }
+        let start = old.as_ptr().addr() - text.as_ptr().addr();
+        let spliced = [&text[..start], &value.text(parts)?[..], &text[start + old.len()..]].concat();
+        work.release(work.held_bytes() - held_before);
+        work.fill(spliced.len())?;
+        *self = Item::new(spliced.into());
+        Ok(Some(result))
     }
 
     pub(crate) fn replace(&mut self, new: Item, parts: &mut Parts<'_>) -> Result<(), Stop> {
@@ -118,6 +172,18 @@ impl Item {
             Form::Tree(tree) => tree.root.release(parts)?,
         }
         Ok(())
+    }
+}
+
+/// An element or a member of compact text.
+fn child_text<'a>(text: &'a [u8], step: Step<'_>) -> Option<&'a [u8]> {
+    match (split::type_of(text), step) {
+        (Type::Array, Step::Index(index)) => split::elements(text).nth(index),
+        (Type::Object, Step::Name(wanted)) => {
+            let wanted = escaped(wanted);
+            split::members(text).find(|(name, _)| **name == *wanted).map(|(_, text)| text)
+        }
+        _ => None,
     }
 }
 

@@ -1,17 +1,21 @@
 //! How a document is stored. `docs/internals/layout.md` draws the bytes.
 //!
 //! Each value is an [`Item`]. A short one is its compact text. A long array, object or string is a B+ tree of pages, whose leaves hold further
-//! items. To look into the text of an array or object, a command *opens* it as a tree with a single leaf. So commands know only trees, and
+//! items. To look into the text of an array or object, a command *opens* it as a tree with a single page. So commands know only trees, and
 //! `write` decides anew which form each changed item gets.
 //!
 //! - [`item`]: a value in any form; [`tree`]: lookups and changes in pages; `print`: back to text;
+//! - [`run`] and [`object`]: the entries that a command does not reach stay encoded; [`scan`]: passes over them;
 //! - [`parts`]: the numbered sub-records; [`codec`]: their bytes; [`cursor`]: what paths walk over.
 
 mod codec;
 mod cursor;
 mod item;
+mod object;
 mod parts;
 mod print;
+mod run;
+mod scan;
 mod tree;
 mod write;
 

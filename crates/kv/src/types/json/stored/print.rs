@@ -7,7 +7,8 @@ use dstore_json::{Type, split};
 
 use super::item::{Form, Item};
 use super::parts::Parts;
-use super::tree::{Link, Page, Tree};
+use super::run::{Encoding, Run};
+use super::tree::{Link, Page, Source, Tree};
 use crate::eval::stop::Stop;
 
 /// The quotes around a name, and the colon.
@@ -21,9 +22,7 @@ impl Item {
         Ok(match &self.form {
             Form::Text(text) => text.len(),
             Form::Apart(_, part) => part.bytes,
-            // The pieces lose their quotes and commas.
-            Form::Tree(tree) if tree.type_of == Type::String => text_bytes(&tree.root, parts)? - 3 * tree.len() + 2,
-            Form::Tree(tree) => text_bytes(&tree.root, parts)?.max(1) + 1,
+            Form::Tree(tree) => tree_text_len(tree.type_of, tree.len(), text_bytes(&tree.root, parts)?),
         })
     }
 
@@ -50,18 +49,22 @@ impl Item {
     }
 }
 
+/// The length of a tree's text, from the number of its entries and their bytes with a comma each.
+pub(super) fn tree_text_len(type_of: Type, count: usize, text_bytes: usize) -> usize {
+    // The pieces of a string lose their quotes and commas.
+    if type_of == Type::String { text_bytes - 3 * count + 2 } else { text_bytes.max(1) + 1 }
+}
+
 fn text_bytes(link: &Link, parts: &Parts<'_>) -> Result<usize, Stop> {
-    if link.part.is_some() {
-        return Ok(link.summary.text_bytes);
-    }
-    let page = link.page(parts)?;
+    let Some(page) = link.changed_page() else { return Ok(link.summary.text_bytes) };
     parts.work.spend(page.len() * ENTRY_WORK)?;
     match page {
         Page::Elements(items) => items.iter().map(|item| Ok(item.text_len(parts)? + 1)).sum(),
         Page::Members(members) => {
             members.iter().map(|(name, member)| Ok(name.len() + NAME_SIGNS + member.item.text_len(parts)? + 1)).sum()
         }
-        Page::Branch(links) => links.iter().map(|link| text_bytes(link, parts)).sum(),
+        Page::Text(object) => object.text_bytes(parts),
+        Page::Branch(links) | Page::Runs(_, links) => links.iter().map(|link| text_bytes(link, parts)).sum(),
     }
 }
 
@@ -74,6 +77,16 @@ fn print_item(item: &Item, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<(), S
     Ok(())
 }
 
+/// Appends a member and a comma.
+fn print_member(name: &[u8], item: &Item, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<(), Stop> {
+    out.push(b'"');
+    out.extend_from_slice(name);
+    out.extend_from_slice(b"\":");
+    print_item(item, parts, out)?;
+    out.push(b',');
+    Ok(())
+}
+
 fn print_tree(tree: &Tree, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<(), Stop> {
     let (is_string, is_object) = (tree.type_of == Type::String, tree.type_of == Type::Object);
     let [open, close] = *if is_string {
@@ -83,7 +96,8 @@ fn print_tree(tree: &Tree, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<(), S
     } else {
         b"[]"
     };
-    let members = if is_object { tree.len() } else { 0 };
+    let is_by_name = is_object && !matches!(tree.root.changed_page(), Some(Page::Text(_)));
+    let members = if is_by_name { tree.len() } else { 0 };
     parts.work.fill(members * size_of::<Range<usize>>())?;
     out.push(open);
     let start = out.len();
@@ -115,9 +129,14 @@ struct Printer<'a> {
 impl Printer<'_> {
     fn link(&mut self, link: &Link) -> Result<(), Stop> {
         let parts = self.parts;
-        match link.part.filter(|_| link.page.get().is_none()) {
-            Some(part) => parts.work.briefly(|| self.page(&Page::read(part, parts)?)),
-            None => self.page(link.page(parts)?),
+        match (&link.source, link.page.get()) {
+            (Source::Run(Run { encoding: Encoding::Text, bytes, .. }), _) => {
+                self.out.extend_from_slice(bytes);
+                self.out.push(b',');
+                Ok(())
+            }
+            (_, Some(page)) => self.page(page),
+            (_, None) => parts.work.briefly(|| self.page(&link.run(parts)?.decode(parts)?)),
         }
     }
 
@@ -139,15 +158,12 @@ impl Printer<'_> {
             Page::Members(members) => {
                 for (name, member) in members {
                     let start = self.out.len();
-                    self.out.push(b'"');
-                    self.out.extend_from_slice(name);
-                    self.out.extend_from_slice(b"\":");
-                    print_item(&member.item, parts, self.out)?;
-                    self.out.push(b',');
+                    print_member(name, &member.item, parts, self.out)?;
                     *self.members.get_mut(member.position).ok_or_else(|| parts.corrupt())? = start..self.out.len();
                 }
             }
-            Page::Branch(links) => links.iter().try_for_each(|link| self.link(link))?,
+            Page::Text(object) => object.print(self.out, |name, item, out| print_member(name, item, parts, out))?,
+            Page::Branch(links) | Page::Runs(_, links) => links.iter().try_for_each(|link| self.link(link))?,
         }
         Ok(())
     }

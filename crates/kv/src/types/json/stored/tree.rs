@@ -13,19 +13,21 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_json::{Step, Type, print_string, split};
 
-use super::codec;
+use super::codec::{BRANCH, ELEMENTS, MEMBERS};
 use super::item::{Item, cached};
+use super::object::TextObject;
 use super::parts::{Part, Parts};
+use super::run::{Encoding, Run};
 use crate::eval::stop::Stop;
 use crate::types::json::work::Work;
 
 /// A piece of a string. With its quotes and a last escape it still fits one record.
 const PIECE_BYTES: usize = 16_000;
 /// The memory of an entry of a page, with spare room and its place in a list of [`Tree::children`].
-const ELEMENT_BYTES: usize = 96;
-const MEMBER_BYTES: usize = 160;
-/// A map allocates room for this many members at once.
-const MAP_MEMBERS_MIN: usize = 8;
+pub(super) const ELEMENT_BYTES: usize = 96;
+pub(super) const MEMBER_BYTES: usize = 160;
+/// The members of a longer object are sorted when it is opened. Only new text is that long.
+const UNSORTED_BYTES_MAX: usize = 16 << 10;
 /// The work of passing or moving an entry of a page, and of a lookup.
 const ENTRY_WORK: usize = 4;
 const LOOKUP_WORK: usize = 100;
@@ -53,18 +55,29 @@ pub(super) struct Summary {
 
 /// Leads to a page.
 pub(super) struct Link {
-    /// None if the page is new or changed. It is in memory then, and all pages above it are changed too.
-    pub(super) part: Option<Part>,
+    pub(super) source: Source,
     pub(super) summary: Summary,
     /// Lower names are in earlier pages.
     pub(super) first_name: Bytes,
     pub(super) page: OnceCell<Box<Page>>,
 }
 
+/// Where the entries of a page are.
+pub(super) enum Source {
+    Part(Part),
+    Run(Run),
+    /// Only in memory: the page is new or changed. All pages above it are changed too.
+    Changed,
+}
+
 pub(super) enum Page {
     Elements(Vec<Item>),
     Members(BTreeMap<Bytes, Member>),
     Branch(Vec<Link>),
+    /// A page of this kind that a lookup has partitioned. Each link leads to a [`Run`] of its entries.
+    Runs(u8, Vec<Link>),
+    /// The only page of an object that was text.
+    Text(TextObject),
 }
 
 pub(super) struct Member {
@@ -89,11 +102,11 @@ impl Member {
     }
 }
 
-fn quoted(inside: &[u8]) -> Bytes {
+pub(super) fn quoted(inside: &[u8]) -> Bytes {
     [b"\"", inside, b"\""].concat().into()
 }
 
-fn escaped(name: &str) -> Cow<'_, [u8]> {
+pub(super) fn escaped(name: &str) -> Cow<'_, [u8]> {
     if !name.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\')) {
         return name.as_bytes().into();
     }
@@ -108,10 +121,12 @@ fn pieces(inside: &[u8], work: &Work<'_>) -> Result<Vec<Item>, Stop> {
 }
 
 /// An element or a member, on the way down to its leaf.
-enum Target<'a> {
+pub(super) enum Target<'a> {
     /// Counts from the start of the current page.
     Index(usize),
     Name(Cow<'a, [u8]>),
+    /// The member with the highest position.
+    Last,
 }
 
 impl<'a> Target<'a> {
@@ -127,6 +142,7 @@ impl<'a> Target<'a> {
         work.spend(links.len())?;
         Ok(match self {
             Target::Name(name) => links[1..].partition_point(|link| link.first_name[..] <= name[..]),
+            Target::Last => (0..links.len()).max_by_key(|at| links[*at].summary.position_end).unwrap_or(0),
             Target::Index(index) => {
                 let mut at = 0;
                 while at + 1 < links.len() && *index >= links[at].summary.count {
@@ -140,31 +156,31 @@ impl<'a> Target<'a> {
 }
 
 impl Tree {
-    /// Takes the compact text of an array, an object or a string apart.
+    /// The compact text of an array, an object or a string as a tree.
     pub(super) fn open(text: &Bytes, work: &Work<'_>) -> Result<Tree, Stop> {
         work.spend(text.len())?;
         work.fill(size_of::<Tree>() + size_of::<Page>())?;
-        let item = |inner, bytes| work.fill(bytes).map(|()| Item::new(text.slice_ref(inner)));
-        let (type_of, mut string_len) = (split::type_of(text), 0);
-        let page = match type_of {
-            Type::Array => {
-                Page::Elements(split::elements(text).map(|inner| item(inner, ELEMENT_BYTES)).collect::<Result<_, _>>()?)
+        let (type_of, inside, mut string_len) = (split::type_of(text), split::inside(text), 0);
+        let root = match type_of {
+            Type::Array if inside.is_empty() => Link::changed(Page::Elements(Vec::new())),
+            Type::Array => Run::link_to_text(text),
+            Type::Object if text.len() <= UNSORTED_BYTES_MAX => {
+                Link::changed(Page::Text(TextObject::open(text, work)?))
             }
             Type::Object => {
                 let mut members = BTreeMap::new();
                 for (position, (name, inner)) in split::members(text).enumerate() {
-                    members.insert(text.slice_ref(name), Member::new(position, item(inner, MEMBER_BYTES)?));
+                    work.fill(MEMBER_BYTES)?;
+                    members.insert(text.slice_ref(name), Member::new(position, Item::new(text.slice_ref(inner))));
                 }
-                work.hold(MAP_MEMBERS_MIN.saturating_sub(members.len()) * MEMBER_BYTES)?;
-                Page::Members(members)
+                Link::changed(Page::Members(members))
             }
             Type::String => {
-                string_len = split::unescaped_len(split::inside(text));
-                Page::Elements(pieces(split::inside(text), work)?)
+                string_len = split::unescaped_len(inside);
+                Link::changed(Page::Elements(pieces(inside, work)?))
             }
             Type::Null | Type::Bool | Type::Number => unreachable!("a {type_of:?} has no parts"),
         };
-        let root = Link { part: None, summary: page.summary(), first_name: Bytes::new(), page: Box::new(page).into() };
         Ok(Tree { type_of, string_len, root, was_stored: false })
     }
 
@@ -176,8 +192,9 @@ impl Tree {
     pub(crate) fn get(&self, step: Step<'_>, parts: &Parts<'_>) -> Result<Option<&Item>, Stop> {
         let (mut link, mut target) = (&self.root, Target::of(step, parts.work)?);
         loop {
-            match (link.page(parts)?, &target) {
-                (Page::Branch(links), _) => link = &links[target.descend(links, parts.work)?],
+            match (link.page_for(&target, parts)?, &target) {
+                (Page::Text(object), Target::Name(name)) => return object.get(name, parts.work),
+                (Page::Branch(links) | Page::Runs(_, links), _) => link = &links[target.descend(links, parts.work)?],
                 (Page::Elements(items), Target::Index(index)) => return Ok(items.get(*index)),
                 (Page::Members(members), Target::Name(name)) => return Ok(members.get(&name[..]).map(|one| &one.item)),
                 _ => return Err(parts.corrupt()),
@@ -188,19 +205,34 @@ impl Tree {
     pub(crate) fn get_mut(&mut self, step: Step<'_>, parts: &mut Parts<'_>) -> Result<Option<&mut Item>, Stop> {
         let mut target = Target::of(step, parts.work)?;
         match (self.leaf_mut(&mut target, Summary::default(), parts)?, target) {
+            (Page::Text(object), Target::Name(name)) => object.get_mut(&name, parts.work),
             (Page::Elements(items), Target::Index(index)) => Ok(items.get_mut(index)),
             (Page::Members(members), Target::Name(name)) => Ok(members.get_mut(&name[..]).map(|one| &mut one.item)),
             _ => Err(parts.corrupt()),
         }
     }
 
+    /// Precedes each change, so that many changes of one object need no linear lookups.
+    fn maybe_sort(&mut self, work: &Work<'_>) -> Result<(), Stop> {
+        if let Some(page) = self.root.page.get_mut()
+            && let Page::Text(object) = &mut **page
+            && object.count_change()
+        {
+            **page = Page::Members(object.take_sorted(work)?);
+        }
+        Ok(())
+    }
+
     /// The leaf of a target, to which the caller will add what `added` describes.
     fn leaf_mut(&mut self, target: &mut Target<'_>, added: Summary, parts: &mut Parts<'_>) -> Result<&mut Page, Stop> {
+        self.maybe_sort(parts.work)?;
         let mut link = &mut self.root;
         loop {
+            // The partition needs the summary as it is stored.
+            link.page_for(target, parts)?;
             link.summary = link.summary.and(added);
             match link.page_mut(parts)? {
-                Page::Branch(links) => {
+                Page::Branch(links) | Page::Runs(_, links) => {
                     let at = target.descend(links, parts.work)?;
                     link = &mut links[at];
                 }
@@ -215,7 +247,13 @@ impl Tree {
         let (mut children, mut links) = (Vec::new(), vec![&self.root]);
         while let Some(link) = links.pop() {
             match link.page(parts)? {
-                Page::Branch(below) => links.extend(below.iter().rev()),
+                Page::Branch(below) | Page::Runs(_, below) => links.extend(below.iter().rev()),
+                Page::Text(object) => {
+                    for position in 0..object.len() {
+                        let (name, member) = object.member(position, parts.work)?;
+                        children.push((position, (Step::Name(member.name(name, parts)?), &member.item)));
+                    }
+                }
                 Page::Elements(items) => {
                     children.extend((children.len()..).zip(items).map(|(at, item)| (at, (Step::Index(at), item))));
                 }
@@ -254,13 +292,17 @@ impl Tree {
     fn put_member(&mut self, name: Bytes, member: Member, parts: &mut Parts<'_>) -> Result<(), Stop> {
         let added = Summary { count: 1, text_bytes: 0, position_end: member.position + 1 };
         let leaf = self.leaf_mut(&mut Target::Name(name[..].into()), added, parts)?;
-        let Page::Members(members) = leaf else { return Err(parts.corrupt()) };
-        members.insert(name, member);
+        match leaf {
+            Page::Members(members) => drop(members.insert(name, member)),
+            Page::Text(object) => object.push(name, member),
+            Page::Elements(_) | Page::Branch(_) | Page::Runs(..) => return Err(parts.corrupt()),
+        }
         Ok(())
     }
 
     /// Removes an element or a member, if it exists. As in Redis, the last member takes the position of a removed one.
     pub(crate) fn remove(&mut self, step: Step<'_>, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        self.maybe_sort(parts.work)?;
         if self.get(step, parts)?.is_none() {
             return Ok(());
         }
@@ -298,20 +340,22 @@ impl Summary {
 }
 
 impl Page {
-    pub(super) fn read(part: Part, parts: &Parts<'_>) -> Result<Page, Stop> {
-        let page =
-            codec::decode_page(&parts.read(part)?).filter(|page| page.len() > 0).ok_or_else(|| parts.corrupt())?;
-        let bytes = page.len() * if matches!(page, Page::Members(_)) { MEMBER_BYTES } else { ELEMENT_BYTES };
-        parts.work.hold(bytes)?;
-        parts.work.spend(bytes / 4)?;
-        Ok(page)
-    }
-
     pub(super) fn len(&self) -> usize {
         match self {
             Page::Elements(items) => items.len(),
             Page::Members(members) => members.len(),
-            Page::Branch(links) => links.len(),
+            Page::Text(object) => object.len(),
+            Page::Branch(links) | Page::Runs(_, links) => links.len(),
+        }
+    }
+
+    /// The first byte of its record.
+    pub(super) fn kind(&self) -> u8 {
+        match self {
+            Page::Elements(_) => ELEMENTS,
+            Page::Members(_) | Page::Text(_) => MEMBERS,
+            Page::Branch(_) => BRANCH,
+            Page::Runs(kind, _) => *kind,
         }
     }
 
@@ -320,25 +364,83 @@ impl Page {
         let position_end = match self {
             Page::Elements(_) => 0,
             Page::Members(members) => members.values().map(|member| member.position + 1).max().unwrap_or(0),
-            Page::Branch(links) => return links.iter().fold(Summary::default(), |sum, link| sum.and(link.summary)),
+            Page::Text(object) => object.len(),
+            Page::Branch(links) | Page::Runs(_, links) => {
+                return links.iter().fold(Summary::default(), |sum, link| sum.and(link.summary));
+            }
         };
         Summary { count: self.len(), text_bytes: 0, position_end }
+    }
+
+    /// Undoes a partition, by decoding all runs.
+    pub(super) fn flatten(&mut self, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        let Page::Runs(_, links) = self else { return Ok(()) };
+        let mut links = std::mem::take(links).into_iter();
+        *self = links.next().expect("a partition keeps one link").into_page(parts)?;
+        self.flatten(parts)?;
+        links.try_for_each(|link| self.join(link.into_page(parts)?, parts))
+    }
+
+    /// Appends the entries of the next page.
+    pub(super) fn join(&mut self, mut next: Page, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        self.flatten(parts)?;
+        next.flatten(parts)?;
+        match (self, next) {
+            (Page::Elements(items), Page::Elements(more)) => items.extend(more),
+            (Page::Members(members), Page::Members(more)) => members.extend(more),
+            (Page::Branch(links), Page::Branch(more)) => links.extend(more),
+            _ => return Err(parts.corrupt()),
+        }
+        Ok(())
     }
 }
 
 impl Link {
-    pub(super) fn stored(part: Part, summary: Summary, first_name: Bytes) -> Link {
-        Link { part: Some(part), summary, first_name, page: OnceCell::new() }
+    pub(super) fn new(source: Source, summary: Summary, first_name: Bytes) -> Link {
+        Link { source, summary, first_name, page: OnceCell::new() }
     }
 
+    pub(super) fn stored(part: Part, summary: Summary, first_name: Bytes) -> Link {
+        Link::new(Source::Part(part), summary, first_name)
+    }
+
+    fn changed(page: Page) -> Link {
+        Link { source: Source::Changed, summary: page.summary(), first_name: Bytes::new(), page: Box::new(page).into() }
+    }
+
+    /// The record of an unchanged page.
+    pub(super) fn part(&self) -> Option<Part> {
+        if let Source::Part(part) = self.source { Some(part) } else { None }
+    }
+
+    /// The page, if it is new or changed.
+    pub(super) fn changed_page(&self) -> Option<&Page> {
+        self.page.get().filter(|_| matches!(self.source, Source::Changed)).map(|page| &**page)
+    }
+
+    /// The entries of an unchanged page.
+    pub(super) fn run(&self, parts: &Parts<'_>) -> Result<Run, Stop> {
+        match &self.source {
+            Source::Part(part) => Run::read(*part, parts),
+            Source::Run(run) => Ok(run.clone()),
+            Source::Changed => unreachable!("a changed page is in memory"),
+        }
+    }
+
+    /// The page, for a caller that needs all its entries.
     pub(super) fn page(&self, parts: &Parts<'_>) -> Result<&Page, Stop> {
-        cached(&self.page, || Page::read(self.part.expect("a changed page is in memory"), parts))
+        cached(&self.page, || self.run(parts)?.decode(parts))
+    }
+
+    /// The page, for a caller that needs one entry.
+    fn page_for(&self, target: &Target<'_>, parts: &Parts<'_>) -> Result<&Page, Stop> {
+        cached(&self.page, || self.run(parts)?.partition(target, self.summary, parts))
     }
 
     /// The page, which counts as changed from now on.
     pub(super) fn page_mut(&mut self, parts: &mut Parts<'_>) -> Result<&mut Page, Stop> {
         self.page(parts)?;
-        if let Some(part) = self.part.take() {
+        if let Source::Part(part) = std::mem::replace(&mut self.source, Source::Changed) {
             parts.release(part);
         }
         Ok(self.page.get_mut().expect("it has just been read"))
@@ -350,10 +452,15 @@ impl Link {
 
     /// Gives up the page and all parts below it.
     pub(super) fn release(self, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        // Neither text nor the new values in it have parts.
+        if matches!(self.source, Source::Run(Run { encoding: Encoding::Text, .. })) {
+            return Ok(());
+        }
         parts.work.briefly(|| match self.into_page(parts)? {
+            Page::Text(_) => Ok(()),
             Page::Elements(items) => items.into_iter().try_for_each(|item| item.release(parts)),
             Page::Members(members) => members.into_values().try_for_each(|member| member.item.release(parts)),
-            Page::Branch(links) => links.into_iter().try_for_each(|link| link.release(parts)),
+            Page::Branch(links) | Page::Runs(_, links) => links.into_iter().try_for_each(|link| link.release(parts)),
         })
     }
 
@@ -361,13 +468,15 @@ impl Link {
         if range.is_empty() {
             return Ok(());
         }
+        // The partition is at the edge of the range, where entries stay.
+        self.page_for(&Target::Index(if range.start > 0 { range.start } else { range.end - 1 }), parts)?;
         self.summary.count -= range.len();
         match self.page_mut(parts)? {
             Page::Elements(items) => {
                 parts.work.spend((items.len() - range.start) * ENTRY_WORK)?;
                 items.drain(range).try_for_each(|item| item.release(parts))
             }
-            Page::Branch(links) => {
+            Page::Branch(links) | Page::Runs(_, links) => {
                 parts.work.spend(links.len() * ENTRY_WORK)?;
                 let (mut at, mut start) = (0, 0);
                 while start < range.end {
@@ -384,16 +493,19 @@ impl Link {
                 }
                 Ok(())
             }
-            Page::Members(_) => Err(parts.corrupt()),
+            Page::Members(_) | Page::Text(_) => Err(parts.corrupt()),
         }
     }
 
     /// Takes out a member that exists.
     fn take_member(&mut self, name: &[u8], parts: &mut Parts<'_>) -> Result<Member, Stop> {
+        let mut target = Target::Name(name.into());
+        self.page_for(&target, parts)?;
         let member = match self.page_mut(parts)? {
+            Page::Text(object) => object.take(name, parts.work)?.ok_or_else(|| parts.corrupt())?,
             Page::Members(members) => members.remove(name).ok_or_else(|| parts.corrupt())?,
-            Page::Branch(links) => {
-                let at = Target::Name(name.into()).descend(links, parts.work)?;
+            Page::Branch(links) | Page::Runs(_, links) => {
+                let at = target.descend(links, parts.work)?;
                 links[at].take_member(name, parts)?
             }
             Page::Elements(_) => return Err(parts.corrupt()),
@@ -409,16 +521,15 @@ impl Link {
 
     /// The name of the member with the highest position.
     fn last_name(&self, parts: &Parts<'_>) -> Result<Bytes, Stop> {
-        let end = self.summary.position_end;
-        let name = match self.page(parts)? {
+        match self.page_for(&Target::Last, parts)? {
             Page::Members(members) => {
-                members.iter().rfind(|(_, member)| member.position + 1 == end).map(|(name, _)| Ok(name.clone()))
+                let last = members.iter().rfind(|(_, member)| member.position + 1 == self.summary.position_end);
+                last.map(|(name, _)| name.clone()).ok_or_else(|| parts.corrupt())
             }
-            Page::Branch(links) => {
-                links.iter().rfind(|link| link.summary.position_end == end).map(|link| link.last_name(parts))
+            Page::Branch(links) | Page::Runs(_, links) => {
+                links[Target::Last.descend(links, parts.work)?].last_name(parts)
             }
-            Page::Elements(_) => None,
-        };
-        name.unwrap_or_else(|| Err(parts.corrupt()))
+            Page::Elements(_) | Page::Text(_) => Err(parts.corrupt()),
+        }
     }
 }

@@ -5,11 +5,12 @@
 use bytes::Bytes;
 use dstore_json::{Type, split};
 
-use super::codec::{self, BRANCH, ELEMENTS, MEMBERS};
+use super::codec::{self, BRANCH, ELEMENTS, MEMBERS, Reader};
 use super::item::{Form, Item};
 use super::parts::Parts;
 use super::print::NAME_SIGNS;
-use super::tree::{Link, Page, Summary, Tree};
+use super::run::Encoding;
+use super::tree::{Link, Page, Source, Summary, Tree};
 use crate::eval::stop::Stop;
 
 /// Longest text in a page. A longer one would be rewritten with each change of its neighbours.
@@ -43,7 +44,7 @@ pub(super) fn item(item: Item, parts: &mut Parts<'_>, out: &mut Vec<u8>) -> Resu
         Form::Apart(type_of, part) => codec::put_apart(type_of, part, out),
         Form::Text(text) if fits => short_text(&text, parts, out)?,
         Form::Text(text) => codec::put_tree(&long_text(&text, parts)?, out),
-        Form::Tree(tree) if tree.root.part.is_some() => codec::put_tree(&tree, out),
+        Form::Tree(tree) if tree.root.part().is_some() => codec::put_tree(&tree, out),
         Form::Tree(tree) if !fits => codec::put_tree(&changed_tree(*tree, parts)?, out),
         Form::Tree(_) => {
             let text = parts.work.briefly(|| item.text(parts))?;
@@ -70,8 +71,9 @@ fn long_text(text: &Bytes, parts: &mut Parts<'_>) -> Result<Tree, Stop> {
     }
     work.spend(text.len())?;
     let item = |inner| Item::new(text.slice_ref(inner));
-    let links = if type_of == Type::Array {
-        elements(split::elements(text).map(item), parts)?
+    let mut level = Level::new(if type_of == Type::Array { ELEMENTS } else { MEMBERS });
+    if type_of == Type::Array {
+        split::elements(text).try_for_each(|inner| level.element(item(inner), parts))?;
     } else {
         let mut sorted = Vec::new();
         for member in split::members(text).enumerate() {
@@ -79,66 +81,62 @@ fn long_text(text: &Bytes, parts: &mut Parts<'_>) -> Result<Tree, Stop> {
             sorted.push(member);
         }
         sorted.sort_unstable_by_key(|(_, (name, _))| *name);
-        let mut level = Level::new(MEMBERS);
         for (position, (name, inner)) in sorted {
-            level.member(&text.slice_ref(name), position, item(inner), parts)?;
+            level.member(name, position, item(inner), parts)?;
         }
-        level.finish(parts)?
-    };
+    }
+    let links = level.finish(parts)?;
     Ok(Tree { type_of, string_len: 0, root: root_above(links, parts)?, was_stored: true })
 }
 
 fn changed_tree(tree: Tree, parts: &mut Parts<'_>) -> Result<Tree, Stop> {
-    let links = match tree.root.into_page(parts)? {
+    let mut root = tree.root.into_page(parts)?;
+    if has_one_link(&root) || has_nearly_empty_child(&root) {
+        root.flatten(parts)?;
+    }
+    let links = match root {
         // If only one link is left, the tree loses a level.
         Page::Branch(links) => pages_below(links, parts)?,
-        leaf => page(leaf, parts)?,
+        root => page(root, parts)?,
     };
     Ok(Tree { root: root_above(links, parts)?, ..tree })
 }
 
 fn root_above(mut links: Vec<Link>, parts: &mut Parts<'_>) -> Result<Link, Stop> {
     while links.len() > 1 {
-        links = branches(&links, parts)?;
+        let mut level = Level::new(BRANCH);
+        links.iter().try_for_each(|link| level.link(link, parts))?;
+        links = level.finish(parts)?;
     }
     Ok(links.pop().expect("an empty value is stored as text"))
 }
 
 /// Writes a changed page as any number of pages.
-fn page(page: Page, parts: &mut Parts<'_>) -> Result<Vec<Link>, Stop> {
-    match page {
-        Page::Elements(items) => elements(items.into_iter(), parts),
-        Page::Members(members) => {
-            let mut level = Level::new(MEMBERS);
-            for (name, member) in members {
-                level.member(&name, member.position, member.item, parts)?;
-            }
-            level.finish(parts)
-        }
-        Page::Branch(links) => branches(&pages_below(links, parts)?, parts),
+fn page(mut page: Page, parts: &mut Parts<'_>) -> Result<Vec<Link>, Stop> {
+    // The neighbour to join that child with may be in another run.
+    if has_nearly_empty_child(&page) {
+        page.flatten(parts)?;
     }
+    let mut level = Level::new(page.kind());
+    level.page(page, parts)?;
+    level.finish(parts)
 }
 
 /// Writes the changed pages below a branch. Returns the branch's new links.
 fn pages_below(mut links: Vec<Link>, parts: &mut Parts<'_>) -> Result<Vec<Link>, Stop> {
     let mut at = 0;
     while at < links.len() && links.len() > 1 {
-        if links[at].part.is_some() || !is_nearly_empty(links[at].page(parts)?) {
+        if !links[at].changed_page().is_some_and(is_nearly_empty) {
             at += 1;
             continue;
         }
         at = at.min(links.len() - 2);
         let next = links.remove(at + 1).into_page(parts)?;
-        match (links[at].page_mut(parts)?, next) {
-            (Page::Elements(items), Page::Elements(more)) => items.extend(more),
-            (Page::Members(members), Page::Members(more)) => members.extend(more),
-            (Page::Branch(links), Page::Branch(more)) => links.extend(more),
-            _ => return Err(parts.corrupt()),
-        }
+        links[at].page_mut(parts)?.join(next, parts)?;
     }
     let mut written = Vec::with_capacity(links.len());
     for link in links {
-        match link.part {
+        match link.part() {
             Some(_) => written.push(link),
             None => written.extend(page(link.into_page(parts)?, parts)?),
         }
@@ -146,101 +144,142 @@ fn pages_below(mut links: Vec<Link>, parts: &mut Parts<'_>) -> Result<Vec<Link>,
     Ok(written)
 }
 
+fn has_nearly_empty_child(page: &Page) -> bool {
+    match page {
+        Page::Branch(links) => links.iter().filter_map(Link::changed_page).any(is_nearly_empty),
+        Page::Runs(_, links) => links.iter().filter_map(Link::changed_page).any(has_nearly_empty_child),
+        Page::Elements(_) | Page::Members(_) | Page::Text(_) => false,
+    }
+}
+
 fn is_nearly_empty(page: &Page) -> bool {
+    has_one_link(page) || estimated_bytes(page) < PAGE_BYTES_MIN
+}
+
+/// Whether it is a branch with a single link, or with a single run, which may be one link.
+fn has_one_link(page: &Page) -> bool {
+    match page {
+        Page::Branch(links) => links.len() == 1,
+        Page::Runs(BRANCH, links) => links.len() == 1 && links[0].changed_page().is_none_or(has_one_link),
+        Page::Runs(..) | Page::Elements(_) | Page::Members(_) | Page::Text(_) => false,
+    }
+}
+
+/// About the length of the record of a page that is below a branch.
+fn estimated_bytes(page: &Page) -> usize {
     let item_bytes = |item: &Item| match &item.form {
         Form::Text(text) if text.len() <= INLINE_BYTES_MAX => text.len() + 1,
         Form::Text(_) | Form::Apart(..) | Form::Tree(_) => LINK_BYTES,
     };
-    let bytes: usize = match page {
+    let run_bytes = |link: &Link| match &link.source {
+        Source::Run(run) => run.bytes.len(),
+        Source::Part(_) | Source::Changed => link.changed_page().map_or(0, estimated_bytes),
+    };
+    match page {
         Page::Elements(items) => items.iter().map(item_bytes).sum(),
         Page::Members(members) => members.iter().map(|(name, member)| name.len() + item_bytes(&member.item)).sum(),
-        Page::Branch(links) if links.len() == 1 => 0,
         Page::Branch(links) => links.iter().map(|link| link.first_name.len() + LINK_BYTES).sum(),
-    };
-    bytes < PAGE_BYTES_MIN
-}
-
-fn elements(items: impl Iterator<Item = Item>, parts: &mut Parts<'_>) -> Result<Vec<Link>, Stop> {
-    let (mut level, no_name) = (Level::new(ELEMENTS), Bytes::new());
-    for element in items {
-        let text_bytes = item(element, parts, level.begin_entry(&no_name))? + 1;
-        level.end_entry(Summary { count: 1, text_bytes, position_end: 0 }, parts)?;
+        Page::Runs(_, links) => links.iter().map(run_bytes).sum(),
+        Page::Text(_) => unreachable!("text is never below a branch"),
     }
-    level.finish(parts)
-}
-
-fn branches(links: &[Link], parts: &mut Parts<'_>) -> Result<Vec<Link>, Stop> {
-    let mut level = Level::new(BRANCH);
-    for link in links {
-        codec::put_link(link, &link.first_name, level.begin_entry(&link.first_name));
-        level.end_entry(link.summary, parts)?;
-    }
-    level.finish(parts)
 }
 
 /// Packs entries, in order, into the pages of one level of a tree.
 struct Level {
     kind: u8,
-    /// The entries before and behind the place where the current page is split if it gets too large.
-    front: Run,
-    back: Run,
-    written: Vec<Link>,
-}
-
-#[derive(Default)]
-struct Run {
+    /// The entries that are in no page yet, and their summary.
     bytes: Vec<u8>,
-    entries: usize,
     summary: Summary,
-    first_name: Bytes,
+    written: Vec<Link>,
 }
 
 impl Level {
     fn new(kind: u8) -> Level {
-        Level { kind, front: Run::default(), back: Run::default(), written: Vec::new() }
+        Level { kind, bytes: Vec::with_capacity(PAGE_BYTES_MAX), summary: Summary::default(), written: Vec::new() }
     }
 
-    fn member(&mut self, name: &Bytes, position: usize, value: Item, parts: &mut Parts<'_>) -> Result<(), Stop> {
-        let out = self.begin_entry(name);
-        codec::put_name(name, position, out);
-        let text_bytes = name.len() + NAME_SIGNS + item(value, parts, out)? + 1;
-        self.end_entry(Summary { count: 1, text_bytes, position_end: position + 1 }, parts)
-    }
-
-    /// Returns where to append the entry.
-    fn begin_entry(&mut self, name: &Bytes) -> &mut Vec<u8> {
-        let lacks_links = self.kind == BRANCH && self.front.entries < BRANCH_LINKS_MIN;
-        let run =
-            if self.front.bytes.len() < PAGE_BYTES_SPLIT || lacks_links { &mut self.front } else { &mut self.back };
-        if run.entries == 0 {
-            run.first_name = name.clone();
+    /// Adds all entries of a changed page.
+    fn page(&mut self, page: Page, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        match page {
+            Page::Elements(items) => items.into_iter().try_for_each(|element| self.element(element, parts)),
+            Page::Members(members) => {
+                members.into_iter().try_for_each(|(name, one)| self.member(&name, one.position, one.item, parts))
+            }
+            Page::Text(mut object) => self.page(Page::Members(object.take_sorted(parts.work)?), parts),
+            Page::Branch(links) => pages_below(links, parts)?.iter().try_for_each(|link| self.link(link, parts)),
+            Page::Runs(_, links) => links.into_iter().try_for_each(|link| self.run(link, parts)),
         }
-        run.entries += 1;
-        &mut run.bytes
     }
 
-    fn end_entry(&mut self, summary: Summary, parts: &mut Parts<'_>) -> Result<(), Stop> {
-        let run = if self.back.entries == 0 { &mut self.front } else { &mut self.back };
-        run.summary = run.summary.and(summary);
-        if self.back.entries > 0 && self.front.bytes.len() + self.back.bytes.len() > PAGE_BYTES_MAX {
-            let back = std::mem::take(&mut self.back);
-            self.write_page(parts)?;
-            self.front = back;
+    /// Adds the entries of a run. If they are unchanged, it copies their bytes.
+    fn run(&mut self, link: Link, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        let Source::Run(run) = &link.source else { return self.page(link.into_page(parts)?, parts) };
+        if let Encoding::Text = run.encoding {
+            let mut texts = split::values(&run.bytes);
+            return texts.try_for_each(|text| self.element(Item::new(run.bytes.slice_ref(text)), parts));
+        }
+        self.bytes.extend_from_slice(&run.bytes);
+        self.added(link.summary, parts)
+    }
+
+    fn element(&mut self, value: Item, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        let text_bytes = item(value, parts, &mut self.bytes)? + 1;
+        self.added(Summary { count: 1, text_bytes, position_end: 0 }, parts)
+    }
+
+    fn member(&mut self, name: &[u8], position: usize, value: Item, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        codec::put_name(name, position, &mut self.bytes);
+        let text_bytes = name.len() + NAME_SIGNS + item(value, parts, &mut self.bytes)? + 1;
+        self.added(Summary { count: 1, text_bytes, position_end: position + 1 }, parts)
+    }
+
+    fn link(&mut self, link: &Link, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        codec::put_link(link, &link.first_name, &mut self.bytes);
+        self.added(link.summary, parts)
+    }
+
+    /// Counts the entries that were just appended, and splits off pages while there are too many.
+    fn added(&mut self, summary: Summary, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        parts.work.spend(ENTRY_WORK)?;
+        self.summary = self.summary.and(summary);
+        while self.bytes.len() > PAGE_BYTES_MAX {
+            let (len, front) = self.front().ok_or_else(|| parts.corrupt())?;
+            if len == self.bytes.len() {
+                break;
+            }
+            self.write_page(len, front, parts)?;
+            self.summary = codec::summary_of(self.kind, &self.bytes).ok_or_else(|| parts.corrupt())?;
         }
         Ok(())
     }
 
-    fn write_page(&mut self, parts: &mut Parts<'_>) -> Result<(), Stop> {
-        let Level { kind, front, back, written } = self;
-        parts.work.spend((front.entries + back.entries) * ENTRY_WORK)?;
-        let part = parts.add(&[&[*kind], &front.bytes, &back.bytes])?;
-        written.push(Link::stored(part, front.summary.and(back.summary), front.first_name.clone()));
+    /// The length and the summary of the entries before the place of a split.
+    fn front(&self) -> Option<(usize, Summary)> {
+        let (mut reader, mut entries, mut summary) = (Reader { rest: &self.bytes }, 0, Summary::default());
+        let entries_min = if self.kind == BRANCH { BRANCH_LINKS_MIN } else { 1 };
+        loop {
+            summary = summary.and(reader.entry(self.kind)?.1);
+            entries += 1;
+            let len = self.bytes.len() - reader.rest.len();
+            if reader.rest.is_empty() || (len >= PAGE_BYTES_SPLIT && entries >= entries_min) {
+                return Some((len, summary));
+            }
+        }
+    }
+
+    /// Writes the first `len` bytes as a page.
+    fn write_page(&mut self, len: usize, summary: Summary, parts: &mut Parts<'_>) -> Result<(), Stop> {
+        let (first_name, _) = Reader { rest: &self.bytes }.entry(self.kind).ok_or_else(|| parts.corrupt())?;
+        parts.work.hold(first_name.len())?;
+        let part = parts.add(&[&[self.kind], &self.bytes[..len]])?;
+        self.written.push(Link::stored(part, summary, Bytes::copy_from_slice(first_name)));
+        self.bytes.drain(..len);
         Ok(())
     }
 
     fn finish(mut self, parts: &mut Parts<'_>) -> Result<Vec<Link>, Stop> {
-        if self.front.entries > 0 {
-            self.write_page(parts)?;
+        if !self.bytes.is_empty() {
+            self.write_page(self.bytes.len(), self.summary, parts)?;
         }
         Ok(self.written)
     }
