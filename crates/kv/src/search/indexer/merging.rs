@@ -14,8 +14,11 @@ const LISTED_EIGHTHS: u64 = 9;
 const LISTED_BYTES_MIN: u64 = 8 << 20;
 /// A smaller segment counts with this size, since it costs a search as much.
 const BYTES_MIN: u64 = 8 << 10;
-/// The limits of a merge's result. They bound its time and its memory. The bytes suffice for `ROWS_MAX` vectors of 384 dimensions.
+/// The size limit of a merge's result. It bounds what a merge logs, the disk space that it takes beside its inputs, and the work that a new
+/// leader repeats. Exact copies of vectors cost all that too, so they count: with 384 dimensions of FLOAT32, a segment holds `ROWS_MAX`
+/// vectors without copies, and about 300,000 with them.
 const BYTES_MAX: u64 = 640 << 20;
+/// A merge keeps the new number of each row in memory.
 const ROWS_MAX: u32 = 1 << 20;
 const INPUTS_MAX: usize = 16;
 
