@@ -305,7 +305,8 @@ impl CandidateFinder<'_> {
         };
         let rows = self.filter_by_column(clause.field, &rows, estimator.cost_per_code(), may_be_near)?;
         let mut copies = self.segment.copies(clause.field, self.pages);
-        if copies.is_empty() {
+        // Beside sparse copies, the codes decide most rows, and the matcher checks the others.
+        if copies.is_empty() || self.segment.has_sparse_copies(clause.field) {
             return Ok(rows);
         }
         filter_rows(&rows, |row| {

@@ -11,11 +11,23 @@ use crate::documents::{Content, Documents, SelectedJson};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::query::VectorClause;
-use crate::schema::FieldLocator;
+use crate::schema::{DocumentType, FieldLocator};
+use crate::segment::format::{KEYS_TABLE, value_table_number};
+use crate::segment::{Segment, codes_in};
+
+/// How well a search must know the distance of a row within a VECTOR_RANGE.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Precision {
+    #[default]
+    Exact,
+    /// The bounds from the row's codes suffice. A match then has its upper bound as its distance.
+    Bounds,
+}
 
 pub(super) struct RowDistances<'a> {
     pub(super) clause: &'a VectorClause,
     pub(super) estimator: DistanceEstimator,
+    document_type: DocumentType,
     locator: &'a FieldLocator,
     fields: FieldsToLoad,
     documents: &'a dyn Documents,
@@ -30,7 +42,8 @@ impl<'a> RowDistances<'a> {
         documents.spend(clause.origin.distance_cost())?;
         let (locator, mut fields) = (&index.schema.fields[clause.field].locator, FieldsToLoad::default());
         locator.add_to_load_list(&mut fields);
-        Ok(RowDistances { clause, estimator: clause.origin.distance_estimator(), locator, fields, documents })
+        let (estimator, document_type) = (clause.origin.distance_estimator(), index.document_type());
+        Ok(RowDistances { clause, estimator, document_type, locator, fields, documents })
     }
 
     /// Bounds on the distance of a row's nearest vector; `None` if the row has no vector.
@@ -39,32 +52,54 @@ impl<'a> RowDistances<'a> {
         self.estimator.vector_distance_bounds(codes).reduce(DistanceBounds::nearer)
     }
 
-    /// Returns a row's distance, or a bound on the same side of `radius` if the reply cannot show the difference.
-    pub(super) fn for_radius(
+    /// Bounds on a row's distance that both lie on one side of `radius`, or `None` if the row is known to be outside. Both are the exact
+    /// distance if `precision` asks for it, or if the codes cannot decide. Only then does it ask for the row's key and copy.
+    pub(super) fn for_radius<'r>(
         &mut self,
-        key: &[u8],
         codes: &[u8],
-        copy: &[u8],
         radius: f64,
+        precision: Precision,
+        key_and_copy: impl FnOnce() -> Result<(&'r [u8], &'r [u8]), Error>,
+    ) -> Result<Option<DistanceBounds>, Error> {
+        let origin = &self.clause.origin;
+        if precision == Precision::Bounds {
+            self.documents.spend(codes.len() / 8)?;
+            match self.bounds(codes).filter(|bounds| origin.is_within_radius(bounds.low, radius)) {
+                Some(bounds) if !(bounds.high.is_finite() && origin.is_within_radius(bounds.high, radius)) => {}
+                decided => return Ok(decided),
+            }
+        }
+        let (key, copy) = key_and_copy()?;
+        let codes = if copy.len() == origin.blob_bytes() { &[] } else { codes };
+        if codes.is_empty() && copy.is_empty() {
+            return Ok(None);
+        }
+        let distance = self.exact(key, codes, copy, |low| !origin.is_within_radius(low, radius))?;
+        Ok(distance.map(|distance| DistanceBounds { low: distance, high: distance }))
+    }
+
+    /// The same as [`RowDistances::exact`], for the row of a segment.
+    pub(super) fn of_row(
+        &mut self,
+        segment: &Segment,
+        row: u32,
+        is_too_far: impl Fn(f64) -> bool,
     ) -> Result<Option<f64>, Error> {
-        if copy.len() == self.clause.origin.blob_bytes() {
-            return self.clause.origin.nearest_distance(copy, self.documents);
-        }
-        self.documents.spend(codes.len() / 8)?;
-        let Some(DistanceBounds { low, high }) = self.bounds(codes) else { return Ok(None) };
-        let VectorClause { origin, yields, .. } = self.clause;
-        if !origin.is_within_radius(low, radius) {
-            Ok(Some(low))
-        } else if yields.is_none() && high.is_finite() && origin.is_within_radius(high, radius) {
-            Ok(Some(high))
-        } else {
-            self.exact(key, codes, copy, |low| !origin.is_within_radius(low, radius))
-        }
+        let (clause, documents) = (self.clause, self.documents);
+        let column = |table| segment.column(table, documents);
+        let (mut keys, mut items) = (column(KEYS_TABLE)?, column(value_table_number(clause.field))?);
+        let mut copies = segment.copies(clause.field, documents);
+        let copy = copies.get(row)?;
+        // A single exact vector is as cheap to load as its code, which would evict IVF lists from the cache.
+        let is_single = self.document_type == DocumentType::Hash || copy.len() == clause.origin.blob_bytes();
+        let codes = if is_single { &[] } else { codes_in(items.get(row)?) };
+        let key = if copy.is_empty() { keys.get(row)? } else { &[] };
+        self.exact(key, codes, copy, is_too_far)
     }
 
     /// The distance of a row's nearest vector, from its `copy` or, if that is empty, from its document. Ignores the vectors whose lower
     /// bound `is_too_far`. `codes` may be empty if the row has a copy, or is a hash.
-    pub(super) fn exact(
+    fn exact(
         &mut self,
         key: &[u8],
         codes: &[u8],

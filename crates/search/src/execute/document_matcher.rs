@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use super::candidates::{StoredTerm, find_query_terms_in_segment};
+use super::distances::Precision;
 use super::expansions::{Expansion, Expansions, for_each_expanded_term};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{CorpusStatistics, PartialResult};
@@ -54,6 +55,7 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) detail: TermDetail,
     /// Whether ties are ordered by the versions of the matches.
     pub(super) reads_versions: bool,
+    pub(super) precision: Precision,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,
     pub(super) expansions: Expansions<'a>,
@@ -79,6 +81,7 @@ impl<'a> DocumentMatcher<'a> {
             documents,
             detail,
             reads_versions: false,
+            precision: Precision::Exact,
             matcher,
             totals: CorpusTotals::default(),
             expansions: Expansions::new(),

@@ -25,6 +25,7 @@ mod rows;
 pub(crate) mod score;
 mod shapes;
 mod top;
+mod vector_ranges;
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -33,11 +34,13 @@ use std::collections::binary_heap::PeekMut;
 
 use bytes::Bytes;
 
+pub(crate) use self::distances::Precision;
 use self::document_matcher::{DocumentMatcher, UnscoredMatch};
 use self::expansions::{HitDetail, PatternExpander};
 use self::matcher::{HitTree, TermDetail, TermTable};
 use self::nearest::KnnCollector;
 use self::rows::{RowMatcher, SegmentCandidates, needs_documents};
+pub(crate) use self::vector_ranges::{DistancePage, ExactDistances};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::PartialResult;
 use crate::documents::fields::FieldsToLoad;
@@ -45,7 +48,7 @@ use crate::documents::{Document, DocumentVisitor, Documents, fetch_remote_shard_
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
-use crate::query::{Condition, Query, Scorer};
+use crate::query::{Condition, KnnClause, Query, Scorer};
 use crate::segment::Column;
 use crate::segment::format::{KEYS_TABLE, SortValue, sort_table_number};
 
@@ -62,7 +65,7 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
-    /// The position of the match's segment in `Documents::segments`, and its row there. Only set for KNN, and for matches in key order.
+    /// The position of the match's segment in `Documents::segments`, and its row there.
     pub(crate) segment_row: Option<(usize, u32)>,
     hit: &'a HitTree,
     terms: &'a TermTable<'a>,
@@ -143,6 +146,10 @@ pub(crate) struct CollectOptions {
     /// If set, the caller needs only this many of the highest-scoring matches. The search may count the other matches without delivering
     /// them.
     pub(crate) best: Option<usize>,
+    /// The same for an order by the distance of a VECTOR_RANGE.
+    pub(crate) distance_page: Option<DistancePage>,
+    /// The precision of the distances that VECTOR_RANGE yields. [`ExactDistances`] corrects a bound afterwards.
+    pub(crate) precision: Precision,
 }
 
 impl CollectOptions {
@@ -171,10 +178,7 @@ pub(crate) fn for_each_matched_key(
     let mut document_matcher = DocumentMatcher::new(index, query, detail, documents, &scope)?;
     document_matcher.reads_versions = wanted.versions;
     let mut searcher = Searcher::new(document_matcher, &scope, wanted.hit_detail())?;
-    // Only now have the remote shards told their order. A search that reads no segment must not depend on them.
-    if wanted.versions && inkeys_to_load_directly(&searcher.document_matcher).is_none() {
-        searcher.document_matcher.reads_versions = !documents.orders_ties_by_key()?;
-    }
+    searcher.document_matcher.precision = Precision::Bounds;
     let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
         // Score bounds cover only the terms with cursors.
@@ -189,6 +193,11 @@ pub(crate) fn for_each_matched_key(
             Ok(())
         })?;
     }
+    if let Some(page) = wanted.distance_page {
+        let Searcher { selections, document_matcher, .. } = &mut searcher;
+        skipped = skipped.saturating_add(page.prune(selections, document_matcher)?);
+    }
+    searcher.document_matcher.precision = wanted.precision;
     if highest > 0.0 {
         searcher.emit_matches(wanted, &mut |matched| each(MatchedKey { score: matched.score / highest, ..matched }))?;
     } else {
@@ -205,10 +214,22 @@ pub(crate) fn list_shard_matching_keys(
     with_scores: bool,
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
+    list_shard_keys_for(index, query, CollectOptions { scores: with_scores, ..CollectOptions::default() }, documents)
+}
+
+/// The same for a coordinator that collects with the options `wanted`, which also say how KNN chooses among ties.
+pub(crate) fn list_shard_keys_for(
+    index: &IndexDefinition,
+    query: &Query,
+    wanted: CollectOptions,
+    documents: &dyn Documents,
+) -> Result<PartialResult, Error> {
     let (scope, mut keys) = (ScopedBudget::new(documents), Vec::new());
-    let detail = if with_scores { score::required_term_detail(query) } else { TermDetail::Verdict };
-    let mut searcher =
-        Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope, HitDetail::None)?;
+    let detail = if wanted.scores { score::required_term_detail(query) } else { TermDetail::Verdict };
+    let mut document_matcher = DocumentMatcher::new(index, query, detail, documents, &scope)?;
+    document_matcher.reads_versions = wanted.versions;
+    document_matcher.precision = Precision::Bounds;
+    let mut searcher = Searcher::new(document_matcher, &scope, HitDetail::None)?;
     searcher.emit_matches(CollectOptions::default(), &mut |MatchedKey { key, .. }| {
         documents.hold(key.len() + size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     })?;
@@ -308,14 +329,7 @@ impl<'a> Searcher<'a> {
         }
         let (kept, remote) = match &document_matcher.query.nearest {
             Some(nearest) => {
-                let mut neighbours =
-                    KnnCollector::new(nearest, document_matcher.query.options.prefers_short_keys, scope);
-                for_each_unindexed_match(&mut document_matcher, true, |_, document, found| {
-                    neighbours.offer(document.key, found)
-                })?;
-                for key in fetch_remote_results(&mut document_matcher)?.items {
-                    document_matcher.match_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
-                }
+                let mut neighbours = collect_neighbours_outside_segments(nearest, &mut document_matcher, scope)?;
                 expand_patterns(&mut document_matcher, &mut selections, detail, scope)?;
                 neighbours.collect_segments(
                     std::mem::take(&mut selections),
@@ -330,6 +344,7 @@ impl<'a> Searcher<'a> {
             None => (None, fetch_remote_results(&mut document_matcher)?),
         };
         if document_matcher.query.nearest.is_none() {
+            update_tie_order(&mut document_matcher)?;
             expand_patterns(&mut document_matcher, &mut selections, detail, scope)?;
         }
         Ok(Searcher { document_matcher, selections, kept, remote })
@@ -355,6 +370,39 @@ impl<'a> Searcher<'a> {
         delivery.emit_remote_matches_before(None, document_matcher)?;
         delivery.emit_segment_matches_before(None, document_matcher)
     }
+}
+
+/// Orders ties by key if a segment has no versions. The remote shards tell that only with their results.
+fn update_tie_order(document_matcher: &mut DocumentMatcher<'_>) -> Result<(), Error> {
+    // A search that reads no segment must not depend on them.
+    if document_matcher.reads_versions && inkeys_to_load_directly(document_matcher).is_none() {
+        document_matcher.reads_versions = !document_matcher.documents.orders_ties_by_key()?;
+    }
+    Ok(())
+}
+
+/// Begins a KNN search with the unindexed documents and the neighbours of the remote shards.
+fn collect_neighbours_outside_segments<'s>(
+    nearest: &'s KnnClause,
+    document_matcher: &mut DocumentMatcher<'_>,
+    scope: &'s dyn Budget,
+) -> Result<KnnCollector<'s>, Error> {
+    let scan_unindexed = |document_matcher: &mut DocumentMatcher<'_>, is_first| {
+        let mut neighbours = KnnCollector::new(nearest, document_matcher, scope);
+        for_each_unindexed_match(document_matcher, is_first, |_, document, found| neighbours.offer(document.key, found))
+            .map(|()| neighbours)
+    };
+    update_tie_order(document_matcher)?;
+    let mut neighbours = scan_unindexed(document_matcher, true)?;
+    let (remote, has_used_versions) = (fetch_remote_results(document_matcher)?, document_matcher.reads_versions);
+    update_tie_order(document_matcher)?;
+    if document_matcher.reads_versions != has_used_versions {
+        neighbours = scan_unindexed(document_matcher, false)?;
+    }
+    for key in remote.items {
+        document_matcher.match_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
+    }
+    Ok(neighbours)
 }
 
 /// Reads the postings of the terms that patterns match, unless the candidates' bitmaps are all that the search needs.
@@ -473,9 +521,9 @@ impl<'a> MatchEmitter<'a, '_> {
             (column(KEYS_TABLE)?, sort_field.map(sort_table_number).map(column).transpose()?);
         let (mut reader, mut rows) =
             (RowMatcher::new(selection, scores || terms, document_matcher)?, selection.candidates.rows.iter());
+        let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
         if in_order && let Some(row) = rows.next() {
             self.heap.push(Reverse((keys.get(row)?.to_vec(), row, self.streams.len())));
-            let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
             self.streams.push(CandidateStream { segment, reader, keys, rows });
             return Ok(());
         }
@@ -485,6 +533,7 @@ impl<'a> MatchEmitter<'a, '_> {
             let read_version =
                 versions.as_ref().map(|versions| move |limit: u64| versions.borrow_mut().get(row, limit));
             let mut matched = build_matched_key(keys.get(row)?, &found, scores, document_matcher);
+            matched.segment_row = segment.map(|segment| (segment, row));
             if let Some(read_version) = &read_version {
                 matched.version = MatchVersion::InSegment(read_version);
             }

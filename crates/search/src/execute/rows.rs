@@ -6,8 +6,10 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::rc::Rc;
 
+use dstore_vectors::DistanceBounds;
+
 use super::candidates::{CandidateFinder, Candidates, filter_rows};
-use super::distances::RowDistances;
+use super::distances::{Precision, RowDistances};
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
 use super::expansions::CopiedPostings;
 use crate::budget::{Budget, ScopedBudget};
@@ -86,7 +88,7 @@ impl<'a> SegmentCandidates<'a> {
     /// Checks each candidate row against the query, and removes the rows that do not match.
     pub(super) fn verify_candidates(&mut self, document_matcher: &mut DocumentMatcher<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {
-            let mut reader = RowMatcher::new(self, false, document_matcher)?;
+            let mut reader = RowMatcher::for_verdicts(self, document_matcher)?;
             let rows =
                 filter_rows(&self.candidates.rows, |row| Ok(reader.match_row(row, document_matcher)?.is_some()))?;
             self.candidates = Candidates { rows, are_exact: true };
@@ -96,7 +98,7 @@ impl<'a> SegmentCandidates<'a> {
 }
 
 /// Appends the VECTOR_RANGE clauses of a subquery to `ranges`, each with its radius.
-fn collect_vector_ranges<'q>(node: &'q Node, ranges: &mut Vec<(&'q VectorClause, f64)>) {
+pub(super) fn collect_vector_ranges<'q>(node: &'q Node, ranges: &mut Vec<(&'q VectorClause, f64)>) {
     if let Condition::Near { clause, radius } = &node.condition {
         ranges.push((clause, *radius));
     }
@@ -134,6 +136,23 @@ impl<'a> RowMatcher<'a> {
         needs_scoring_inputs: bool,
         document_matcher: &DocumentMatcher<'_>,
     ) -> Result<RowMatcher<'a>, Error> {
+        RowMatcher::open(selection, needs_scoring_inputs, document_matcher.precision, document_matcher)
+    }
+
+    /// Returns a matcher whose matches may lack scoring inputs and exact distances.
+    pub(super) fn for_verdicts(
+        selection: &SegmentCandidates<'a>,
+        document_matcher: &DocumentMatcher<'_>,
+    ) -> Result<RowMatcher<'a>, Error> {
+        RowMatcher::open(selection, false, Precision::Bounds, document_matcher)
+    }
+
+    fn open(
+        selection: &SegmentCandidates<'a>,
+        needs_scoring_inputs: bool,
+        precision: Precision,
+        document_matcher: &DocumentMatcher<'_>,
+    ) -> Result<RowMatcher<'a>, Error> {
         let (mut fields, mut shapes, mut ranges) = (Vec::new(), BTreeSet::new(), Vec::new());
         selection.query.root.walk(&mut |node| {
             if let Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } =
@@ -146,11 +165,16 @@ impl<'a> RowMatcher<'a> {
         });
         collect_vector_ranges(&selection.query.root, &mut ranges);
         let open_range = |(clause, radius): (&'a VectorClause, f64)| {
+            let copies = selection.segment.copies(clause.field, selection.documents);
+            let are_codes_coarse = !copies.is_empty() && !selection.segment.has_sparse_copies(clause.field);
+            let is_exact = are_codes_coarse || (clause.yields.is_some() && precision == Precision::Exact);
             Ok(VectorRange {
                 distances: RowDistances::new(selection.index, clause, selection.documents)?,
                 radius,
                 codes: selection.segment.column(value_table_number(clause.field), selection.documents)?,
-                copies: selection.segment.copies(clause.field, selection.documents),
+                copies,
+                precision: if is_exact { Precision::Exact } else { Precision::Bounds },
+                bounds: None,
             })
         };
         let column = |table| selection.segment.column(table, selection.documents);
@@ -196,6 +220,17 @@ impl<'a> RowMatcher<'a> {
             RowMatcher::Documents(keys) => document_matcher.match_key(keys.get(row)?),
         }
     }
+
+    /// Bounds on a distance of `found`, which must be the last match. `alias` is the position in `Query::distance_aliases`.
+    pub(super) fn distance_bounds(&self, found: &UnscoredMatch, alias: usize) -> Option<DistanceBounds> {
+        let distance = found.distances[alias]?;
+        match self {
+            RowMatcher::Postings(reader) => {
+                reader.ranges.iter().find(|range| range.distances.clause.yields == Some(alias))?.bounds
+            }
+            RowMatcher::AllMatch | RowMatcher::Documents(_) => Some(DistanceBounds { low: distance, high: distance }),
+        }
+    }
 }
 
 /// Reads a document's terms and field values from a segment, so that the query can be checked without loading the document.
@@ -223,6 +258,9 @@ struct VectorRange<'a> {
     radius: f64,
     codes: Column<'a>,
     copies: Copies<'a>,
+    precision: Precision,
+    /// The bounds on the distance of the last row.
+    bounds: Option<DistanceBounds>,
 }
 
 impl PostingReader<'_> {
@@ -255,17 +293,15 @@ impl PostingReader<'_> {
                 });
             self.field_values.set_values(*field, items);
         }
-        for VectorRange { distances, radius, codes, copies } in &mut self.ranges {
-            let items = match codes.get(row)?.get(1..) {
-                Some(codes) => Some(
-                    distances
-                        .for_radius(self.keys.get(row)?, codes, copies.get(row)?, *radius)?
-                        .map(FieldValue::Distance)
-                        .into_iter()
-                        .collect(),
-                ),
+        for VectorRange { distances, radius, codes, copies, precision, bounds } in &mut self.ranges {
+            let (codes, keys) = (codes.get(row)?.get(1..), &mut self.keys);
+            *bounds = match codes {
+                Some(codes) => {
+                    distances.for_radius(codes, *radius, *precision, move || Ok((keys.get(row)?, copies.get(row)?)))?
+                }
                 None => None,
             };
+            let items = codes.map(|_| bounds.iter().map(|bounds| FieldValue::Distance(bounds.high)).collect());
             self.field_values.set_values(distances.clause.field, items);
         }
         // Shapes borrow from their columns, so they go into a copy that lives only for this row.

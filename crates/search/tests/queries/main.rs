@@ -18,3 +18,4 @@ mod saved;
 mod shapes;
 mod skipping;
 mod support;
+mod vector_ranges;

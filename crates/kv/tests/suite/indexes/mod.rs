@@ -3,6 +3,7 @@
 mod altered;
 mod formats;
 mod large;
+mod neighbours;
 mod shards;
 mod ties;
 mod writes;

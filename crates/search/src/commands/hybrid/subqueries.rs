@@ -8,7 +8,7 @@ use crate::budget::Budget;
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::execute::{CollectOptions, MatchedKey, for_each_matched_key};
+use crate::execute::{CollectOptions, DistancePage, MatchedKey, for_each_matched_key};
 use crate::index::IndexDefinition;
 use crate::query::{Condition, Node, Query, TermSetQuery};
 
@@ -80,8 +80,9 @@ impl Subqueries {
         // Run the text query first: it needs scoring statistics, which other shards send only in their first response.
         let with_scores = CollectOptions { scores: true, best: Some(self.window), ..CollectOptions::default() };
         let text = lowest(&self.text, with_scores, |matched| -matched.score)?;
-        let vector =
-            lowest(&self.vector, CollectOptions::default(), |matched| matched.distances[0].unwrap_or(f64::NAN))?;
+        let distance_page = Some(DistancePage { alias: 0, count: self.window, descends: false });
+        let nearest = CollectOptions { distance_page, ..CollectOptions::default() };
+        let vector = lowest(&self.vector, nearest, |matched| matched.distances[0].unwrap_or(f64::NAN))?;
         Ok([
             text.map(|(key, cost)| RankedKey { key, score: -cost, distance: None }).collect(),
             vector

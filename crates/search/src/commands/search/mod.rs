@@ -23,7 +23,8 @@ use crate::error::{Error, excerpt, refuse};
 use crate::execute::matcher::{TermDetail, VectorDistances};
 use crate::execute::score;
 use crate::execute::{
-    CollectOptions, count_matches, for_each_matched_key, list_shard_matching_keys, query_doc_frequencies,
+    CollectOptions, DistancePage, ExactDistances, MatchedKey, Precision, count_matches, for_each_matched_key,
+    list_shard_keys_for, query_doc_frequencies,
 };
 use crate::index::IndexDefinition;
 use crate::numbers::format_significant;
@@ -47,7 +48,10 @@ pub fn search(
     let (request, query) = Request::parse(index, args, documents)?;
     let order = Order::new(index, &request, &query)?;
     let mut projection = Projection::new(index, &request, &query, documents)?;
-    let (total, page) = collect_result_page(index, &request, &query, order, documents)?;
+    let (total, mut page) = collect_result_page(index, &request, &query, order, documents)?;
+    if !request.no_content && order.precision(&query) == Precision::Bounds {
+        correct_distances(index, &query, &mut page, documents)?;
+    }
     let entry = |(name, value)| (Reply::Simple(name), value);
     let mut fields = if request.no_content { FieldsToLoad::default() } else { projection.fields_to_load() };
     if let Some(payload) = index.options.payload_field.as_ref().filter(|_| request.with_payloads) {
@@ -93,7 +97,8 @@ pub(crate) fn shard_top_keys(
     let is_by_score = matches!(order, Order::Score);
     let with_scores = request.count > 0 && (request.with_scores || is_by_score);
     if query.nearest.is_some() {
-        return list_shard_matching_keys(index, &query, with_scores, documents);
+        let wanted = CollectOptions { scores: with_scores, ..collect_options(index, &request, &query, order) };
+        return list_shard_keys_for(index, &query, wanted, documents);
     }
     let needs_counts = with_scores && score::required_term_detail(&query) > TermDetail::Verdict;
     // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
@@ -131,6 +136,11 @@ impl<'a> Order<'a> {
             (None, None) => refuse(format!("Property `{}` not loaded nor in schema", excerpt(name))),
         }
     }
+
+    /// The precision of the distances while the matches are ranked. KNN has so few matches that bounds would save nothing.
+    fn precision(self, query: &Query) -> Precision {
+        if matches!(self, Order::Distance(_)) || query.nearest.is_some() { Precision::Exact } else { Precision::Bounds }
+    }
 }
 
 /// A hit on the result page, before its document is loaded.
@@ -139,6 +149,7 @@ struct PageHit {
     score: f64,
     sort_value: Option<OwnedSortValue>,
     distances: VectorDistances,
+    segment_row: Option<(usize, u32)>,
 }
 
 /// The key by which hits are sorted: first the value being sorted on, then the version of the last write, then the Redis key. A hit
@@ -178,6 +189,23 @@ impl<T> Rank<T> {
     }
 }
 
+fn collect_options(index: &IndexDefinition, request: &Request<'_>, query: &Query, order: Order<'_>) -> CollectOptions {
+    let (count, descends) = (request.offset + request.count, request.descending);
+    let common = CollectOptions {
+        scores: request.with_scores,
+        versions: index.format() >= SegmentFormat::V3,
+        precision: order.precision(query),
+        ..CollectOptions::default()
+    };
+    match order {
+        Order::Score => CollectOptions { scores: true, best: Some(count), ..common },
+        Order::Field(at, _) => CollectOptions { sort_field: Some(at), ..common },
+        Order::Distance(alias) => {
+            CollectOptions { distance_page: Some(DistancePage { alias, count, descends }), ..common }
+        }
+    }
+}
+
 /// Runs the query, and returns the total number of matches together with the hits that LIMIT selects.
 fn collect_result_page(
     index: &IndexDefinition,
@@ -189,10 +217,7 @@ fn collect_result_page(
     if request.count == 0 {
         return Ok((count_matches(index, query, documents)? as i64, Vec::new()));
     }
-    let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
-    let best = matches!(order, Order::Score).then_some(request.offset + request.count);
-    let (scores, versions) = (request.with_scores || best.is_some(), index.format() >= SegmentFormat::V3);
-    let wanted = CollectOptions { scores, in_order: false, terms: false, sort_field, versions, best };
+    let wanted = collect_options(index, request, query, order);
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = FieldsToLoad::default();
     if let Order::Field(_, field) = order {
@@ -232,17 +257,34 @@ fn collect_result_page(
         }
         let rank = rank_at(version);
         let bytes = matched.key.len() + text_bytes + size_of_val(matched.distances);
-        best.offer(rank.map(|text| text.to_vec()), (matched.score, number, matched.distances.into()), bytes, documents)
+        let MatchedKey { score, segment_row, .. } = matched;
+        let hit =
+            PageHit { key: Bytes::new(), score, sort_value: None, distances: matched.distances.into(), segment_row };
+        best.offer(rank.map(|text| text.to_vec()), (hit, number), bytes, documents)
     })?;
-    let page = best.into_sorted().skip(request.offset).map(|(rank, (score, number, distances))| {
+    let page = best.into_sorted().skip(request.offset).map(|(rank, (hit, number))| {
         let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, _, key)))) = rank;
         let sort_value = value.filter(|_| !matches!(order, Order::Score)).map(|value| match value {
             SortKey::Number(_) => OwnedSortValue::Number(number),
             SortKey::Text(text) => OwnedSortValue::Text(text.into()),
         });
-        PageHit { key: key.into(), score, sort_value, distances }
+        PageHit { key: key.into(), sort_value, ..hit }
     });
     Ok((unlisted.saturating_add(total) as i64, page.collect()))
+}
+
+/// Replaces the bounds that the hits from segments have as their distances.
+fn correct_distances(
+    index: &IndexDefinition,
+    query: &Query,
+    page: &mut [PageHit],
+    documents: &dyn Documents,
+) -> Result<(), Error> {
+    if query.distance_aliases().is_empty() {
+        return Ok(());
+    }
+    let mut exact = ExactDistances::new(index, query, documents)?;
+    page.iter_mut().try_for_each(|hit| hit.segment_row.map_or(Ok(()), |place| exact.correct(place, &mut hit.distances)))
 }
 
 /// One element of a hit's reply (id, score, payload, sort key or fields), with its RESP3 map key. `None` if the element was not requested.

@@ -2,7 +2,7 @@
 //! candidates in that order until no remaining one can be among the K nearest. Bounds from 8-bit quantized vectors (*codes*) always hold;
 //! bounds from the IVF index hold with high probability. Only the vectors are loaded: the neighbours get their scores from the postings.
 
-mod shortlist;
+pub(super) mod shortlist;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,30 +20,52 @@ use crate::collector::partial_result::{VectorSearchKind, VectorSearchStats};
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::query::{Condition, KnnClause};
-use crate::schema::DocumentType;
-use crate::segment::codes_in;
-use crate::segment::format::{KEYS_TABLE, value_table_number};
+use crate::segment::format::KEYS_TABLE;
 
 /// The nearest matches so far.
 pub(super) struct KnnCollector<'a> {
     nearest: &'a KnnClause,
     prefers_short_keys: bool,
-    /// The K nearest documents so far. Ties in distance are broken by key length if `prefers_short_keys` is set, and then by key.
-    best: TopK<(u64, (usize, Vec<u8>)), UnscoredMatch>,
+    reads_versions: bool,
+    /// The K nearest documents so far: by distance, then by [`KnnCollector::tie_breaker`], then by key.
+    best: TopK<(u64, u64, Vec<u8>), UnscoredMatch>,
     /// The budget to which the memory of `best` is charged.
     budget: &'a dyn Budget,
 }
 
 impl<'a> KnnCollector<'a> {
-    pub(super) fn new(nearest: &'a KnnClause, prefers_short_keys: bool, budget: &'a dyn Budget) -> KnnCollector<'a> {
-        KnnCollector { nearest, prefers_short_keys, best: TopK::new(nearest.count), budget }
+    /// The collector orders ties as `document_matcher` does at this moment.
+    pub(super) fn new(
+        nearest: &'a KnnClause,
+        document_matcher: &DocumentMatcher<'_>,
+        budget: &'a dyn Budget,
+    ) -> KnnCollector<'a> {
+        KnnCollector {
+            nearest,
+            prefers_short_keys: document_matcher.query.options.prefers_short_keys,
+            reads_versions: document_matcher.reads_versions,
+            best: TopK::new(nearest.count),
+            budget,
+        }
     }
 
     pub(super) fn offer(&mut self, key: &[u8], found: UnscoredMatch) -> Result<(), Error> {
         let distance = self.nearest.clause.yields.and_then(|name| found.distances[name]).map_or(0, sortable_bits);
         let bytes = key.len() + found.bytes_len();
-        let length = if self.prefers_short_keys { key.len() } else { 0 };
-        self.best.offer((distance, (length, key.to_vec())), found, bytes, self.budget)
+        self.best.offer((distance, self.tie_breaker(key, found.version), key.to_vec()), found, bytes, self.budget)
+    }
+
+    fn tie_breaker(&self, key: &[u8], version: u64) -> u64 {
+        match (self.prefers_short_keys, self.reads_versions) {
+            (true, _) => key.len() as u64,
+            (false, true) => version,
+            (false, false) => 0,
+        }
+    }
+
+    fn would_keep(&self, distance: f64, key: &[u8], version: u64) -> bool {
+        let rank = (sortable_bits(distance), self.tie_breaker(key, version), key);
+        self.best.worst_rank_if_full().is_none_or(|(distance, tie, key)| rank < (*distance, *tie, &key[..]))
     }
 
     /// Searches the segments for the matching documents that are nearest to the query vector, and adds them to `best`.
@@ -59,18 +81,22 @@ impl<'a> KnnCollector<'a> {
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
         let scope = ScopedBudget::new(self.budget);
         let mut neighbours = self.find_nearest_rows(&mut selections, document_matcher, &scope)?;
-        neighbours.sort_unstable_by_key(|(_, neighbour)| (neighbour.at, neighbour.row));
-        for own in neighbours.chunk_by(|a, b| a.1.at == b.1.at) {
-            let selection = &mut selections[own[0].1.at];
-            selection.candidates.rows = own.iter().map(|(_, neighbour)| neighbour.row).collect();
+        neighbours.sort_unstable_by_key(|neighbour| (neighbour.at, neighbour.row));
+        for own in neighbours.chunk_by(|a, b| a.at == b.at) {
+            let selection = &mut selections[own[0].at];
+            selection.candidates.rows = own.iter().map(|neighbour| neighbour.row).collect();
             let mut reader = RowMatcher::new(selection, needs_scoring_inputs, document_matcher)?;
             let mut versions = selection.versions(document_matcher)?;
             let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
-            for (key, neighbour) in own {
-                let Some(mut found) = reader.match_row(neighbour.row, document_matcher)? else { continue };
-                if let Some(versions) = &mut versions {
-                    found.version = versions.get(neighbour.row, u64::MAX)?;
+            let mut keys = selection.segment.column(KEYS_TABLE, selection.documents)?;
+            for neighbour in own {
+                let key = keys.get(neighbour.row)?;
+                let version = versions.as_mut().map_or(Ok(0), |versions| versions.get(neighbour.row, u64::MAX))?;
+                if !self.would_keep(neighbour.distance, key, version) {
+                    continue;
                 }
+                let Some(mut found) = reader.match_row(neighbour.row, document_matcher)? else { continue };
+                found.version = version;
                 if let HitTree::Everything = found.scoring_inputs.hit {
                     found.scoring_inputs.hit = HitTree::Unscored;
                 }
@@ -85,47 +111,36 @@ impl<'a> KnnCollector<'a> {
         Ok(())
     }
 
-    /// Returns the K nearest rows with their keys. Their memory is charged to `scope`.
+    /// Returns the K nearest rows, and all that tie with the last of them. Their memory is charged to `scope`.
     fn find_nearest_rows(
         &self,
         selections: &mut [SegmentCandidates<'_>],
         document_matcher: &DocumentMatcher<'_>,
         scope: &dyn Budget,
-    ) -> Result<Vec<(Vec<u8>, Neighbour)>, Error> {
+    ) -> Result<Vec<Neighbour>, Error> {
         let (&DocumentMatcher { index, documents, .. }, KnnClause { count, clause }) = (document_matcher, self.nearest);
         let mut distances = RowDistances::new(index, clause, documents)?;
         let mut candidates = find_knn_candidates(*count, &distances, selections, document_matcher, scope)?;
-        let mut best = TopK::<(u64, (usize, Vec<u8>)), _>::new(*count);
-        while let Some(Reverse(KnnCandidate { low, at, row })) = candidates.pop() {
-            let bar = best.worst_rank_if_full().map(|(bar, _)| *bar);
-            if bar.is_some_and(|bar| bar < low) {
-                break;
-            }
-            let column = |table| selections[at].segment.column(table, documents);
-            let (mut keys, mut items) = (column(KEYS_TABLE)?, column(value_table_number(clause.field))?);
-            let key = keys.get(row)?;
-            let mut copies = selections[at].segment.copies(clause.field, documents);
-            let copy = copies.get(row)?;
-            // A single exact vector is as cheap to load as its code, which would evict IVF lists from the cache.
-            let is_single = index.document_type() == DocumentType::Hash || copy.len() == clause.origin.blob_bytes();
-            let codes = if is_single { &[] } else { codes_in(items.get(row)?) };
-            let is_too_far = |distance: f64| bar.is_some_and(|bar| bar < sortable_bits(distance));
-            if let Some(distance) = distances.exact(key, codes, copy, is_too_far)?.filter(|it| !is_too_far(*it)) {
-                let length = if self.prefers_short_keys { key.len() } else { 0 };
-                best.offer(
-                    (sortable_bits(distance), (length, key.to_vec())),
-                    Neighbour { at, row, distance },
-                    key.len(),
-                    scope,
-                )?;
+        let (mut least, mut neighbours, mut bar) = (TopK::<u64, ()>::new(*count), Vec::new(), u64::MAX);
+        while let Some(Reverse(KnnCandidate { low, at, row })) = candidates.pop()
+            && low <= bar
+        {
+            let is_too_far = move |distance: f64| bar < sortable_bits(distance);
+            let distance = distances.of_row(selections[at].segment, row, is_too_far)?;
+            if let Some(distance) = distance.filter(|it| !is_too_far(*it)) {
+                least.offer(sortable_bits(distance), (), 0, scope)?;
+                bar = least.worst_rank_if_full().copied().unwrap_or(u64::MAX);
+                scope.hold(2 * size_of::<Neighbour>())?;
+                neighbours.push(Neighbour { at, row, distance });
             }
         }
-        Ok(best.into_sorted().map(|((_, (_, key)), neighbour)| (key, neighbour)).collect())
+        neighbours.retain(|neighbour| sortable_bits(neighbour.distance) <= bar);
+        Ok(neighbours)
     }
 
     /// The neighbours with their keys, nearest first.
     pub(super) fn into_sorted(self) -> Vec<(Vec<u8>, UnscoredMatch)> {
-        self.best.into_sorted().map(|((_, (_, key)), found)| (key, found)).collect()
+        self.best.into_sorted().map(|((_, _, key), found)| (key, found)).collect()
     }
 }
 

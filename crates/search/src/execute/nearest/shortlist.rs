@@ -19,15 +19,15 @@ const BATCH_ROWS: usize = 64;
 
 /// A KNN candidate whose exact distance has not been computed yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct KnnCandidate {
+pub(crate) struct KnnCandidate {
     /// A lower bound on the candidate's distance from the query vector, converted by `sortable_bits` to an integer with the same order.
-    pub(super) low: u64,
+    pub(crate) low: u64,
     /// The row's segment, as an index into the search's list of `SegmentCandidates`.
-    pub(super) at: usize,
-    pub(super) row: u32,
+    pub(crate) at: usize,
+    pub(crate) row: u32,
 }
 
-pub(super) struct Shortlist<'a> {
+pub(crate) struct Shortlist<'a> {
     candidates: Vec<Reverse<KnnCandidate>>,
     /// The K smallest upper bounds so far.
     highs: TopK<u64, ()>,
@@ -39,7 +39,7 @@ pub(super) struct Shortlist<'a> {
 
 impl<'a> Shortlist<'a> {
     /// Begins a list for `count` neighbours with the candidates of the IVF lists.
-    pub(super) fn new(count: usize, listed: &[Candidate], scope: &'a dyn Budget) -> Result<Shortlist<'a>, Error> {
+    pub(crate) fn new(count: usize, listed: &[Candidate], scope: &'a dyn Budget) -> Result<Shortlist<'a>, Error> {
         scope.hold(2 * size_of::<KnnCandidate>() * listed.len())?;
         let candidates =
             Vec::from_iter(listed.iter().map(|it| {
@@ -109,8 +109,9 @@ impl<'a> Shortlist<'a> {
         Ok(())
     }
 
+    /// Adds a row of segment number `at`, unless K others are certainly nearer.
     #[inline(always)]
-    fn offer(&mut self, at: usize, row: u32, bounds: DistanceBounds) -> Result<(), Error> {
+    pub(crate) fn offer(&mut self, at: usize, row: u32, bounds: DistanceBounds) -> Result<(), Error> {
         let low = sortable_bits(bounds.low);
         if low <= self.bar { self.add(KnnCandidate { low, at, row }, sortable_bits(bounds.high)) } else { Ok(()) }
     }
@@ -121,6 +122,12 @@ impl<'a> Shortlist<'a> {
         self.scope.hold(2 * size_of::<KnnCandidate>())?;
         self.candidates.push(Reverse(candidate));
         Ok(())
+    }
+
+    /// The candidates that no K others are certain to beat.
+    pub(crate) fn into_candidates(self) -> impl Iterator<Item = KnnCandidate> {
+        let bar = self.bar;
+        self.candidates.into_iter().map(|Reverse(candidate)| candidate).filter(move |candidate| candidate.low <= bar)
     }
 
     /// The candidates, with the smallest lower bound on top.
