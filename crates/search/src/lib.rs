@@ -87,3 +87,4 @@ pub use segment::{
     FileMeta, LaterVersions, Page, PageSource, Segment, SegmentCache, SegmentFormat, SegmentMerger, StoredSegment,
     VectorField,
 };
+pub use tokenizer::{COMBINING_DOT_ABOVE, fold_lower_case, letters_folding_to};

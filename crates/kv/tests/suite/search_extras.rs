@@ -24,13 +24,43 @@ fn is_completed(prefix: &[char], text: &[char], edits: u8) -> bool {
 
 #[test]
 fn a_lookup_finds_what_a_plain_model_finds() {
-    let (store, mut model, digits) = (&mut Store::new(1_000), BTreeMap::new(), ['a', 'b', 'é', 'É', 'è', '😀']);
+    compare_with_model(['a', 'b', 'é', 'É', 'è', '😀']);
+    compare_with_model(['s', 'ß', 'ſ', 'é', 'İ', 'i']);
+    compare_with_model(['Σ', 'ς', 'f', 'ﬁ', 'I', '\u{307}']);
+}
+
+#[test]
+fn a_lookup_folds_case_and_scores_as_redis() {
+    let store = &mut Store::new(1_000);
+    for text in ["İstanbul", "Κόσμος", "ΟΔΟΣ", "οδος", "Straße", "strasse"] {
+        said(store, &["FT.SUGADD", "s", text, "1"]);
+    }
+    converse(
+        store,
+        "FT.SUGGET s ist WITHSCORES => İstanbul Double(0.408248
+        FT.SUGGET s Istanbul WITHSCORES => İstanbul Double(1.0)
+        FT.SUGGET s ΚΌΣΜΟΣ WITHSCORES => Κόσμος Double(0.377964
+        FT.SUGGET s οδος WITHSCORES => οδος Double(960383872.0) ΟΔΟΣ Double(0.447213
+        FT.SUGGET s ΟΔΟΣ FUZZY WITHSCORES => οδος Double(960383872.0) ΟΔΟΣ Double(0.447213
+        FT.SUGGET s straß WITHSCORES => Straße Double(1.0) strasse Double(0.707106",
+    );
+    assert_eq!(said(store, &["FT.SUGGET", "s", &"s".repeat(255)]), "", "absent spellings must be pruned");
+}
+
+fn folded(text: &str) -> Vec<char> {
+    let mut letters = Vec::from_iter(text.to_uppercase().chars().flat_map(char::to_lowercase));
+    letters.dedup_by(|letter, before| (*before, *letter) == ('i', '\u{307}'));
+    letters
+}
+
+fn compare_with_model(digits: [char; 6]) {
+    let (store, mut model) = (&mut Store::new(1_000), BTreeMap::new());
     for step in 0..1_200 {
         let text = spelled(step * step % 1_009 * 7, &digits);
         if step % 5 == 0 {
             assert_eq!(said(store, &["FT.SUGDEL", "s", &text]) == "1", model.remove(&text).is_some());
         } else {
-            model.insert(text.clone(), Vec::from_iter(text.to_lowercase().chars()));
+            model.insert(text.clone(), folded(&text));
             assert_eq!(
                 said(store, &["FT.SUGADD", "s", &text, &format!("{}", step as f64 - 600.5)]),
                 model.len().to_string()
@@ -41,8 +71,7 @@ fn a_lookup_finds_what_a_plain_model_finds() {
         for (option, edits) in [(&[][..], 0), (&["FUZZY"], 1)] {
             let [all, best] =
                 ["999", "3"].map(|max| said(store, &[&["FT.SUGGET", "s", &prefix, "MAX", max], option].concat()));
-            let (mut found, lower) =
-                (Vec::from_iter(all.split_whitespace()), Vec::from_iter(prefix.to_lowercase().chars()));
+            let (mut found, lower) = (Vec::from_iter(all.split_whitespace()), folded(&prefix));
             assert_eq!(found[..found.len().min(3)].join(" "), best);
             found.sort_unstable();
             assert_eq!(
@@ -68,7 +97,7 @@ fn a_lookup_reads_a_small_part_of_the_suggestions() {
         meter.spent()
     };
     let all = cost("DUMP s");
-    for (lookup, part) in [("c", 200), ("ca", 200), ("caf", 200), ("cafeb FUZZY", 5)] {
+    for (lookup, part) in [("c", 200), ("ca", 200), ("caf", 200), ("if", 200), ("cafeb FUZZY", 5)] {
         let spent = cost(&format!("FT.SUGGET s {lookup}"));
         assert!(spent < all / part, "{lookup}: {spent} of {all}");
     }

@@ -3,10 +3,14 @@
 //! Case folding is Unicode's full one (section 3.13 of the standard), up to the choice of the letter that stands for its class. It is
 //! derived from the standard library's case mappings, and needs no tables of its own.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use super::lowercase_in_place;
 
 /// Follows the `i` in the lower case of `İ`.
-const COMBINING_DOT_ABOVE: char = '\u{307}';
+pub const COMBINING_DOT_ABOVE: char = '\u{307}';
 /// The distance from an ASCII character to its fullwidth form.
 const FULLWIDTH_OFFSET: u32 = 0xFEE0;
 
@@ -61,6 +65,29 @@ impl Folding {
         }
         folded
     }
+}
+
+/// Folds a text that is in lower case already, by the rule for tags: `ß` is `ss`, `ς` is `σ`, and `i` loses a combining dot.
+pub fn fold_lower_case(lower: &str) -> Cow<'_, str> {
+    if lower.is_ascii() || !lower.chars().any(|letter| letter == COMBINING_DOT_ABOVE || may_fold_further(letter)) {
+        return Cow::Borrowed(lower);
+    }
+    Cow::Owned(Folding::Case.fold_unicode(lower))
+}
+
+/// The lowercase letters that [`fold_lower_case`] replaces by a text beginning with `first`, each with that text.
+pub fn letters_folding_to(first: char) -> &'static [(char, String)] {
+    static BY_FIRST: LazyLock<BTreeMap<char, Vec<(char, String)>>> = LazyLock::new(|| {
+        let mut by_first: BTreeMap<char, Vec<_>> = BTreeMap::new();
+        for letter in ('\0'..='\u{FFFF}').filter(|&it| may_fold_further(it) && it.to_lowercase().eq([it])) {
+            let folded = Folding::Case.fold_unicode(&letter.to_string());
+            if let Some(first) = folded.chars().next().filter(|&first| first != letter) {
+                by_first.entry(first).or_default().push((letter, folded));
+            }
+        }
+        by_first
+    });
+    BY_FIRST.get(&first).map_or(&[], Vec::as_slice)
 }
 
 /// Includes all lowercase letters whose capital has another lower case, such as `ß`, `ς` and `ﬁ`, except for the dotless `ı`.

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub(crate) use chinese::is_han;
+pub use folding::{COMBINING_DOT_ABOVE, fold_lower_case, letters_folding_to};
 pub(crate) use folding::{Folding, lowercase_turkish_i};
 pub(crate) use language::{Language, phonetic_code};
 pub(crate) use levenshtein::{FuzzyVerdict, LevenshteinAutomaton};

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
+use dstore_search::fold_lower_case;
 
 use super::lookup::Best;
 use super::{INVALID_SCORE, Suggestions, checked, lower_case};
@@ -106,7 +107,8 @@ impl GetOptions {
 /// `FT.SUGGET key prefix [FUZZY] [WITHSCORES] [WITHPAYLOADS] [TRIM] [MAX count]`
 pub(super) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = GetOptions::parse(&command.args[3..])?;
-    let prefix = lower_case(checked(&command.args[2])?);
+    let lower = lower_case(checked(&command.args[2])?);
+    let prefix = fold_lower_case(&lower);
     let Some(suggestions) = Suggestions::read(evaluation, &command.args[1])? else {
         return Ok(Reply::Array(Vec::new()));
     };

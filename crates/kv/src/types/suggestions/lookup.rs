@@ -3,10 +3,12 @@
 use std::collections::BinaryHeap;
 use std::ops::{Bound, ControlFlow};
 
+use dstore_search::fold_lower_case;
 use dstore_storage::Direction;
 use dstore_storage::layout::key::prefix_successor;
 
-use super::{Entry, RANKED_CHARS_MAX, Rank, SEPARATOR, Suggestions};
+use super::spellings::next_character;
+use super::{Entry, Match, RANKED_CHARS_MAX, Rank, SEPARATOR, Suggestions};
 use crate::eval::evaluation::ReplyRoom;
 use crate::eval::stop::Stop;
 use crate::types::collection::records::Table;
@@ -68,47 +70,72 @@ impl Suggestions<'_> {
         result
     }
 
-    /// Finds the suggestions that begin with a prefix, which is in lower case.
+    /// Finds the suggestions that begin with a folded prefix.
     pub(super) fn complete(&self, prefix: &str, best: &mut Best<'_>) -> Result<(), Stop> {
-        if prefix.chars().count() > RANKED_CHARS_MAX {
-            self.scan::<()>(Table::Suggestions, prefix.as_bytes(), prefix.as_bytes(), &mut |key, record| {
+        self.each_spelling(prefix, |spelling| {
+            let is_whole = fold_lower_case(spelling) == prefix;
+            // A stored rank depends on the length of its spelling.
+            if is_whole && spelling.len() == prefix.len() && spelling.chars().count() <= RANKED_CHARS_MAX {
+                return self.offer_ranked(spelling, best);
+            }
+            self.scan::<()>(Table::Suggestions, spelling.as_bytes(), spelling.as_bytes(), &mut |key, record| {
                 let Entry { text, score, .. } = Entry::decode(key, record).ok_or_else(|| self.corrupt())?;
-                best.offer(Rank::of(text, score, prefix, false), text).map(ControlFlow::Continue)
+                let found = Match::without_typo(is_whole && text == spelling);
+                best.offer(Rank::of(text, score, prefix, found), text).map(ControlFlow::Continue)
             })?;
-            return Ok(());
-        }
-        let ranking = [prefix.as_bytes(), &[SEPARATOR]].concat();
+            Ok(())
+        })
+    }
+
+    /// Offers the first suggestions in the ranking of a spelling.
+    fn offer_ranked(&self, spelling: &str, best: &mut Best<'_>) -> Result<(), Stop> {
+        let (ranking, mut offered) = ([spelling.as_bytes(), &[SEPARATOR]].concat(), 0);
         self.scan(Table::Rankings, &ranking, &ranking, &mut |key, _| {
             let (rank, text) = key[ranking.len()..].split_first_chunk().ok_or_else(|| self.corrupt())?;
             best.offer(Rank(*rank), str::from_utf8(text).map_err(|_| self.corrupt())?)?;
-            Ok(if best.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            offered += 1;
+            Ok(if offered == best.count_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         Ok(())
     }
 
-    /// The same, with at most one edit of the prefix.
+    /// Finds the suggestions that begin with a folded prefix after at most one edit.
     pub(super) fn complete_fuzzily(&self, prefix: &str, best: &mut Best<'_>) -> Result<(), Stop> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             let mut misses = 0;
             next = self.scan(Table::Suggestions, b"", &from, &mut |key, record| {
                 let Entry { lower, text, score, .. } = Entry::decode(key, record).ok_or_else(|| self.corrupt())?;
-                let Some(at) = second_typo(prefix, lower) else {
-                    let has_typo = prefix.is_empty() || !lower.starts_with(prefix);
-                    return best.offer(Rank::of(text, score, prefix, has_typo), text).map(ControlFlow::Continue);
+                let folded = fold_lower_case(lower);
+                let Some(at) = second_typo(prefix, &folded) else {
+                    let found = if prefix.is_empty() || !folded.starts_with(prefix) {
+                        Match::Typo
+                    } else {
+                        Match::without_typo(folded == prefix && text == lower)
+                    };
+                    return best.offer(Rank::of(text, score, prefix, found), text).map(ControlFlow::Continue);
                 };
                 misses += 1;
                 if misses < MISSES_BEFORE_SEEK {
                     return Ok(ControlFlow::Continue(()));
                 }
-                // A match with the same beginning must have a byte of the prefix here.
-                let byte = prefix.bytes().filter(|&byte| byte > key[at]).min();
-                let target =
-                    byte.map_or_else(|| prefix_successor(&key[..at]), |byte| Some([&key[..at], &[byte]].concat()));
-                Ok(target.map_or(ControlFlow::Continue(()), ControlFlow::Break))
+                Ok(seek_target(prefix, lower, &folded, at).map_or(ControlFlow::Continue(()), ControlFlow::Break))
             })?;
         }
         Ok(())
+    }
+}
+
+/// The next key that may match, after a text whose folding has its second typo at the offset `at`. None if that is just the next record.
+fn seek_target(prefix: &str, lower: &str, folded: &str, at: usize) -> Option<Vec<u8>> {
+    let (start, rest) = folded.split_at(folded.floor_char_boundary(at));
+    let typo = rest.chars().next()?;
+    // Keys are ordered by their lower case, so folding must have changed nothing up to the typo.
+    lower.strip_prefix(start)?.strip_prefix(typo)?;
+    // A match with the same start has no edit left, so it continues with a character of the prefix.
+    match next_character(prefix, typo) {
+        Some(next) => Some([start.as_bytes(), next.encode_utf8(&mut [0; 4]).as_bytes()].concat()),
+        None => prefix_successor(start.as_bytes()),
     }
 }
 

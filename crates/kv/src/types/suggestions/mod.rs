@@ -7,6 +7,8 @@
 //! ```
 //!
 //! Texts are UTF-8, which has no byte 0xFF. A short prefix matches much of the key, so its suggestions are also stored in the order of the reply.
+//!
+//! Lookups compare by case folding, which joins more texts than lower case does. So they visit each stored [spelling](spellings) of a prefix.
 
 mod commands;
 pub(super) mod descriptor;
@@ -14,12 +16,13 @@ mod dump;
 pub(crate) mod handlers;
 mod lookup;
 mod rank;
+mod spellings;
 
 use bytes::{Buf, Bytes};
 use dstore_resp::Reply;
 use dstore_storage::layout::head::{Head, Kind};
 
-use self::rank::Rank;
+use self::rank::{Match, Rank};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
@@ -83,7 +86,7 @@ fn records_of(text: &str, score: f32, payload: &[u8]) -> Vec<((Table, Vec<u8>), 
     let lower = lower_case(text);
     for end in (0..=lower.len()).filter(|&end| lower.is_char_boundary(end)).take(1 + RANKED_CHARS_MAX) {
         let prefix = &lower[..end];
-        let rank = Rank::of(text, score, prefix, false);
+        let rank = Rank::of(text, score, prefix, Match::without_typo(text == prefix));
         let key = [prefix.as_bytes(), &[SEPARATOR], &rank.0, text.as_bytes()].concat();
         records.push(((Table::Rankings, key), Bytes::new()));
     }
