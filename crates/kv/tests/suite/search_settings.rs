@@ -2,7 +2,7 @@
 
 use dstore_kv::{NO_REDIS_8, Shared};
 
-use crate::json::said;
+use crate::json::{converse, said};
 use crate::support::Store;
 
 fn run(store: &mut Store, line: &str) -> String {
@@ -32,6 +32,31 @@ fn a_setting_reads_back_under_all_its_names() {
 }
 
 #[test]
+fn a_setting_without_effect_is_accepted_only_if_it_changes_no_answer() {
+    let store = &mut Store::new(1_000);
+    converse(
+        store,
+        "FT.CONFIG SET GCSCANSIZE 50 => OK
+        KV.SETTING search-enable-unstable-features yes search-indexer-yield-every-ops 10 => OK
+        FT.CONFIG SET _FREE_RESOURCE_ON_THREAD FALSE => OK
+        FT.CONFIG SET _FREE_RESOURCE_ON_THREAD 2 => ERR argument must be
+        FT.CONFIG SET _NUMERIC_COMPRESS false => OK
+        FT.CONFIG SET _NUMERIC_COMPRESS true => ERR only the value 'no' is supported
+        FT.CONFIG SET MINSTEMLEN 4.0 => OK
+        FT.CONFIG SET MINSTEMLEN 3 => ERR only the value '4' is supported for MINSTEMLEN
+        FT.CONFIG SET CURSOR_MAX_IDLE 600000 => ERR only the value '300000' is supported
+        FT.CONFIG HELP gcscansize => GCSCANSIZE Description Stored, but has no effect Value 50
+        FT.CONFIG HELP ENABLE_UNSTABLE_FEATURES => ENABLE_UNSTABLE_FEATURES Description Stored, but has no effect Value true",
+    );
+    assert_eq!(run(store, "FT.CONFIG HELP other"), "");
+    let shared = Shared::read(&Shared::default(), &store.data).unwrap();
+    assert_eq!(shared.search_setting("search-_free-resource-on-thread"), "no");
+    for (name, value) in shared.list_search_settings() {
+        assert_eq!(said(store, &["KV.SETTING", name, &value]), "OK", "{name}");
+    }
+}
+
+#[test]
 fn settings_change_the_answers_of_queries() {
     let store = &mut Store::new(1_000);
     run(store, "FT.CREATE i SCHEMA t TEXT g TAG v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2");
@@ -43,6 +68,7 @@ fn settings_change_the_answers_of_queries() {
         ("MAXAGGREGATERESULTS 6", "FT.PROFILE i AGGREGATE QUERY tea LIMIT 7 1", "OFFSET exceeds maximum of 6"),
         ("MINPREFIX 1", "FT.SEARCH i (T*)(*a)(*e*)(@g:{r*}) NOCONTENT", "1 doc"),
         ("MINPREFIX 3", "FT.SEARCH i (tea*)(-te*)(-@g:{re*}) NOCONTENT", "1 doc"),
+        ("BM25STD_TANH_FACTOR 10000", "FT.SEARCH i tea NOCONTENT WITHSCORES SCORER BM25STD.TANH", "e-5"),
         ("DEFAULT_SCORER dismax", "FT.SEARCH i tea NOCONTENT WITHSCORES", "3.0"),
         (
             "DEFAULT_SCORER DOCSCORE",
