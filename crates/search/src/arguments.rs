@@ -1,5 +1,6 @@
 //! [`Arguments`]: adds RediSearch's number syntax and error messages to the shared [`ArgumentReader`].
 
+use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
@@ -34,7 +35,20 @@ impl OptionError {
 #[derive(Clone, Debug)]
 pub(crate) struct Arguments<'a> {
     reader: ArgumentReader<'a>,
-    parse_integer: fn(&[u8]) -> Option<i64>,
+    float_integers: Option<&'a FloatIntegers>,
+}
+
+/// The integers that a command has written as floats, each with the number of arguments behind it.
+#[derive(Debug, Default)]
+pub(crate) struct FloatIntegers(RefCell<Vec<(usize, i64)>>);
+
+impl FloatIntegers {
+    /// Writes these integers plainly in the command that they were read from.
+    pub(crate) fn normalize(self, command: &mut [Bytes]) {
+        for (behind, number) in self.0.into_inner() {
+            command[command.len() - 1 - behind] = number.to_string().into();
+        }
+    }
 }
 
 impl<'a> Iterator for Arguments<'a> {
@@ -62,12 +76,12 @@ impl DerefMut for Arguments<'_> {
 impl<'a> Arguments<'a> {
     /// Reads the arguments of a request. An integer may be written as a float, such as `10.0`.
     pub(crate) fn new(args: &'a [Bytes]) -> Arguments<'a> {
-        Arguments { reader: ArgumentReader::new(args), parse_integer: parse_whole_number }
+        Arguments { reader: ArgumentReader::new(args), float_integers: None }
     }
 
-    /// Reads the arguments of an index definition. They are stored verbatim and older nodes parse them, so integers must be plain.
-    pub(crate) fn of_definition(args: &'a [Bytes]) -> Arguments<'a> {
-        Arguments { reader: ArgumentReader::new(args), parse_integer }
+    /// Reads the arguments of an index definition. Older nodes parse only plain integers, so the others are noted for normalization.
+    pub(crate) fn of_definition(args: &'a [Bytes], float_integers: &'a FloatIntegers) -> Arguments<'a> {
+        Arguments { reader: ArgumentReader::new(args), float_integers: Some(float_integers) }
     }
 
     pub(crate) fn next_value(&mut self) -> Result<&'a Bytes, OptionError> {
@@ -75,7 +89,14 @@ impl<'a> Arguments<'a> {
     }
 
     pub(crate) fn next_integer(&mut self) -> Result<i64, OptionError> {
-        (self.parse_integer)(self.next_value()?).ok_or(OptionError::Type)
+        let word = self.next_value()?;
+        let number = parse_whole_number(word).ok_or(OptionError::Type)?;
+        if let Some(FloatIntegers(noted)) = self.float_integers
+            && parse_integer(word).is_none()
+        {
+            noted.borrow_mut().push((self.rest().len(), number));
+        }
+        Ok(number)
     }
 
     pub(crate) fn next_unsigned(&mut self) -> Result<usize, OptionError> {

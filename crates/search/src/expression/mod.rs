@@ -7,6 +7,7 @@ mod filter;
 mod functions;
 mod lexer;
 mod parse;
+mod strftime;
 mod strings;
 mod strptime;
 #[cfg(test)]

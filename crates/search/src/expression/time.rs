@@ -2,11 +2,12 @@
 
 use jiff::Timestamp;
 use jiff::civil::Date;
-use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
+use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::TimeZone;
 
 use super::Value;
 use super::functions::Call;
+use super::strftime::format_time;
 use super::strptime::parse_unix_seconds;
 use crate::error::{Error, refuse};
 
@@ -44,9 +45,8 @@ fn time_format_argument<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
 pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
     let format = time_format_argument(call)?;
     let Some(time) = call.values[0].to_number().and_then(timestamp) else { return Ok(Value::Null) };
-    let config = Config::new().custom(PosixCustom::new()).lenient(true);
-    let text = BrokenDownTime::from(&time.to_zoned_datetime(TimeZone::UTC)).to_string_with_config(&config, format);
-    Ok(text.ok().filter(|text| !text.is_empty()).map_or(Value::Null, |text| Value::Text(text.into())))
+    let text = format_time(&BrokenDownTime::from(&time.to_zoned_datetime(TimeZone::UTC)), format);
+    Ok(text.filter(|text| !text.is_empty()).map_or(Value::Null, |text| Value::Text(text.into())))
 }
 
 pub(super) fn parse(call: &Call<'_>) -> Result<Value, Error> {

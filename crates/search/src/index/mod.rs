@@ -28,7 +28,7 @@ use dstore_resp::Reply;
 use foldhash::quality::FixedState;
 use sha2::{Digest as _, Sha256};
 
-use crate::arguments::{Arguments, OptionError, uppercase_keyword};
+use crate::arguments::{Arguments, FloatIntegers, OptionError, uppercase_keyword};
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
 use crate::documents::fields::FieldsToLoad;
@@ -181,8 +181,8 @@ impl IndexDefinition {
     /// If the definition is invalid, or beyond a limit.
     pub fn create(name: &[u8], args: &[Bytes]) -> Result<IndexDefinition, Error> {
         check_name_length(name)?;
-        let command = copy_command("FT.CREATE", name, args)?;
-        let mut args = Arguments::of_definition(&command[2..]);
+        let (mut command, float_integers) = (copy_command("FT.CREATE", name, args)?, FloatIntegers::default());
+        let mut args = Arguments::of_definition(&command[2..], &float_integers);
         let mut skips_at = BTreeSet::new();
         let options = IndexOptions::parse(&mut args, &mut skips_at)?;
         if args.peek().is_none() {
@@ -191,6 +191,8 @@ impl IndexDefinition {
         let mut schema = Schema::default();
         schema.source = options.source;
         schema.add_fields(&mut args)?;
+        float_integers.normalize(&mut command);
+        check_command_size(command.iter().map(Bytes::len))?;
         let kept = command.iter().rev().enumerate().rev().filter(|(behind, _)| !skips_at.contains(behind));
         Ok(IndexDefinition {
             name: command[1].clone(),
@@ -296,10 +298,11 @@ impl IndexDefinition {
     }
 
     fn add_fields(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        let mut args = Arguments::of_definition(args);
+        let mut args = Arguments::new(args);
         let skips = args.accept("SKIPINITIALSCAN");
-        let command = copy_command("FT.ALTER", &self.name, args.rest())?;
-        let mut args = Arguments::of_definition(&command[2..]);
+        let mut command = copy_command("FT.ALTER", &self.name, args.rest())?;
+        let float_integers = FloatIntegers::default();
+        let mut args = Arguments::of_definition(&command[2..], &float_integers);
         if !args.accept("SCHEMA") {
             return refuse("ALTER must be followed by SCHEMA");
         }
@@ -313,13 +316,14 @@ impl IndexDefinition {
         self.schema.add_fields(&mut args)?;
         self.pending_skips =
             skips.then(|| self.schema.fields[known..].iter().map(|field| vec![field.name.clone()]).collect());
+        float_integers.normalize(&mut command);
         self.history.push(command);
         Ok(())
     }
 
     fn add_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
         let command = copy_command("FT.SYNUPDATE", &self.name, args)?;
-        let mut args = Arguments::of_definition(&command[2..]);
+        let mut args = Arguments::new(&command[2..]);
         let group = args.next_value().map_err(|bad| bad.for_option("FT.SYNUPDATE"))?;
         check_name_length(group)?;
         self.pending_skips = args.accept("SKIPINITIALSCAN").then(Vec::new);
@@ -489,8 +493,12 @@ fn decode_next_command(stored: &mut &[u8]) -> Option<Vec<Bytes>> {
 /// Copies a command, so that the index does not keep the buffer of a connection alive.
 fn copy_command(verb: &str, name: &[u8], args: &[Bytes]) -> Result<Vec<Bytes>, Error> {
     let words = [verb.as_bytes(), name].into_iter().chain(args.iter().map(|argument| &argument[..]));
-    check_definition_size(1 + 4 + words.clone().map(|word| 4 + word.len()).sum::<usize>())?;
+    check_command_size(words.clone().map(<[u8]>::len))?;
     Ok(words.map(Bytes::copy_from_slice).collect())
+}
+
+fn check_command_size(word_lengths: impl Iterator<Item = usize>) -> Result<(), Error> {
+    check_definition_size(1 + 4 + word_lengths.map(|length| 4 + length).sum::<usize>())
 }
 
 fn check_definition_size(stored_bytes: usize) -> Result<(), Error> {

@@ -2,7 +2,7 @@
 
 use dstore_search::{aggregate, info};
 
-use crate::support::{Fixture, refusal};
+use crate::support::{Fixture, refusal, words};
 
 /// Documents with the lengths and term frequencies of the six products in RedisVL's guide "Use Advanced Query Types". The guide's
 /// output comes from Redis 8.4 or later, with each product loaded twice.
@@ -73,8 +73,37 @@ fn an_integer_option_may_be_written_as_a_float() {
     for count in ["1.5", "inf", "nan", "1e19", "-1.0"] {
         assert_eq!(fixture.search("x", &format!("LIMIT 0 {count}")), "LIMIT needs two numeric arguments");
     }
-    // An older node could not read this definition.
-    assert!(refusal("SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 2.0 DISTANCE_METRIC L2").contains("dim"));
+}
+
+#[test]
+fn a_definition_stores_its_integers_plainly_for_older_nodes() {
+    let stored = |suffix: &str| {
+        let field = format!("VECTOR HNSW 8{suffix} TYPE INT8 DIM 3{suffix} DISTANCE_METRIC L2 M 10{suffix}");
+        let options = format!("PREFIX 1{suffix} 1.0 SKIPINITIALSCAN STOPWORDS 1{suffix} 2.0");
+        let mut index = Fixture::new(&format!("{options} SCHEMA v {field} 4.0 TEXT WEIGHT 2.0")).index;
+        index.alter(&words(&format!("SKIPINITIALSCAN SCHEMA ADD w {field}"))).unwrap();
+        assert_eq!(index.prefixes(), ["1.0"]);
+        index.to_create_commands()
+    };
+    assert_eq!([stored(".0"), stored("e0")], [stored(""), stored("")]);
+    assert!(refusal("SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 2.5 DISTANCE_METRIC L2").contains("dim"));
+}
+
+#[test]
+fn times_are_formatted_as_by_strftime() {
+    let fixture = Fixture::with("SCHEMA t TEXT", &["x"]);
+    for (format, expected) in [
+        ("%Ey|%Od|%Oe|%OB|%EX|%5Ey|%-Od", "24|05| 5|March|10:11:12|00024|5"),
+        ("%Ed|%OY|%EOy|%E5y|%%Ey|%J|%E", "%Ed|%OY|%EOy|%E5y|%Ey|%J|%E"),
+        ("%#b|%#A|%#p|%^P|%^#p|%Z|%#Z|%^c", "MAR|TUESDAY|am|am|am|GMT|gmt|TUE MAR  5 10:11:12 2024"),
+        ("%5a|%05b|%10D|%3%|%1j|%4e|%-4d|%_j|%0e|%_-d|%-_d", "  Tue|00Mar|  03/05/24|  %|065|   5|   5| 65|05|5| 5"),
+        ("%-z|%_z|%12s|%F%", "+0|+   0|  1709633472|2024-03-05%"),
+        ("%2000d", "Null"),
+        ("%99999999999999999999999d", "Null"),
+    ] {
+        let reply = fixture.run(aggregate, "*", &format!("APPLY timefmt(1709633472,'{format}') AS x"));
+        assert_eq!(reply, format!("1 x={expected}"));
+    }
 }
 
 #[test]
