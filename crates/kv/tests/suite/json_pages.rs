@@ -67,6 +67,14 @@ fn a_change_of_many_small_objects_opens_none_of_them() {
 }
 
 #[test]
+fn many_changes_in_one_short_text_count_its_memory_once() {
+    let rows = |digit: &str| format!("[{}]", vec![format!("[{}]", [digit; 120].join(",")); 100].join(","));
+    let store = &mut store_with(&rows("0"));
+    store.limits.reply_bytes_max = 12_000 * 240;
+    converse(store, &format!("JSON.NUMINCRBY k $[*][*] 1 => [1,1,\nJSON.GET k => {}", rows("1")));
+}
+
+#[test]
 fn an_array_is_searched_for_equal_values_in_every_form() {
     let long = format!("\"{}\"", "x".repeat(2_000));
     for count in [1, 300, 9_000] {

@@ -17,6 +17,8 @@ pub(crate) struct Item {
     pub(super) form: Form,
     /// Its text as a tree, once a read has needed that.
     opened: OnceCell<Box<Tree>>,
+    /// Whether its text is the result of a splice, whose memory is counted already.
+    is_spliced: bool,
 }
 
 pub(super) enum Form {
@@ -42,7 +44,7 @@ impl Item {
     }
 
     pub(super) fn of(form: Form) -> Item {
-        Item { form, opened: OnceCell::new() }
+        Item { form, opened: OnceCell::new(), is_spliced: false }
     }
 
     pub(crate) fn type_of(&self) -> Type {
@@ -155,8 +157,9 @@ impl Item {
         let start = old.as_ptr().addr() - text.as_ptr().addr();
         let spliced = [&text[..start], &value.text(parts)?[..], &text[start + old.len()..]].concat();
         work.release(work.held_bytes() - held_before);
-        work.fill(spliced.len())?;
-        *self = Item::new(spliced.into());
+        work.hold(spliced.len().saturating_sub(if self.is_spliced { text.len() } else { 0 }))?;
+        work.spend(spliced.len())?;
+        *self = Item { is_spliced: true, ..Item::new(spliced.into()) };
         Ok(Some(result))
     }
 
