@@ -171,6 +171,19 @@ fn the_work_of_a_union_is_linear_in_its_operands() {
 }
 
 #[test]
+fn the_work_of_many_unions_is_linear_in_their_number() {
+    let mut fixture = Fixture::new("SCHEMA t TEXT");
+    let text = Vec::from_iter((0..200).map(|union| format!("w{union}x0"))).join(" ");
+    for key in 0..50 {
+        fixture.set(&key.to_string(), &[("t", &text)]);
+    }
+    index_all(&mut fixture);
+    let union = |union: usize| format!("({})", Vec::from_iter((0..8).map(|at| format!("w{union}x{at}"))).join("|"));
+    let [few, many] = [20, 200].map(|count| work_of(&fixture, &Vec::from_iter((0..count).map(union)).join(" "), ""));
+    assert!(many < 13 * few, "{few} and {many}");
+}
+
+#[test]
 fn a_large_union_matches_operands_of_every_kind() {
     let mut fixture = Fixture::with("SCHEMA t TEXT n NUMERIC", &["red", "big cat", "big", "dogs", "none", "owl red"]);
     fixture.set("g", &[("t", "none"), ("n", "5")]);

@@ -309,7 +309,8 @@ impl Evaluation<'_, '_> {
 
     fn match_union(&mut self, node: &Node, children: &[Node]) -> Result<Vec<HitTree>, Error> {
         let mut hits = Vec::new();
-        if let Some(index) = self.unions.get(node) {
+        // The index takes one lookup for each of the document's terms, also those of other parts of the query.
+        if let Some(index) = self.unions.get(node).filter(|_| self.terms.present_count() < children.len()) {
             for at in index.possible_operands(self.terms, self.budget)? {
                 hits.extend(self.match_node(&children[at])?);
             }

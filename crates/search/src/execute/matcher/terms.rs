@@ -322,6 +322,11 @@ impl<'a> TermTable<'a> {
         &self.terms[id.0].posting.positions
     }
 
+    /// The number of the query's terms that the current document has.
+    pub(super) fn present_count(&self) -> usize {
+        self.present.len()
+    }
+
     /// The query leaves that the current document's terms match, once for each term.
     pub(super) fn present_probes(&self) -> impl Iterator<Item = usize> {
         self.present.iter().flat_map(|id| self.terms[id.0].probes.iter().copied())
