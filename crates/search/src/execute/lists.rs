@@ -119,8 +119,7 @@ fn groups_to_scan<'a>(
     // The entries of a small dense segment would all tie, and make the scan give up on the centred segments too.
     let centred = Vec::from_iter(groups.iter().filter(|(_, group)| group.has_centre()).map(|(at, _)| *at));
     if !centred.is_empty() {
-        let would_tie = |segment: &Segment| segment.is_small_and_dense(field) && !segment.has_sparse_copies(field);
-        groups.retain(|(at, _)| centred.contains(at) || !would_tie(segments[*at].0));
+        groups.retain(|(at, _)| centred.contains(at) || !segments[*at].0.is_small_and_dense(field));
     }
     groups
 }

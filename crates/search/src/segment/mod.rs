@@ -17,7 +17,8 @@
 //! | `postings` | the rows that have one term |
 //! | `suffixes` | terms in the order of their endings |
 //! | `lists` | the IVF indexes of vector fields |
-//! | `copies` | exact vectors, where their codes cannot tell them apart |
+//! | `copies` | exact vectors of JSON documents, and of hashes whose codes cannot tell them apart |
+//! | `counters` | counts that the threads of a node share |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
 //! | `versions` | the order in which the rows were written |

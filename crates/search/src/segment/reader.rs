@@ -145,9 +145,10 @@ impl Segment {
         self.footer.copies.iter().find(|stored| stored.field as usize == field)
     }
 
-    /// Whether a field has copies, but the segment has so few rows that it may be too small for centres.
+    /// Whether a field's vectors may be dense, but the segment has so few rows that it may be too small for centres.
     pub(crate) fn is_small_and_dense(&self, field: usize) -> bool {
-        self.stored_copies(field).is_some() && (self.stored.rows as usize) < CENTRED_VECTORS_MIN
+        self.stored_copies(field).is_some_and(|stored| !stored.are_sparse)
+            && (self.stored.rows as usize) < CENTRED_VECTORS_MIN
     }
 
     /// The exact copies of a vector field.
