@@ -9,10 +9,10 @@ use crate::execute::matcher::{Analyzer, TermDetail, TermTable};
 use crate::geo::shape::indexed_box;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues, IndexingOutcome};
-use crate::schema::values::{OwnedSortValue, sort_value};
+use crate::schema::values::{OwnedSortValue, original_value, sort_value};
 use crate::schema::{Algorithm, DocumentType, Field, FieldKind, FieldMask};
 use crate::segment::format::{
-    self, FIELD_PRESENT_MARKER, KEYS_TABLE, NORMS_TABLE, Norms, PostingPayload, SortValue, Term, TermKind,
+    self, FIELD_PRESENT_MARKER, KEYS_TABLE, NORMS_TABLE, Norms, PostingPayload, SortEntry, SortValue, Term, TermKind,
     WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, term_value, value_table_number,
 };
 use crate::segment::postings::PostingBlock;
@@ -194,7 +194,8 @@ impl<'a> SegmentBuilder<'a> {
             }
             loaded => loaded.as_ref().map_or(SortValue::Missing, OwnedSortValue::as_sort_value),
         };
-        value.encode(&mut self.row_values[sort_table_number(at)]);
+        let entry = SortEntry { value, original: original_value(field, document, value) };
+        entry.encode(self.index.format(), &mut self.row_values[sort_table_number(at)]);
         Ok(())
     }
 

@@ -47,7 +47,8 @@ pub fn execute_shard_request(
         CommandId::FtDrop | CommandId::FtDropIndex => PartialResult::from_items(indexed_keys(index, documents)?),
         _ => return refuse("ERR the command reads no index"),
     };
-    let ties_by_key =
-        command == CommandId::FtSearch && index.format() >= SegmentFormat::V3 && documents.orders_ties_by_key()?;
+    let orders_ties =
+        command == CommandId::FtSearch || (command == CommandId::FtAggregate && aggregate::sorts_matches(args));
+    let ties_by_key = orders_ties && index.format() >= SegmentFormat::V3 && documents.orders_ties_by_key()?;
     Ok(PartialResult { segments: documents.segments()?.len() as u32, ties_by_key, ..partial_result })
 }

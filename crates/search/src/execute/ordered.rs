@@ -8,7 +8,7 @@ use super::document_matcher::DocumentMatcher;
 use super::expansions::HitDetail;
 use super::matcher::TermDetail;
 use super::rows::SegmentCandidates;
-use super::{CollectOptions, MatchedKey, Searcher, for_each_matched_key};
+use super::{CollectOptions, MatchCallback, MatchedKey, Searcher, for_each_matched_key, score, top};
 use crate::budget::ScopedBudget;
 use crate::documents::Documents;
 use crate::error::Error;
@@ -28,17 +28,42 @@ pub(crate) enum Match<'a> {
     Keyed(&'a MatchedKey<'a>),
 }
 
-/// Calls `each` for all matches in key order. `wanted` must ask for that order.
+impl MatchedKey<'_> {
+    /// Whether [`MatchedKey::with_document`] needs no read.
+    pub(crate) fn has_document(&self) -> bool {
+        self.document.is_some()
+    }
+
+    /// The version of a match that is in no segment. With scores, it needs [`CollectOptions::versions`].
+    pub(crate) fn unindexed_version(&self) -> Result<u64, Error> {
+        self.document.map_or_else(|| self.version(u64::MAX), |document| Ok(document.version))
+    }
+}
+
+/// Whether all matches have versions to order their ties by. Remote shards must have answered already, as they have at the first match.
+pub(crate) fn has_versions(query: &Query, with_scores: bool, documents: &dyn Documents) -> Result<bool, Error> {
+    let needs_statistics = with_scores && score::required_term_detail(query) > TermDetail::Verdict;
+    // A search that reads no segment must not depend on them.
+    Ok((query.options.in_keys.is_some() && !needs_statistics) || !documents.orders_ties_by_key()?)
+}
+
+/// Calls `each` for the matches in key order. `wanted` must ask for that order. Returns how many matches it has left out because of
+/// [`CollectOptions::best`], which here prefers the newest of tied matches.
 pub(crate) fn for_each_match_in_order(
     index: &IndexDefinition,
     query: &Query,
     wanted: CollectOptions,
     documents: &dyn Documents,
     mut each: impl FnMut(Match<'_>) -> Result<(), Error>,
-) -> Result<(), Error> {
+) -> Result<u64, Error> {
     if wanted.scores || wanted.terms {
-        return for_each_matched_key(index, query, wanted, documents, &mut |matched| each(Match::Keyed(&matched)))
-            .map(drop);
+        let each = &mut |matched: MatchedKey<'_>| each(Match::Keyed(&matched));
+        return match wanted.best.filter(|_| top::has_score_bounds(query.options.scorer)) {
+            Some(count) => for_each_best_match(index, query, wanted, count, documents, each),
+            None => {
+                for_each_matched_key(index, query, CollectOptions { best: None, ..wanted }, documents, each).map(|_| 0)
+            }
+        };
     }
     let scope = ScopedBudget::new(documents);
     let document_matcher = DocumentMatcher::new(index, query, TermDetail::Verdict, documents, &scope)?;
@@ -49,7 +74,28 @@ pub(crate) fn for_each_match_in_order(
         merger.emit_before(Some(matched.key), &mut each)?;
         each(Match::Keyed(&matched))
     })?;
-    merger.emit_before(None, &mut each)
+    merger.emit_before(None, &mut each).map(|()| 0)
+}
+
+/// Emits the matches that top-k pruning leaves, and returns the number of the others.
+fn for_each_best_match(
+    index: &IndexDefinition,
+    query: &Query,
+    wanted: CollectOptions,
+    count: usize,
+    documents: &dyn Documents,
+    each: &mut MatchCallback<'_>,
+) -> Result<u64, Error> {
+    let scope = ScopedBudget::new(documents);
+    let document_matcher = DocumentMatcher::new(index, query, score::required_term_detail(query), documents, &scope)?;
+    let mut searcher = Searcher::new(document_matcher, &scope, wanted.hit_detail())?;
+    searcher.document_matcher.reads_versions = wanted.versions && has_versions(query, true, documents)?;
+    let mut pruned = 0;
+    // Score bounds cover only the terms with cursors.
+    for selection in searcher.selections.iter_mut().filter(|selection| selection.copied.is_none()) {
+        pruned += top::prune_to_newest_top_k(selection, count, &mut searcher.document_matcher)?;
+    }
+    searcher.emit_matches(wanted, each).map(|()| pruned)
 }
 
 /// Merges the candidates of several segments by key.

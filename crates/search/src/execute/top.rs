@@ -4,6 +4,8 @@
 //! Computing these upper bounds takes one pass over each term's postings. Only a row whose bound reaches the top-k threshold is
 //! scored exactly.
 
+use std::cmp::Reverse;
+
 use super::candidates::POSTING_COST;
 use super::document_matcher::DocumentMatcher;
 use super::rows::{RowMatcher, SegmentCandidates};
@@ -17,6 +19,8 @@ use crate::segment::postings::PostingsCursor;
 /// Upper bounds on scores are multiplied by this factor. A bound adds up its terms in a different order than the real score does, so
 /// rounding could otherwise leave it below the score.
 const SCORE_BOUND_SAFETY_FACTOR: f64 = 1.0 + 1e-9;
+/// The cost of comparing a row's bound and stored version with the threshold, in budget units.
+const BOUND_COMPARISON_COST: usize = 5;
 
 /// The effective weights of a query's leaves: each multiplied by the weights of its ancestors.
 #[derive(Default)]
@@ -57,8 +61,40 @@ struct ScoreBound {
     sum: f64,
 }
 
+impl ScoreBound {
+    #[inline]
+    fn normalized(&self, document_matcher: &DocumentMatcher<'_>) -> f64 {
+        document_matcher.scoring().normalize(self.sum, self.static_score.abs().into(), self.divisor, 1)
+    }
+}
+
 /// The order of a segment's matches: by score, then by key length or version, then by row. Rows are sorted by key.
 type RowRank = (u64, u64, u32);
+
+/// Which of the matches with equal scores come first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TieOrder {
+    /// The lowest versions and keys.
+    OldestFirst,
+    /// The highest versions and keys. This is the exact reverse of an ascending sort, so NaN is the best score.
+    NewestFirst,
+}
+
+impl TieOrder {
+    fn score_rank(self, score: f64) -> u64 {
+        if self == TieOrder::NewestFirst && score.is_nan() { 0 } else { sortable_bits(-score) }
+    }
+
+    /// The best rank of a score up to `bound`. A score with an infinite bound may be NaN.
+    fn bound_rank(self, bound: f64) -> u64 {
+        if bound.is_nan() || (self == TieOrder::NewestFirst && bound.is_infinite()) { 0 } else { sortable_bits(-bound) }
+    }
+
+    /// Maps a row to its rank among ties, and back.
+    fn row_rank(self, row: u32) -> u32 {
+        if self == TieOrder::NewestFirst { !row } else { row }
+    }
+}
 
 /// Keeps only the `count` highest-scoring matches of a segment, and returns how many it removed. Does nothing unless the scorer has
 /// bounds, all candidates are known to match, and there are many more than `count`. The scoring statistics must already cover the whole
@@ -68,34 +104,94 @@ pub(super) fn prune_to_top_k(
     count: usize,
     document_matcher: &mut DocumentMatcher<'_>,
 ) -> Result<u64, Error> {
+    prune(selection, count, TieOrder::OldestFirst, document_matcher)
+}
+
+/// Like [`prune_to_top_k`], but of tied matches it keeps the last ones, as an aggregation's descending SORTBY does.
+pub(super) fn prune_to_newest_top_k(
+    selection: &mut SegmentCandidates<'_>,
+    count: usize,
+    document_matcher: &mut DocumentMatcher<'_>,
+) -> Result<u64, Error> {
+    prune(selection, count, TieOrder::NewestFirst, document_matcher)
+}
+
+fn prune(
+    selection: &mut SegmentCandidates<'_>,
+    count: usize,
+    ties: TieOrder,
+    document_matcher: &mut DocumentMatcher<'_>,
+) -> Result<u64, Error> {
     let matches = selection.candidates.rows.len();
     if !has_score_bounds(document_matcher.query.options.scorer)
         || !selection.candidates.are_exact
-        || matches <= 3 * count as u64
+        || matches <= (count as u64).saturating_mul(3)
     {
         return Ok(0);
     }
     let scope = ScopedBudget::new(selection.documents);
-    let (score_bounds, margin) = score_bounds(selection, document_matcher, &scope)?;
-    // If tied rows were written in the reverse order of their keys, each would displace an earlier one. So the last rows then go first.
-    let mut last_rows = 0;
+    let (mut score_bounds, margin) = score_bounds(selection, document_matcher, &scope)?;
+    let favourites = match ties {
+        TieOrder::OldestFirst => take_last_if_older(selection, &mut score_bounds, count, document_matcher)?,
+        TieOrder::NewestFirst => {
+            take_highest_and_newest(selection, &mut score_bounds, count, document_matcher, &scope)?
+        }
+    };
+    scope.hold(size_of_val(&favourites[..]))?;
+    let mut best = TopK::new(count);
+    for part in [favourites, score_bounds].iter().filter(|part| !part.is_empty()) {
+        offer_rows(selection, part, margin, ties, &mut best, document_matcher, &scope)?;
+    }
+    selection.candidates.rows = best.into_sorted().map(|((_, _, row), ())| ties.row_rank(row)).collect();
+    Ok(matches - selection.candidates.rows.len())
+}
+
+/// If tied rows were written in the reverse order of their keys, each would displace an earlier one. So the last rows then go first.
+fn take_last_if_older(
+    selection: &SegmentCandidates<'_>,
+    score_bounds: &mut Vec<ScoreBound>,
+    count: usize,
+    document_matcher: &DocumentMatcher<'_>,
+) -> Result<Vec<ScoreBound>, Error> {
     if let [first, .., last] = &score_bounds[..]
         && first.sum == last.sum
         && let Some(mut versions) = selection.versions(document_matcher)?
         && versions.stored(first.row)? > versions.stored(last.row)?
     {
-        last_rows = count;
+        return Ok(score_bounds.split_off(score_bounds.len() - count));
     }
-    let (mut best, (front, back)) = (TopK::new(count), score_bounds.split_at(score_bounds.len() - last_rows));
-    for part in [back, front].into_iter().filter(|part| !part.is_empty()) {
-        offer_rows(selection, part, margin, &mut best, document_matcher, &scope)?;
+    Ok(Vec::new())
+}
+
+/// Takes the rows that rank best by their bounds and stored versions. They go first, or each tied row would displace an older one.
+fn take_highest_and_newest(
+    selection: &SegmentCandidates<'_>,
+    score_bounds: &mut Vec<ScoreBound>,
+    count: usize,
+    document_matcher: &DocumentMatcher<'_>,
+    scope: &ScopedBudget<'_>,
+) -> Result<Vec<ScoreBound>, Error> {
+    let (mut best, mut versions) = (TopK::new(count), selection.versions(document_matcher)?);
+    scope.spend(BOUND_COMPARISON_COST * score_bounds.len())?;
+    for bound in score_bounds.iter().rev() {
+        let highest = TieOrder::NewestFirst.bound_rank(bound.normalized(document_matcher));
+        let bar: Option<(u64, Reverse<(u64, u32)>)> = best.worst_rank_if_full().copied();
+        if bar.is_none_or(|(score, _)| highest <= score) {
+            let version = versions.as_mut().map_or(Ok(0), |versions| versions.stored(bound.row))?;
+            let rank = (highest, Reverse((version, bound.row)));
+            if bar.is_none_or(|bar| rank < bar) {
+                best.offer(rank, (), 0, scope)?;
+            }
+        }
     }
-    selection.candidates.rows = best.into_sorted().map(|((_, _, row), ())| row).collect();
-    Ok(matches - selection.candidates.rows.len())
+    let mut rows = Vec::from_iter(best.into_sorted().map(|((_, Reverse((_, row))), ())| row));
+    rows.sort_unstable();
+    let mut rows = rows.into_iter().peekable();
+    Ok(score_bounds.extract_if(.., |bound| rows.next_if_eq(&bound.row).is_some()).collect())
 }
 
 /// Whether a score follows from its sum of term scores by multiplications and divisions alone. Other steps may round two sums to a tie.
-fn has_score_bounds(scorer: Scorer) -> bool {
+pub(super) fn has_score_bounds(scorer: Scorer) -> bool {
     match scorer {
         Scorer::Bm25Std | Scorer::Bm25 | Scorer::TfIdf | Scorer::TfIdfDocNorm | Scorer::DisMax => true,
         Scorer::Bm25StdNorm | Scorer::Bm25StdTanh | Scorer::DocScore | Scorer::Hamming => false,
@@ -107,6 +203,7 @@ fn offer_rows(
     selection: &SegmentCandidates<'_>,
     score_bounds: &[ScoreBound],
     margin: f64,
+    ties: TieOrder,
     best: &mut TopK<RowRank, ()>,
     document_matcher: &mut DocumentMatcher<'_>,
     scope: &ScopedBudget<'_>,
@@ -119,26 +216,26 @@ fn offer_rows(
         .prefers_short_keys
         .then(|| selection.segment.column(KEYS_TABLE, selection.documents))
         .transpose()?;
-    for &ScoreBound { row, static_score, divisor, sum, .. } in score_bounds {
-        let bound = document_matcher.scoring().normalize(sum, static_score.abs().into(), divisor, 1) * margin;
-        let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
+    for bound in score_bounds {
+        let (row, highest) = (bound.row, ties.bound_rank(bound.normalized(document_matcher) * margin));
         let bar = best.worst_rank_if_full().copied();
         if bar.is_some_and(|(score, ..)| score < highest) {
             continue;
         }
         let tie_breaker = match (&mut keys, &mut versions) {
             (Some(keys), _) => keys.get(row)?.len() as u64,
+            (None, Some(versions)) if ties == TieOrder::NewestFirst => !versions.get(row, u64::MAX)?,
             (None, Some(versions)) => {
                 let tied = bar.filter(|&(score, ..)| score == highest);
                 versions.get(row, tied.map_or(u64::MAX, |(_, version, _)| version))?
             }
             (None, None) => 0,
         };
-        if bar.is_none_or(|bar| (highest, tie_breaker, row) < bar)
+        if bar.is_none_or(|bar| (highest, tie_breaker, ties.row_rank(row)) < bar)
             && let Some(found) = reader.match_row(row, document_matcher)?
         {
-            let score = sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs));
-            best.offer((score, tie_breaker, row), (), 0, scope)?;
+            let score = ties.score_rank(document_matcher.scoring().score(&found.scoring_inputs));
+            best.offer((score, tie_breaker, ties.row_rank(row)), (), 0, scope)?;
         }
     }
     Ok(())

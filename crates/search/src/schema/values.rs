@@ -1,15 +1,18 @@
 //! Extracts a document's field values for SORTBY, and formats them for replies.
 
 use bytes::Bytes;
-use dstore_json::{Type, Value, split};
+use dstore_json::{Number, Type, Value, split};
 
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::{Content, Document, SelectedJson};
 use crate::error::Error;
 use crate::numbers::{format_number, parse_float};
 use crate::schema::{Field, FieldKind, FieldLocator};
-use crate::segment::format::SortValue;
+use crate::segment::format::{Original, SortValue};
 use crate::tokenizer::into_lowercase;
+
+/// A float can hold every integer up to this magnitude.
+const EXACT_INTEGER_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum OwnedSortValue {
@@ -125,4 +128,42 @@ pub(crate) fn sort_value(
         _ if field.sortable && !field.unnormalized => Some(OwnedSortValue::Text(into_lowercase(text).into())),
         _ => Some(OwnedSortValue::Text(Bytes::copy_from_slice(text))),
     })
+}
+
+/// Describes a document's field, given its [`sort_value`].
+pub(crate) fn original_value<'a>(field: &Field, document: Document<'a>, sorted: SortValue<'_>) -> Original<'a> {
+    match document.content {
+        Content::Hash(_) => match (document.hash_field(&field.locator.identifier), sorted) {
+            (Some(original), SortValue::Text(text)) if original[..] != *text => Original::Text(original),
+            (Some(_), SortValue::Missing | SortValue::Unknown) => Original::Unknown,
+            (Some(_), SortValue::Text(_) | SortValue::Number(_)) | (None, _) => Original::Same,
+        },
+        // Such a path is indexed, but loads nothing.
+        Content::Json(_) if !field.locator.identifier.starts_with(b"$") => Original::Unknown,
+        Content::Json(json) => original_json(field.locator.selected_json(json), sorted),
+    }
+}
+
+fn original_json(selected: &[SelectedJson], sorted: SortValue<'_>) -> Original<'static> {
+    let (first, is_alone) = match selected {
+        [] => return Original::Same,
+        [SelectedJson::Parsed(first), rest @ ..] => (first, rest.is_empty()),
+        [SelectedJson::Compact(_), ..] => return Original::Unknown,
+    };
+    match (first, sorted) {
+        (Value::String(string), SortValue::Text(text)) if string.as_bytes() != text => Original::Unknown,
+        (Value::String(_), SortValue::Text(_)) | (Value::Number(Number::Float(_)), SortValue::Number(_))
+            if is_alone =>
+        {
+            Original::Same
+        }
+        (Value::Number(Number::Integer(integer)), SortValue::Number(_))
+            if is_alone && integer.unsigned_abs() <= EXACT_INTEGER_MAX =>
+        {
+            Original::Integer
+        }
+        (Value::Bool(_), SortValue::Text(_)) if is_alone => Original::Boolean,
+        (Value::String(_), SortValue::Text(_)) | (Value::Number(_), SortValue::Number(_)) => Original::First,
+        _ => Original::Unknown,
+    }
 }

@@ -7,9 +7,12 @@
 //!  1         term                  its postings
 //!  2         row, sorted           the document's key
 //!  3         row                   length:u32 | highest frequency:u32 | score:f32 | version:u64, from format 3 on; little-endian
-//!  4 + 2f    row                   what field f sorts by: nothing, 00 | f64, 01 | text, or 02 if that is too long
+//!  4 + 2f    row                   what field f sorts by: nothing if the field is missing, else a sort entry
 //!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points, shapes or codes of vectors
 //!
+//!  sort entry      = 00 | f64, 01 | text, 02 if the text is too long, or 03 if the value does not sort (format 2 has nothing then).
+//!                    From format 3 on, the first byte also has 4 times the number of an `Original`
+//!  text            = the bytes; with `Original::Text`, length:u16 | the bytes | the original
 //!  shape           = length:u32 | WKT
 //!  posting payload = frequency | mask length | field mask | position delta ...
 //! ```
@@ -31,7 +34,8 @@ use crate::geo::Point;
 pub enum SegmentFormat {
     /// Words and tags are in lower case.
     V2 = 2,
-    /// Words and tags are case-folded, shapes are indexed, dense vectors have exact copies, and ties are ordered by the last write.
+    /// Words and tags are case-folded, shapes are indexed, dense vectors have exact copies, ties are ordered by the last write, and sort
+    /// columns tell the original values.
     #[default]
     V3 = 3,
 }
@@ -220,22 +224,92 @@ pub(crate) enum SortValue<'a> {
 }
 
 impl SortValue<'_> {
-    pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        match self {
-            SortValue::Missing => {}
-            SortValue::Number(number) => out.extend([0].into_iter().chain(number.to_le_bytes())),
-            SortValue::Text(text) => out.extend([1].iter().chain(text)),
-            SortValue::Unknown => out.push(2),
+    #[inline]
+    pub(crate) fn decode(stored: &[u8]) -> SortValue<'_> {
+        SortEntry::decode(stored).value
+    }
+}
+
+/// What a document has in a field, given the field's sort value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Original<'a> {
+    /// Only the document can tell.
+    Unknown,
+    /// The sort value and nothing else. A JSON number is a float.
+    Same,
+    /// One JSON integer, which the sort value equals exactly.
+    Integer,
+    /// One JSON boolean, which the sort value spells.
+    Boolean,
+    /// JSON values, of which the first is a string or number that gives the sort value.
+    First,
+    /// This text, which the sort value has in lower case.
+    Text(&'a [u8]),
+}
+
+/// A row of a sort column.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SortEntry<'a> {
+    pub(crate) value: SortValue<'a>,
+    /// Means nothing in a segment of format 2.
+    pub(crate) original: Original<'a>,
+}
+
+impl SortEntry<'_> {
+    /// The value must be shorter than 64 KiB.
+    pub(crate) fn encode(self, format: SegmentFormat, out: &mut Vec<u8>) {
+        let original = if format >= SegmentFormat::V3 { self.original } else { Original::Unknown };
+        let high_bits = 4 * match original {
+            Original::Unknown => 0,
+            Original::Same => 1,
+            Original::Integer => 2,
+            Original::Boolean => 3,
+            Original::First => 4,
+            Original::Text(_) => 5,
+        };
+        match (self.value, original) {
+            (SortValue::Number(number), _) => out.extend([high_bits].into_iter().chain(number.to_le_bytes())),
+            (SortValue::Text(text), Original::Text(original)) => {
+                let [low, high] = (text.len() as u16).to_le_bytes();
+                out.extend([high_bits | 1, low, high].iter().chain(text).chain(original));
+            }
+            (SortValue::Text(text), _) => out.extend([high_bits | 1].iter().chain(text)),
+            (SortValue::Unknown, _) => out.push(2),
+            (SortValue::Missing, Original::Unknown) if format >= SegmentFormat::V3 => out.push(3),
+            (SortValue::Missing, _) => {}
         }
     }
 
     #[inline]
-    pub(crate) fn decode(stored: &[u8]) -> SortValue<'_> {
-        match stored {
-            [] => SortValue::Missing,
-            [0, number @ ..] => decode_numbers(number).next().map_or(SortValue::Unknown, SortValue::Number),
-            [1, text @ ..] => SortValue::Text(text),
-            _ => SortValue::Unknown,
+    pub(crate) fn decode(stored: &[u8]) -> SortEntry<'_> {
+        let Some((&header, rest)) = stored.split_first() else {
+            return SortEntry { value: SortValue::Missing, original: Original::Same };
+        };
+        let original = match header / 4 {
+            1 => Original::Same,
+            2 => Original::Integer,
+            3 => Original::Boolean,
+            4 => Original::First,
+            5 => return SortEntry::decode_two_texts(rest),
+            _ => Original::Unknown,
+        };
+        let value = match header % 4 {
+            0 => decode_numbers(rest).next().map_or(SortValue::Unknown, SortValue::Number),
+            1 => SortValue::Text(rest),
+            2 => SortValue::Unknown,
+            _ => SortValue::Missing,
+        };
+        SortEntry { value, original }
+    }
+
+    #[inline]
+    fn decode_two_texts(stored: &[u8]) -> SortEntry<'_> {
+        let texts = stored
+            .split_first_chunk()
+            .and_then(|(length, texts)| texts.split_at_checked(u16::from_le_bytes(*length).into()));
+        match texts {
+            Some((text, original)) => SortEntry { value: SortValue::Text(text), original: Original::Text(original) },
+            None => SortEntry { value: SortValue::Unknown, original: Original::Unknown },
         }
     }
 }

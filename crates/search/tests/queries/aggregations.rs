@@ -29,6 +29,12 @@ fn indexed_shop() -> Fixture {
     fixture
 }
 
+/// The same documents in one segment.
+fn indexed(fixture: &Fixture) -> Fixture {
+    let documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
+    Fixture { index: fixture.index.clone(), documents, work_max: usize::MAX, bytes_max: usize::MAX }
+}
+
 fn loaded_documents(fixture: &Fixture, steps: &str) -> usize {
     let (args, documents) =
         (words(&format!("AGGREGATE QUERY * {steps}")), fixture.documents.index_view(&fixture.index));
@@ -78,6 +84,106 @@ fn an_aggregation_loads_only_the_documents_whose_values_it_keeps() {
         assert_eq!(unindexed.run(aggregate, "*", steps), reply, "{steps}");
         assert_eq!(loaded_documents(&indexed, steps), loads, "{steps}");
     }
+}
+
+#[test]
+fn only_the_rows_inside_a_window_are_loaded() {
+    let (unindexed, indexed) = (shop(), indexed_shop());
+    for (steps, loads, reply) in [
+        ("LOAD * LIMIT 0 0", 0, "600"),
+        ("LOAD * SORTBY 1 @note LIMIT 0 0", 0, "600"),
+        ("LOAD 1 note LIMIT 500 2 WITHCOUNT", 2, "600 note=N500 note=N501"),
+        ("LOAD 1 note FILTER @n>=100 LIMIT 5 1", 1, "6 note=N105 n=105"),
+        ("LOAD 1 note FILTER @n==7", 1, "1 note=N7 n=7"),
+        ("LOAD 1 note FILTER @note=='N7' LIMIT 0 1", 8, "1 note=N7"),
+        ("LOAD 1 note SORTBY 2 @n DESC MAX 3", 3, "600 note=N599 n=599 note=N598 n=598 note=N597 n=597"),
+        ("LOAD 1 note APPLY 0-@n AS m SORTBY 1 @m LIMIT 9 1", 1, "600 note=N590 n=590 m=-590"),
+        ("LOAD * SORTBY 2 @n DESC LIMIT 2 1", 1, "600 n=597 kind=k0 title=T597 note=N597"),
+        ("LOAD * FILTER @n<9 SORTBY 2 @title DESC MAX 1", 1, "9 n=8 title=T8 kind=k2 note=N8"),
+        ("LOAD 1 note LIMIT 3 2 GROUPBY 0 REDUCE TOLIST 1 @note AS l", 2, "1 l=N3 N4"),
+        ("LOAD 1 note SORTBY 2 @n DESC MAX 2 FILTER @note=='N598'", 2, "599 note=N598 n=598"),
+        ("LOAD 1 title LIMIT 0 2", 0, "2 title=T0 title=T1"),
+        ("LOAD * GROUPBY 1 @title LIMIT 0 1", 0, "600 title=T0"),
+    ] {
+        assert_eq!(unindexed.run(aggregate, "*", steps), reply, "{steps}");
+        assert_eq!(loaded_documents(&indexed, steps), loads, "{steps}");
+    }
+}
+
+#[test]
+fn a_row_that_is_loaded_late_shows_the_texts_of_its_numbers() {
+    let fixture = Fixture::with("SCHEMA t NUMERIC SORTABLE", &["1e1", "2.50", "+3"]);
+    let run = |steps| fixture.run(aggregate, "*", steps);
+    assert_eq!(run("LOAD * FILTER to_str(@t)!='3' SORTBY 1 @t"), "2 t=2.50 t=1e1");
+    assert_eq!(run("LOAD * FILTER @t>5"), "1 t=1e1");
+    assert!(run("LOAD * APPLY @t AS u SORTBY 1 @u MAX 1").starts_with("3 t=2.50 u=2.5"));
+}
+
+#[test]
+fn columns_give_the_scalars_of_json_and_leave_other_values_to_the_documents() {
+    let tags = [r#""A\"é""#, r#""""#, r#""true""#, "true", "false"];
+    let numbers = ["1", "1.0", "-0.0", "1e300", "-9007199254740992"];
+    for (kind, scalars, others) in [
+        ("TAG", &tags[..], &["null", "[]", r#"["a"]"#, r#"[null,"b"]"#][..]),
+        ("TEXT", &tags[..3], &["null", r#"["a","b"]"#]),
+        ("NUMERIC", &numbers, &["null", "[2]"]),
+    ] {
+        for sortable in ["", "SORTABLE"] {
+            let mut fixture = Fixture::new(&format!("ON JSON SCHEMA $.u AS u {kind} {sortable}"));
+            for (key, value) in scalars.iter().chain(others).enumerate() {
+                fixture.set_json(&key.to_string(), &format!(r#"{{"u":{value}}}"#));
+            }
+            fixture.set_json("none", "{}");
+            for steps in ["GROUPBY 1 @u REDUCE COUNT 0", "LOAD 1 @u", "SORTBY 2 @u DESC", "LOAD 1 @u FILTER exists(@u)"]
+            {
+                for steps in [2, 3].map(|dialect| format!("{steps} DIALECT {dialect}")) {
+                    assert!(fixture.run(aggregate, "*", &steps).contains(" u="), "{kind} {sortable} {steps}");
+                    let is_sort_value = !sortable.is_empty() && !steps.contains("LOAD") && steps.ends_with('2');
+                    let loads = if is_sort_value { 0 } else { others.len() };
+                    assert_eq!(loaded_documents(&indexed(&fixture), &steps), loads, "{kind} {sortable} {steps}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_column_gives_the_first_of_several_json_values_until_dialect_3() {
+    let mut fixture = Fixture::new("ON JSON SCHEMA $.u[*] AS u TAG $.n AS n NUMERIC");
+    fixture.set_json("a", r#"{"u":["x","y"],"n":9007199254740993}"#);
+    for (dialect, loads, reply) in [(2, 0, "1 u=x n=9007199254740992"), (3, 1, r#"1 u=["x","y"] n=[9007199254740993]"#)]
+    {
+        let steps = format!("LOAD 2 @u @n DIALECT {dialect}");
+        assert_eq!(fixture.run(aggregate, "*", &steps), reply);
+        assert_eq!(loaded_documents(&indexed(&fixture), &steps), loads);
+    }
+}
+
+#[test]
+fn a_sort_by_score_prunes_its_matches_and_still_counts_them() {
+    let mut fixture = Fixture::new("SCHEMA t TEXT");
+    for n in 0..DOCUMENTS {
+        let text = format!("{} {}", "dog ".repeat(1 + n % 4), ["cat", "cat cow", "hen hen hen"][n % 3]);
+        fixture.set(&format!("{n:03}"), &[("t", &text)]);
+    }
+    for query in ["dog", "dog|cat|cow", "dog cat", "do*", "*"] {
+        for scorer in ["BM25STD", "TFIDF", "DISMAX", "BM25STD.NORM"] {
+            let run = |filter| {
+                let steps =
+                    format!("SCORER {scorer} ADDSCORES LOAD 1 @__key {filter} SORTBY 2 @__score DESC LIMIT 2 4");
+                fixture.run(aggregate, query, &steps)
+            };
+            assert_eq!(run(""), run("FILTER 1"), "{query} {scorer}");
+        }
+    }
+    let mut fixture = indexed(&fixture);
+    let [pruned, unpruned] = ["2 @__score DESC", "3 @__score DESC @__score"].map(|order| {
+        Vec::from_iter(0..1024).partition_point(|work_per_row| {
+            fixture.work_max = work_per_row * DOCUMENTS;
+            !fixture.run(aggregate, "dog", &format!("ADDSCORES SORTBY {order}")).starts_with("600 __score=")
+        })
+    });
+    assert!(3 * pruned < 2 * unpruned, "{pruned} {unpruned}");
 }
 
 #[test]

@@ -55,6 +55,29 @@ fn old_segments_answer_for_all_documents_that_folding_does_not_change() {
 }
 
 #[test]
+fn an_aggregation_takes_no_original_values_from_old_columns() {
+    let json = ["null", r#""A""#, "true", r#"["b"]"#].map(|value| format!(r#"JSON.SET KEY $ {{"u":{value}}}"#));
+    for (definition, writes) in [
+        ("ON JSON SCHEMA $.u AS u TAG", &json[..]),
+        ("SCHEMA u TAG SORTABLE", &["HSET KEY u Aa".to_owned(), "HSET KEY other 1".to_owned()]),
+    ] {
+        let mut world = World::of_older_format(definition);
+        for (number, line) in writes.iter().enumerate() {
+            world.write(&line.replace("KEY", &format!("d{number}")));
+        }
+        // Each reply is compared with that of a store without segments.
+        for stage in [World::rest, World::finalize_upgrade, World::rest] {
+            stage(&mut world);
+            for dialect in [2, 3] {
+                world.write(&format!("FT.AGGREGATE i * LOAD 1 @u LIMIT 0 9 DIALECT {dialect}"));
+                world.write(&format!("FT.AGGREGATE i * LOAD 1 @u GROUPBY 1 @u REDUCE COUNT 0 DIALECT {dialect}"));
+            }
+            assert_eq!(world.disagreements(), 0);
+        }
+    }
+}
+
+#[test]
 fn shapes_are_found_in_old_new_and_merged_segments() {
     let mut world = World::of_older_format("SCHEMA s GEOSHAPE FLAT");
     for number in 0..100 {

@@ -16,6 +16,23 @@ impl World {
         numbers(&self.write(&format!("FT.SEARCH i * NOCONTENT {options}")))
     }
 
+    /// The values of the field `name` in the rows of an aggregation, which must not depend on which ranges are remote.
+    fn aggregated_names(&self, steps: &str) -> String {
+        let request = words(&format!("FT.AGGREGATE i * LOAD 1 name {steps}"));
+        let [reply, others @ ..] = [0..0, 0..1, 1..2, 0..2].map(|remote| {
+            let shards = Shards::Ranges(self.leaders[remote].iter().map(|it| it.span.clone()).collect());
+            Sharded { store: &self.store, shards }.reply(&request)
+        });
+        assert!(others.iter().all(|other| *other == reply), "{steps}: {reply:?} {others:?}");
+        let Reply::Array(rows) = &reply else { panic!("{reply:?}") };
+        let pairs = rows.iter().flat_map(|row| if let Reply::Map(pairs) = row { &pairs[..] } else { &[] });
+        let names = pairs.filter_map(|pair| match pair {
+            (Reply::Bulk(field), Reply::Bulk(name)) if field == "name" => Some(name.escape_ascii().to_string()),
+            _ => None,
+        });
+        Vec::from_iter(names).join(" ")
+    }
+
     /// The costs of the first page by score, and of the one by `n`.
     fn page_costs(&mut self) -> [u64; 2] {
         ["", " SORTBY n"].map(|options| self.cost(&format!("FT.SEARCH i * NOCONTENT{options}")))
@@ -44,6 +61,40 @@ fn ties_follow_the_last_write_in_journals_segments_and_ranges() {
         assert_eq!(world.disagreements(), 0);
     }
     assert_eq!(world.order("LIMIT 5 4"), "8 9 10 11");
+}
+
+#[test]
+fn ties_of_an_aggregation_follow_the_last_write_in_journals_segments_and_ranges() {
+    let mut world = World::new(1, 100_000);
+    world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
+    world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',1,'name',n)end 0");
+    for (line, first, last) in [
+        ("HSET x n 1", "0 1 2", "39 38 37"),
+        ("HSET d0 g new", "1 2 3", "0 39 38"),
+        ("HSET d2 other 1", "1 3 4", "2 0 39"),
+        ("EXPIRE d3 9000", "1 4 5", "3 2 0"),
+    ] {
+        world.write(line);
+        for _ in 0..2 {
+            for steps in ["SORTBY 1 @n", "FILTER @n>0 SORTBY 1 @n", "ADDSCORES SORTBY 1 @__score"] {
+                assert_eq!(world.aggregated_names(&format!("{steps} MAX 3")), first, "{line} {steps}");
+            }
+            for steps in ["SORTBY 2 @n", "APPLY @n+1 AS m SORTBY 2 @m", "ADDSCORES SORTBY 2 @__score"] {
+                assert_eq!(world.aggregated_names(&format!("{steps} DESC MAX 3")), last, "{line} {steps}");
+            }
+            assert!(world.aggregated_names("SORTBY 2 @n DESC MAX 1000").starts_with(last), "{line}");
+            world.rest();
+        }
+    }
+}
+
+#[test]
+fn a_shard_lists_the_sorted_rows_that_are_too_large_once_loaded() {
+    let mut world = World::new(1, 100_000);
+    world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
+    world.write("EVAL for\tn=0,11\tdo\tredis.call('hset','d'..n,'n',n,'name',n,'pad',('x'):rep(n*60000))end 0");
+    world.rest();
+    assert_eq!(world.aggregated_names("LOAD 1 pad SORTBY 2 @n DESC MAX 9"), "11 10 9 8 7 6 5 4 3");
 }
 
 #[test]
@@ -129,11 +180,13 @@ fn all_ranges_order_ties_by_key_while_one_has_old_segments() {
     for first_built in 0..2 {
         let mut world = World::of_older_format("SCHEMA n NUMERIC");
         world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
-        world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',1)end 0");
+        world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',1,'name',n)end 0");
         world.rest();
         world.finalize_upgrade();
         for (built, first, last) in [(first_built, "0 1 10", "9 8 7"), (1 - first_built, "0 1 2", "39 38 37")] {
             while world.advance(built) {}
+            let sorts = ["SORTBY 1 @n MAX 3", "SORTBY 2 @n DESC MAX 3", "ADDSCORES SORTBY 2 @__score DESC MAX 3"];
+            assert_eq!(sorts.map(|steps| world.aggregated_names(steps)), [first, last, last], "{first_built} {built}");
             for remote in [0..0, 0..1, 1..2, 0..2] {
                 let shards = Shards::Ranges(world.leaders[remote.clone()].iter().map(|it| it.span.clone()).collect());
                 let view = Sharded { store: &world.store, shards };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::columns::Columns;
 use super::request::strip_at_sign;
-use super::row::{CowRow, Row, Slot};
+use super::row::{CowRow, Slot};
 use super::sort::{Direction, LimitWindow, Sorter, parse_order};
 use crate::arguments::Arguments;
 use crate::budget::{Budget, ScopedBudget};
@@ -104,8 +104,7 @@ pub(super) struct CollectState<'p> {
 
 enum Entries<'p> {
     InArrivalOrder(Vec<Value>),
-    /// Each row has the entry in its first slot.
-    Sorted(Sorter<'p>),
+    Sorted(Sorter<'p, Value>),
 }
 
 impl CollectState<'_> {
@@ -119,9 +118,10 @@ impl CollectState<'_> {
                 }
             }
             Entries::Sorted(sorter) => {
-                if let Some(keys) = sorter.keys_if_in_window(row, budget)? {
+                if let Some(rank) = sorter.rank_if_in_window(row, None, budget)? {
                     let entry = collect.entry_of(row, &ScopedBudget::new(budget))?;
-                    sorter.insert(keys, Row::from(vec![entry]), budget)?;
+                    let bytes = entry.bytes_len();
+                    sorter.insert(rank, entry, bytes, budget)?;
                 }
             }
         }
@@ -131,7 +131,7 @@ impl CollectState<'_> {
     pub(super) fn finish(self, budget: &dyn Budget) -> Result<Value, Error> {
         let mut entries = match self.entries {
             Entries::InArrivalOrder(entries) => entries,
-            Entries::Sorted(sorter) => sorter.into_rows().filter_map(|mut row| row.take(0)).collect(),
+            Entries::Sorted(sorter) => sorter.into_items().collect(),
         };
         if self.collect.is_distinct {
             let (scope, mut seen) = (ScopedBudget::new(budget), BTreeSet::new());

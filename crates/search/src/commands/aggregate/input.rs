@@ -1,13 +1,13 @@
 //! Converts a matching document to an input row of the aggregation pipeline.
 //!
-//! Every value that any step needs is read here, wherever its LOAD appears in the pipeline. So no document stays in memory.
+//! Every value that any step needs is read at once, wherever its LOAD appears in the pipeline. So no document stays in memory.
 
 use bytes::Bytes;
 
-use super::row::{Row, Slot};
+use super::row::{CowRow, Row, Slot};
 use crate::budget::Budget;
 use crate::documents::fields::FieldsToLoad;
-use crate::documents::{Content, Document};
+use crate::documents::{Content, Document, Documents};
 use crate::error::Error;
 use crate::execute::MatchedKey;
 use crate::expression::Value;
@@ -47,8 +47,59 @@ pub(super) struct RowSource<'a> {
     pub(super) found: Option<&'a MatchedKey<'a>>,
 }
 
-/// The fields that [`read_row`] needs of a document.
-pub(super) fn fields_for_inputs(inputs: &[(Slot, SlotSource<'_>)]) -> FieldsToLoad {
+/// Reads the inputs of a plan from documents.
+pub(super) struct RowLoader<'a> {
+    inputs: &'a [(Slot, SlotSource<'a>)],
+    /// The fields that the inputs need of a document.
+    pub(super) fields: FieldsToLoad,
+    pub(super) dialect: u8,
+    pub(super) documents: &'a dyn Documents,
+}
+
+impl<'a> RowLoader<'a> {
+    pub(super) fn new(
+        inputs: &'a [(Slot, SlotSource<'a>)],
+        dialect: u8,
+        documents: &'a dyn Documents,
+    ) -> RowLoader<'a> {
+        RowLoader { inputs, fields: fields_for_inputs(inputs), dialect, documents }
+    }
+
+    /// Builds the row for a document, and charges its memory to `budget`.
+    pub(super) fn read_row(&self, source: &RowSource<'_>, budget: &dyn Budget) -> Result<Row, Error> {
+        let mut row = Row::default();
+        self.fill(&mut row, source, budget).map(|()| row)
+    }
+
+    /// Loads the document at `unloaded_key`, if that is given, and adds its values to a row that columns have begun.
+    pub(super) fn complete<'r>(
+        &self,
+        row: CowRow<'r>,
+        unloaded_key: Option<&[u8]>,
+        budget: &dyn Budget,
+    ) -> Result<CowRow<'r>, Error> {
+        let Some(key) = unloaded_key else { return Ok(row) };
+        let mut row = row.into_owned(budget)?;
+        self.documents.load_fields(key, &self.fields, &mut |document| {
+            self.fill(&mut row, &RowSource { document, numbers: &[], found: None }, budget)
+        })?;
+        Ok(CowRow::Owned(row))
+    }
+
+    /// Sets the slots for which `source` has a value.
+    fn fill(&self, row: &mut Row, source: &RowSource<'_>, budget: &dyn Budget) -> Result<(), Error> {
+        budget.spend(50 + 20 * self.inputs.last().map_or(0, |(slot, _)| *slot))?;
+        // Fill the last slot first, so that the row is resized only once.
+        for (slot, input) in self.inputs.iter().rev() {
+            if let Some(value) = input.read(source, self.dialect, budget)? {
+                row.set(*slot, value.charge_to_budget(budget)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn fields_for_inputs(inputs: &[(Slot, SlotSource<'_>)]) -> FieldsToLoad {
     let mut fields = FieldsToLoad::default();
     for (_, input) in inputs {
         match input {
@@ -67,24 +118,6 @@ pub(super) fn fields_for_inputs(inputs: &[(Slot, SlotSource<'_>)]) -> FieldsToLo
     fields
 }
 
-/// Builds the row for a document, and charges its memory to `budget`.
-pub(super) fn read_row(
-    inputs: &[(Slot, SlotSource<'_>)],
-    source: &RowSource<'_>,
-    dialect: u8,
-    budget: &dyn Budget,
-) -> Result<Row, Error> {
-    budget.spend(50 + 20 * inputs.last().map_or(0, |(slot, _)| *slot))?;
-    let mut row = Row::default();
-    // Fill the last slot first, so that the row is resized only once.
-    for (slot, input) in inputs.iter().rev() {
-        if let Some(value) = input.read(source, dialect, budget)? {
-            row.set(*slot, value.charge_to_budget(budget)?);
-        }
-    }
-    Ok(row)
-}
-
 impl SlotSource<'_> {
     fn read(&self, source: &RowSource<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
         let &RowSource { document, numbers, found } = source;
@@ -94,7 +127,7 @@ impl SlotSource<'_> {
             (SlotSource::Version, _) => Some(Value::from_text(&version_text(document.version))),
             (SlotSource::Score, _) => found.map(|found| Value::Number(found.score)),
             (SlotSource::MatchedTerms, _) => found.map(matched_terms),
-            (SlotSource::Number(at), _) => numbers[*at].map(Value::Number),
+            (SlotSource::Number(at), _) => numbers.get(*at).copied().flatten().map(Value::Number),
             (SlotSource::Field(field), Content::Json(_)) if field.sortable && dialect >= 3 => {
                 load_sortable_value(field, document, dialect, budget)?
             }

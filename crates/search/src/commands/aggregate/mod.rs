@@ -10,6 +10,7 @@
 
 mod buffered_budget;
 mod collect;
+mod column_value;
 mod columns;
 mod distinct;
 mod group;
@@ -36,6 +37,7 @@ use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
 use buffered_budget::BufferedBudget;
+use input::RowLoader;
 use match_reader::MatchReader;
 use output::Output;
 pub use output::RowSpool;
@@ -90,8 +92,10 @@ pub fn aggregate_with_spool(
         None => Output::default(),
     };
     let budget = BufferedBudget::new(documents);
-    let mut pipeline = Pipeline::new(&plan, output, &budget);
-    let fed = feed_matches(index, &request, &query, &mut pipeline, &budget, documents);
+    let loader = RowLoader::new(&plan.inputs, request.options.dialect, documents);
+    let mut pipeline = Pipeline::new(&plan, &loader, output, &budget);
+    let reader = MatchReader::new(index, &request, &query, &plan, &loader);
+    let fed = feed_matches(index, &request, &query, reader, &mut pipeline, &budget, documents);
     if !pipeline.is_limit_clause_satisfied() {
         fed?;
     }
@@ -112,12 +116,18 @@ pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     Request::parse(args).ok()?.cursor
 }
 
+/// Whether the arguments of FT.AGGREGATE are valid and sort the matches themselves, so that all shards must agree on the order of ties.
+pub(crate) fn sorts_matches(args: &[Bytes]) -> bool {
+    Request::parse(args).is_ok_and(|request| request.sorts_matches())
+}
+
 /// Feeds the local matches and the rows of remote shards into the pipeline, merged by key. Ends with `Error::Stopped` once a LIMIT is
 /// satisfied.
 fn feed_matches(
     index: &IndexDefinition,
     request: &Request<'_>,
     query: &Query,
+    mut reader: MatchReader<'_>,
     pipeline: &mut Pipeline<'_>,
     budget: &BufferedBudget<'_>,
     documents: &dyn Documents,
@@ -134,13 +144,13 @@ fn feed_matches(
         }
         Ok::<(), Error>(())
     };
-    let mut reader = MatchReader::new(index, pipeline.plan(), request.options.dialect, documents);
-    for_each_match_in_order(index, query, reader.collect_options(), documents, |matched| {
+    let pruned = for_each_match_in_order(index, query, reader.collect_options(), documents, |matched| {
         if !remote.row_pages.is_empty() {
             feed_remote_rows_before(Some(reader.key_of(matched)?), pipeline)?;
         }
         reader.read(matched, budget, pipeline)?;
         pipeline.stop_if_satisfied()
     })?;
+    pipeline.count_pruned_rows(pruned as usize);
     feed_remote_rows_before(None, pipeline)
 }

@@ -54,6 +54,15 @@ impl BoundExpression {
         Ok(BoundExpression { slots: slots.collect::<Result<_, _>>()?, expression })
     }
 
+    fn reads(&self, slot: Slot) -> bool {
+        self.slots.contains(&slot)
+    }
+
+    /// Whether the expression names a value that only the row's document has.
+    pub(super) fn reads_unknown_values(&self, row: &CowRow<'_>) -> bool {
+        self.slots.iter().any(|&slot| row.is_unknown(slot))
+    }
+
     pub(super) fn evaluate(&self, row: &CowRow<'_>, budget: &dyn Budget) -> Result<Value, Error> {
         self.expression.evaluate(&|position| row.get(self.slots[position]), budget)
     }
@@ -87,6 +96,20 @@ impl<'s> Plan<'s> {
     /// The number of APPLY and FILTER steps at the start of the plan. These steps look at one row only, so a shard can run them.
     pub(super) fn leading_row_steps(&self) -> usize {
         self.steps.iter().take_while(|step| matches!(step, Step::Apply(..) | Step::Filter(_))).count()
+    }
+
+    /// Whether the leading steps can pass on a slot's printed text: APPLY and GROUPBY can, but FILTER and SORTBY only compare.
+    pub(super) fn copies_early(&self, slot: Slot) -> bool {
+        let (row_steps, rest) = self.steps.split_at(self.leading_row_steps());
+        matches!(rest.first(), Some(Step::Group(_)))
+            || row_steps.iter().any(|step| matches!(step, Step::Apply(formula, _) if formula.reads(slot)))
+    }
+
+    /// How many of the highest-scoring matches the plan needs, if it begins by sorting on the score alone.
+    pub(super) fn best_scores_needed(&self) -> Option<usize> {
+        let Some(Step::Sort(order, window)) = self.steps.first() else { return None };
+        let (score, _) = self.inputs.iter().find(|(_, input)| matches!(input, SlotSource::Score))?;
+        (order[..] == [(*score, Direction::Descending)]).then(|| window.end().max(1))
     }
 
     /// Plans the request's clauses for input rows that already have `columns`.

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::columns::Columns;
-use super::input::{RowSource, SlotSource, fields_for_inputs, read_row};
+use super::input::{RowLoader, RowSource, SlotSource};
 use super::output::Output;
 use super::pipeline::Pipeline;
 use super::plan::{Plan, SCORE_PROPERTY, Step};
 use super::request::{Clause, Request};
-use super::row::{CowRow, RowSink as _};
+use super::row::{CowRow, MatchDetails, RowSink as _};
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
@@ -86,16 +86,16 @@ impl<'s> HybridPlan<'s> {
         let (plan, count) = (&self.plan, ranking.len());
         let needs_content =
             plan.inputs.iter().any(|(_, input)| !matches!(input, SlotSource::Key | SlotSource::Number(_)));
-        let fields = fields_for_inputs(&plan.inputs);
-        let mut pipeline = Pipeline::new(plan, Output::default(), documents);
+        let loader = RowLoader::new(&plan.inputs, self.dialect, documents);
+        let mut pipeline = Pipeline::new(plan, &loader, Output::default(), documents);
         for HybridHit { key, score, subscores: [first, second], distance } in ranking {
             let mut push = |document: Document<'_>| {
                 let source = RowSource { document, numbers: &[Some(score), first, second, distance], found: None };
                 let scope = ScopedBudget::new(documents);
-                pipeline.push(CowRow::Owned(read_row(&plan.inputs, &source, self.dialect, &scope)?))
+                pipeline.push(CowRow::Owned(loader.read_row(&source, &scope)?), MatchDetails::default())
             };
             if needs_content {
-                documents.load_fields(key, &fields, &mut push)?;
+                documents.load_fields(key, &loader.fields, &mut push)?;
             } else {
                 push(Document::key_only(key))?;
             }

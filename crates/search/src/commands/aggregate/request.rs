@@ -99,6 +99,12 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// Whether a SORTBY comes before any GROUPBY.
+    pub(super) fn sorts_matches(&self) -> bool {
+        let first = self.clauses.iter().find(|clause| matches!(clause, Clause::Group { .. } | Clause::SortLimit(_)));
+        matches!(first, Some(Clause::SortLimit(SortLimit { order: Some(_), .. })))
+    }
+
     /// Parses the aggregation clauses that end FT.HYBRID. `count` is the command's total number of arguments, for positions in errors.
     pub(crate) fn parse_hybrid_clauses(
         args: &mut Arguments<'a>,

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::expression::{Value, ValueRef};
 use crate::segment::format::SortValue;
 
-/// The index of a value in a row. Each slot is written at most once: a property that changes gets a new slot.
+/// The index of a value in a row. No step writes a slot twice: a property that changes gets a new slot.
 pub(super) type Slot = usize;
 
 #[derive(Default)]
@@ -46,6 +46,18 @@ impl Row {
     pub(super) fn without_key(mut self) -> Row {
         self.0.pop();
         self
+    }
+
+    /// Appends the version by which a SORTBY orders ties, ahead of [`Row::with_key`].
+    pub(super) fn with_version(mut self, version: u64) -> Row {
+        self.0.push(Some(Value::from_text(&version.to_be_bytes())));
+        self
+    }
+
+    /// Undoes [`Row::with_version`].
+    pub(super) fn pop_version(&mut self) -> Option<u64> {
+        let version = self.0.pop()??;
+        Some(u64::from_be_bytes(*version.as_text()?.first_chunk()?))
     }
 
     pub(super) fn bytes_len(&self) -> usize {
@@ -126,10 +138,22 @@ impl CowRow<'_> {
     }
 }
 
+/// What a sink may need of a match besides its row.
+#[derive(Default)]
+pub(super) struct MatchDetails<'a> {
+    /// The document's key, if the row lacks values that only the document has.
+    pub(super) unloaded_key: Option<&'a [u8]>,
+    /// `None` if a SORTBY orders ties by their arrival alone.
+    pub(super) read_version: Option<&'a mut ReadVersion<'a>>,
+}
+
+/// Reads the version of a match. If that is above the given limit, the result may be any version above the limit.
+pub(super) type ReadVersion<'a> = dyn FnMut(u64) -> Result<u64, Error> + 'a;
+
 /// Takes the input rows of an aggregation.
 pub(super) trait RowSink {
-    /// Whether the result could depend on the row's `Unknown` values. If not, its document need not be loaded.
+    /// Whether the sink needs the row's `Unknown` values at once. If not, it loads the document itself, and only if it keeps the row.
     fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool;
     /// Takes the row of the next match.
-    fn push(&mut self, row: CowRow<'_>) -> Result<(), Error>;
+    fn push(&mut self, row: CowRow<'_>, details: MatchDetails<'_>) -> Result<(), Error>;
 }

@@ -1,27 +1,38 @@
 //! [`OpenColumns`]: the columns that an aggregation reads, for each segment that it has met.
 
+use super::column_value::ColumnValue;
 use super::row::Slot;
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::segment::format::{KEYS_TABLE, sort_table_number};
-use crate::segment::{Column, VersionReader};
+use crate::segment::{Column, SegmentFormat, VersionReader};
 
 /// The estimated memory of an open column, which keeps one chunk.
 const OPEN_COLUMN_BYTES: usize = 8 << 10;
 /// The most columns that stay open, over all segments. Opening more closes the others.
 const OPEN_COLUMNS_MAX: usize = 256;
 
+/// An input that a sort column fills.
+#[derive(Clone, Copy)]
+pub(super) struct ColumnInput {
+    pub(super) slot: Slot,
+    /// The field's position in the schema.
+    pub(super) field: usize,
+    pub(super) value: ColumnValue,
+}
+
 /// The columns of one segment.
 pub(super) struct SegmentColumns<'a> {
     pub(super) keys: Column<'a>,
-    pub(super) values: Vec<(Slot, Column<'a>)>,
-    /// `None` if no input needs versions, or the segment has none.
+    pub(super) values: Vec<(ColumnInput, Column<'a>)>,
+    /// Whether the sort columns tell the original values.
+    pub(super) has_originals: bool,
+    /// `None` if the plan needs no versions, or the segment has none.
     pub(super) versions: Option<VersionReader<'a>>,
 }
 
 pub(super) struct OpenColumns<'a> {
-    /// The slots that sort columns fill, each with its field's position in the schema.
-    fields: Vec<(Slot, usize)>,
+    fields: Vec<ColumnInput>,
     reads_versions: bool,
     /// By position in `Documents::segments`.
     segments: Vec<Option<SegmentColumns<'a>>>,
@@ -32,11 +43,7 @@ pub(super) struct OpenColumns<'a> {
 }
 
 impl<'a> OpenColumns<'a> {
-    pub(super) fn new(
-        fields: Vec<(Slot, usize)>,
-        reads_versions: bool,
-        documents: &'a dyn Documents,
-    ) -> OpenColumns<'a> {
+    pub(super) fn new(fields: Vec<ColumnInput>, reads_versions: bool, documents: &'a dyn Documents) -> OpenColumns<'a> {
         OpenColumns { fields, reads_versions, segments: Vec::new(), open_columns: 0, charged_columns: 0, documents }
     }
 
@@ -61,12 +68,12 @@ impl<'a> OpenColumns<'a> {
         documents.hold(self.open_columns.saturating_sub(self.charged_columns) * OPEN_COLUMN_BYTES)?;
         self.charged_columns = self.charged_columns.max(self.open_columns);
         let segment = &documents.segments()?[position];
-        let open_field =
-            |&(slot, field): &(Slot, usize)| Ok((slot, segment.column(sort_table_number(field), documents)?));
+        let open_field = |input: &ColumnInput| Ok((*input, segment.column(sort_table_number(input.field), documents)?));
         let has_versions = self.reads_versions && segment.has_versions();
         let columns = SegmentColumns {
             keys: segment.column(KEYS_TABLE, documents)?,
             values: self.fields.iter().map(open_field).collect::<Result<_, Error>>()?,
+            has_originals: segment.format() >= SegmentFormat::V3,
             versions: has_versions.then(|| VersionReader::new(segment, documents)).transpose()?,
         };
         if self.segments.len() <= position {

@@ -9,10 +9,11 @@ use bytes::Bytes;
 
 use super::buffered_budget::BufferedBudget;
 use super::group::Groups;
+use super::input::RowLoader;
 use super::match_reader::MatchReader;
 use super::plan::{Plan, Step};
 use super::request::Request;
-use super::row::{CowRow, Row, RowSink};
+use super::row::{CowRow, MatchDetails, Row, RowSink};
 use super::row_budget::{CPU_COST_PER_ROW_MAX, RowBudget};
 use super::shard_rows::encode_rows;
 use super::sort::{LimitWindow, Sorter};
@@ -29,6 +30,9 @@ use crate::query::Query;
 const SHARD_ROW_BYTES_MAX: usize = 512 << 10;
 /// The most memory for the bounds of further pages. The last page takes all remaining matches, and is divided when it is asked for.
 const PAGE_BOUNDS_BYTES_MAX: usize = 64 << 10;
+
+/// A SORTBY of up to this many rows loads its documents at the end. A larger one must know its rows' sizes to divide them into pages.
+const LATE_LOADS_MAX: usize = 256;
 
 /// Whether shards send rows. KNN and scores depend on the other shards, and INKEYS needs no shard request.
 pub(super) fn runs_at_shards(request: &Request<'_>, query: &Query) -> bool {
@@ -48,9 +52,10 @@ pub(crate) fn aggregate_shard(
         return list_shard_matching_keys(index, &query, request.adds_scores, documents);
     };
     let plan = Plan::new(&index.schema, &request, &query, documents)?;
-    let mut reader = MatchReader::new(index, &plan, request.options.dialect, documents);
+    let loader = RowLoader::new(&plan.inputs, request.options.dialect, documents);
+    let mut reader = MatchReader::new(index, &request, &query, &plan, &loader);
     let budget = BufferedBudget::new(documents);
-    let (mut builder, mut bounds) = (PageBuilder::new(&plan, &budget), PageBounds::default());
+    let (mut builder, mut bounds) = (PageBuilder::new(&plan, &loader, &budget), PageBounds::default());
     let (mut matches, mut is_done) = (0, false);
     let has_filter = builder.row_steps.iter().any(|step| matches!(step, Step::Filter(_)));
     let visited = for_each_match_from(index, &query, reader.collect_options(), &page.from, documents, &mut |matched| {
@@ -72,20 +77,30 @@ pub(crate) fn aggregate_shard(
     if !is_done {
         visited?;
     }
+    let partial_result = builder.finish(page.bytes_max)?;
     budget.flush()?;
-    Ok(PartialResult { page_bounds: bounds.finish(), ..builder.finish() })
+    Ok(PartialResult { page_bounds: bounds.finish(), ..partial_result })
 }
 
 /// The partial form of the first step that looks at several rows.
 enum PartialStep<'p> {
     /// Keeps the first rows, up to this count.
     Rows(Vec<Row>, usize),
-    Sort(Sorter<'p>),
+    Sort(Sorter<'p, SortedMatch>),
     Group(Groups<'p>),
+}
+
+struct SortedMatch {
+    key: Box<[u8]>,
+    version: u64,
+    row: Row,
+    /// Whether the row has all values of its document.
+    is_complete: bool,
 }
 
 struct PageBuilder<'p> {
     row_steps: &'p [Step],
+    loader: &'p RowLoader<'p>,
     step: PartialStep<'p>,
     /// The number of rows after which a LIMIT ends the search.
     rows_needed: usize,
@@ -98,7 +113,7 @@ struct PageBuilder<'p> {
 }
 
 impl<'p> PageBuilder<'p> {
-    fn new(plan: &'p Plan<'p>, budget: &'p dyn Budget) -> PageBuilder<'p> {
+    fn new(plan: &'p Plan<'p>, loader: &'p RowLoader<'p>, budget: &'p dyn Budget) -> PageBuilder<'p> {
         let (row_steps, rest) = plan.steps.split_at(plan.leading_row_steps());
         let step = match rest.first() {
             Some(Step::Limit(window)) => PartialStep::Rows(Vec::new(), window.end()),
@@ -113,7 +128,16 @@ impl<'p> PageBuilder<'p> {
         let rows_needed =
             if let (PartialStep::Rows(_, count @ 1..), false) = (&step, plan.counts_all) { *count } else { usize::MAX };
         let memory = ScopedBudget::new(budget);
-        PageBuilder { row_steps, step, rows_needed, passed: 0, first_key: Vec::new(), listed_keys: Vec::new(), memory }
+        PageBuilder {
+            row_steps,
+            loader,
+            step,
+            rows_needed,
+            passed: 0,
+            first_key: Vec::new(),
+            listed_keys: Vec::new(),
+            memory,
+        }
     }
 
     /// Runs the leading APPLY and FILTER steps. Returns the row if it passes.
@@ -137,9 +161,20 @@ impl<'p> PageBuilder<'p> {
         self.memory.hold(size_of::<Bytes>() + key.len())
     }
 
-    fn push(&mut self, key: &[u8], row: CowRow<'_>, scope: &dyn Budget) -> Result<(), Error> {
+    fn push(
+        &mut self,
+        key: &[u8],
+        row: CowRow<'_>,
+        details: MatchDetails<'_>,
+        scope: &dyn Budget,
+    ) -> Result<(), Error> {
         let row_budget = RowBudget { budget: scope, work_left: &Cell::new(CPU_COST_PER_ROW_MAX) };
-        let row = match self.run_row_steps(row, &row_budget) {
+        let keeps_row = matches!(&self.step, PartialStep::Rows(rows, count) if rows.len() < *count);
+        let passed_row = match self.run_row_steps(row, &row_budget) {
+            Ok(Some(row)) if keeps_row => Ok(Some(self.loader.complete(row, details.unloaded_key, scope)?)),
+            passed_row => passed_row,
+        };
+        let row = match passed_row {
             Ok(Some(row)) if row.bytes_len() <= SHARD_ROW_BYTES_MAX => row,
             Ok(Some(_)) => return self.list_key(key),
             Ok(None) => return Ok(()),
@@ -160,31 +195,57 @@ impl<'p> PageBuilder<'p> {
                 let row = row.into_owned(scope)?.with_key(key);
                 self.memory.hold(row.bytes_len()).map(|()| rows.push(row))
             }
-            PartialStep::Sort(sorter) => match sorter.keys_if_in_window(&row, &self.memory)? {
-                Some(keys) => sorter.insert(keys, row.into_owned(scope)?.with_key(key), &self.memory),
-                None => Ok(()),
-            },
+            PartialStep::Sort(sorter) => {
+                let is_complete = details.unloaded_key.is_none();
+                let Some(rank) = sorter.rank_if_in_window(&row, details.read_version, &self.memory)? else {
+                    return Ok(());
+                };
+                let item =
+                    SortedMatch { key: key.into(), version: rank.version, row: row.into_owned(scope)?, is_complete };
+                let bytes = item.row.bytes_len() + key.len();
+                sorter.insert(rank, item, bytes, &self.memory)
+            }
             PartialStep::Group(groups) => groups.push(&row, &RowBudget { budget: &self.memory, ..row_budget }),
         }
     }
 
-    fn finish(self) -> PartialResult {
-        let unreduced = if matches!(self.step, PartialStep::Group(_)) { 0 } else { self.passed };
-        let rows = match self.step {
-            PartialStep::Rows(rows, _) => rows,
-            PartialStep::Sort(sorter) => {
-                let mut rows = Vec::from_iter(sorter.into_rows());
-                rows.sort_by(|one, other| one.key().cmp(&other.key()));
-                rows
+    /// Turns the matches in the window of a SORTBY into rows in key order. It lists the keys of those that the page has no room to load.
+    fn complete_sorted(&mut self, sorter: Sorter<'p, SortedMatch>, page_bytes_max: u64) -> Result<Vec<Row>, Error> {
+        let mut rows = Vec::new();
+        for SortedMatch { key, version, mut row, is_complete } in sorter.into_items() {
+            if !is_complete {
+                let has_room = self.memory.held_bytes() as u64 <= page_bytes_max;
+                if has_room {
+                    let scope = ScopedBudget::new(&self.memory);
+                    row = self.loader.complete(CowRow::Owned(row), Some(&key), &scope)?.into_owned(&scope)?;
+                }
+                if !has_room || row.bytes_len() > SHARD_ROW_BYTES_MAX {
+                    self.passed -= 1;
+                    self.list_key(&key)?;
+                    continue;
+                }
+                self.memory.hold(row.bytes_len())?;
             }
+            rows.push(row.with_version(version).with_key(&key));
+        }
+        rows.sort_by(|one, other| one.key().cmp(&other.key()));
+        self.listed_keys.sort();
+        Ok(rows)
+    }
+
+    fn finish(mut self, page_bytes_max: u64) -> Result<PartialResult, Error> {
+        let is_reduced = matches!(self.step, PartialStep::Group(_));
+        let rows = match std::mem::replace(&mut self.step, PartialStep::Rows(Vec::new(), 0)) {
+            PartialStep::Rows(rows, _) => rows,
+            PartialStep::Sort(sorter) => self.complete_sorted(sorter, page_bytes_max)?,
             PartialStep::Group(groups) => {
                 // The other groups follow the first at once, since an empty key precedes all keys.
                 let keys = [&self.first_key[..]].into_iter().chain(std::iter::repeat(&[][..]));
                 groups.into_partial_rows().zip(keys).map(|(row, key)| row.with_key(key)).collect()
             }
         };
-        let unlisted = unreduced.saturating_sub(rows.len()) as u64;
-        PartialResult { unlisted, rows: encode_rows(rows), ..PartialResult::from_items(self.listed_keys) }
+        let unlisted = if is_reduced { 0 } else { self.passed.saturating_sub(rows.len()) as u64 };
+        Ok(PartialResult { unlisted, rows: encode_rows(rows), ..PartialResult::from_items(self.listed_keys) })
     }
 }
 
@@ -197,15 +258,21 @@ struct KeyedSink<'a, 'p> {
 
 impl RowSink for KeyedSink<'_, '_> {
     fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool {
-        match (self.builder.row_steps, &self.builder.step) {
-            ([], PartialStep::Sort(sorter)) => sorter.needs_unknown_values(row),
-            ([], PartialStep::Group(groups)) => groups.needs_unknown_values(row),
-            _ => true,
-        }
+        let PageBuilder { row_steps, step, .. } = &*self.builder;
+        let reads_unknown_values = |step: &Step| matches!(step, Step::Apply(formula, _) | Step::Filter(formula) if formula.reads_unknown_values(row));
+        let has_computed_values = row_steps.iter().any(|step| matches!(step, Step::Apply(..)));
+        row_steps.iter().any(reads_unknown_values)
+            || match step {
+                PartialStep::Rows(rows, count) => row_steps.is_empty() && rows.len() < *count,
+                PartialStep::Sort(sorter) if sorter.reads_unknown_values(row) => true,
+                PartialStep::Sort(sorter) if sorter.rows_max() <= LATE_LOADS_MAX => false,
+                PartialStep::Sort(sorter) => has_computed_values || sorter.compare_with_last(row).is_le(),
+                PartialStep::Group(groups) => has_computed_values || groups.needs_unknown_values(row),
+            }
     }
 
-    fn push(&mut self, row: CowRow<'_>) -> Result<(), Error> {
-        self.builder.push(self.key, row, &self.scope)
+    fn push(&mut self, row: CowRow<'_>, details: MatchDetails<'_>) -> Result<(), Error> {
+        self.builder.push(self.key, row, details, &self.scope)
     }
 }
 

@@ -4,7 +4,7 @@ use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
 
-use super::row::{CowRow, Row, Slot};
+use super::row::{CowRow, ReadVersion, Slot};
 use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
 use crate::collector::top_k::TopK;
@@ -103,58 +103,88 @@ impl SortKey {
     }
 }
 
-/// Keeps the first `offset + count` rows in sort order. Rows that compare equal stay in their order of arrival, which is reversed if the
-/// last sort key is descending.
-pub(super) struct Sorter<'p> {
+/// A row's place in the order of a [`Sorter`], but for its arrival.
+pub(super) struct SortRank {
+    keys: Vec<SortKey>,
+    pub(super) version: u64,
+}
+
+/// Keeps an item for each of the first `offset + count` rows in sort order. Rows that compare equal are ordered by their versions, and then
+/// by their arrival. Both orders are reversed if the last sort key is descending.
+pub(super) struct Sorter<'p, T> {
     order: &'p [(Slot, Direction)],
-    offset: usize,
-    best: TopK<(Vec<SortKey>, i64), Row>,
+    window: LimitWindow,
+    best: TopK<(Vec<SortKey>, u64, i64), T>,
     tie_breaker: i64,
 }
 
-impl<'p> Sorter<'p> {
-    pub(super) fn new(order: &'p [(Slot, Direction)], window: LimitWindow) -> Sorter<'p> {
-        Sorter { order, offset: window.offset, best: TopK::new(window.end()), tie_breaker: 0 }
+impl<'p, T> Sorter<'p, T> {
+    pub(super) fn new(order: &'p [(Slot, Direction)], window: LimitWindow) -> Sorter<'p, T> {
+        Sorter { order, window, best: TopK::new(window.end()), tie_breaker: 0 }
+    }
+
+    pub(super) fn rows_max(&self) -> usize {
+        self.window.end()
     }
 
     fn prefers_later_rows(&self) -> bool {
         matches!(self.order.last(), Some((_, Direction::Descending)))
     }
 
-    /// Whether a row sorts behind the window.
+    fn version_rank(&self, version: u64) -> u64 {
+        if self.prefers_later_rows() { !version } else { version }
+    }
+
+    /// Compares a row's sort keys with those of the window's last row. Any row is less while the window has room.
     #[inline]
-    fn rejects(&self, row: &CowRow<'_>) -> bool {
-        let Some((worst, _)) = self.best.worst_rank_if_full() else { return false };
+    pub(super) fn compare_with_last(&self, row: &CowRow<'_>) -> Ordering {
+        let Some((worst, ..)) = self.best.worst_rank_if_full() else {
+            return if self.window.count == 0 { Ordering::Greater } else { Ordering::Less };
+        };
         let mut orderings = self.order.iter().zip(worst).map(|(&(slot, _), key)| SortKey::compare(row.get(slot), key));
-        orderings.find(|ordering| ordering.is_ne()).map_or(!self.prefers_later_rows(), Ordering::is_gt)
+        orderings.find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal)
     }
 
-    /// See [`RowSink::needs_unknown_values`](super::row::RowSink::needs_unknown_values).
-    pub(super) fn needs_unknown_values(&self, row: &CowRow<'_>) -> bool {
-        self.order.iter().any(|&(slot, _)| row.is_unknown(slot)) || !self.rejects(row)
+    /// Whether the row's place depends on a value that only its document has.
+    pub(super) fn reads_unknown_values(&self, row: &CowRow<'_>) -> bool {
+        self.window.count > 0 && self.order.iter().any(|&(slot, _)| row.is_unknown(slot))
     }
 
-    /// Returns the sort keys of a row, unless it sorts behind the window. Most rows do, and so are never copied.
+    /// Returns the rank of a row, unless it sorts behind the window. Most rows do, and so are never copied, nor is their version read.
     #[inline]
-    pub(super) fn keys_if_in_window(
+    pub(super) fn rank_if_in_window(
         &self,
         row: &CowRow<'_>,
+        read_version: Option<&mut ReadVersion<'_>>,
         budget: &dyn Budget,
-    ) -> Result<Option<Vec<SortKey>>, Error> {
+    ) -> Result<Option<SortRank>, Error> {
         let key_bytes: usize = self.order.iter().filter_map(|&(slot, _)| row.get(slot)).map(ValueRef::heap_bytes).sum();
         budget.spend(20 + key_bytes / 8)?;
-        let keys = self.order.iter().map(|&(slot, direction)| SortKey::new(row.get(slot), direction));
-        Ok((!self.rejects(row)).then(|| keys.collect()))
+        let tied_with = match self.compare_with_last(row) {
+            Ordering::Greater => return Ok(None),
+            Ordering::Equal => self.best.worst_rank_if_full().map(|&(_, version_rank, _)| version_rank),
+            Ordering::Less => None,
+        };
+        let prefers_later_rows = self.prefers_later_rows();
+        let limit = tied_with.filter(|_| !prefers_later_rows).unwrap_or(u64::MAX);
+        let version = read_version.map_or(Ok(0), |read| read(limit))?;
+        let rank = self.version_rank(version);
+        if tied_with.is_some_and(|last| rank > last || (rank == last && !prefers_later_rows)) {
+            return Ok(None);
+        }
+        let keys = self.order.iter().map(|&(slot, direction)| SortKey::new(row.get(slot), direction)).collect();
+        Ok(Some(SortRank { keys, version }))
     }
 
-    /// Adds a row under the keys that [`Sorter::keys_if_in_window`] has returned.
-    pub(super) fn insert(&mut self, keys: Vec<SortKey>, row: Row, budget: &dyn Budget) -> Result<(), Error> {
+    /// Adds an item of `bytes` at the rank that [`Sorter::rank_if_in_window`] has returned.
+    pub(super) fn insert(&mut self, rank: SortRank, item: T, bytes: usize, budget: &dyn Budget) -> Result<(), Error> {
         self.tie_breaker += if self.prefers_later_rows() { -1 } else { 1 };
-        let bytes = row.bytes_len() + keys.iter().map(SortKey::bytes_len).sum::<usize>();
-        self.best.offer((keys, self.tie_breaker), row, bytes, budget)
+        let bytes = bytes + rank.keys.iter().map(SortKey::bytes_len).sum::<usize>();
+        let rank = (rank.keys, self.version_rank(rank.version), self.tie_breaker);
+        self.best.offer(rank, item, bytes, budget)
     }
 
-    pub(super) fn into_rows(self) -> impl Iterator<Item = Row> {
-        self.best.into_sorted().skip(self.offset).map(|(_, row)| row)
+    pub(super) fn into_items(self) -> impl Iterator<Item = T> {
+        self.best.into_sorted().skip(self.window.offset).map(|(_, item)| item)
     }
 }

@@ -208,9 +208,9 @@ fn columns_give_the_values_of_the_documents_and_save_reading_them() {
         ("GROUPBY 1 @name REDUCE COUNT 0 REDUCE SUM 1 @price", [0, 0]),
         ("LOAD 1 @__key SORTBY 2 @price DESC MAX 2", [0, 0]),
         ("FILTER exists(@price) APPLY @price*2", [0, 0]),
-        ("GROUPBY 1 @kind REDUCE COUNT 0", [1, 3]),
-        ("SORTBY 1 @price DIALECT 3", [0, 3]),
-        ("LOAD 1 @name", [4, 3]),
+        ("GROUPBY 1 @kind REDUCE COUNT 0", [1, 1]),
+        ("SORTBY 1 @price DIALECT 3", [0, 1]),
+        ("LOAD 1 @name", [0, 1]),
     ] {
         for (shop, loads) in [&hashes, &json].into_iter().zip(loads) {
             let indexed = shop.documents.clone_with_new_segment(&shop.index, |key| key.last() == Some(&b'1'));
