@@ -8,6 +8,9 @@
 //!          table 5:         deadline (u64) | field  =  nothing
 //! ```
 //!
+//! A hash of a few long fields, such as a document with an embedding, is often written whole and read whole. It stays small beyond the
+//! size of other collections, until a command sets only a small part of it.
+//!
 //! Redis returns the fields of a `listpack` in the order of their insertion. While a large hash has that encoding, *ranks* keep this order.
 //!
 //! A field is invisible as soon as its deadline has passed; the sweep removes it soon after. The head stores when the next field may be due.
@@ -31,7 +34,7 @@ use crate::eval::value::Record;
 use crate::types::collection::members::{Builder, MemberTable};
 use crate::types::collection::records::{Records, Table};
 use crate::types::collection::strings::Strings;
-use crate::types::collection::{FLAG_OUTGROWN, Small, parts};
+use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, Small, parts};
 
 /// The listpack of a small hash contains deadlines.
 const FLAG_DEADLINES: u8 = 0x01;
@@ -42,6 +45,10 @@ const TAG_RANK: u8 = 0x02;
 /// Fields are sorted by rank in memory. So a hash with more or longer fields has no order, whatever the settings for encodings are.
 const RANKED_FIELDS_MAX: u64 = 4096;
 const RANKED_FIELD_BYTES_MAX: usize = 4096;
+
+/// Up to this size and this number of fields, a hash stays in its head if a command has set at least half of its bytes.
+const WHOLE_BYTES_MAX: usize = 4 << 10;
+const WHOLE_FIELDS_MAX: u64 = 32;
 
 /// A hash that a command reads or changes.
 pub(crate) struct Hash<'a> {
@@ -58,6 +65,8 @@ pub(crate) struct Hash<'a> {
     pub(crate) expires_at_ms: Option<u64>,
     /// The version that it will get, if it was needed already.
     version: Option<u64>,
+    /// The size of the fields that the command has set; `None` if it has set none.
+    written_bytes: Option<usize>,
 }
 
 enum Fields<'a> {
@@ -160,7 +169,17 @@ impl<'a> Hash<'a> {
         };
         let (outgrown, expire_from_ms) = (flags & FLAG_OUTGROWN != 0, record.head.members_expire_from_ms);
         let expires_at_ms = slot.expires_at_ms();
-        Ok(Hash { slot, fields, len, outgrown, next_rank, expire_from_ms, expires_at_ms, version: None })
+        Ok(Hash {
+            slot,
+            fields,
+            len,
+            outgrown,
+            next_rank,
+            expire_from_ms,
+            expires_at_ms,
+            version: None,
+            written_bytes: None,
+        })
     }
 
     /// An empty hash that replaces the value in a slot.
@@ -175,6 +194,7 @@ impl<'a> Hash<'a> {
             expire_from_ms: None,
             expires_at_ms: None,
             version: None,
+            written_bytes: None,
         }
     }
 
@@ -289,7 +309,8 @@ impl<'a> Hash<'a> {
         let limits = evaluation.context.limits;
         self.outgrown |=
             name.len().max(value.len()) > limits.hash_max_listpack_value || self.len > limits.hash_max_listpack_entries;
-        self.enlarge(evaluation)?;
+        self.written_bytes = Some(self.written_bytes.unwrap_or(0) + name.len() + value.len());
+        self.enlarge_beyond(evaluation, if self.len <= WHOLE_FIELDS_MAX { WHOLE_BYTES_MAX } else { SMALL_BYTES_MAX })?;
         if self.outgrown || self.len > RANKED_FIELDS_MAX || name.len() + value.len() > RANKED_FIELD_BYTES_MAX {
             self.next_rank = None;
         }
@@ -303,10 +324,10 @@ impl<'a> Hash<'a> {
         (*listpack, *entries) = (Small::Changed(wide), 3);
     }
 
-    /// Converts a small hash that has become too large into records.
-    fn enlarge(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+    /// Converts a small hash into records if its listpack is longer than `bytes_max`.
+    fn enlarge_beyond(&mut self, evaluation: &mut Evaluation<'a>, bytes_max: usize) -> Result<(), Stop> {
         let Fields::Small { listpack, .. } = &self.fields else { return Ok(()) };
-        if !listpack.is_too_large() {
+        if listpack.read().as_bytes().len() <= bytes_max {
             return Ok(());
         }
         let (mut table, mut builder) = (MemberTable::create(evaluation, self.slot.data_key()), Builder::default());
@@ -405,11 +426,14 @@ impl<'a> Hash<'a> {
     }
 
     /// Stores the changes. A hash without fields is removed.
-    pub(crate) fn store(self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+    pub(crate) fn store(mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         if self.len == 0 {
             // The sweep removes the remaining records of the generation.
             evaluation.remove(&self.slot);
             return Ok(());
+        }
+        if let Some(written_bytes) = self.written_bytes {
+            self.enlarge_beyond(evaluation, SMALL_BYTES_MAX.max(2 * written_bytes))?;
         }
         let version = self.version.unwrap_or_else(|| evaluation.next_version());
         let outgrown = if self.outgrown { FLAG_OUTGROWN } else { 0 };
