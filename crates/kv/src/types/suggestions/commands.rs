@@ -6,7 +6,7 @@ use dstore_resp::Reply;
 use dstore_search::fold_lower_case;
 
 use super::lookup::Best;
-use super::{INVALID_SCORE, Suggestions, checked, lower_case};
+use super::{INVALID_SCORE, Suggestions, Text, checked, lower_case};
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
@@ -45,9 +45,14 @@ pub(super) fn add(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
         Some(suggestions) => suggestions,
         None => Suggestions::new(evaluation, evaluation.open(key)?, version)?,
     };
-    let (old_score, old_payload) = suggestions.take(text)?.unwrap_or_default();
-    let score = if increments { old_score + score } else { score };
-    suggestions.insert(text, score, if payload.is_empty() { &old_payload } else { payload })?;
+    let text = Text::new(text);
+    if let Some((old_score, old_payload)) = suggestions.get(&text)? {
+        let score = if increments { old_score + score } else { score };
+        let payload = if payload.is_empty() { &old_payload } else { payload };
+        suggestions.update(&text, (old_score, &old_payload), score, payload)?;
+    } else {
+        suggestions.insert(&text, score, payload)?;
+    }
     let len = suggestions.len;
     suggestions.store(evaluation, version)?;
     Ok(Reply::Integer(len.cast_signed()))
@@ -56,9 +61,10 @@ pub(super) fn add(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
 /// `FT.SUGDEL key string`
 pub(super) fn delete(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     if let Some(mut suggestions) = Suggestions::read(evaluation, &command.args[1])?
-        && let Ok(text) = checked(&command.args[2])
-        && suggestions.take(text)?.is_some()
+        && let Ok(text) = checked(&command.args[2]).map(Text::new)
+        && let Some((score, payload)) = suggestions.get(&text)?
     {
+        suggestions.remove(&text, score, &payload);
         let version = evaluation.next_version();
         suggestions.store(evaluation, version)?;
         return Ok(Reply::Integer(1));
@@ -124,7 +130,8 @@ pub(super) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
     }
     let (mut reply, mut room) = (Vec::new(), ReplyRoom::new(evaluation));
     for (rank, text) in best {
-        let payload = if options.with_payloads { suggestions.get(&text)?.map(|(_, payload)| payload) } else { None };
+        let payload =
+            if options.with_payloads { suggestions.get(&Text::new(&text))?.map(|(_, payload)| payload) } else { None };
         room.take(text.len() + payload.as_ref().map_or(0, Bytes::len))?;
         reply.push(Reply::Bulk(text.into()));
         reply.extend(options.with_scores.then(|| Reply::Double(rank.score())));

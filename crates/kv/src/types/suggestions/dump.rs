@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use dstore_rdb::{ModuleName, ModuleParts, ModuleWriter, RdbError, seal_payload};
 
-use super::{Entry, Suggestions, checked};
+use super::{Entry, Suggestions, Text, checked};
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::stop::Stop;
@@ -63,12 +63,13 @@ pub(crate) fn restore(
         let score = parts.double().map_err(refuse)? as f32;
         let payload = string(&mut parts)?;
         let text = checked(&text)?;
-        if text.is_empty() || suggestions.get(text)?.is_some() {
+        let entry = Text::new(text);
+        if text.is_empty() || suggestions.get(&entry)?.is_some() {
             return Err(Stop::error(errors::BAD_FORMAT));
         }
         evaluation.spend(text.len() + payload.len())?;
         room.take(text.len() + payload.len())?;
-        suggestions.insert(text, score, &payload)?;
+        suggestions.insert(&entry, score, &payload)?;
         suggestions.records.maybe_spill(&[Table::Suggestions]);
     }
     parts.end().map_err(refuse)?;

@@ -21,6 +21,7 @@ mod spellings;
 use bytes::{Buf, Bytes};
 use dstore_resp::Reply;
 use dstore_storage::layout::head::{Head, Kind};
+use smallvec::SmallVec;
 
 use self::rank::{Match, Rank};
 use crate::eval::evaluation::{Evaluation, Slot};
@@ -38,6 +39,8 @@ const RANKED_CHARS_MAX: usize = 2;
 const SEPARATOR: u8 = 0xFF;
 
 const INVALID_SCORE: &str = "ERR invalid score";
+
+type KeyBuf = SmallVec<[u8; 64]>;
 
 /// The suggestions of a key, with the changes of a command.
 pub(crate) struct Suggestions<'a> {
@@ -66,7 +69,7 @@ impl<'r> Entry<'r> {
 
 /// Unlike `str::to_lowercase`, it treats a character the same at the end of a prefix and within a word.
 fn lower_case(text: &str) -> String {
-    text.chars().flat_map(char::to_lowercase).collect()
+    if text.is_ascii() { text.to_ascii_lowercase() } else { text.chars().flat_map(char::to_lowercase).collect() }
 }
 
 /// The text, if it can be a suggestion.
@@ -76,21 +79,40 @@ fn checked(text: &[u8]) -> Result<&str, Stop> {
     })
 }
 
-fn entry_key(text: &str) -> Vec<u8> {
-    [lower_case(text).as_bytes(), &[SEPARATOR], text.as_bytes()].concat()
+/// The text of a suggestion, with its key in the table of suggestions.
+struct Text<'t> {
+    original: &'t str,
+    lower: String,
+    key: KeyBuf,
 }
 
-/// All records of a suggestion, each with its table and key.
-fn records_of(text: &str, score: f32, payload: &[u8]) -> Vec<((Table, Vec<u8>), Bytes)> {
-    let mut records = vec![((Table::Suggestions, entry_key(text)), [&score.to_be_bytes(), payload].concat().into())];
-    let lower = lower_case(text);
-    for end in (0..=lower.len()).filter(|&end| lower.is_char_boundary(end)).take(1 + RANKED_CHARS_MAX) {
-        let prefix = &lower[..end];
-        let rank = Rank::of(text, score, prefix, Match::without_typo(text == prefix));
-        let key = [prefix.as_bytes(), &[SEPARATOR], &rank.0, text.as_bytes()].concat();
-        records.push(((Table::Rankings, key), Bytes::new()));
+impl<'t> Text<'t> {
+    fn new(original: &'t str) -> Text<'t> {
+        let lower = lower_case(original);
+        let key = concat_key(&[lower.as_bytes(), &[SEPARATOR], original.as_bytes()]);
+        Text { original, lower, key }
     }
-    records
+
+    /// Its keys in the table of rankings.
+    fn ranking_keys(&self, score: f32) -> impl Iterator<Item = KeyBuf> {
+        let ends = (0..=self.lower.len()).filter(|&end| self.lower.is_char_boundary(end));
+        ends.take(1 + RANKED_CHARS_MAX).map(move |end| {
+            let prefix = &self.lower[..end];
+            let rank = Rank::of(self.original, score, prefix, Match::without_typo(self.original == prefix));
+            concat_key(&[prefix.as_bytes(), &[SEPARATOR], &rank.0, self.original.as_bytes()])
+        })
+    }
+
+    /// The bytes of its key and record in the table of suggestions.
+    fn entry_bytes(&self, payload: &[u8]) -> u64 {
+        (self.key.len() + size_of::<f32>() + payload.len()) as u64
+    }
+}
+
+fn concat_key(parts: &[&[u8]]) -> KeyBuf {
+    let mut key = KeyBuf::new();
+    parts.iter().for_each(|part| key.extend_from_slice(part));
+    key
 }
 
 impl<'a> Suggestions<'a> {
@@ -126,35 +148,56 @@ impl<'a> Suggestions<'a> {
     }
 
     /// The score and payload of a text.
-    fn get(&self, text: &str) -> Result<Option<(f32, Bytes)>, Stop> {
-        let Some(mut record) = self.records.get(Table::Suggestions, &entry_key(text))? else { return Ok(None) };
+    fn get(&self, text: &Text<'_>) -> Result<Option<(f32, Bytes)>, Stop> {
+        let Some(mut record) = self.records.get(Table::Suggestions, &text.key)? else { return Ok(None) };
         Ok(Some((record.try_get_f32().map_err(|_| self.corrupt())?, record)))
     }
 
-    /// Removes a text, and returns its score and payload.
-    fn take(&mut self, text: &str) -> Result<Option<(f32, Bytes)>, Stop> {
-        let Some((score, payload)) = self.get(text)? else { return Ok(None) };
-        for ((table, key), record) in records_of(text, score, &payload) {
-            self.bytes -= (key.len() + record.len()) as u64;
-            self.records.remove(table, &key);
+    /// Removes a text that has this score and payload.
+    fn remove(&mut self, text: &Text<'_>, score: f32, payload: &[u8]) {
+        self.bytes -= text.entry_bytes(payload);
+        self.records.remove(Table::Suggestions, &text.key);
+        for key in text.ranking_keys(score) {
+            self.bytes -= key.len() as u64;
+            self.records.remove(Table::Rankings, &key);
         }
         self.len -= 1;
-        Ok(Some((score, payload)))
     }
 
     /// Adds a text that is not there.
-    fn insert(&mut self, text: &str, score: f32, payload: &[u8]) -> Result<(), Stop> {
+    fn insert(&mut self, text: &Text<'_>, score: f32, payload: &[u8]) -> Result<(), Stop> {
+        self.put_entry(text, score, payload)?;
+        for key in text.ranking_keys(score) {
+            self.bytes += key.len() as u64;
+            self.records.put(Table::Rankings, &key, Bytes::new());
+        }
+        self.len += 1;
+        Ok(())
+    }
+
+    /// Replaces the `old` score and payload of a text. It writes only the rankings that change.
+    fn update(&mut self, text: &Text<'_>, old: (f32, &[u8]), score: f32, payload: &[u8]) -> Result<(), Stop> {
+        let (old_score, old_payload) = old;
+        self.put_entry(text, score, payload)?;
+        self.bytes -= text.entry_bytes(old_payload);
+        for (old_key, key) in text.ranking_keys(old_score).zip(text.ranking_keys(score)) {
+            if key != old_key {
+                self.records.remove(Table::Rankings, &old_key);
+                self.records.put(Table::Rankings, &key, Bytes::new());
+            }
+        }
+        Ok(())
+    }
+
+    fn put_entry(&mut self, text: &Text<'_>, score: f32, payload: &[u8]) -> Result<(), Stop> {
         if score.is_nan() {
             return Err(Stop::error(INVALID_SCORE));
         }
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Stop::Reply(Reply::error(format!("ERR a payload may have {PAYLOAD_BYTES_MAX} bytes"))));
         }
-        for ((table, key), record) in records_of(text, score, payload) {
-            self.bytes += (key.len() + record.len()) as u64;
-            self.records.put(table, &key, record);
-        }
-        self.len += 1;
+        self.bytes += text.entry_bytes(payload);
+        self.records.put_parts(Table::Suggestions, &text.key, &[&score.to_be_bytes(), payload]);
         Ok(())
     }
 
