@@ -387,6 +387,15 @@ impl<E: Engine> Reader for Cached<E> {
         }
     }
 
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) {
+        let mut visited = 0;
+        self.state().records.visit(keys, |at, value| {
+            visited += 1;
+            visit(at, value);
+        });
+        self.shared.counters.count_reads(visited);
+    }
+
     fn try_get(&self, key: &[u8]) -> Found {
         self.get_with(key, |engine| engine.try_get(key))
     }

@@ -141,6 +141,19 @@ impl RecordCache {
         }
     }
 
+    /// Visits the cached values of several keys, each with the position of its key.
+    pub(crate) fn visit(&self, keys: &[&[u8]], mut visit: impl FnMut(usize, &[u8])) {
+        if self.is_worth_preloading() {
+            self.preload(|load| keys.iter().for_each(|key| load(key)));
+        }
+        for (at, key) in keys.iter().enumerate() {
+            let (table, hash) = self.locate(key);
+            if let Some(value) = self.tables[table].get(hash, key, &self.invalidations).and_then(Record::borrow_value) {
+                visit(at, value);
+            }
+        }
+    }
+
     /// Caches a record that was read.
     pub(crate) fn insert(&mut self, record: Record) {
         if !is_only_scanned(record.key()) {

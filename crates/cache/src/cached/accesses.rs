@@ -41,6 +41,11 @@ impl Counters {
     }
 
     #[inline]
+    pub(super) fn count_reads(&self, records: u64) {
+        self.records_read.fetch_add(records, Relaxed);
+    }
+
+    #[inline]
     pub(super) fn count_writes(&self, records: usize) {
         self.records_written.fetch_add(records as u64, Relaxed);
     }
@@ -85,6 +90,15 @@ impl Reader for CountedView {
     fn get(&self, key: &[u8]) -> Found {
         self.counters.count_read();
         self.view.get(key)
+    }
+
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) {
+        let mut visited = 0;
+        self.view.visit_cached(keys, &mut |at, value| {
+            visited += 1;
+            visit(at, value);
+        });
+        self.counters.count_reads(visited);
     }
 
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {

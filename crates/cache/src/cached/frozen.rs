@@ -128,6 +128,15 @@ impl<E: Engine> Reader for Frozen<E> {
         self.unchanged(key).map_or_else(|| self.read_engine(key), Ok)
     }
 
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) {
+        let Some(state) = self.shared.state.try_read() else { return };
+        state.records.visit(keys, |at, value| {
+            if state.is_unchanged(keys[at], self.frozen_at) {
+                visit(at, value);
+            }
+        });
+    }
+
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {
         self.view.scan(range, direction)
     }

@@ -183,6 +183,30 @@ fn a_frozen_view_takes_only_unchanged_records_from_the_cache() {
 }
 
 #[test]
+fn a_frozen_view_lends_only_the_cached_records_that_are_unchanged() {
+    let cached = small(10);
+    let put = |key: &'static str, value: &'static str| WriteOp::Put { key: key.into(), value: value.into() };
+    cached.inner().write(&["before", "same", "after", "uncached"].map(|key| put(key, "old"))).unwrap();
+    let keys = ["before", "same", "after", "absent", "uncached"].map(str::as_bytes);
+    keys[..4].iter().for_each(|key| drop(cached.get(key).unwrap()));
+    let lent = |reader: &dyn Reader| {
+        let mut values = Vec::new();
+        reader.visit_cached(&keys, &mut |at, value| values.push((at, value.to_vec())));
+        for (at, value) in &values {
+            assert_eq!(reader.get(keys[*at]).unwrap().as_deref(), Some(value.as_slice()));
+        }
+        Vec::from_iter(values.iter().map(|(at, _)| *at))
+    };
+    assert_eq!(lent(&cached), [0, 1, 2]);
+    apply(&cached, put("before", "new")).unwrap();
+    let (frozen, _) = cached.freeze_with_misses();
+    apply(&cached, put("after", "new")).unwrap();
+    assert_eq!(lent(&*frozen), [1]);
+    cached.write_back_all().unwrap();
+    assert!(lent(&*frozen).is_empty());
+}
+
+#[test]
 fn only_the_unchanged_misses_of_a_frozen_view_enter_the_cache() {
     for is_written_back in [false, true] {
         let cached = small(10);

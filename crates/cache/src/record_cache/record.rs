@@ -76,6 +76,12 @@ impl Record {
         (self.presence == Presence::Here).then(|| self.block.slice(self.key_len as usize..))
     }
 
+    /// The value, if it is in this record.
+    #[inline]
+    pub(super) fn borrow_value(&self) -> Option<&[u8]> {
+        (self.presence == Presence::Here).then(|| &self.block[self.key_len as usize..])
+    }
+
     /// The answer to a lookup: `Some(None)` if the key is absent, `None` if its value is elsewhere.
     #[inline]
     pub(super) fn answer(&self) -> Option<Option<Bytes>> {

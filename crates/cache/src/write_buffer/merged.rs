@@ -61,6 +61,14 @@ impl Reader for MergedView<'_> {
         }
     }
 
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) {
+        self.below.visit_cached(keys, &mut |at, value| {
+            if self.layers.0.iter().all(|layer| layer.get(keys[at]).is_none()) {
+                visit(at, value);
+            }
+        });
+    }
+
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
         self.layers.clone().over_scan(self.below.scan(range.clone(), direction)?, range, direction)
     }

@@ -4,6 +4,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
+use smallvec::SmallVec;
 
 use crate::eval::error::ViewError;
 use crate::eval::meter::Meter;
@@ -34,6 +35,16 @@ pub trait View {
 
     /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
     fn preload(&self, _keys: &[&[u8]]) {}
+
+    /// Lends `visit` the values of those keys that are cached, each with the position of its key. That costs much less than a
+    /// [`View::get`] for each, which the caller still needs for the others. `visit` may run under a lock, so it must be short, and must not read.
+    ///
+    /// # Errors
+    /// If the meter runs out.
+    fn visit_cached(&self, keys: &[&[u8]], _visit: &mut dyn FnMut(usize, &[u8])) -> Result<(), ViewError> {
+        self.preload(keys);
+        Ok(())
+    }
 
     /// Says what the reads from now on need of head records. A view may ignore it, and show whole records.
     fn announce(&self, _need: Need) {}
@@ -120,6 +131,16 @@ impl<V: View + ?Sized> View for Metered<'_, V> {
 
     fn preload(&self, keys: &[&[u8]]) {
         self.view.preload(keys);
+    }
+
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) -> Result<(), ViewError> {
+        // The meter may call back, so it is told after the lock is released.
+        let mut lengths = SmallVec::<[usize; 16]>::new();
+        self.view.visit_cached(keys, &mut |at, value| {
+            lengths.push(value.len());
+            visit(at, value);
+        })?;
+        lengths.iter().try_for_each(|&bytes| self.meter.count_record(bytes))
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {

@@ -53,7 +53,8 @@ struct Cost {
     preloads: usize,
 }
 
-struct Counting<'a>(&'a Data, Cell<Cost>);
+/// The last field says whether two of three records count as cached.
+struct Counting<'a>(&'a Data, Cell<Cost>, bool);
 
 impl View for Counting<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
@@ -73,6 +74,14 @@ impl View for Counting<'_> {
         self.1.update(|cost| Cost { preloads: cost.preloads + keys.len(), ..cost });
     }
 
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) -> Result<(), ViewError> {
+        self.preload(keys);
+        for (at, key) in keys.iter().enumerate().filter(|(at, _)| self.2 && at % 3 != 1) {
+            visit(at, &self.0.get(key)?.unwrap());
+        }
+        Ok(())
+    }
+
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         self.0.key_count(db)
     }
@@ -80,8 +89,12 @@ impl View for Counting<'_> {
 
 /// Runs a command that must succeed. `last` is its last argument.
 fn measure(store: &mut Store, command: &str, last: &str) -> (Reply, Cost) {
+    measure_with(store, command, last, false)
+}
+
+fn measure_with(store: &mut Store, command: &str, last: &str, has_cache: bool) -> (Reply, Cost) {
     let args = [words(command), vec![last.to_owned().into()]].concat();
-    let (stamp, view) = (store.next_stamp(), Counting(&store.data, Cell::default()));
+    let (stamp, view) = (store.next_stamp(), Counting(&store.data, Cell::default(), has_cache));
     let context = Context {
         db: 0,
         mode: Mode::Write { stamp, ordinal: 0 },
@@ -117,6 +130,26 @@ fn a_search_preloads_the_elements_that_it_compares() {
     let (found, cost) = measure(store, "VSIM k VALUES 4 1 2 3 4 COUNT", "40");
     assert_eq!(found, exact);
     assert!((40..350).contains(&cost.preloads), "{cost:?}");
+}
+
+#[test]
+fn a_search_looks_up_only_the_elements_that_are_not_cached() {
+    let store = &mut Store::new(1_000);
+    add(store, 0..700, product);
+    for (last, saved) in [("TRUTH", 480), ("NOTHREAD", 25)] {
+        let command = "VSIM k VALUES 4 1 2 3 4 WITHSCORES COUNT 40";
+        let (expected, uncached) = measure(store, command, last);
+        let (found, cached) = measure_with(store, command, last, true);
+        assert_eq!(found, expected);
+        assert!(cached.reads + saved <= uncached.reads, "{cached:?} {uncached:?}");
+    }
+}
+
+#[test]
+fn an_updated_suggestion_writes_only_the_rankings_that_change() {
+    let store = &mut Store::new(1_000);
+    let writes = ["5", "5", "6"].map(|score| measure(store, "FT.SUGADD s word", score).1.writes);
+    assert_eq!(writes[1..], [2, 8]);
 }
 
 #[test]

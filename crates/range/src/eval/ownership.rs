@@ -262,6 +262,11 @@ impl Ownership {
         changes.iter().all(is_own).then_some(()).ok_or(ViewError::NotHere)
     }
 
+    /// Whether a record is user data of this range that no transaction has locked.
+    pub(super) fn has_unlocked(&self, data_key: &[u8]) -> bool {
+        data_key.first() == Some(&tag::USER) && !self.locked.has(data_key) && self.contains_key(data_key)
+    }
+
     /// Reads a record from `node_view`, which covers all ranges of the node. Fails if the key is locked or outside this
     /// range, or if it is cluster metadata whose local copy may be stale.
     #[inline(never)]

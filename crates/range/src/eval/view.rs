@@ -61,6 +61,17 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
         self.engine.preload(keys);
     }
 
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) -> Result<(), ViewError> {
+        self.engine.visit_cached(keys, &mut |at, value| {
+            if self.ownership.is_none_or(|ownership| ownership.has_unlocked(keys[at]))
+                && self.overlay.is_none_or(|overlay| matches!(overlay.get(keys[at]), OverlayLookup::Miss))
+            {
+                visit(at, value);
+            }
+        });
+        Ok(())
+    }
+
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         if let Some(ownership) = self.ownership {
             let span = key::db_span(db);

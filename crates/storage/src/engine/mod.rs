@@ -80,6 +80,10 @@ pub trait Reader {
     /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
     fn preload(&self, _keys: &[&[u8]]) {}
 
+    /// Lends `visit` the values of those keys that are cached, each with the position of its key. The caller gets the others with
+    /// [`Reader::get`]. `visit` may run under a lock, so it must be short, and must not read.
+    fn visit_cached(&self, _keys: &[&[u8]], _visit: &mut dyn FnMut(usize, &[u8])) {}
+
     /// Like [`Reader::get`], for callers that must not block on a disk. The default implementation does block; readers
     /// used on a loop override it.
     ///

@@ -253,10 +253,36 @@ impl<'a> Records<'a> {
     /// The same for the records with these numbers.
     #[inline(never)]
     pub(crate) fn preload_numbered(&self, table: Table, numbers: impl ExactSizeIterator<Item = u32>) {
-        let key_len = self.prefix_len + 1 + size_of::<u32>();
-        let mut keys = Vec::with_capacity(numbers.len() * key_len);
-        numbers.for_each(|number| keys.extend_from_slice(&self.at(table, &number.to_be_bytes())));
+        let (keys, key_len) = self.numbered_keys(table, numbers);
         self.view.preload(&Vec::from_iter(keys.chunks(key_len)));
+    }
+
+    /// [`View::visit_cached`] for the records with these numbers.
+    pub(crate) fn visit_cached(
+        &self,
+        table: Table,
+        numbers: &[u32],
+        mut visit: impl FnMut(usize, &[u8]),
+    ) -> Result<(), ViewError> {
+        let (keys, key_len) = self.numbered_keys(table, numbers.iter().copied());
+        let keys = Vec::from_iter(keys.chunks(key_len));
+        self.view.visit_cached(&keys, &mut |at, record| {
+            if self.changed.get(keys[at]).is_none() {
+                visit(at, record);
+            }
+        })
+    }
+
+    /// The concatenated keys of the records with these numbers, and the length of each.
+    fn numbered_keys(&self, table: Table, numbers: impl ExactSizeIterator<Item = u32>) -> (Vec<u8>, usize) {
+        let prefix = self.at(table, &[]);
+        let key_len = prefix.len() + size_of::<u32>();
+        let mut keys = Vec::with_capacity(numbers.len() * key_len);
+        for number in numbers {
+            keys.extend_from_slice(&prefix);
+            keys.extend_from_slice(&number.to_be_bytes());
+        }
+        (keys, key_len)
     }
 
     /// Notes a new value of a record, or its removal.

@@ -15,8 +15,8 @@ use crate::types::collection::records::{Records, Table};
 
 /// So many elements are [looked up ahead](Elements::look_ahead).
 const AHEAD_MAX: usize = 512;
-/// So many elements are [preloaded](Elements::preload) together.
-pub(super) const PRELOADED_MAX: usize = 16;
+/// So many elements are [visited](Elements::visit_cached) together.
+pub(super) const BATCH_LEN: usize = 16;
 
 /// See the [module](self).
 pub(super) struct Elements<'a> {
@@ -90,9 +90,14 @@ impl Elements<'_> {
         }
     }
 
-    /// Says that the first of these elements are about to be read, so that the processor waits for their memory only once.
-    pub(super) fn preload(&self, ids: impl ExactSizeIterator<Item = u32>) {
-        self.records.preload_numbered(Table::Vectors, ids.take(PRELOADED_MAX));
+    /// Visits those of the elements that are cached, each with its position. It skips a damaged one, which [`Elements::element`] reports.
+    pub(super) fn visit_cached(&self, ids: &[u32], mut visit: impl FnMut(usize, &Embedding<'_>)) -> Result<(), Stop> {
+        let raw_bytes = self.settings.raw_bytes();
+        Ok(self.records.visit_cached(Table::Vectors, ids, |at, mut rest| {
+            if let (Ok(norm), Ok(range), Some(raw)) = (rest.try_get_f32(), rest.try_get_f32(), rest.get(..raw_bytes)) {
+                visit(at, &Embedding { raw: raw.into(), norm, range });
+            }
+        })?)
     }
 
     /// After a failed read, looks up the elements that would have come next. In a transaction over another node's range, a record seems absent

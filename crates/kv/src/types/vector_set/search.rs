@@ -4,9 +4,10 @@ use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
 use dstore_vectors::SearchGoal;
+use smallvec::SmallVec;
 
 use super::Embedding;
-use super::elements::{Elements, PRELOADED_MAX};
+use super::elements::{BATCH_LEN, Elements};
 use super::filter::Filter;
 use super::index::{Admission, Index};
 use super::prefilter::{Prefilter, Searched};
@@ -158,6 +159,20 @@ impl<'q> Query<'q> {
         Ok(Found { distance_bits: distance.to_bits(), id })
     }
 
+    /// Measures those of the first elements that are cached. Together they cost much less than one by one.
+    fn measure_cached(
+        &self,
+        elements: &Elements<'_>,
+        ids: impl Iterator<Item = u32>,
+    ) -> Result<[Option<Found>; BATCH_LEN], Stop> {
+        let (ids, mut batch) = (SmallVec::<[u32; BATCH_LEN]>::from_iter(ids.take(BATCH_LEN)), [None; BATCH_LEN]);
+        elements.visit_cached(&ids, |at, embedding| {
+            let distance = self.origin.distance(embedding, elements.settings);
+            batch[at] = Some(Found { distance_bits: distance.to_bits(), id: ids[at] });
+        })?;
+        Ok(batch)
+    }
+
     fn among(&self, elements: &Elements<'_>, ids: impl ExactSizeIterator<Item = u32> + Clone) -> Result<Nearest, Stop> {
         self.among_admitted(elements, ids, &mut |id| {
             self.filter.as_ref().map_or(Ok(true), |filter| elements.matches(filter, id)).map(ControlFlow::Continue)
@@ -170,15 +185,15 @@ impl<'q> Query<'q> {
         mut ids: impl ExactSizeIterator<Item = u32> + Clone,
         admits: &mut Admission<'_>,
     ) -> Result<Nearest, Stop> {
-        let mut nearest = Nearest::new(self.count);
+        let (mut nearest, mut batch) = (Nearest::new(self.count), [None; BATCH_LEN]);
         for at in 0..ids.len() {
-            if self.filter.is_none() && at.is_multiple_of(PRELOADED_MAX) {
-                elements.preload(ids.clone());
+            if self.filter.is_none() && at.is_multiple_of(BATCH_LEN) {
+                batch = self.measure_cached(elements, ids.clone())?;
             }
             let Some(id) = ids.next() else { break };
             let ControlFlow::Continue(is_admitted) = admits(id)? else { break };
             if is_admitted {
-                nearest.offer(self.measure(elements, id, &mut ids)?);
+                nearest.offer(batch[at % BATCH_LEN].map_or_else(|| self.measure(elements, id, &mut ids), Ok)?);
             }
         }
         Ok(nearest)
@@ -191,17 +206,17 @@ impl<'q> Query<'q> {
         admits: &mut Admission<'_>,
     ) -> Result<Nearest, Stop> {
         let goal = SearchGoal::Nearest { count: self.count, effort: self.ef.div_ceil(EF_PER_EFFORT) };
-        let mut nearest = Nearest::new(self.count);
+        let (mut nearest, mut batch) = (Nearest::new(self.count), [None; BATCH_LEN]);
         let candidates = index.candidates(elements, &self.origin, goal, admits)?;
         for (at, candidate) in candidates.iter().enumerate() {
             if nearest.last().is_some_and(|last| candidate.low > last.distance()) {
                 break;
             }
             let ids = candidates[at..].iter().map(|next| next.id);
-            if at.is_multiple_of(PRELOADED_MAX) {
-                elements.preload(ids.clone());
+            if at.is_multiple_of(BATCH_LEN) {
+                batch = self.measure_cached(elements, ids.clone())?;
             }
-            nearest.offer(self.measure(elements, candidate.id, ids.skip(1))?);
+            nearest.offer(batch[at % BATCH_LEN].map_or_else(|| self.measure(elements, candidate.id, ids.skip(1)), Ok)?);
         }
         Ok(nearest)
     }
