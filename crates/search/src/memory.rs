@@ -144,8 +144,9 @@ impl IndexView<'_> {
         fields: &FieldsToLoad,
         each: &mut DocumentVisitor<'_>,
     ) -> Result<(), Error> {
-        let mut visit_document =
-            |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
+        let mut visit_document = |content: Content<'_>| {
+            each(Document { key, version: 1, content, exceeds_limits: false, text_length: None })
+        };
         match (stored, self.index.document_type()) {
             _ if !self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) => Ok(()),
             (StoredDocument::Hash(pairs), DocumentType::Hash) => visit_document(Content::Hash(&Vec::from_iter(

@@ -10,6 +10,7 @@ use dstore_search::{
 };
 
 use super::contents::{Contents, Role, Unindexed};
+use super::document_cache::CachedDocument;
 use super::reader::Reader;
 use super::rights::Rights;
 use super::shard_requests;
@@ -99,13 +100,29 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         fields: Option<&FieldsToLoad>,
         each: &mut DocumentVisitor<'_>,
     ) -> Result<(), Error> {
+        let load = || match fields {
+            Some(fields) => self.reader.load(slot, fields),
+            None => self.reader.load_covered(slot),
+        };
+        self.load_and_show(key, load, |loaded| each(loaded.named(key)))
+    }
+
+    /// Shows the covered fields of a document that later searches will read too.
+    fn show_cached(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
+        let Some(slot) = self.visible_slot(key)? else { return Ok(()) };
+        self.load_and_show(key, || CachedDocument::load(&self.reader, slot), |cached| each(cached.named(key)))
+    }
+
+    fn load_and_show<T>(
+        &self,
+        key: &[u8],
+        load: impl FnOnce() -> Result<Option<T>, Stop>,
+        show: impl FnOnce(T) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let reader = &self.reader;
         let (remote, meter) = (reader.evaluation.view.remote(), reader.evaluation.context.meter);
         let (missed_before, spent_before) = (remote.map(RemoteRanges::missed_bytes), meter.spent());
-        let loaded = match fields {
-            Some(fields) => reader.load(slot, fields),
-            None => reader.load_covered(slot),
-        };
+        let loaded = load();
         let is_incomplete = match &loaded {
             Ok(_) => remote.map(RemoteRanges::missed_bytes) != missed_before,
             Err(Stop::View(ViewError::NotHere | ViewError::Corrupt { .. })) => {
@@ -119,7 +136,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         }
         // A small document is not the reason if the whole search reaches a limit.
         let is_suspect = loaded.is_err() || meter.spent() - spent_before > INDEXED_BYTES_PER_DOCUMENT_MAX as u64;
-        let shown = reader.or_stop(loaded).and_then(|loaded| loaded.map_or(Ok(()), |loaded| each(loaded.named(key))));
+        let shown = reader.or_stop(loaded).and_then(|loaded| loaded.map_or(Ok(()), show));
         if shown.is_err() && is_suspect {
             reader.blame(key);
         }
@@ -127,10 +144,14 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     }
 
     fn show_key(&self, key: &[u8], fields: Option<&FieldsToLoad>, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
+        self.visible_slot(key)?.map_or(Ok(()), |slot| self.show(key, slot, fields, each))
+    }
+
+    fn visible_slot(&self, key: &[u8]) -> Result<Option<Slot>, Error> {
         if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
-            return Ok(());
+            return Ok(None);
         }
-        self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, fields, each)
+        self.reader.or_stop(self.reader.evaluation.open(key)).map(Some)
     }
 
     fn scan(&self, mut span: Range<Bytes>, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
@@ -176,7 +197,7 @@ impl Documents for StoredDocuments<'_, '_> {
     fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.scanned.set(0);
         self.contents()?.unindexed.iter().try_for_each(|unindexed| match unindexed {
-            Unindexed::Keys(keys) => keys.iter().try_for_each(|key| self.load(key, each)),
+            Unindexed::Keys(keys) => keys.iter().try_for_each(|key| self.show_cached(key, each)),
             Unindexed::Span(span) => self.scan(span.clone(), each),
         })
     }

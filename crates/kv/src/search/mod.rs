@@ -8,6 +8,7 @@
 //! | `manifest`, `journal` | the records of a section |
 //! | `journal_reads` | the work that a journal causes for searches |
 //! | `reader`, `hashes` | documents and pages, within the limits of an evaluation |
+//! | `document_cache` | the decoded fields of recently written documents |
 //! | `contents`, `documents`, `predecessors` | an index as one search sees it |
 //! | `shard_requests` | what a search asks the ranges on other nodes |
 //! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
@@ -16,6 +17,7 @@ mod config;
 mod contents;
 mod definitions;
 mod dictionaries;
+mod document_cache;
 mod documents;
 pub(crate) mod handlers;
 mod hashes;

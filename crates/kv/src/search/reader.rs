@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_search::{
     Budget, Content, Document, DocumentType, Error, FIELD_VALUES_BYTES_MAX, FieldsToLoad, IndexDefinition,
-    JsonSelections, PageSource, Segment, SegmentCache, StoredSegment,
+    JsonSelections, PageSource, Segment, SegmentCache, SelectedJson, StoredSegment,
 };
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
@@ -34,6 +34,9 @@ const WORK_FOR_EACH_READ: u64 = 200;
 
 /// A row of a segment allows as much work as so many bytes that were read.
 const ROW_BYTES: u64 = 50;
+
+/// The memory of a loaded field, besides its name and values.
+const FIELD_BYTES: usize = 160;
 
 /// An error repeats at most this much of a key.
 const NAMED_KEY_BYTES_MAX: usize = 256;
@@ -84,6 +87,17 @@ impl Loaded {
             version: self.head.version,
             content,
             exceeds_limits: matches!(self.content, Owned::ExceedsLimits),
+            text_length: None,
+        }
+    }
+
+    /// An estimate of the memory of its fields. `None` if they have exceeded the limits.
+    pub(super) fn memory_bytes(&self) -> Option<usize> {
+        let selected_bytes = |values: &Vec<SelectedJson>| values.iter().map(SelectedJson::memory_bytes).sum::<usize>();
+        match &self.content {
+            Owned::Hash(pairs) => Some(pairs.iter().map(|(name, value)| FIELD_BYTES + name.len() + value.len()).sum()),
+            Owned::Json(paths) => Some(paths.values().map(|values| FIELD_BYTES + selected_bytes(values)).sum()),
+            Owned::ExceedsLimits => None,
         }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod fields;
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use dstore_json::Value;
@@ -20,6 +21,17 @@ pub enum SelectedJson {
     /// A JSON array or object that is kept as text, because it is only copied into the reply. Its parsed form could take a hundred times as
     /// much memory.
     Compact(Bytes),
+}
+
+impl SelectedJson {
+    /// An estimate of the memory that the value takes.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<SelectedJson>()
+            + match self {
+                SelectedJson::Parsed(value) => value.memory_bytes(),
+                SelectedJson::Compact(text) => text.len(),
+            }
+    }
 }
 
 /// The values loaded from a JSON document, keyed by the text of the path that selected them.
@@ -45,12 +57,14 @@ pub struct Document<'a> {
     pub content: Content<'a>,
     /// Whether the document's indexed fields were too large to load within the per-document limits. If so, `content` is empty.
     pub exceeds_limits: bool,
+    /// Keeps the weighted word count of the TEXT fields for later searches of the same index, if the caller caches the document.
+    pub text_length: Option<&'a OnceLock<u32>>,
 }
 
 impl<'a> Document<'a> {
     /// A placeholder without content, for callers that need only the key.
     pub(crate) fn key_only(key: &'a [u8]) -> Document<'a> {
-        Document { key, version: 0, content: Content::Hash(&[]), exceeds_limits: false }
+        Document { key, version: 0, content: Content::Hash(&[]), exceeds_limits: false, text_length: None }
     }
 
     /// The value of a field, if the document is a hash.

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
 use super::candidates::{StoredTerm, find_query_terms_in_segment};
 use super::distances::Precision;
@@ -59,6 +60,8 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,
     pub(super) expansions: Expansions<'a>,
+    /// Whether matching or scoring depends on which words a document has.
+    needs_text_terms: bool,
     /// The budget to which `expansions` is charged.
     scope: &'a dyn Budget,
     /// The result of [`fields_for_matching`], computed on first use.
@@ -85,6 +88,8 @@ impl<'a> DocumentMatcher<'a> {
             matcher,
             totals: CorpusTotals::default(),
             expansions: Expansions::new(),
+            needs_text_terms: detail >= TermDetail::AllTerms
+                || query.probes.iter().any(|probe| probe.tag_field.is_none()),
             scope,
             fields: None,
         })
@@ -173,7 +178,7 @@ impl<'a> DocumentMatcher<'a> {
         else {
             return Ok(None);
         };
-        let length = self.matcher.analyze_document(&field_values)?;
+        let length = self.analyze(document, &field_values)?;
         if is_new {
             self.totals.documents += 1;
             self.totals.length = self.totals.length.saturating_add(length.into());
@@ -192,6 +197,17 @@ impl<'a> DocumentMatcher<'a> {
             .match_current_document(&field_values, &scope)?
             .map(|matched| self.build_unscored_match(matched, norms, field_values.payload))
             .transpose()
+    }
+
+    /// Makes a document the matcher's current one, and returns its length. Skips the text if only its length matters and is known.
+    fn analyze(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<u32, Error> {
+        // Without scores, the analyzer counts only the searched fields.
+        let cached = document.text_length.filter(|_| self.detail > TermDetail::Verdict);
+        if let Some(&length) = cached.and_then(OnceLock::get).filter(|_| !self.needs_text_terms) {
+            return self.matcher.analyze_tags(field_values).map(|()| length);
+        }
+        let length = self.matcher.analyze_document(field_values)?;
+        Ok(cached.map_or(length, |cached| *cached.get_or_init(|| length)))
     }
 
     /// Loads the document at `key`, and matches it against the query. The document is not added to the scoring statistics, which must

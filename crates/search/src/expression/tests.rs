@@ -118,6 +118,7 @@ fn a_filter_rejects_a_document_for_which_it_fails() {
         key: b"user:1",
         version: 1,
         exceeds_limits: false,
+        text_length: None,
         content: Content::Hash(&[("age".into(), "20".into())]),
     };
     let accepts = |text: &str| Filter::parse(text.as_bytes())?.accepts(&Schema::default(), document, &Unlimited);

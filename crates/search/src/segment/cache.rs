@@ -42,6 +42,8 @@ pub(super) enum CacheKey {
     Suffixes(u32),
     /// A value that is derived from index definitions, and belongs to no file.
     Definition,
+    /// The decoded fields of a document that is in no segment yet.
+    Document,
 }
 
 /// Consecutive pages that are cached as one entry.
@@ -117,6 +119,18 @@ impl SegmentCache {
         derive: impl FnOnce() -> Result<(T, usize), Error>,
     ) -> Result<Arc<T>, Error> {
         self.get_or_load((digest, CacheKey::Definition), derive)
+    }
+
+    /// The document that was inserted under this name, unless it was evicted. The caller must check that it is the wanted one.
+    pub fn document<T: Any + Send + Sync>(&self, name: [u8; 16]) -> Option<Arc<T>> {
+        self.lock_entries()?.get(&(name, CacheKey::Document))?.0.clone().downcast().ok()
+    }
+
+    /// Caches a decoded document that takes `bytes` of memory.
+    pub fn insert_document<T: Any + Send + Sync>(&self, name: [u8; 16], document: Arc<T>, bytes: usize) {
+        if let Some(mut items) = self.lock_entries() {
+            items.insert((name, CacheKey::Document), (document, bytes));
+        }
     }
 
     /// Returns the entry for `key`. On a miss, calls `load` for the value and its size, without holding the lock, and

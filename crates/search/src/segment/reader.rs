@@ -281,8 +281,7 @@ impl Segment {
         keys: impl Iterator<Item = &'k [u8]>,
         pages: &dyn PageSource,
     ) -> Result<RoaringBitmap, Error> {
-        let mut column = self.column(KEYS_TABLE, pages)?;
-        keys.filter_map(|key| column.find(key).transpose()).collect()
+        self.column(KEYS_TABLE, pages)?.find_all(keys)
     }
 
     /// Marks the documents with these keys as deleted. It is faster if the keys are sorted.

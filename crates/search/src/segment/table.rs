@@ -9,6 +9,7 @@
 use std::ops::Range;
 
 use memchr::memmem::Finder;
+use roaring::RoaringBitmap;
 
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use crate::error::{Error, damaged_segment_error};
@@ -186,6 +187,28 @@ impl<'a> Column<'a> {
     pub(crate) fn find(&mut self, string: &[u8]) -> Result<Option<u32>, Error> {
         let row = self.lower_bound(string)?;
         Ok((self.rows.contains(&row) && self.get(row)? == string).then_some(row))
+    }
+
+    /// The rows whose values are among `strings`. The table must be sorted. If the strings ascend, this is a merge join: it searches only
+    /// for a string that is beyond the row after the last result.
+    pub(crate) fn find_all<'s>(&mut self, strings: impl Iterator<Item = &'s [u8]>) -> Result<RoaringBitmap, Error> {
+        // All rows before `next` are at most `previous`.
+        let (mut found, mut next, mut previous) = (RoaringBitmap::new(), 0, None);
+        for string in strings {
+            let ascends = previous.replace(string).is_some_and(|previous| previous < string);
+            let is_next =
+                ascends && (next == self.row_count() || (self.rows.contains(&next) && self.get(next)? >= string));
+            if is_next {
+                self.file.pages.spend(20 + string.len())?;
+            } else {
+                next = self.lower_bound(string)?;
+            }
+            if self.rows.contains(&next) && self.get(next)? == string {
+                found.insert(next);
+                next += 1;
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the rows whose values are at least `first`, and either sort before `last` or start with `last`. The table must be sorted.

@@ -167,7 +167,13 @@ impl<'a, 'e> Batch<'a, 'e> {
         let budget = Reader::new(self.reader.evaluation, &HEADS);
         let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
         for (key, head) in self.heads.iter().flatten().filter_map(|(key, head)| Some((key, head.as_ref()?))) {
-            let document = Document { key, version: head.version, content: Content::Hash(&[]), exceeds_limits: false };
+            let document = Document {
+                key,
+                version: head.version,
+                content: Content::Hash(&[]),
+                exceeds_limits: false,
+                text_length: None,
+            };
             budget.conclude(builder.add(document, first_deadline_ms(head)))?;
         }
         Ok(builder.finish(self.bytes as usize, written))

@@ -177,3 +177,40 @@ fn a_chunk_of_a_drop_spares_keys_that_have_left_the_index() {
     assert_eq!(world.write(&format!("FT.DROPINDEX i DD {chunk}")), Reply::Integer(6));
     assert_eq!([world.write("EXISTS d1"), world.write("DBSIZE")], [0, 3].map(Reply::Integer));
 }
+
+#[test]
+fn later_searches_reuse_the_analysis_of_a_recent_write() {
+    let mut world = World::new(1, 100_000);
+    world.write("FT.DROPINDEX i");
+    world.write("FT.CREATE i SCHEMA t TEXT c TAG");
+    world.write("HSET d0 t word c x");
+    world.rest();
+    let [short, long] = [1, 41].map(|count| {
+        for number in 1..6 {
+            world.write(&format!("HSET d{number} c y t {}", "word,".repeat(count + number)));
+        }
+        world.cost("FT.SEARCH i @c:{x} WITHSCORES")
+    });
+    // Five texts have grown by 200 bytes. Tokenizing costs 8 for each byte.
+    assert!(long < short + 5 * 200 * 4, "{short} {long}");
+    for query in ["@c:{x}", "@c:{y}", "word", "* SCORER TFIDF"] {
+        world.write("HSET d1 t other,word,word");
+        world.write(&format!("FT.SEARCH i {query} LIMIT 0 0"));
+        let search = format!("FT.SEARCH i {query} WITHSCORES");
+        let replies = [(); 2].map(|()| world.write(&search));
+        world.rest();
+        assert_eq!(replies, [(); 2].map(|()| world.write(&search)), "{query}");
+        world.write("HSET d1 t word");
+    }
+}
+
+#[test]
+fn a_search_sees_a_field_of_a_recent_write_expire() {
+    let mut world = World::new(1, 100_000);
+    world.write("HSET d1 n 1 other 1");
+    world.write("HEXPIRE d1 5 FIELDS 1 n");
+    let search = "FT.SEARCH i @n:[1\t1] NOCONTENT";
+    let before = world.write(search);
+    world.pass(6_000);
+    assert_ne!(world.write(search), before);
+}

@@ -121,13 +121,19 @@ impl<'a> Matcher<'a> {
 
     /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: the word count, weighted by field.
     pub(crate) fn analyze_document(&mut self, field_values: &FieldValues<'_>) -> Result<u32, Error> {
+        self.analyze_tags(field_values)?;
+        self.analyzer.analyze_text_fields(field_values, &mut self.terms)
+    }
+
+    /// Makes a document the current one, and finds only the query's tags in it.
+    pub(crate) fn analyze_tags(&mut self, field_values: &FieldValues<'_>) -> Result<(), Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
             field_values.for_each_tag(self.index, field, self.index.tag_folding(), self.budget, |tag| {
                 self.terms.record_tag(field, tag)
             })?;
         }
-        self.analyzer.analyze_text_fields(field_values, &mut self.terms)
+        Ok(())
     }
 
     /// The query terms that a document's word matches, directly or by stem, phonetic code or synonym. `None` for a stop
