@@ -121,7 +121,8 @@ fn help<'s>(evaluation: &Evaluation<'_>, settings: impl Iterator<Item = &'s Sear
 
 /// Stores a setting. A change affects everybody's queries, so it needs the right to run CONFIG SET.
 fn set(evaluation: &mut Evaluation<'_>, setting: &SearchSetting, value: &Bytes) -> Result<(), Stop> {
-    if current_value(evaluation, setting)?.eq_ignore_ascii_case(value) {
+    let current = current_value(evaluation, setting)?;
+    if setting.parse(value).is_ok_and(|parsed| current == parsed) {
         return Ok(());
     }
     let (spec, args) = (CommandSpec::of(CommandId::ConfigSet), ["config", "set"].map(Bytes::from));

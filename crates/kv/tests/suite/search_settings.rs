@@ -95,3 +95,14 @@ fn only_the_dialect_can_change_while_a_node_is_older() {
         "an older node must be able to parse the value"
     );
 }
+
+#[test]
+fn another_spelling_of_the_current_value_is_no_change() {
+    let store = &mut Store::new(1_000);
+    // Any change of these settings is refused at this feature level.
+    store.state.features.has_search_of_redis_8 = false;
+    for unchanged in ["NOGC false", "NOGC NO", "MINSTEMLEN 4.0", "MINPREFIX 2.0", "DEFAULT_SCORER bm25std"] {
+        assert_eq!(run(store, &format!("FT.CONFIG SET {unchanged}")), "OK", "{unchanged}");
+    }
+    assert!(run(store, "FT.CONFIG SET NOGC true").contains(NO_REDIS_8));
+}
