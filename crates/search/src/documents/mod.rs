@@ -103,8 +103,8 @@ pub trait Documents: PageSource {
     fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
-    /// Whether FT.SEARCH must order ties by key, because a segment in some shard has no versions. The coordinator of a search knows this
-    /// only after `exchange`.
+    /// Whether FT.SEARCH and a leading SORTBY of FT.AGGREGATE must order ties by key, because a segment in some shard has no versions.
+    /// The coordinator of a search knows this only after `exchange`.
     fn orders_ties_by_key(&self) -> Result<bool, Error> {
         Ok(!self.segments()?.iter().all(Segment::has_versions))
     }
