@@ -9,7 +9,7 @@ use super::distances::RowDistances;
 use super::document_matcher::DocumentMatcher;
 use super::nearest::shortlist::{KnnCandidate, Shortlist};
 use super::rows::{RowMatcher, SegmentCandidates, collect_vector_ranges};
-use crate::budget::ScopedBudget;
+use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::index::IndexDefinition;
@@ -31,35 +31,46 @@ impl DistancePage {
         selections: &mut [SegmentCandidates<'_>],
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<u64, Error> {
-        if selections.iter().map(|selection| selection.candidates.rows.len()).sum::<u64>() <= self.count as u64 {
+        if count_candidates(selections) <= self.count as u64 {
             return Ok(0);
         }
         let scope = ScopedBudget::new(document_matcher.documents);
-        let (mut shortlist, mut removed) = (Shortlist::new(self.count, &[], &scope)?, 0);
+        let (mut shortlist, mut matches, mut with_distance) = (Shortlist::new(self.count, &[], &scope)?, 0, 0);
         for (at, selection) in selections.iter_mut().enumerate() {
             let mut reader = RowMatcher::for_verdicts(selection, document_matcher)?;
+            let mut without_distance = RoaringBitmap::new();
             for row in &selection.candidates.rows {
                 let Some(found) = reader.match_row(row, document_matcher)? else { continue };
-                shortlist.offer(at, row, self.rank_bounds(reader.distance_bounds(&found, self.alias)))?;
-                removed += 1;
+                matches += 1;
+                if let Some(bounds) = reader.distance_bounds(&found, self.alias) {
+                    shortlist.offer(at, row, self.rank_bounds(bounds))?;
+                    with_distance += 1;
+                } else {
+                    without_distance.insert(row);
+                }
             }
-            selection.candidates = Candidates { rows: RoaringBitmap::new(), are_exact: true };
+            scope.hold(without_distance.serialized_size())?;
+            selection.candidates = Candidates { rows: without_distance, are_exact: true };
+        }
+        if with_distance >= self.count {
+            for selection in &mut *selections {
+                selection.candidates.rows.clear();
+            }
         }
         for KnnCandidate { at, row, .. } in shortlist.into_candidates() {
             selections[at].candidates.rows.insert(row);
-            removed -= 1;
         }
-        Ok(removed)
+        Ok(matches - count_candidates(selections))
     }
 
-    /// Bounds on a number that ascends in the page's order. NaN sorts last.
-    fn rank_bounds(self, distance: Option<DistanceBounds>) -> DistanceBounds {
-        match distance {
-            Some(DistanceBounds { low, high }) if self.descends => DistanceBounds { low: -high, high: -low },
-            Some(bounds) => bounds,
-            None => DistanceBounds { low: f64::NAN, high: f64::NAN },
-        }
+    /// Bounds on a number that ascends in the page's order.
+    fn rank_bounds(self, distance: DistanceBounds) -> DistanceBounds {
+        if self.descends { DistanceBounds { low: -distance.high, high: -distance.low } } else { distance }
     }
+}
+
+fn count_candidates(selections: &[SegmentCandidates<'_>]) -> u64 {
+    selections.iter().map(|selection| selection.candidates.rows.len()).sum()
 }
 
 /// Computes the exact distances of matches that a search has delivered with bounds.

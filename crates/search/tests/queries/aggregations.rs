@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dstore_resp::ProtocolVersion;
-use dstore_search::{RowSpool, aggregate, aggregate_with_spool, profile};
+use dstore_resp::{CommandId, ProtocolVersion};
+use dstore_search::{RowPage, RowSpool, aggregate, aggregate_with_spool, execute_shard_request, profile};
 
-use crate::support::{Fixture, show, words};
+use crate::counted::Counted;
+use crate::support::{Fixture, indexed, show, words};
 
 const DOCUMENTS: usize = 600;
 
@@ -27,12 +28,6 @@ fn indexed_shop() -> Fixture {
     let first = fixture.documents.clone_with_new_segment(&fixture.index, |key| key[2] % 4 == 0);
     fixture.documents = first.clone_with_new_segment(&fixture.index, |_| true);
     fixture
-}
-
-/// The same documents in one segment.
-fn indexed(fixture: &Fixture) -> Fixture {
-    let documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
-    Fixture { index: fixture.index.clone(), documents, work_max: usize::MAX, bytes_max: usize::MAX }
 }
 
 fn loaded_documents(fixture: &Fixture, steps: &str) -> usize {
@@ -107,6 +102,24 @@ fn only_the_rows_inside_a_window_are_loaded() {
     ] {
         assert_eq!(unindexed.run(aggregate, "*", steps), reply, "{steps}");
         assert_eq!(loaded_documents(&indexed, steps), loads, "{steps}");
+    }
+}
+
+#[test]
+fn a_shard_loads_a_tied_row_only_if_it_stays_in_a_large_window() {
+    let mut fixture = Fixture::new("SCHEMA kind TAG SORTABLE");
+    for n in 0..1_000 {
+        fixture.set(&format!("{n:03}"), &[("kind", "k"), ("note", "N")]);
+    }
+    let (Fixture { index, documents, .. }, page) =
+        (indexed(&fixture), RowPage { bytes_max: 1 << 20, ..RowPage::default() });
+    // In descending order, the last 300 rows replace the first 300.
+    for (order, loads) in [("ASC", 300), ("DESC", 600)] {
+        let args = words(&format!("* LOAD 1 note SORTBY 2 @kind {order} MAX 300"));
+        let counted = Counted::new(documents.index_view(&index));
+        let answer =
+            execute_shard_request(CommandId::FtAggregate, &index, &args, false, Some(&page), &counted).unwrap();
+        assert_eq!((counted.loads.get(), answer.unlisted, answer.items.len()), (loads, 700, 0), "{order}");
     }
 }
 

@@ -5,11 +5,7 @@ use dstore_resp::ProtocolVersion;
 use dstore_search::{INDEXED_BYTES_PER_DOCUMENT_MAX, aggregate, profile};
 
 use crate::neighbours::noise;
-use crate::support::{Fixture, show, words};
-
-fn index_all(fixture: &mut Fixture) {
-    fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
-}
+use crate::support::{Fixture, indexed, show, words};
 
 /// Searches with the query vector `$v`, and returns the results and the number of loaded documents.
 fn search_near(fixture: &Fixture, query: &str, origin: &[f32]) -> (String, usize) {
@@ -35,7 +31,7 @@ fn memory_does_not_grow_with_the_terms_of_a_pattern() {
         let text = String::from_iter((0..300).map(|at| format!("sku{key}x{at}zz,")));
         fixture.set(&key.to_string(), &[("t", &text)]);
     }
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     for (bytes_max, options, best) in [(16 << 10, "LIMIT 0 0", ""), (2 << 20, "NOCONTENT LIMIT 0 1", " 0")] {
         fixture.bytes_max = bytes_max;
         for query in ["sku*", "*zz", "*ku*", "w's?u*z'", "@g:{sku*}"] {
@@ -55,7 +51,7 @@ fn a_fuzzy_pattern_seeks_past_most_terms_and_misses_none() {
     }
     assert!(fixture.keys("%aébжa%").starts_with("16 "));
     assert!(!fixture.keys("%%éжab%%").starts_with('0'));
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     fixture.work_max = 30_000;
     assert_eq!(fixture.keys("%other%"), "0");
 }
@@ -107,7 +103,7 @@ fn a_search_loads_only_the_nearest_vectors_of_a_document_and_no_text() {
     let queries =
         [("*=>[KNN 3 @v $v AS d]", 4), ("tea*=>[KNN 3 @v $v AS d]", 4), ("teapot @v:[VECTOR_RANGE 0.01 $v]", 0)];
     let exact = queries.map(|(query, _)| search_near(&fixture, query, &point(77)).0);
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     fixture.work_max = 50_000;
     for ((query, loaded_max), exact) in queries.into_iter().zip(exact) {
         let (results, loaded) = search_near(&fixture, query, &point(77));
@@ -126,7 +122,7 @@ fn points_far_from_the_origin_are_told_apart_without_their_documents() {
         }
         let nearest = |fixture: &Fixture| search_near(fixture, "*=>[KNN 10 @v $v AS d]", &point(7));
         let exact = nearest(&fixture).0;
-        index_all(&mut fixture);
+        fixture = indexed(&fixture);
         let (results, loaded) = nearest(&fixture);
         assert!(results == exact && loaded <= 30, "{algorithm} {scale}: {results}, {loaded}");
     }
@@ -136,7 +132,7 @@ fn points_far_from_the_origin_are_told_apart_without_their_documents() {
 fn a_long_text_is_searched_without_its_document() {
     let text = format!("{} ", "x".repeat(1023)).repeat(INDEXED_BYTES_PER_DOCUMENT_MAX >> 10) + "last words";
     let mut fixture = Fixture::with("SCHEMA t TEXT NOSTEM g TAG", &[&text]);
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     fixture.work_max = 50_000;
     assert_eq!(fixture.search("@g:{red}", "NOCONTENT"), "0");
     assert_eq!(fixture.search("\"last words\"", "NOCONTENT"), "1 a");
@@ -151,7 +147,7 @@ fn a_suffix_or_infix_skips_the_terms_that_lack_its_text() {
             let text = String::from_iter((0..500).map(|at| format!("s{key}x{at:0width$}z,")));
             fixture.set(&key.to_string(), &[("t", &text)]);
         }
-        index_all(&mut fixture);
+        fixture = indexed(&fixture);
         // Testing each of the 5,000 terms takes more than 200,000.
         fixture.work_max = 60_000;
         for (query, count) in [("*499z", "10"), ("@g:{*123*}", "10"), ("w'?7*250?'", "1"), ("*zz", "0")] {

@@ -6,6 +6,7 @@ mod aggregations;
 mod behaviour;
 mod chinese;
 mod costs;
+mod counted;
 mod folding;
 mod hybrid;
 mod json_vectors;

@@ -6,7 +6,7 @@ use dstore_resp::ProtocolVersion;
 use dstore_search::{Documents, SegmentFormat, profile, search};
 
 use crate::neighbours::{blob, noise};
-use crate::support::{Fixture, show, words};
+use crate::support::{Fixture, indexed, show, words};
 
 const DOCUMENTS: u64 = 4_500;
 const QUERIES: std::ops::Range<u64> = 10_000..10_004;
@@ -85,11 +85,6 @@ impl Cloud {
     }
 }
 
-fn indexed(mut fixture: Fixture) -> Fixture {
-    fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
-    fixture
-}
-
 /// Gives each of the first three documents a segment of its own and the others two, and merges them in two rounds.
 fn merged(mut fixture: Fixture) -> Fixture {
     let Fixture { index, documents, .. } = &mut fixture;
@@ -106,8 +101,8 @@ fn merged(mut fixture: Fixture) -> Fixture {
 fn far_points_cost_as_much_as_near_ones() {
     for dimensions in [2, 8, 128] {
         let (far, near) = (Cloud { dimensions, ..FAR }, Cloud { dimensions, clusters: 0, ..FAR });
-        let usual = near.work(&indexed(near.fixture("HNSW", "L2", DOCUMENTS)), KNN);
-        let fixture = indexed(far.fixture("HNSW", "L2", DOCUMENTS));
+        let usual = near.work(&indexed(&near.fixture("HNSW", "L2", DOCUMENTS)), KNN);
+        let fixture = indexed(&far.fixture("HNSW", "L2", DOCUMENTS));
         let work = far.assert_quick_and_right(&fixture);
         assert!(work.lists <= 2 * usual.lists && work.vectors <= 2 * usual.vectors, "{work:?} and {usual:?}");
         for number in 0..20 {
@@ -134,7 +129,7 @@ fn merged_segments_stay_quick_with_any_metric_and_several_clusters() {
 fn a_small_segment_does_not_spoil_the_scan_of_a_large_one() {
     let mut fixture = FAR.fixture("HNSW", "L2", 5_500);
     fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |key| key.len() < 4);
-    let work = FAR.work(&indexed(fixture), KNN);
+    let work = FAR.work(&indexed(&fixture), KNN);
     assert!((1_000..1_300).contains(&work.vectors) && work.documents == 0, "{work:?}");
 }
 

@@ -5,11 +5,7 @@ use dstore_resp::{ProtocolVersion, Reply};
 use dstore_search::{Dictionaries, search, spell_check, tag_values};
 
 use crate::neighbours::noise;
-use crate::support::{Fixture, words};
-
-fn index_all(fixture: &mut Fixture) {
-    fixture.documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
-}
+use crate::support::{Fixture, indexed, words};
 
 fn below(limit: usize, seed: usize) -> usize {
     ((noise(seed as u64) + 1.0) * 500_000.0) as usize % limit
@@ -27,8 +23,7 @@ fn vocabulary(definition: &str, count: usize) -> Fixture {
         let text = Vec::from_iter((0..1_000).map(|at| random_word(&alphabet, 6, 1_000 * key + at))).join(&b',');
         fixture.documents.set_hash(key.to_string().as_bytes(), vec![("t".into(), text.into())]);
     }
-    index_all(&mut fixture);
-    fixture
+    indexed(&fixture)
 }
 
 #[test]
@@ -40,7 +35,7 @@ fn fuzzy_words_are_those_within_the_levenshtein_distance() {
         fixture.set(&key.to_string(), &[("t", term)]);
     }
     let unindexed = fixture.documents.clone();
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     // With a limit, the fixture builds no segments of its own.
     fixture.work_max -= 1;
     for documents in [fixture.documents.clone(), unindexed] {
@@ -131,7 +126,7 @@ fn each_scorer_prunes_to_the_same_page() {
         queries.map(|query| PRUNED_SCORERS.map(|scorer| page(query, scorer)))
     };
     let unpruned = pages(&fixture);
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     assert_eq!(pages(&fixture), unpruned);
 }
 
@@ -149,7 +144,7 @@ fn work_of(fixture: &Fixture, query: &str, options: &str) -> usize {
 #[test]
 fn each_scorer_scores_few_of_many_matches() {
     let mut fixture = prose(1_000);
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     // This scorer has no bounds, and needs no positions.
     let unpruned = work_of(&fixture, "w1|w2", "SCORER BM25STD.TANH LIMIT 0 3");
     for scorer in PRUNED_SCORERS {
@@ -164,7 +159,7 @@ fn the_work_of_a_union_is_linear_in_its_operands() {
     for key in 0..400 {
         fixture.set(&key.to_string(), &[("t", &format!("w{key}"))]);
     }
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     let [few, many] = [40, 400].map(|count| Vec::from_iter((0..count).map(|at| format!("w{at}"))).join("|"));
     let (few, many) = (work_of(&fixture, &few, ""), work_of(&fixture, &many, ""));
     assert!(many < 13 * few, "{few} and {many}");
@@ -177,7 +172,7 @@ fn the_work_of_many_unions_is_linear_in_their_number() {
     for key in 0..50 {
         fixture.set(&key.to_string(), &[("t", &text)]);
     }
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     let union = |union: usize| format!("({})", Vec::from_iter((0..8).map(|at| format!("w{union}x{at}"))).join("|"));
     let [few, many] = [20, 200].map(|count| work_of(&fixture, &Vec::from_iter((0..count).map(union)).join(" "), ""));
     assert!(many < 13 * few, "{few} and {many}");
@@ -206,7 +201,7 @@ fn the_values_of_a_tag_field_are_listed_without_their_rows() {
     for key in 0..1_000 {
         fixture.set(&key.to_string(), &[("t", &format!("t{:02}", key % 20))]);
     }
-    index_all(&mut fixture);
+    fixture = indexed(&fixture);
     fixture.set("new", &[("t", "T07,a,z")]);
     // Reading the rows takes 8,000 more.
     let documents = fixture.documents.index_view_with_budget(&fixture.index, 8_000, usize::MAX);
@@ -233,7 +228,7 @@ fn shape_options(shape: &str) -> String {
 fn a_shape_whose_box_is_inside_the_query_is_not_parsed() {
     for system in ["FLAT", "SPHERICAL"] {
         let mut fixture = squares(system);
-        index_all(&mut fixture);
+        fixture = indexed(&fixture);
         for relation in ["WITHIN", "INTERSECTS", "DISJOINT"] {
             let options = shape_options("POLYGON((-1 -1,-1 13,13 13,13 -1))");
             let work = work_of(&fixture, &format!("@t:[{relation} $p]"), &options);
@@ -264,7 +259,7 @@ fn boxes_decide_as_their_shapes_do() {
         };
         let tested = run(&fixture);
         assert!(tested[0][0].starts_with("64 "), "{}", tested[0][0]);
-        index_all(&mut fixture);
+        fixture = indexed(&fixture);
         assert_eq!(run(&fixture), tested, "{system}");
     }
 }

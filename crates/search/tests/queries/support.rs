@@ -88,6 +88,12 @@ impl Fixture {
     }
 }
 
+/// The same documents, with one more segment for all that are in none yet.
+pub(crate) fn indexed(fixture: &Fixture) -> Fixture {
+    let documents = fixture.documents.clone_with_new_segment(&fixture.index, |_| true);
+    Fixture { index: fixture.index.clone(), documents, ..*fixture }
+}
+
 pub(crate) fn show(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => (*text).into(),

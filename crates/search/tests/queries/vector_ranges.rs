@@ -1,16 +1,12 @@
 //! VECTOR_RANGE computes an exact distance only for a row that can enter the page, or that may lie on either side of the radius.
 
-use std::cell::Cell;
-
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
-use dstore_search::{
-    Budget, DocumentVisitor, Documents, Error, FieldsToLoad, IndexDefinition, PageSource, Segment, SegmentCache,
-    aggregate, hybrid, search,
-};
+use dstore_search::{Documents, Error, IndexDefinition, aggregate, hybrid, search};
 
+use crate::counted::Counted;
 use crate::neighbours::{blob, noise};
-use crate::support::{Fixture, show, words};
+use crate::support::{Fixture, indexed, show, words};
 
 const DIMENSIONS: u64 = 32;
 const DOCUMENTS: u64 = 600;
@@ -21,64 +17,11 @@ const HALF: &str = "@v:[VECTOR_RANGE 21 $q]=>{$yield_distance_as:d}";
 
 type Command = fn(&IndexDefinition, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>;
 
-/// Counts what a command reads with an empty cache.
-struct Counted<D> {
-    documents: D,
-    cache: SegmentCache,
-    loads: Cell<usize>,
-    page_bytes: Cell<usize>,
-}
-
-impl<D: Documents> Budget for Counted<D> {
-    fn spend(&self, work: usize) -> Result<(), Error> {
-        self.documents.spend(work)
-    }
-
-    fn hold(&self, bytes: usize) -> Result<(), Error> {
-        self.documents.hold(bytes)
-    }
-
-    fn release(&self, bytes: usize) {
-        self.documents.release(bytes);
-    }
-}
-
-impl<D: Documents> PageSource for Counted<D> {
-    fn cache(&self) -> &SegmentCache {
-        &self.cache
-    }
-
-    fn page(&self, section: usize, file: u64, number: u32) -> Result<Option<Bytes>, Error> {
-        let page = self.documents.page(section, file, number)?;
-        self.page_bytes.update(|bytes| bytes + page.as_ref().map_or(0, Bytes::len));
-        Ok(page)
-    }
-}
-
-impl<D: Documents> Documents for Counted<D> {
-    fn segments(&self) -> Result<&[Segment], Error> {
-        self.documents.segments()
-    }
-
-    fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
-        self.documents.visit(each)
-    }
-
-    fn load(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
-        self.loads.update(|loads| loads + 1);
-        self.documents.load(key, each)
-    }
-
-    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
-        self.loads.update(|loads| loads + 1);
-        self.documents.load_fields(key, fields, each)
-    }
-}
-
 struct Outcome {
     reply: String,
     loads: usize,
     page_bytes: usize,
+    peak_bytes: usize,
 }
 
 fn point(number: u64) -> Vec<f32> {
@@ -88,10 +31,14 @@ fn point(number: u64) -> Vec<f32> {
 fn run(Fixture { index, documents, .. }: &Fixture, command: Command, first: &str, options: &str) -> Outcome {
     let origin = blob("FLOAT64", &point(1_000_000));
     let args = [vec![first.to_owned().into()], words(options), words("PARAMS 2 q"), vec![origin]].concat();
-    let (documents, cache) = (documents.index_view(index), SegmentCache::new(64 << 20));
-    let counted = Counted { documents, cache, loads: Cell::new(0), page_bytes: Cell::new(0) };
+    let counted = Counted::new(documents.index_view(index));
     let reply = show(&command(index, &args, ProtocolVersion::Resp2, &counted).unwrap());
-    Outcome { reply, loads: counted.loads.get(), page_bytes: counted.page_bytes.get() }
+    Outcome {
+        reply,
+        loads: counted.loads.get(),
+        page_bytes: counted.page_bytes.get(),
+        peak_bytes: counted.peak_bytes.get(),
+    }
 }
 
 /// The documents are in no segment yet.
@@ -115,13 +62,6 @@ fn json(documents: u64, vectors_each: u64) -> Fixture {
     fixture
 }
 
-/// The same documents in two segments.
-fn indexed(Fixture { index, documents, .. }: &Fixture) -> Fixture {
-    let documents = documents.clone_with_new_segment(index, |key| key.ends_with(b"7"));
-    let documents = documents.clone_with_new_segment(index, |_| true);
-    Fixture { index: index.clone(), documents, work_max: usize::MAX, bytes_max: usize::MAX }
-}
-
 /// Checks that segments do not change a reply, and returns how many documents it takes with them.
 fn loads(fixtures: &[Fixture; 2], command: Command, first: &str, options: &str) -> usize {
     let [expected, outcome] = fixtures.each_ref().map(|fixture| run(fixture, command, first, options));
@@ -129,9 +69,21 @@ fn loads(fixtures: &[Fixture; 2], command: Command, first: &str, options: &str) 
     outcome.loads
 }
 
+/// The same documents in no segment, and in two.
 fn without_and_with_segments(fixture: Fixture) -> [Fixture; 2] {
-    let indexed = indexed(&fixture);
-    [fixture, indexed]
+    let documents = fixture.documents.clone_with_new_segment(&fixture.index, |key| key.ends_with(b"7"));
+    let in_segments = indexed(&Fixture { index: fixture.index.clone(), documents, ..fixture });
+    [fixture, in_segments]
+}
+
+/// Checks that segments do not change the replies to two queries, and returns how much more memory the second takes with them.
+fn added_bytes(fixtures: &[Fixture; 2], queries: [String; 2], options: &str) -> usize {
+    let [few, many] = queries.map(|query| {
+        let [expected, outcome] = fixtures.each_ref().map(|fixture| run(fixture, search, &query, options));
+        assert_eq!(outcome.reply, expected.reply, "{query} {options}");
+        outcome.peak_bytes
+    });
+    many.saturating_sub(few)
 }
 
 #[test]
@@ -204,4 +156,26 @@ fn an_aggregation_after_knn_reads_columns_in_the_order_of_the_distances() {
     let reply = run(&fixtures[1], aggregate, knn, "DIALECT 2 LOAD 1 @n").reply;
     let numbers = Vec::from_iter(reply.split(' ').filter_map(|word| word.strip_prefix("n=")));
     assert!(numbers.len() == 50 && !numbers.is_sorted(), "{reply}");
+}
+
+#[test]
+fn matches_without_a_distance_take_little_memory() {
+    let fixtures = without_and_with_segments(hashes(point));
+    // Ten matches have a distance.
+    for page in ["ASC LIMIT 0 5", "DESC LIMIT 0 10", "ASC LIMIT 0 11", "DESC LIMIT 8 5"] {
+        let queries = [99, 499].map(|last| format!("@n:[0 {last}] | (@n:[590 599] {WIDE})"));
+        let bytes = added_bytes(&fixtures, queries, &format!("DIALECT 2 SORTBY d {page} RETURN 1 d"));
+        assert!(bytes < 400 * 12, "{page}: {bytes}");
+    }
+}
+
+#[test]
+fn rows_that_tie_with_the_last_neighbour_are_held_only_as_candidates() {
+    for distinct in [1, 2, 40] {
+        let fixtures = without_and_with_segments(hashes(|n| point(n % distinct)));
+        let queries = [99, 599].map(|last| format!("@n:[0 {last}]=>[KNN 20 @v $q AS d]"));
+        let bytes = added_bytes(&fixtures, queries, "DIALECT 2 SORTBY d LIMIT 0 20 RETURN 1 d");
+        // A candidate takes 48 bytes.
+        assert!(bytes < 500 * 64, "{distinct}: {bytes}");
+    }
 }

@@ -266,7 +266,8 @@ impl RowSink for KeyedSink<'_, '_> {
                 PartialStep::Rows(rows, count) => row_steps.is_empty() && rows.len() < *count,
                 PartialStep::Sort(sorter) if sorter.reads_unknown_values(row) => true,
                 PartialStep::Sort(sorter) if sorter.rows_max() <= LATE_LOADS_MAX => false,
-                PartialStep::Sort(sorter) => has_computed_values || sorter.compare_with_last(row).is_le(),
+                // A tied row that enters the window is loaded by `complete_sorted`.
+                PartialStep::Sort(sorter) => has_computed_values || sorter.compare_with_last(row).is_lt(),
                 PartialStep::Group(groups) => has_computed_values || groups.needs_unknown_values(row),
             }
     }

@@ -5,9 +5,10 @@
 pub(super) mod shortlist;
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use dstore_vectors::SearchGoal;
+use roaring::RoaringBitmap;
 
 use self::shortlist::{KnnCandidate, Shortlist};
 use super::distances::RowDistances;
@@ -80,30 +81,36 @@ impl<'a> KnnCollector<'a> {
         }
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
         let scope = ScopedBudget::new(self.budget);
-        let mut neighbours = self.find_nearest_rows(&mut selections, document_matcher, &scope)?;
+        let (mut neighbours, mut ties) = self.find_nearest_rows(&mut selections, document_matcher, &scope)?;
         neighbours.sort_unstable_by_key(|neighbour| (neighbour.at, neighbour.row));
-        for own in neighbours.chunk_by(|a, b| a.at == b.at) {
-            let selection = &mut selections[own[0].at];
-            selection.candidates.rows = own.iter().map(|neighbour| neighbour.row).collect();
+        for Neighbour { at, row, .. } in &neighbours {
+            ties.rows.entry(*at).or_default().insert(*row);
+        }
+        let mut neighbours = neighbours.into_iter().peekable();
+        for (at, rows) in ties.rows {
+            let selection = &mut selections[at];
+            selection.candidates.rows = rows;
             let mut reader = RowMatcher::new(selection, needs_scoring_inputs, document_matcher)?;
             let mut versions = selection.versions(document_matcher)?;
             let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
             let mut keys = selection.segment.column(KEYS_TABLE, selection.documents)?;
-            for neighbour in own {
-                let key = keys.get(neighbour.row)?;
-                let version = versions.as_mut().map_or(Ok(0), |versions| versions.get(neighbour.row, u64::MAX))?;
-                if !self.would_keep(neighbour.distance, key, version) {
+            for row in &selection.candidates.rows {
+                let neighbour = neighbours.next_if(|next| (next.at, next.row) == (at, row));
+                let Some(distance) = neighbour.map(|it| it.distance).or(ties.distance) else { continue };
+                let key = keys.get(row)?;
+                let version = versions.as_mut().map_or(Ok(0), |versions| versions.get(row, u64::MAX))?;
+                if !self.would_keep(distance, key, version) {
                     continue;
                 }
-                let Some(mut found) = reader.match_row(neighbour.row, document_matcher)? else { continue };
+                let Some(mut found) = reader.match_row(row, document_matcher)? else { continue };
                 found.version = version;
                 if let HitTree::Everything = found.scoring_inputs.hit {
                     found.scoring_inputs.hit = HitTree::Unscored;
                 }
-                found.segment_row = segment.map(|segment| (segment, neighbour.row));
+                found.segment_row = segment.map(|segment| (segment, row));
                 found.distances.resize(document_matcher.query.distance_aliases().len(), None);
                 if let Some(name) = self.nearest.clause.yields {
-                    found.distances[name] = Some(neighbour.distance);
+                    found.distances[name] = Some(distance);
                 }
                 self.offer(key, found)?;
             }
@@ -117,25 +124,34 @@ impl<'a> KnnCollector<'a> {
         selections: &mut [SegmentCandidates<'_>],
         document_matcher: &DocumentMatcher<'_>,
         scope: &dyn Budget,
-    ) -> Result<Vec<Neighbour>, Error> {
+    ) -> Result<(Vec<Neighbour>, TiedRows), Error> {
         let (&DocumentMatcher { index, documents, .. }, KnnClause { count, clause }) = (document_matcher, self.nearest);
         let mut distances = RowDistances::new(index, clause, documents)?;
         let mut candidates = find_knn_candidates(*count, &distances, selections, document_matcher, scope)?;
         let (mut least, mut neighbours, mut bar) = (TopK::<u64, ()>::new(*count), Vec::new(), u64::MAX);
+        let mut ties = TiedRows::default();
         while let Some(Reverse(KnnCandidate { low, at, row })) = candidates.pop()
             && low <= bar
         {
             let is_too_far = move |distance: f64| bar < sortable_bits(distance);
             let distance = distances.of_row(selections[at].segment, row, is_too_far)?;
-            if let Some(distance) = distance.filter(|it| !is_too_far(*it)) {
-                least.offer(sortable_bits(distance), (), 0, scope)?;
-                bar = least.worst_rank_if_full().copied().unwrap_or(u64::MAX);
-                scope.hold(2 * size_of::<Neighbour>())?;
-                neighbours.push(Neighbour { at, row, distance });
+            let Some(distance) = distance.filter(|it| !is_too_far(*it)) else { continue };
+            let rank = sortable_bits(distance);
+            if least.worst_rank_if_full() == Some(&rank) && ties.insert(at, row, distance) {
+                scope.spend(50)?;
+                scope.hold(2 * size_of::<u16>())?;
+                continue;
             }
+            least.offer(rank, (), 0, scope)?;
+            bar = least.worst_rank_if_full().copied().unwrap_or(u64::MAX);
+            if ties.distance.is_some_and(|tied| bar < sortable_bits(tied)) {
+                ties = TiedRows::default();
+            }
+            scope.hold(2 * size_of::<Neighbour>())?;
+            neighbours.push(Neighbour { at, row, distance });
         }
         neighbours.retain(|neighbour| sortable_bits(neighbour.distance) <= bar);
-        Ok(neighbours)
+        Ok((neighbours, ties))
     }
 
     /// The neighbours with their keys, nearest first.
@@ -149,6 +165,22 @@ struct Neighbour {
     at: usize,
     row: u32,
     distance: f64,
+}
+
+/// The rows that are as far away as the last of the K nearest. Equal vectors can make them many, so each takes only a bitmap entry.
+#[derive(Default)]
+struct TiedRows {
+    distance: Option<f64>,
+    /// The rows of each segment, by [`KnnCandidate::at`].
+    rows: BTreeMap<usize, RoaringBitmap>,
+}
+
+impl TiedRows {
+    /// Adds a row, unless its distance has other bits than that of the others, as -0.0 and 0.0 have.
+    fn insert(&mut self, at: usize, row: u32, distance: f64) -> bool {
+        self.distance.get_or_insert(distance).to_bits() == distance.to_bits()
+            && self.rows.entry(at).or_default().insert(row)
+    }
 }
 
 /// Returns the rows that may be among the nearest neighbours, judging by the IVF lists and the 8-bit quantized vectors. The heap orders them
