@@ -208,17 +208,8 @@ pub(crate) fn for_each_matched_key(
 
 /// Returns the sorted keys of all matches, as one shard's partial result. If `with_scores` is true, it also reports the shard's scoring
 /// statistics through `Documents::exchange`.
+/// `wanted` are the options with which the coordinator collects. They also say how KNN chooses among ties.
 pub(crate) fn list_shard_matching_keys(
-    index: &IndexDefinition,
-    query: &Query,
-    with_scores: bool,
-    documents: &dyn Documents,
-) -> Result<PartialResult, Error> {
-    list_shard_keys_for(index, query, CollectOptions { scores: with_scores, ..CollectOptions::default() }, documents)
-}
-
-/// The same for a coordinator that collects with the options `wanted`, which also say how KNN chooses among ties.
-pub(crate) fn list_shard_keys_for(
     index: &IndexDefinition,
     query: &Query,
     wanted: CollectOptions,

@@ -22,7 +22,7 @@ use crate::collector::partial_result::{PartialResult, RowPage};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::execute::ordered::Match;
-use crate::execute::{for_each_match_from, list_shard_matching_keys};
+use crate::execute::{CollectOptions, for_each_match_from, list_shard_matching_keys};
 use crate::index::IndexDefinition;
 use crate::query::Query;
 
@@ -49,7 +49,8 @@ pub(crate) fn aggregate_shard(
     let request = Request::parse(args)?;
     let query = Query::parse(index, request.query, &request.options, documents)?;
     let Some(page) = page.filter(|_| runs_at_shards(&request, &query)) else {
-        return list_shard_matching_keys(index, &query, request.adds_scores, documents);
+        let wanted = CollectOptions { scores: request.adds_scores, ..CollectOptions::default() };
+        return list_shard_matching_keys(index, &query, wanted, documents);
     };
     let plan = Plan::new(&index.schema, &request, &query, documents)?;
     let loader = RowLoader::new(&plan.inputs, request.options.dialect, documents);

@@ -24,7 +24,7 @@ use crate::execute::matcher::{TermDetail, VectorDistances};
 use crate::execute::score;
 use crate::execute::{
     CollectOptions, DistancePage, ExactDistances, MatchedKey, Precision, count_matches, for_each_matched_key,
-    list_shard_keys_for, query_doc_frequencies,
+    list_shard_matching_keys, query_doc_frequencies,
 };
 use crate::index::IndexDefinition;
 use crate::numbers::format_significant;
@@ -98,7 +98,7 @@ pub(crate) fn shard_top_keys(
     let with_scores = request.count > 0 && (request.with_scores || is_by_score);
     if query.nearest.is_some() {
         let wanted = CollectOptions { scores: with_scores, ..collect_options(index, &request, &query, order) };
-        return list_shard_keys_for(index, &query, wanted, documents);
+        return list_shard_matching_keys(index, &query, wanted, documents);
     }
     let needs_counts = with_scores && score::required_term_detail(&query) > TermDetail::Verdict;
     // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
