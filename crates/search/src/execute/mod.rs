@@ -206,9 +206,8 @@ pub(crate) fn for_each_matched_key(
     Ok(skipped)
 }
 
-/// Returns the sorted keys of all matches, as one shard's partial result. If `with_scores` is true, it also reports the shard's scoring
-/// statistics through `Documents::exchange`.
-/// `wanted` are the options with which the coordinator collects. They also say how KNN chooses among ties.
+/// Returns the sorted keys of all matches, as one shard's partial result. `wanted` are the coordinator's options, which also say how KNN
+/// chooses among ties. If they ask for scores, the shard reports its scoring statistics through `Documents::exchange`.
 pub(crate) fn list_shard_matching_keys(
     index: &IndexDefinition,
     query: &Query,

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::budget::ScopedBudget;
 use crate::memory::MemoryDocuments;
 
 fn words(line: &str) -> Vec<Bytes> {
