@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use dstore_storage::{Direction, Engine, Reader};
+use smallvec::SmallVec;
 
 use super::{Begun, Cached, EngineWrites, Found, Shared, State, is_cacheable, lock};
 use crate::record_cache::Record;
@@ -129,12 +130,16 @@ impl<E: Engine> Reader for Frozen<E> {
     }
 
     fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) {
-        let Some(state) = self.shared.state.try_read() else { return };
-        state.records.visit(keys, |at, value| {
-            if state.is_unchanged(keys[at], self.frozen_at) {
-                visit(at, value);
+        // `visit` runs after the lock is released, since the loop would wait while this thread is preempted.
+        let mut found = SmallVec::<[(usize, Bytes); 16]>::new();
+        if let Some(state) = self.shared.state.try_read() {
+            if state.records.is_worth_preloading() {
+                state.records.preload(|load| keys.iter().for_each(|key| load(key)));
             }
-        });
+            let unchanged = keys.iter().enumerate().filter(|(_, key)| state.is_unchanged(key, self.frozen_at));
+            found.extend(unchanged.filter_map(|(at, key)| Some((at, state.records.get(key)??))));
+        }
+        found.iter().for_each(|(at, value)| visit(*at, value));
     }
 
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {
