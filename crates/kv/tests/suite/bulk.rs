@@ -222,7 +222,7 @@ fn the_sweep_resumes_among_keys_with_one_deadline() {
 #[test]
 fn a_field_that_keeps_its_value_is_not_written_again() {
     let mut store = Store::new(1_000);
-    run(&mut store, &format!("hset h long {} a 1 b 2 c 3", "x".repeat(2_000)));
+    run(&mut store, &format!("hset h long {} a 1 b 2 c 3", "x".repeat(5_000)));
     run(&mut store, "hexpire h 100 fields 1 c");
     for (line, changes) in [("hset h a 1", 1), ("hset h a 1 b 3", 2), ("hset h c 3", 3)] {
         let args = words(line);

@@ -104,7 +104,7 @@ fn what_grows_is_refused_where_nothing_may_go() {
 #[test]
 fn the_size_that_follows_the_writes_is_the_one_that_is_measured() {
     let (mut driver, client) = limited("1gb", "noeviction");
-    let (member, long) = ("m".repeat(2_000), "v".repeat(100_000));
+    let (member, long) = ("m".repeat(2_100), "v".repeat(100_000));
     let requests = [
         "MSET a 1 a 22 b 3".to_owned(),
         format!("SET a {long}"),

@@ -99,7 +99,7 @@ impl Scene {
 #[test]
 fn the_stored_size_is_that_of_the_records() {
     let mut scene = Scene::new();
-    let (member, long) = ("m".repeat(2_000), "v".repeat(100_000));
+    let (member, long) = ("m".repeat(2_100), "v".repeat(100_000));
     let many: Vec<_> = (0..12_000).map(|number| format!("member{number}")).collect();
     let requests = [
         "MSET a 1 a 22 b 3".to_owned(),

@@ -3,7 +3,7 @@
 //! This runs on the event loop. If a comparison would wait for the disk or take too long, the document counts as changed.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -102,7 +102,9 @@ impl<'a> KeyWrite<'a> {
 
     fn keeps_row(&self, before: &Stored, after: &Stored, index: &IndexDefinition, meter: Option<&Meter<'_>>) -> bool {
         let ((old, old_record), (new, new_record)) = (before, after);
-        if index.distinguishes_versions(old.version, new.version) || old.generation != new.generation {
+        let is_enlarged_hash = old.kind == Kind::Hash && old.generation.is_none() && self.writes_content;
+        let is_replaced = old.generation != new.generation && !is_enlarged_hash;
+        if index.distinguishes_versions(old.version, new.version) || is_replaced {
             return false;
         }
         if !self.writes_content && old_record[old.encoded_len()..] == new_record[new.encoded_len()..] {
@@ -144,7 +146,8 @@ fn are_alike(old: &Loaded, new: &Loaded) -> bool {
     };
     match (old.content, new.content) {
         _ if old.exceeds_limits || new.exceeds_limits => false,
-        (Content::Hash(old), Content::Hash(new)) => old == new,
+        // The fields come in another order once they have moved to sub-records.
+        (Content::Hash(old), Content::Hash(new)) => old == new || BTreeSet::from_iter(old) == BTreeSet::from_iter(new),
         (Content::Json(old), Content::Json(new)) => {
             old.keys().eq(new.keys())
                 && old

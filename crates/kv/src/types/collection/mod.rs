@@ -40,8 +40,8 @@ use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 
-/// Maximum size of a listpack behind the head. Each change writes all of it to the log, so it must be short. On the
-/// other hand, a separate record costs two lookups and two writes instead of one.
+/// Maximum size of a listpack behind the head, except for hashes that are written whole. Each change writes all of it to the log, so it
+/// must be short. On the other hand, a separate record costs two lookups and two writes instead of one.
 pub(crate) const SMALL_BYTES_MAX: usize = 1 << 10;
 
 /// Redis would use its encoding for large collections: the collection once had a long member or many members. The flag is never cleared.

@@ -425,7 +425,7 @@ impl<'a> Hash<'a> {
         if is_sound { Ok(()) } else { Err(self.corrupt()) }
     }
 
-    /// Stores the changes. A hash without fields is removed.
+    /// Stores the changes. A hash without fields is removed. A long listpack of which little was set moves to records.
     pub(crate) fn store(mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         if self.len == 0 {
             // The sweep removes the remaining records of the generation.

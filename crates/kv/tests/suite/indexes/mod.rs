@@ -169,7 +169,7 @@ impl World {
             4 => format!("HPEXPIRE {name} {ms} FIELDS 2 n g"),
             5 => format!("SET {name} string PX 100"),
             6 => format!("HSET {name} n wrong"),
-            7 => format!("HSET {name} t {}", "long,".repeat(220)),
+            7 => format!("HSET {name} t {}", "long,".repeat(if ms % 2 == 0 { 220 } else { 900 })),
             8 => format!("HSET {name} other {ms}"),
             9 => format!("PERSIST {name}"),
             10 => format!("HPEXPIRE {name} {ms} FIELDS 1 other"),

@@ -38,7 +38,7 @@ fn keys_of_other_types_are_not_journaled() {
 
 #[test]
 fn deadlines_and_unindexed_fields_leave_the_row_of_a_hash_as_it_is() {
-    for count in [1, 3_000] {
+    for count in [1, 400, 3_000] {
         let mut world = World::new(1, 100_000);
         world.write(&format!("HSET d1 n 1 other 1 t {}", "word,".repeat(count)));
         for line in ["HINCRBY d1 other 1", "HSET d1 n 1 more 2", "HDEL d1 more"] {

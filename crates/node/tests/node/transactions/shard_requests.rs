@@ -16,7 +16,7 @@ pub(super) fn fill(cluster: &mut Cluster) {
                 [if at % period == 0 { "dog," } else { "cat," }.repeat(1 + at % 5), format!("word{}", at % period)]
                     .concat();
             let number = if at == 50 { "none".into() } else { (at * period % 97).to_string() };
-            let padding = "x".repeat(if at % 25 == 1 { 2000 } else { 250 });
+            let padding = "x".repeat(if at % 25 == 1 { 5000 } else { 250 });
             format!("HSET {prefix}{at} t {text} g {prefix}{} n {number} v {prefix}{at:02}A p {padding}", at % 3)
         });
         run(cluster, 1, &Vec::from_iter(lines).join("; "));
