@@ -61,6 +61,8 @@ fn connect_to_old_keys(address: SocketAddr) -> Client {
 #[derive(Default)]
 struct Collections {
     members: usize,
+    /// The number of hashes that are written whole. Each is changed three rounds later, perhaps by the other version.
+    documents: usize,
 }
 
 impl Collections {
@@ -70,6 +72,12 @@ impl Collections {
             cmd("EVAL").arg(ADD).arg(0).arg(self.members).exec(&mut connection).unwrap();
             self.members += 1;
         }
+        let (key, text) = (format!("document:{}", self.documents), "x".repeat(3_000));
+        cmd("HSET").arg(key).arg(&["text", &text, "views", "0"]).exec(&mut connection).unwrap();
+        if let Some(earlier) = self.documents.checked_sub(3) {
+            cmd("HINCRBY").arg(format!("document:{earlier}")).arg("views").arg(1).exec(&mut connection).unwrap();
+        }
+        self.documents += 1;
     }
 
     fn assert_whole(&self, addresses: &[SocketAddr]) {
@@ -85,6 +93,11 @@ impl Collections {
             for words in [&["HVALS", "hash"][..], &["SMEMBERS", "set"], &["XRANGE", "stream", "-", "+"]] {
                 let members: Vec<redis::Value> = cmd(words[0]).arg(&words[1..]).query(connection).unwrap();
                 assert_eq!(members.len(), self.members, "{words:?}");
+            }
+            for number in 0..self.documents {
+                let read = cmd("HMGET").arg(format!("document:{number}")).arg(&["text", "views"]).query(connection);
+                let (text, views): (String, usize) = read.unwrap();
+                assert_eq!((text, views), ("x".repeat(3_000), usize::from(number + 3 < self.documents)));
             }
         }
         // Each step of the scan goes to another node, as behind a load balancer.
