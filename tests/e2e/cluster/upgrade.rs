@@ -482,7 +482,13 @@ fn a_node_of_the_release_founds_a_cluster_with_two_new_ones() {
         for address in &addresses {
             collections.grow(*address);
             let mut finalize = dstore(&["cluster", "upgrade", "--finalize", "--connect", &address.to_string()]);
-            refused(&run_to_end(&mut finalize, b""), "runs an older version");
+            // A node that has just started may not have answered the leader yet, and is refused for that.
+            let output = until("all nodes answer", || {
+                let output = run_to_end(&mut finalize, b"");
+                (output.status.success() || !String::from_utf8_lossy(&output.stderr).contains("does not answer"))
+                    .then_some(output)
+            });
+            refused(&output, "runs an older version");
         }
         collections.assert_whole(&addresses);
         let advice = format!("Upgrade these nodes: {}.", addresses[old]);
