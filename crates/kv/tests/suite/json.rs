@@ -118,7 +118,7 @@ fn document(count: usize) -> String {
     format!(r#"{{"flag":true,"list":[{list}],"map":{{{map}}},"text":"{}"}}"#, "0123456789".repeat(count))
 }
 
-fn store_with(text: &str) -> Store {
+pub(crate) fn store_with(text: &str) -> Store {
     let mut store = Store::new(1_000_000);
     assert_eq!(call(&mut store, &["JSON.SET", "k", "$", text]), Reply::OK);
     store

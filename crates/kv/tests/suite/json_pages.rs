@@ -1,11 +1,10 @@
 //! Commands on JSON pages with hundreds of short entries, most of which stay encoded.
 
 use dstore_json::{Number, Object, Value};
-use dstore_resp::Reply;
 use dstore_testkit::requests::Random;
 
-use crate::json::{call, converse, cost, parts, said};
-use crate::support::{Store, setting};
+use crate::json::{converse, cost, parts, said, store_with};
+use crate::support::setting;
 
 fn number(number: usize) -> Value {
     Value::Number(Number::Integer(number as i64))
@@ -21,12 +20,6 @@ fn members(count: usize) -> Object {
 
 fn text(list: &[Value], map: &Object) -> String {
     format!(r#"{{"list":{},"map":{}}}"#, Value::Array(list.to_vec()), Value::Object(Box::new(map.clone())))
-}
-
-fn store_with(text: &str) -> Store {
-    let mut store = Store::new(1_000);
-    assert_eq!(call(&mut store, &["JSON.SET", "k", "$", text]), Reply::OK);
-    store
 }
 
 /// Decoding one page, or the text of the smaller document, takes more than this limit.
