@@ -1,8 +1,8 @@
-//! One node beside Redis with its modules. Both sync each write, and both are reached by a Unix socket.
+//! One node beside Redis with its modules, or beside another build. Both sync each write, and both are reached by a Unix socket.
 
 use dstore_bench::clients::Clients;
 use dstore_bench::report::Report;
-use dstore_bench::{Run, in_turn, middle, usage};
+use dstore_bench::{Run, in_turn, middle, options, usage};
 use dstore_testkit::client::Reply;
 use dstore_testkit::powerloss::Seeded;
 use dstore_testkit::scratch::Scratch;
@@ -68,7 +68,7 @@ pub(super) fn run(settings: &Settings, results: &mut Results) -> anyhow::Result<
     }
     if !report.names().is_empty() {
         println!("\n{} packages; medians of {} rounds", settings.corpus.len(), settings.rounds);
-        report.print("dstore", "redis");
+        report.print("dstore", if options::base().is_some() { "base" } else { "redis" });
     }
     for (at, name) in report.names().iter().enumerate() {
         results.ratios.push((format!("search-{name}"), middle(&report.rates(at))));
@@ -85,7 +85,11 @@ fn run_group(group: &Group, settings: &Settings, report: &mut Report, results: &
     let (scratch, corpus) = (Scratch::new("bench-search"), &settings.corpus);
     let shared = shared_directory(&scratch)?;
     let (mut ours, _dstore) = Side::dstore(&scratch, &[])?;
-    let (mut theirs, _redis) = Side::redis(&scratch, shared.path())?;
+    let peer_scratch = Scratch::new("bench-search-peer");
+    let (mut theirs, _peer) = match options::base() {
+        Some(base) => Side::of_program(&peer_scratch, Some(&base), &[])?,
+        None => Side::redis(&peer_scratch, shared.path())?,
+    };
     let fill = |side: &mut Side| {
         group.index.map_or(Ok(()), |(_, schema)| side.create_index(schema))?;
         side.rest()?;

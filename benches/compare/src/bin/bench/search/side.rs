@@ -55,9 +55,18 @@ pub(crate) fn shared_directory(beside: &Scratch) -> anyhow::Result<TempDir> {
 impl Side {
     /// Starts one node.
     pub(crate) fn dstore(scratch: &Scratch, flags: &[&str]) -> anyhow::Result<(Side, Server)> {
+        Side::of_program(scratch, None, flags)
+    }
+
+    /// Starts one node of `program`, or else of the build that is measured.
+    pub(super) fn of_program(
+        scratch: &Scratch,
+        program: Option<&Path>,
+        flags: &[&str],
+    ) -> anyhow::Result<(Side, Server)> {
         let socket = scratch.path().join("socket");
         let listen = ["--listen", "127.0.0.1:0", "--unixsocket", &socket.to_string_lossy()];
-        let server = start_dstore(scratch, None, &[&listen[..], &UNPRIVILEGED, flags].concat())?;
+        let server = start_dstore(scratch, program, &[&listen[..], &UNPRIVILEGED, flags].concat())?;
         Ok((Side::at(&socket, &server), server))
     }
 
