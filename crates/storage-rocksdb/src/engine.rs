@@ -142,6 +142,7 @@ impl Engine for RocksEngine {
     }
 
     fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync> {
+        self.database.pace.begin_handover();
         Box::new(RocksFrozen { snapshot: OwnedSnapshot::new(Arc::clone(&self.database)), caching })
     }
 
@@ -223,6 +224,12 @@ impl Reader for RocksSnapshot<'_> {
 struct RocksFrozen {
     snapshot: OwnedSnapshot,
     caching: Caching,
+}
+
+impl Drop for RocksFrozen {
+    fn drop(&mut self) {
+        self.snapshot.database().pace.end_handover();
+    }
 }
 
 impl Reader for RocksFrozen {

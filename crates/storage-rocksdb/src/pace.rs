@@ -11,8 +11,9 @@
 //! - After a long wait, the rest takes a second, and twice as long each time. The thread then soon waits for one read per [`REST_MS_MAX`].
 //!
 //! The thread also rests when quick reads take much of its time, if there are several cores. Other threads then read in parallel.
+//! A lone client would only pay for the handovers, so such a rest ends early unless two requests are handed over at the same time.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A read that takes no longer than this did not wait for a device. Most reads are far faster.
@@ -34,8 +35,10 @@ const REST_MS_MAX: u64 = 16_000;
 const WINDOW_MS: u64 = 10;
 const BUSY_US_MIN: u64 = 5_000;
 const BUSY_REST_MS: u64 = 200;
+/// Such a rest ends after this time, unless handovers have overlapped. The next one still begins `BUSY_REST_MS` after it.
+const TRIAL_MS: u64 = 3;
 
-/// See the [module](self). Used by one thread.
+/// See the [module](self). Used by one thread, except for [`Pace::end_handover`].
 pub(crate) struct Pace {
     origin: Instant,
     /// No file is read before this time, in milliseconds since `origin`.
@@ -50,6 +53,10 @@ pub(crate) struct Pace {
     /// The number of the current window, and the time of its reads.
     window: AtomicU64,
     busy_us: AtomicU64,
+    /// The end of the last rest for being busy, if it lasts its full time.
+    busy_until_ms: AtomicU64,
+    /// Whether a handover has begun since the last one ended.
+    is_handed_over: AtomicBool,
 }
 
 impl Pace {
@@ -63,6 +70,8 @@ impl Pace {
             has_several_cores: std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 1),
             window: AtomicU64::new(0),
             busy_us: AtomicU64::new(0),
+            busy_until_ms: AtomicU64::new(0),
+            is_handed_over: AtomicBool::new(false),
         }
     }
 
@@ -84,9 +93,23 @@ impl Pace {
         }
         // In a longer read, the thread has waited for a device or a processor.
         let took_us = took.min(QUICK).as_micros() as u64;
-        if self.busy_us.fetch_add(took_us, Ordering::Relaxed) + took_us >= BUSY_US_MIN {
-            self.rests_until_ms.fetch_max(now_ms + BUSY_REST_MS, Ordering::Relaxed);
+        let is_busy = self.busy_us.fetch_add(took_us, Ordering::Relaxed) + took_us >= BUSY_US_MIN;
+        if is_busy && now_ms >= self.busy_until_ms.load(Ordering::Relaxed) {
+            self.busy_until_ms.store(now_ms + BUSY_REST_MS, Ordering::Relaxed);
+            self.rests_until_ms.fetch_max(now_ms + TRIAL_MS, Ordering::Relaxed);
         }
+    }
+
+    /// Notes that another thread gets a view to read from. If the last one is still in use, a rest for being busy lasts its full time.
+    pub(crate) fn begin_handover(&self) {
+        if self.is_handed_over.swap(true, Ordering::Relaxed) {
+            self.rests_until_ms.fetch_max(self.busy_until_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+    }
+
+    /// Notes that such a view is released.
+    pub(crate) fn end_handover(&self) {
+        self.is_handed_over.store(false, Ordering::Relaxed);
     }
 
     /// Starts a read that may use files. Returns `None` if file reads are suspended.
@@ -195,5 +218,25 @@ mod tests {
             (0..1_000 * reads_per_ms).for_each(|at| pace.note_work(at / reads_per_ms, Duration::from_micros(took_us)));
             assert_eq!(pace.rests_until_ms.load(Ordering::Relaxed) > 0, rests, "{reads_per_ms} of {took_us} us");
         }
+    }
+
+    #[test]
+    fn a_busy_thread_goes_on_reading_for_a_lone_client() {
+        let pace = Pace::new();
+        let rest_after_work = |now_ms| {
+            (0..100).for_each(|_| pace.note_work(now_ms, Duration::from_micros(100)));
+            pace.rests_until_ms.load(Ordering::Relaxed)
+        };
+        assert_eq!(rest_after_work(1_000), 1_000 + TRIAL_MS);
+        for _ in 0..5 {
+            pace.begin_handover();
+            pace.end_handover();
+        }
+        assert_eq!(rest_after_work(1_100), 1_000 + TRIAL_MS, "the next trial is not due");
+
+        assert_eq!(rest_after_work(2_000), 2_000 + TRIAL_MS);
+        pace.begin_handover();
+        pace.begin_handover();
+        assert_eq!(pace.rests_until_ms.load(Ordering::Relaxed), 2_000 + BUSY_REST_MS);
     }
 }
