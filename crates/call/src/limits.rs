@@ -10,7 +10,7 @@ pub struct Limits {
     /// Maximum value length; values are copied into log entries. Redis calls this `proto-max-bulk-len`.
     pub value_bytes_max: usize,
     /// Work that has rewritten so much of the pages of hashes, sets and sorted sets gives further members records of their own, which
-    /// take less of its log entry.
+    /// take less of its log entry. The chunks of hashes count too: further ones are replaced by new values, which need not fit into it.
     pub rewritten_page_bytes_max: usize,
     /// Maximum size of a reply, which must fit into memory. KEYS on a huge database reaches it.
     pub reply_bytes_max: usize,

@@ -155,9 +155,10 @@ impl Settling<'_> {
         }
         let sub_records = |head: &Option<Head>| head.and_then(|head| head.sub_records());
         if let Some(orphans) = sub_records(&was).filter(|orphans| sub_records(&is) != Some(*orphans)) {
-            let at_once = was.as_ref().and_then(chunks_removed_at_once).filter(|chunks| *chunks <= self.chunks_left);
-            if let Some(chunks) = at_once {
-                self.chunks_left -= chunks;
+            // Removing one chunk takes no more of the entry than naming it in the index.
+            let chunks_max = self.chunks_left.max(1);
+            if let Some(chunks) = was.as_ref().and_then(chunks_removed_at_once).filter(|chunks| *chunks <= chunks_max) {
+                self.chunks_left = self.chunks_left.saturating_sub(chunks);
                 let keys = (0..chunks).map(|index| chunk::chunk_key(&key, orphans.number, index));
                 self.effects.extend(keys.map(|key| WriteOp::Delete { key }));
             } else {
@@ -333,7 +334,7 @@ const CHUNKS_REMOVED_AT_ONCE: u32 = 64;
 /// Maximum chunks that a command removes in its own entry, for all its strings together.
 const CHUNKS_REMOVED_MAX: u32 = 1_024;
 
-/// The number of a string's chunks, if there are few enough to be removed in the same entry as its head.
+/// The number of a value's chunks, if there are few enough to be removed in the same entry as its head.
 pub(crate) fn chunks_removed_at_once(head: &Head) -> Option<u32> {
     head.chunked.map(|chunked| chunked.count()).filter(|chunks| *chunks <= CHUNKS_REMOVED_AT_ONCE)
 }

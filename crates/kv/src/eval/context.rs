@@ -137,6 +137,8 @@ pub struct Features {
     pub has_attribute_indexes: bool,
     /// Centres in the indexes of dense vector sets.
     pub has_vector_centres: bool,
+    /// One chunk for all fields of a hash that is written whole.
+    pub has_hash_chunks: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -180,6 +182,7 @@ impl Default for Features {
             has_member_pages: true,
             has_attribute_indexes: true,
             has_vector_centres: true,
+            has_hash_chunks: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

@@ -261,10 +261,11 @@ impl Evaluation<'_> {
         Ok(version)
     }
 
-    /// Stores a copy of a string's chunks, in a new generation.
+    /// Stores a copy of a value's chunks, in a new generation.
     pub(crate) fn copy_chunks(
         &mut self,
         slot: &Slot,
+        kind: Kind,
         source: Chunks<'_>,
         chunked: Chunked,
         expires_at_ms: Option<u64>,
@@ -281,7 +282,7 @@ impl Evaluation<'_> {
             }
         })?;
         let (generation, chunked) = (Some(version), Some(chunked));
-        self.put_head(slot, Head { generation, chunked, ..Head::string(version, expires_at_ms) }, [b"", b""]);
+        self.put_head(slot, Head { generation, chunked, ..Head::of(kind, version, expires_at_ms) }, [b"", b""]);
         Ok(())
     }
 

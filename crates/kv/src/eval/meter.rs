@@ -114,6 +114,23 @@ impl<'a> Meter<'a> {
         self.memory.overflow()
     }
 
+    /// Counts the rewritten records of a small generation as a page. If the work has reached `bytes_max`, returns the overflow that must
+    /// take them. Work on the loop has none, so it ends and starts again on another thread.
+    pub(crate) fn overflow_for_rewrite(
+        &self,
+        generation: u64,
+        bytes: usize,
+        bytes_max: usize,
+    ) -> Result<Option<&'a dyn Overflow>, ViewError> {
+        if self.page_writes.try_rewrite((generation, 0), bytes, bytes_max) {
+            return Ok(None);
+        }
+        if self.overflow().is_none() {
+            self.expect(self.portion)?;
+        }
+        Ok(self.overflow())
+    }
+
     /// See [`Memory::new_spool`].
     pub(crate) fn new_spool(&self) -> Option<Box<dyn RowSpool>> {
         self.memory.new_spool()

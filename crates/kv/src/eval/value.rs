@@ -92,6 +92,16 @@ impl Record {
         self.part(view, 0..self.len())
     }
 
+    /// The value of a small collection or document, from its head or its only chunk. Unlike a string, it has no gaps.
+    pub(crate) fn packed(&self, view: &dyn View) -> Result<Bytes, ViewError> {
+        let Some(chunks) = self.chunks() else { return Ok(self.head.value(&self.stored)) };
+        let stored = chunks.chunk(view, 0)?;
+        if stored.len() != self.len() {
+            return Err(ViewError::corrupt(&self.data_key, CorruptReason::Collection));
+        }
+        Ok(stored)
+    }
+
     /// The value, consuming the record; without an allocation if it is stored whole.
     pub(crate) fn into_value(self, view: &dyn View) -> Result<Bytes, ViewError> {
         match self.chunks() {

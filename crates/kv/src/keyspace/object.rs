@@ -85,7 +85,8 @@ pub(crate) fn key_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8]
 
 /// The estimated size of a large collection's records, from `samples` of them.
 fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], samples: usize) -> Result<u64, Stop> {
-    if record.head.generation.is_none() {
+    // The length in a head includes the chunks.
+    if record.head.generation.is_none() || record.head.chunked.is_some() {
         return Ok(0);
     }
     (types::descriptor_of(record.head.kind).member_bytes)(evaluation, record, key, samples)

@@ -164,7 +164,7 @@ fn measure(
 ) -> Result<(), Stop> {
     let key_bytes = record.data_key().len();
     take(key_bytes + record.len())?;
-    let Some(generation) = record.head.generation.filter(|_| record.head.kind != Kind::String) else { return Ok(()) };
+    let Some(generation) = record.head.generation.filter(|_| record.head.chunked.is_none()) else { return Ok(()) };
     let mut taken = Ok(());
     Records::new(evaluation.view, record.data_key(), generation).each(&mut |rest, stored| {
         taken = take(key_bytes + rest.len() + stored.len());
@@ -184,7 +184,7 @@ fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot) -> Result<()
     let Some((chunks, chunked)) = same_chunks.filter(|(chunks, _)| chunk_bits(to.data_key()) <= chunks.bits) else {
         return evaluation.put_unbounded(&to, &record.value(view)?, expires_at_ms).map(|_| ());
     };
-    evaluation.copy_chunks(&to, chunks, chunked, expires_at_ms)
+    evaluation.copy_chunks(&to, Kind::String, chunks, chunked, expires_at_ms)
 }
 
 /// The number of a database.

@@ -1,11 +1,12 @@
 //! Caches the decoded fields of recently written documents, which every search reads until they are in a segment.
 //!
-//! An entry is used only for a head record with the same bytes, and only if that record holds the whole document and no field has a
-//! deadline. So it is right in any view. A key and a version would not do: the writes of one transaction share their version.
+//! An entry is used only for the same head and the same bytes of the value, and only if one record holds the whole document and no field
+//! has a deadline. So it is right in any view. A key and a version would not do: the writes of one transaction share their version.
 
 use std::sync::{Arc, OnceLock};
 
 use dstore_search::Document;
+use dstore_storage::layout::head::Kind;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::reader::{Loaded, Reader};
@@ -39,7 +40,7 @@ impl CachedDocument {
         let (cache, reply_bytes_max) = (&context.state.segments, context.limits.reply_bytes_max);
         let mut missed = None;
         if let Some(record) = slot.live().filter(|record| is_cacheable(record)) {
-            let value = record.behind_head();
+            let value = &record.packed(reader.evaluation.view)?[..];
             let name =
                 (xxh3_128_with_seed(value, record.head.version) ^ u128::from_le_bytes(fingerprint)).to_le_bytes();
             // The hash is not cryptographic, so two documents may share it.
@@ -73,5 +74,7 @@ impl CachedDocument {
 }
 
 fn is_cacheable(record: &Record) -> bool {
-    record.head.generation.is_none() && record.head.members_expire_from_ms.is_none() && record.len() < ENTRY_BYTES_MAX
+    let is_one_record =
+        record.head.generation.is_none() || (record.head.kind == Kind::Hash && record.head.chunked.is_some());
+    is_one_record && record.head.members_expire_from_ms.is_none() && record.len() < ENTRY_BYTES_MAX
 }

@@ -29,7 +29,7 @@ pub(super) fn read(
     hold: Hold<'_>,
 ) -> Result<Option<Pairs>, Stop> {
     let (hash, named) = (Hash::of(evaluation, slot)?, fields.names().len() as u64);
-    let scanned = if head.generation.is_none() || fields.is_whole_hash() {
+    let scanned = if head.generation.is_none() || head.chunked.is_some() || fields.is_whole_hash() {
         scan(evaluation, &hash, fields, u64::MAX, hold)?
     } else if named > hash.len() + MISSING_FIELDS_MAX {
         scan(evaluation, &hash, fields, named * RECORD_BYTES, hold)?

@@ -37,3 +37,4 @@ mod support;
 mod vector_filters;
 mod vector_requests;
 mod vector_sets;
+mod whole_hashes;

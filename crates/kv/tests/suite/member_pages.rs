@@ -41,34 +41,6 @@ fn sweep_all(store: &mut Store) {
 }
 
 #[test]
-fn a_hash_of_few_fields_is_one_record_while_it_is_written_whole() {
-    let (mut store, text) = (Store::new(1_000), "x".repeat(3_000));
-    let sub_records = |store: &Store| records(store, SINGLE) + records(store, PAGES);
-    for version in 1..=2 {
-        run(&mut store, &format!("hset k version {version} text {text} draft 1"));
-        run(&mut store, "hdel k draft");
-        run(&mut store, "expire k 100");
-        assert_eq!(sub_records(&store), 0);
-    }
-    let before = scanned(&mut store, "hscan k");
-    assert_eq!(before.len(), 4);
-
-    run(&mut store, "hincrby k version 0");
-    assert_eq!((records(&store, SINGLE), records(&store, PAGES)), (1, 1));
-    assert_eq!(scanned(&mut store, "hscan k"), before);
-    assert_eq!(run(&mut store, "ttl k"), Reply::Integer(100));
-}
-
-#[test]
-fn a_hash_with_many_fields_or_bytes_gets_sub_records_at_once() {
-    for fields in [format!("text {}", "x".repeat(4_100)), listed(&format!("f# {}", "x".repeat(40)), 0..33)] {
-        let mut store = Store::new(1_000);
-        run(&mut store, &format!("hset k {fields}"));
-        assert_ne!(records(&store, SINGLE) + records(&store, PAGES), 0);
-    }
-}
-
-#[test]
 fn writes_convert_an_old_collection_in_small_steps() {
     for (add, member, remove, scan) in
         [("hset", "m# v#", "hdel", "hscan"), ("sadd", "m#", "srem", "sscan"), ("zadd", "# m#", "zrem", "zscan")]

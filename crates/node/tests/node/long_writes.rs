@@ -186,6 +186,46 @@ fn with_a_large_set() -> (Driver, SessionId) {
 }
 
 #[test]
+fn a_transaction_changes_more_documents_than_an_entry_could_hold() {
+    const DOCUMENTS: usize = 300;
+    let mut limits = NodeLimits { entry_bytes_max: 1 << 20, ..limits() };
+    limits.commands.rewritten_page_bytes_max = limits.entry_bytes_max / 4;
+    let [text, other_text] = ["x", "y"].map(|letter| letter.repeat(4_000));
+    let script = format!("EVAL for\ti=0,{}\tdo\tredis.call('hincrby','d'..i,'views',1)end 0", DOCUMENTS - 1);
+    for (line, check, expected, records_each) in [
+        ("EXPIRE d# 1000", "EXPIRE d# 1000 NX", ":0", 2),
+        ("HINCRBY d# views 1", "HGET d# views", "$1 2", 3),
+        ("HDEL d# views", "HLEN d#", ":1", 2),
+        ("HEXPIRE d# 1000 FIELDS 1 views", "HPERSIST d# FIELDS 1 views", "*1 :1", 3),
+        (format!("HSET d# views 2 text {text}").as_str(), "HGET d# views", "$1 2", 2),
+        (format!("HSET d# text {other_text}").as_str(), "HGET d# text", format!("$4000 {other_text}").as_str(), 2),
+        ("RENAME d# e#", "HSTRLEN e# text", ":4000", 2),
+        (script.as_str(), "HGET d# views", "$1 2", 3),
+    ] {
+        // RENAME spills only on another thread, to which it moves when it has read much.
+        let read_bytes_max = if line.starts_with("RENAME") { 100_000 } else { limits.read_bytes_max };
+        let mut driver = Driver::with_limits(NodeLimits { read_bytes_max, ..limits.clone() });
+        let client = driver.connect();
+        let numbered = |line: &str, number: usize| line.replace('#', &number.to_string());
+        for number in 0..DOCUMENTS {
+            assert_eq!(driver.run(client, &format!("HSET d{number} views 1 text {text}")), ":2");
+        }
+        driver.call(client, "MULTI");
+        for number in 0..if line.contains('#') { DOCUMENTS } else { 1 } {
+            assert_eq!(driver.call(client, &numbered(line, number)), "+QUEUED");
+        }
+        let reply = driver.run(client, "EXEC");
+        assert!(reply.starts_with('*') && !reply.contains("ERR"), "{line:.30}: {reply:.100}");
+        for number in 0..DOCUMENTS {
+            assert_eq!(driver.run(client, &numbered(check, number)), expected, "{line:.30}");
+        }
+        driver.pass(60_000);
+        driver.read_all();
+        assert_eq!(driver.records(), records_each * DOCUMENTS, "{line:.30}");
+    }
+}
+
+#[test]
 fn a_large_copy_is_logged_in_portions_and_shows_at_once() {
     let (mut driver, client) = with_a_large_set();
     let (reader, writer) = (driver.connect(), driver.connect());

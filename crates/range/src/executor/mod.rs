@@ -85,6 +85,7 @@ impl Executor {
         state.features.has_member_pages = false;
         state.features.has_attribute_indexes = false;
         state.features.has_vector_centres = false;
+        state.features.has_hash_chunks = false;
         state.features.has_search_of_redis_8 = false;
         state.features.segment_format = SegmentFormat::V2;
         Executor {
@@ -191,6 +192,7 @@ impl Executor {
             state.features.has_member_pages |= level::features_at_level(applied).has_member_pages;
             state.features.has_attribute_indexes |= level::features_at_level(applied).has_attribute_indexes;
             state.features.has_vector_centres |= level::features_at_level(applied).has_vector_centres;
+            state.features.has_hash_chunks |= level::features_at_level(applied).has_hash_chunks;
             state.features.has_search_of_redis_8 |= level::features_at_level(applied).has_search_of_redis_8;
             state.features.segment_format =
                 state.features.segment_format.max(level::features_at_level(applied).segment_format);

@@ -22,7 +22,7 @@
 //! level 15   data directories that record the level they need
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
-//! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets
+//! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk
 //! ```
 
 use bytes::Bytes;
@@ -103,6 +103,9 @@ const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
 /// Once a cluster is upgraded to this feature level, the index of a dense vector set may have a centre.
 const VECTOR_CENTRES_LEVEL: u32 = 18;
 
+/// Once a cluster is upgraded to this feature level, a hash that is written whole keeps all its fields in one chunk.
+const HASH_CHUNKS_LEVEL: u32 = 18;
+
 /// Once a cluster is upgraded to this feature level, its search indexes are rebuilt in segment format 3.
 const SEGMENT_FORMAT_3_LEVEL: u32 = 18;
 
@@ -123,6 +126,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
         has_attribute_indexes: level >= ATTRIBUTE_INDEXES_LEVEL,
         has_vector_centres: level >= VECTOR_CENTRES_LEVEL,
+        has_hash_chunks: level >= HASH_CHUNKS_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }

@@ -1,4 +1,4 @@
-//! Chunks: the sub-records of a large string.
+//! Chunks: the sub-records of a large string, or the one sub-record of a hash that is written whole.
 //!
 //! ```text
 //! data key of the head | 0x01 | generation (u64) | index (u32)        up to `1 << bits` bytes of the value
@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::generation::{Form, Generation};
 
-/// The generation of a string in chunks.
+/// The generation of a value in chunks.
 pub fn generation(number: u64) -> Generation {
     Generation { form: Form::Chunks, number }
 }

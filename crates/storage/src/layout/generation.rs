@@ -20,7 +20,7 @@ pub(super) const GENERATION_BYTES: usize = 9;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Form {
-    /// A long string.
+    /// A long string, or a hash that is written whole.
     Chunks = 0x01,
     /// A large collection.
     Collection = 0x02,

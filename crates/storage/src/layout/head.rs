@@ -5,7 +5,7 @@
 //!     | [length (u64) | chunk bits (u8)] | value ...
 //! ```
 //!
-//! The head of a plain string has ten bytes. An optional field is present if its flag is set. A string in chunks has no
+//! The head of a plain string has ten bytes. An optional field is present if its flag is set. A string or hash in chunks has no
 //! value here: its value is in the sub-records of its generation (see [`chunk`]). A small collection is
 //! stored completely behind its head. A large one has a generation, and type-specific fields behind the head (see
 //! [`collection`]).
@@ -88,7 +88,7 @@ const CHUNKED_BYTES: usize = 9;
 /// Enough for all possible fields, which take 43 bytes.
 const HEAD_BYTES_MAX: usize = 64;
 
-/// A string whose value is in chunks.
+/// The size of a value in chunks: a long string, or the listpack of a hash, which has only one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunked {
     /// Bytes of the value.
@@ -148,7 +148,7 @@ pub enum HeadError {
     /// Version 0 means absent and is never stored.
     #[error("version 0 in a head record")]
     VersionZero,
-    /// Chunks that belong to no string or have no generation, an invalid length or chunk size, or a value behind the
+    /// Chunks that belong to no string or hash or have no generation, an invalid length or chunk size, or a value behind the
     /// head.
     #[error("impossible chunks in a head record")]
     Chunks,
@@ -228,8 +228,8 @@ impl Head {
             let [bits] = *rest else {
                 return Err(if rest.is_empty() { truncated(needed) } else { HeadError::Chunks });
             };
-            if kind != Kind::String || generation.is_none() || !Chunked::BITS.contains(&bits) || len > Chunked::LEN_MAX
-            {
+            let may_have_chunks = matches!(kind, Kind::String | Kind::Hash) && generation.is_some();
+            if !may_have_chunks || !Chunked::BITS.contains(&bits) || len > Chunked::LEN_MAX {
                 return Err(HeadError::Chunks);
             }
             chunked = Some(Chunked { len, bits });
@@ -243,7 +243,8 @@ impl Head {
     /// The generation of its sub-records, if it has any.
     pub fn sub_records(&self) -> Option<Generation> {
         match self.kind {
-            Kind::String => self.chunked.and(self.generation).map(chunk::generation),
+            _ if self.chunked.is_some() => self.generation.map(chunk::generation),
+            Kind::String => None,
             Kind::Hash
             | Kind::List
             | Kind::Set
@@ -361,6 +362,8 @@ mod tests {
         let chunked = Some(Chunked { len: 1, bits: 14 });
         let in_chunks = Head { generation: Some(5), chunked, ..Head::string(7, None) };
         assert_eq!(in_chunks.sub_records(), Some(chunk::generation(5)));
+        let hash = Head { kind: Kind::Hash, ..in_chunks };
+        assert_eq!((Head::decode(&hash.encode(b"")), hash.sub_records()), (Ok(hash), in_chunks.sub_records()));
         let mut list = in_chunks.encode(b"").to_vec();
         list[0] = Kind::List as u8;
         assert_eq!(Head::decode(&list), Err(HeadError::Chunks));

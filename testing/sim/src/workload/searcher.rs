@@ -3,6 +3,8 @@
 //! Documents come in *pairs* whose keys are far apart. A string has the *state* of each pair, from which all their fields follow. One of a pair is
 //! red and the other blue. The three keys are written, are deleted and expire together.
 //!
+//! Some hashes are padded, so that they are stored in a chunk. A later write without the padding moves their fields to members.
+//!
 //! - A MULTI searches or aggregates before and after its change, and both results must agree with the states.
 //! - An aggregation without a MULTI must find as many red documents as blue ones.
 //! - The pages of a cursor must have each document once, and both documents of a pair in the same state.
@@ -21,6 +23,9 @@ use crate::time::{MILLI, Moment};
 pub(super) const PREFIX: &str = "tagged:";
 pub(super) const PAIRS: u64 = 8;
 const COUNTER: &str = "tagged:1:counter";
+
+/// With this much padding, a hash does not fit into its head.
+const PADDING_BYTES: usize = 1_100;
 
 /// The text of each state. In all requests, a tab stands for a space within an argument.
 const TEXTS: [&str; 4] = ["dogs\trun", "dog\tbites\tcat", "cat\tbites\tdog", "cats"];
@@ -71,11 +76,13 @@ impl Document {
     }
 
     /// The command that writes it. The distance of its vector from `00` grows with its number.
-    fn write(self) -> String {
+    fn write(self, is_padded: bool) -> String {
         let (name, n, text) = (key(self.side, self.pair), self.number(), TEXTS[self.state as usize]);
         let (color, x) = (if self.is_red() { "red" } else { "blue" }, b'0' + n as u8);
         if self.pair.is_multiple_of(2) {
-            format!("HSET {name} color {color} n {n} text {text} v {}0", char::from(x))
+            let padding =
+                if is_padded { format!(" padding {}", "x".repeat(PADDING_BYTES + n as usize)) } else { String::new() };
+            format!("HSET {name} color {color} n {n} text {text} v {}0{padding}", char::from(x))
         } else {
             format!(r#"JSON.MERGE {name} $ {{"color":"{color}","n":{n},"text":"{text}","v":[{x},48]}}"#)
         }
@@ -228,7 +235,9 @@ fn change(pair: u64, random: &mut Random) -> Vec<String> {
     let mut lines = Vec::new();
     if rewrites {
         lines.push(format!("SET {} {state}", state_key(pair)));
-        lines.extend([0, 1].map(|side| Document { state, pair, side }.write()));
+        // Members stay until the key is deleted, so most writes must be padded for chunks to be common.
+        let is_padded = !life_ms.is_multiple_of(8);
+        lines.extend([0, 1].map(|side| Document { state, pair, side }.write(is_padded)));
     }
     lines.extend([state_key(pair), key(0, pair), key(1, pair)].map(|name| format!("{command} {name}{argument}")));
     lines

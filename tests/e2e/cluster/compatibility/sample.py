@@ -100,7 +100,7 @@ def write_stream(client, key, count):
 def write_level_8(client, name):
     # The hash outgrows its head but is still a listpack, so ranks keep the order of its fields.
     client(f"HSET {name}:ranked", *flat((f"m{number}", "." * 20) for number in reversed(range(100))))
-    # A hash that is written whole stays in its head beyond 1 KiB.
+    # A hash that is written whole has one chunk, from feature level 18 on.
     client(f"HSET {name}:whole m1 1 m2", "." * 3000)
     # The removal leaves whole pages to the sweep.
     client(f"ZADD {name}:detached", *flat((number, f"m{number}") for number in range(1000)))

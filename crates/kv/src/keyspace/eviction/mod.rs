@@ -8,7 +8,6 @@ pub(crate) mod ranking;
 pub(crate) mod sampling;
 
 use dstore_resp::Reply;
-use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::key;
 
 use self::ranking::{Ranked, Ranking};
@@ -110,7 +109,7 @@ fn remove(
         return Ok(());
     }
     let mut bytes = key_bytes(evaluation, record, &name.key, MEMORY_SAMPLES)?;
-    if record.head.kind != Kind::String && record.head.generation.is_some() {
+    if record.head.chunked.is_none() && record.head.generation.is_some() {
         // It is an estimate. If too few keys are evicted, the next call makes up for it.
         bytes += bytes / 4;
         done.orphan_bytes += bytes;

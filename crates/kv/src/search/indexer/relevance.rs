@@ -102,8 +102,8 @@ impl<'a> KeyWrite<'a> {
 
     fn keeps_row(&self, before: &Stored, after: &Stored, index: &IndexDefinition, meter: Option<&Meter<'_>>) -> bool {
         let ((old, old_record), (new, new_record)) = (before, after);
-        let is_enlarged_hash = old.kind == Kind::Hash && old.generation.is_none() && self.writes_content;
-        let is_replaced = old.generation != new.generation && !is_enlarged_hash;
+        let was_listpack = old.kind == Kind::Hash && (old.generation.is_none() || old.chunked.is_some());
+        let is_replaced = old.generation != new.generation && !(was_listpack && self.writes_content);
         if index.distinguishes_versions(old.version, new.version) || is_replaced {
             return false;
         }
@@ -112,7 +112,7 @@ impl<'a> KeyWrite<'a> {
         }
         let Some(meter) = meter else { return false };
         let Some(old) = self.load(before, self.cached, index, meter) else {
-            if new.generation.is_some() {
+            if new.generation.is_some() && new.chunked.is_none() {
                 self.bytes.update(|bytes| bytes.max(UNMEASURED_BYTES));
             }
             return false;

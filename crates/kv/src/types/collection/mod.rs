@@ -40,8 +40,8 @@ use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 
-/// Maximum size of a listpack behind the head, except for hashes that are written whole. Each change writes all of it to the log, so it
-/// must be short. On the other hand, a separate record costs two lookups and two writes instead of one.
+/// Maximum size of a listpack behind the head. Each change writes all of it to the log, so it must be short. On the
+/// other hand, a separate record costs two lookups and two writes instead of one.
 pub(crate) const SMALL_BYTES_MAX: usize = 1 << 10;
 
 /// Redis would use its encoding for large collections: the collection once had a long member or many members. The flag is never cleared.
@@ -90,9 +90,9 @@ impl Small {
     }
 }
 
-/// The data behind a collection's head: its flags and the rest.
+/// The data behind a collection's head, or in its chunk: its flags and the rest.
 pub(crate) fn parts(slot: &Slot, record: &Record, evaluation: &Evaluation<'_>) -> Result<(u8, Bytes), Stop> {
-    let value = record.value(evaluation.view)?;
+    let value = record.packed(evaluation.view)?;
     match value.first() {
         Some(flags) => Ok((*flags, value.slice(1..))),
         None => Err(Record::corrupt(slot.data_key())),
@@ -122,6 +122,9 @@ impl<'a> Evaluation<'a> {
         record: &Record,
         expires_at_ms: Option<u64>,
     ) -> Result<(), Stop> {
+        if let Some((chunks, chunked)) = record.chunks().zip(record.head.chunked) {
+            return self.copy_chunks(&slot, record.head.kind, chunks, chunked, expires_at_ms);
+        }
         self.check_key(&slot)?;
         let version = self.next_version();
         if let Some(generation) = record.head.generation {

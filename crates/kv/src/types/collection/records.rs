@@ -320,6 +320,14 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// The new records are complete, and replace the chunk of a hash. Spills them if the work has already rewritten `bytes_max`.
+    pub(crate) fn maybe_spill_rewritten(&mut self, meter: &Meter<'_>, bytes_max: usize) -> Result<(), ViewError> {
+        if let Some(overflow) = meter.overflow_for_rewrite(self.generation, self.added_bytes, bytes_max)? {
+            self.spill(overflow, &[]);
+        }
+        Ok(())
+    }
+
     fn spill(&mut self, overflow: &dyn Overflow, kept: &[Table]) {
         let is_kept = |key: &Bytes| kept.iter().any(|table| key[self.prefix_len] == *table as u8);
         overflow.spill(&mut self.changed.take_written(|key| !is_kept(key)));

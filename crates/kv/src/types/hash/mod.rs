@@ -3,13 +3,13 @@
 //! ```text
 //! small    flags | listpack: field, value, field, value ...
 //!                  or, where a field has a deadline: field, value, deadline (0: none) ...
+//! whole    the same, in one chunk beside the head
 //! large    flags | layout of its `MemberTable` | fields (u64) | [next rank (u64)]
 //!          data of a field: tags (u8) | [deadline (u64), tag 1] | [rank (u64), tag 2] | value
 //!          table 5:         deadline (u64) | field  =  nothing
 //! ```
 //!
-//! A hash of a few long fields, such as a document with an embedding, is often written whole and read whole. It stays small beyond the
-//! size of other collections, until a command sets only a small part of it.
+//! A hash of a few long fields keeps its listpack beyond the size of other collections, as long as it is written [`whole`].
 //!
 //! Redis returns the fields of a `listpack` in the order of their insertion. While a large hash has that encoding, *ranks* keep this order.
 //!
@@ -21,6 +21,7 @@ pub(super) mod descriptor;
 pub(crate) mod handlers;
 mod options;
 pub(crate) mod sweep;
+mod whole;
 
 use std::ops::ControlFlow;
 
@@ -46,10 +47,6 @@ const TAG_RANK: u8 = 0x02;
 const RANKED_FIELDS_MAX: u64 = 4096;
 const RANKED_FIELD_BYTES_MAX: usize = 4096;
 
-/// Up to this size and this number of fields, a hash stays in its head if a command has set at least half of its bytes.
-const WHOLE_BYTES_MAX: usize = 4 << 10;
-const WHOLE_FIELDS_MAX: u64 = 32;
-
 /// A hash that a command reads or changes.
 pub(crate) struct Hash<'a> {
     slot: Slot,
@@ -65,8 +62,10 @@ pub(crate) struct Hash<'a> {
     pub(crate) expires_at_ms: Option<u64>,
     /// The version that it will get, if it was needed already.
     version: Option<u64>,
-    /// The size of the fields that the command has set; `None` if it has set none.
-    written_bytes: Option<usize>,
+    /// The size of the fields that the command has set.
+    written_bytes: usize,
+    /// The generation of the chunk that it was read from.
+    chunk_generation: Option<u64>,
 }
 
 enum Fields<'a> {
@@ -149,7 +148,8 @@ impl<'a> Hash<'a> {
     pub(crate) fn of(evaluation: &Evaluation<'a>, slot: Slot) -> Result<Hash<'a>, Stop> {
         let Some(record) = slot.live() else { return Ok(Hash::new(slot)) };
         let mut next_rank = None;
-        let (flags, fields, len) = match record.head.generation {
+        let chunk_generation = record.chunks().map(|chunks| chunks.generation);
+        let (flags, fields, len) = match record.head.generation.filter(|_| chunk_generation.is_none()) {
             Some(generation) => {
                 let (mut table, flags, rest) = MemberTable::open(evaluation.view, record, generation)?;
                 table.limit_rewrites(evaluation);
@@ -178,7 +178,8 @@ impl<'a> Hash<'a> {
             expire_from_ms,
             expires_at_ms,
             version: None,
-            written_bytes: None,
+            written_bytes: 0,
+            chunk_generation,
         })
     }
 
@@ -194,7 +195,8 @@ impl<'a> Hash<'a> {
             expire_from_ms: None,
             expires_at_ms: None,
             version: None,
-            written_bytes: None,
+            written_bytes: 0,
+            chunk_generation: None,
         }
     }
 
@@ -309,8 +311,8 @@ impl<'a> Hash<'a> {
         let limits = evaluation.context.limits;
         self.outgrown |=
             name.len().max(value.len()) > limits.hash_max_listpack_value || self.len > limits.hash_max_listpack_entries;
-        self.written_bytes = Some(self.written_bytes.unwrap_or(0) + name.len() + value.len());
-        self.enlarge_beyond(evaluation, if self.len <= WHOLE_FIELDS_MAX { WHOLE_BYTES_MAX } else { SMALL_BYTES_MAX })?;
+        self.written_bytes += name.len() + value.len();
+        self.enlarge_beyond(evaluation, SMALL_BYTES_MAX.max(self.chunk_bytes_max(evaluation)))?;
         if self.outgrown || self.len > RANKED_FIELDS_MAX || name.len() + value.len() > RANKED_FIELD_BYTES_MAX {
             self.next_rank = None;
         }
@@ -432,9 +434,10 @@ impl<'a> Hash<'a> {
             evaluation.remove(&self.slot);
             return Ok(());
         }
-        if let Some(written_bytes) = self.written_bytes {
-            self.enlarge_beyond(evaluation, SMALL_BYTES_MAX.max(2 * written_bytes))?;
-        }
+        // A hash does not return to its head, where a small change would log more than it does in a page.
+        let head_bytes_max = if self.chunk_generation.is_some() { 0 } else { SMALL_BYTES_MAX };
+        let chunk_bytes_max = self.chunk_bytes_max(evaluation).min(2 * self.written_bytes);
+        self.enlarge_beyond(evaluation, head_bytes_max.max(chunk_bytes_max))?;
         let version = self.version.unwrap_or_else(|| evaluation.next_version());
         let outgrown = if self.outgrown { FLAG_OUTGROWN } else { 0 };
         let head =
@@ -442,12 +445,21 @@ impl<'a> Hash<'a> {
         match self.fields {
             Fields::Small { listpack, entries } => {
                 let flags = outgrown | if entries == 3 { FLAG_DEADLINES } else { 0 };
-                evaluation.put_collection(self.slot, head, flags, listpack.read().as_bytes())
+                let listpack = listpack.read().as_bytes();
+                if listpack.len() <= head_bytes_max {
+                    return evaluation.put_collection(self.slot, head, flags, listpack);
+                }
+                let head = Head { generation: self.chunk_generation, ..head };
+                whole::store(evaluation, self.slot, head, [&[flags], listpack])
             }
             Fields::Large(mut table) => {
                 let numbers = [self.len, self.next_rank.unwrap_or(0)].map(u64::to_be_bytes);
                 let stored = if self.next_rank.is_some() { &numbers[..] } else { &numbers[..1] };
                 table.convert_some(evaluation, self.len)?;
+                if self.chunk_generation.is_some() {
+                    let context = &evaluation.context;
+                    table.records.maybe_spill_rewritten(context.meter, context.limits.rewritten_page_bytes_max)?;
+                }
                 table.store(evaluation, self.slot, head, outgrown, [stored.as_flattened(), &[]])
             }
         }

@@ -57,6 +57,20 @@ fn deadlines_and_unindexed_fields_leave_the_row_of_a_hash_as_it_is() {
 }
 
 #[test]
+fn a_hash_that_is_written_whole_keeps_its_row_while_its_indexed_fields_stay() {
+    let (mut world, text) = (World::new(1, 100_000), "word,".repeat(400));
+    world.write(&format!("HSET d1 n 1 other 1 t {text}"));
+    for line in ["EXPIRE d1 50", "PERSIST d1", &format!("HSET d1 n 1 other 2 t {text}")] {
+        assert_eq!(world.outdated_by(line), [1, 0], "{line}");
+    }
+    // The head keeps its length and its generation, so only the chunk shows these changes.
+    assert_eq!(world.outdated_by(&format!("HSET d1 n 2 t {text}")), [1, 1]);
+    world.write(&format!("HSET d1 n 3 t {text}"));
+    assert_eq!(world.disagreements(), 0);
+    assert_eq!(world.outdated_by("HDEL d1 n"), [1, 1]);
+}
+
+#[test]
 fn deadlines_and_unindexed_paths_leave_the_row_of_a_json_document_as_it_is() {
     for count in [1, 3_000] {
         let mut world = World::new(1, 100_000);

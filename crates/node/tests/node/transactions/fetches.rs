@@ -121,6 +121,24 @@ fn members_with_tombstones_are_gone_for_other_nodes_too() {
 }
 
 #[test]
+fn hashes_that_are_written_whole_are_changed_from_other_nodes() {
+    let mut limits = limits();
+    limits.commands.rewritten_page_bytes_max = 1_000;
+    let (cluster, text) = (&mut cut_cluster_with(limits), "x".repeat(3_000));
+    for name in ["a", "b", "k", "y", "z"] {
+        assert_eq!(run(cluster, 1, &format!("HSET {name} views 1 text {text}")), ":2");
+    }
+    // All changes after the first exceed the limit, so the later commands read spilled records.
+    let changes = format!("HINCRBY a views 1; HINCRBY z views 2; HINCRBY z views 3; HSET k views 7 text {text}");
+    let lines =
+        format!("MULTI; {changes}; HINCRBY k views 1; EXPIRE b 900; RENAME b x; HSET y views 9 text {text}; EXEC");
+    assert_eq!(run(cluster, 3, &lines), "*8 :2 :3 :6 :0 :8 :1 +OK :0");
+    for (name, views) in [("a", 2), ("z", 6), ("k", 8), ("x", 1), ("y", 9)] {
+        assert_eq!(run(cluster, 3, &format!("HMGET {name} views text")), format!("*2 $1 {views} $3000 {text}"));
+    }
+}
+
+#[test]
 fn few_pages_and_bytes_are_fetched() {
     // From level 16 on, a member comes with those that share its record.
     assert_little_is_fetched(15, 1_000);
