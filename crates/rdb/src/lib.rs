@@ -21,6 +21,7 @@
 
 mod codec;
 mod crc64;
+mod downgrade;
 mod error;
 mod file;
 mod functions;
@@ -37,6 +38,7 @@ mod stream_payload;
 mod value;
 mod vector_set;
 
+pub use downgrade::downgrade_for_redis_7_0;
 pub use error::{ModuleName, RdbError};
 pub use file::{Event, FileReader, FileWriter};
 pub use functions::{dump_functions, functions_in};

@@ -1,4 +1,4 @@
-//! Converts the payload of a stream between the types with and without [`StreamExtras`].
+//! Converts the payload of a stream between the types of Redis 7.0, 7.2 and 8.8. The last one has [`StreamExtras`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,10 @@ use crate::error::RdbError;
 use crate::payload::{FOOTER_BYTES, PayloadReader, seal_payload};
 use crate::value::{StreamExtras, StreamId, StreamPart, StreamProducer, StreamReader, write_stream_part};
 
-/// Type and RDB version of a stream of Redis 7.2.
-const PLAIN: (u8, u16) = (21, 11);
+/// Type and RDB version of a stream of Redis 7.0.
+const WITHOUT_ACTIVE_TIMES: (u8, u16) = (19, 10);
+/// The same of Redis 7.2.
+pub(crate) const PLAIN: (u8, u16) = (21, 11);
 /// The same of Redis 8.8.
 pub(crate) const WITH_EXTRAS: (u8, u16) = (27, 14);
 
@@ -82,6 +84,21 @@ pub fn without_stream_extras(payload: &[u8]) -> Result<Vec<u8>, RdbError> {
         }
     })?;
     seal_payload(&mut out, PLAIN.1);
+    Ok(out)
+}
+
+/// Rewrites the payload of a stream of Redis 7.2 for Redis 7.0, which does not store when a consumer last got an entry.
+pub(crate) fn without_active_times(payload: &[u8]) -> Result<Vec<u8>, RdbError> {
+    let mut out = begin(payload, PLAIN.0, WITHOUT_ACTIVE_TIMES.0)?;
+    each_part(payload, |part| {
+        let StreamPart::Consumer { name, seen_ms, pending, .. } = part else {
+            return write_stream_part(part, &mut out);
+        };
+        write_string(&mut out, name);
+        out.extend_from_slice(&seen_ms.to_le_bytes());
+        write_length(&mut out, pending);
+    })?;
+    seal_payload(&mut out, WITHOUT_ACTIVE_TIMES.1);
     Ok(out)
 }
 

@@ -110,6 +110,21 @@ pub enum Element<'a> {
     Module(ModuleName),
 }
 
+impl Element<'_> {
+    /// The kind of value that has such elements.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Element::String(_) => Kind::String,
+            Element::Item(_) => Kind::List,
+            Element::Member(_) => Kind::Set,
+            Element::Scored { .. } => Kind::SortedSet,
+            Element::Field { .. } => Kind::Hash,
+            Element::Stream(_) => Kind::Stream,
+            Element::Module(_) => Kind::Module,
+        }
+    }
+}
+
 /// Whether all that values may be in this RDB version is known: Redis up to 8.8, Valkey up to 9.2.
 pub(crate) fn is_known(version: u16) -> bool {
     matches!(version, 1..=14 | VALKEY_VERSION_MIN..=81)
