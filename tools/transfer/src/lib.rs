@@ -1,5 +1,5 @@
-//! Reads, writes and hashes one value of any type and size. `dstore import` uses this crate to copy and compare values, and `dstore undo`
-//! uses it to restore them.
+//! Reads, writes and hashes one value of any type and size. `dstore import` and `dstore export` use this crate to copy and compare values,
+//! and `dstore undo` uses it to restore them.
 //!
 //! A value may come from a DUMP payload, from paginated reads of a cluster ([`pages`]), or from a backup ([`old_value`]). Equal values must
 //! have the same [`digest`] whichever way they are read. A value that is too large for one RESTORE is written by several commands

@@ -1,11 +1,17 @@
 //! [`PageReader`]: reads a value from the cluster page by page, if the value is too large for one reply.
 
+use std::path::Path;
+
+use anyhow::bail;
 use bytes::Bytes;
+use dstore_rdb::Kind;
 use dstore_resp::Reply;
 use dstore_storage::layout::head;
 
 use crate::command::{Command, Key};
 use crate::digest::Digest;
+use crate::old_value::{ElementSink, STRING_BYTES_MAX};
+use crate::pieces::{CommandBuilder, CommandSink};
 use crate::reply::{parse_scan_page, parse_string};
 use crate::types;
 
@@ -33,6 +39,19 @@ pub struct PageReader<'a> {
     /// The cursor of HSCAN, SSCAN or ZSCAN; none after the last page.
     cursor: Option<Bytes>,
 }
+
+/// Where a value that is read page by page is copied to.
+pub struct CopyDestination<'a, 's> {
+    /// The key to create. It must not exist.
+    pub key: &'a Key,
+    /// A directory for temporary files.
+    pub directory: &'a Path,
+    /// Receives the commands that create the key.
+    pub sink: &'a mut CommandSink<'s>,
+}
+
+/// Reads all elements of a collection page by page.
+pub(crate) type ReadElements = fn(&mut PageReader<'_>, &Key, &mut ElementSink<'_>) -> anyhow::Result<()>;
 
 /// The GETRANGE or LRANGE for `count` bytes or items, starting at index `from`.
 pub(crate) fn index_range_command(key: &Key, name: &str, from: usize, count: usize) -> Command {
@@ -79,6 +98,39 @@ impl<'a> PageReader<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Adds the elements of a collection to a digest.
+    pub(crate) fn digest_elements(&mut self, read: ReadElements, digest: &mut Digest) -> anyhow::Result<()> {
+        let key = self.key;
+        read(self, key, &mut |element| {
+            digest.add(element);
+            Ok(())
+        })
+    }
+
+    /// Makes the commands that create a collection.
+    pub(crate) fn copy_elements(
+        &mut self,
+        read: ReadElements,
+        kind: Kind,
+        to: CopyDestination<'_, '_>,
+    ) -> anyhow::Result<()> {
+        let (key, mut pieces) = (self.key, CommandBuilder::new(to.key, kind, to.directory, STRING_BYTES_MAX)?);
+        read(self, key, &mut |element| pieces.add(element, to.sink))?;
+        pieces.finish(None, to.sink)
+    }
+
+    /// Makes the commands that create the value, without its expiry time; none if the key does not exist. If the key is written meanwhile,
+    /// the copy may mix its states.
+    pub fn copy_value(mut self, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+        let key = self.key;
+        let name = parse_string(&self.run_unpaged_command(&key.build_command("TYPE", &[]))?)?;
+        match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
+            Some(kind) => (types::transfer_ops_for(*kind).copy_pages)(&mut self, key, to),
+            None if name == "none" => Ok(()),
+            None => bail!("ERR this version of dstore does not know its type"),
+        }
     }
 
     /// Adds the whole value to a digest.

@@ -5,27 +5,28 @@ use dstore_rdb::{Element, Kind};
 
 use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
-use crate::digest::Digest;
+use crate::old_value::ElementSink;
 use crate::pages::PageReader;
 use crate::reply::{parse_array, parse_integer};
 
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
-    digest_pages,
+    digest_pages: |pages, _, digest| pages.digest_elements(read_elements, digest),
+    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::Hash, to),
     digest_old: |value, digest| value.digest_elements(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),
     pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::Hash, to, directory, sink),
 };
 
-fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
     while let Some(pairs) = pages.next_scan_page("HSCAN")? {
         let deadlines = pages.run_unpaged_command(&field_expiry_command(key, &pairs))?;
         for (pair, deadline) in pairs.chunks_exact(2).zip(parse_array(&deadlines)?) {
             // HPEXPIRETIME returns -1 for a field without a TTL, and -2 for a field that has expired since the HSCAN.
             let deadline_ms = Some(parse_integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
-            digest.add(Element::Field { name: pair[0][..].into(), value: pair[1][..].into(), deadline_ms });
+            sink(Element::Field { name: pair[0][..].into(), value: pair[1][..].into(), deadline_ms })?;
         }
     }
     Ok(())

@@ -14,7 +14,8 @@ use crate::reply::parse_string;
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: Some(ModuleDecoder { matches_prefix: may_be_json, read: decode_document }),
     has_pages: true,
-    digest_pages,
+    digest_pages: |pages, key, digest| read_document(pages, key).map(|document| document.digest(digest)),
+    copy_pages: |pages, key, to| read_document(pages, key)?.pieces(to.key, to.sink),
     digest_old: |value, digest| value.digest_module_value(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),
@@ -42,8 +43,7 @@ fn decode_document(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult 
     Ok(text.map(|text| Box::new(Document(text)) as _))
 }
 
-fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn read_document(pages: &mut PageReader<'_>, key: &Key) -> anyhow::Result<Document> {
     let text = parse_string(&pages.run_unpaged_command(&key.build_command("JSON.GET", &[]))?)?;
-    Document(text.into()).digest(digest);
-    Ok(())
+    Ok(Document(text.into()))
 }

@@ -6,7 +6,7 @@ mod json;
 mod list;
 mod set;
 mod stream;
-mod string;
+pub mod string;
 mod suggestions;
 pub mod vector_set;
 mod zset;
@@ -20,12 +20,12 @@ use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::ModuleDecoder;
 use crate::old_value::BackedUpValue;
-use crate::pages::PageReader;
+use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::CommandSink;
 
 type EmitCreateCommands = fn(&BackedUpValue<'_>, &Key, &Path, &mut CommandSink<'_>) -> anyhow::Result<()>;
 
-/// The functions that `dstore import` and `dstore undo` use to read, write and fingerprint the values of one Redis type. Every way of
+/// The functions that import, export and undo use to read, write and fingerprint the values of one Redis type. Every way of
 /// reading a value must produce the same digest.
 pub(crate) struct ValueTypeTransferOps {
     /// The decoder for a Redis module type whose values are buffered and decoded in one piece. `None` for types that are decoded
@@ -35,6 +35,8 @@ pub(crate) struct ValueTypeTransferOps {
     pub(crate) has_pages: bool,
     /// Digests a value in the running cluster without DUMP, by paginated reads such as HSCAN.
     pub(crate) digest_pages: fn(&mut PageReader<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
+    /// Reads a value in the running cluster without DUMP, and generates the commands that create it under a new key.
+    pub(crate) copy_pages: fn(&mut PageReader<'_>, &Key, CopyDestination<'_, '_>) -> anyhow::Result<()>,
     /// Digests a backed-up value, for undo.
     pub(crate) digest_old: fn(&BackedUpValue<'_>, &mut Digest) -> anyhow::Result<()>,
     /// A value whose stored size exceeds this limit is written with several commands instead of one RESTORE. If this is `None`, the

@@ -1,12 +1,16 @@
 //! Streams. A large one is read with XRANGE, and its groups with XINFO and XPENDING.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
-use dstore_rdb::{Element, Kind, StreamId, StreamPart};
+use bytes::Bytes;
+use dstore_rdb::{Element, Kind, StreamId, StreamNodeBuf, StreamPart};
 use dstore_resp::Reply;
 
 use super::ValueTypeTransferOps;
-use crate::command::{Command, Key};
+use crate::command::{Command, Key, parse_number};
 use crate::digest::Digest;
+use crate::old_value::ElementSink;
 use crate::pages::PageReader;
 use crate::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
 
@@ -14,6 +18,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
+    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::Stream, to),
     digest_old: |value, digest| value.digest_elements(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),
@@ -65,6 +70,82 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
                 Ok(())
             },
         )?;
+    }
+    Ok(())
+}
+
+/// Reads a stream with its groups, in the order of a DUMP payload. The totals are read after the entries, so that they cover all of these
+/// even if the stream grows meanwhile. No command shows the ids of idempotent XADDs, so they are missing.
+fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
+    let zero = StreamId::default();
+    for_each_row_by_stream_id(
+        pages,
+        |from, count| key.build_command("XRANGE", &[from, b"+", b"COUNT", count]),
+        |id, [_, fields]| {
+            let fields = parse_strings(fields)?;
+            let pairs = fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..]));
+            let mut node = StreamNodeBuf::new(id, pairs.clone().map(|(name, _)| name.into()));
+            node.push(id, pairs);
+            sink(Element::Stream(StreamPart::Node(node.as_node())))
+        },
+    )?;
+    let groups = pages.run_unpaged_command(&Command::new(key.database, &[b"XINFO", b"GROUPS", &key.name]))?;
+    let about = pages.run_unpaged_command(&Command::new(key.database, &[b"XINFO", b"STREAM", &key.name]))?;
+    sink(Element::Stream(StreamPart::Totals {
+        entries: 0,
+        last_id: parse_stream_id(find_named_field(&about, "last-generated-id")?)?,
+        first_id: zero,
+        deleted_id: parse_stream_id(find_named_field(&about, "max-deleted-entry-id")?)?,
+        added: parse_integer(find_named_field(&about, "entries-added")?)?.cast_unsigned(),
+        groups: parse_array(&groups)?.len() as u64,
+    }))?;
+    parse_array(&groups)?.iter().try_for_each(|group| read_group(pages, key, group, sink))
+}
+
+/// A consumer of a group, as XINFO CONSUMERS and XPENDING show it.
+#[derive(Default)]
+struct Consumer {
+    seen_ms: i64,
+    active_ms: i64,
+    pending: Vec<StreamId>,
+}
+
+/// Reads the pending entries and the consumers of one group. `group` is its row of XINFO GROUPS.
+fn read_group(pages: &mut PageReader<'_>, key: &Key, group: &Reply, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
+    let name = parse_string(find_named_field(group, "name")?)?;
+    let time = parse_strings(&pages.run_unpaged_command(&Command::new(key.database, &[b"TIME"]))?)?;
+    let now_ms = time.first().and_then(|seconds| parse_number::<i64>(seconds)).context("the time is no number")? * 1000;
+    // A negative age means "never".
+    let time_of = |age: &Reply| parse_integer(age).map(|age_ms| if age_ms < 0 { -1 } else { now_ms - age_ms });
+    let (mut consumers, mut pending) = (BTreeMap::<Bytes, Consumer>::new(), Vec::new());
+    let ask = Command::new(key.database, &[b"XINFO", b"CONSUMERS", &key.name, &name]);
+    for row in parse_array(&pages.run_unpaged_command(&ask)?)? {
+        let consumer = consumers.entry(parse_string(find_named_field(row, "name")?)?).or_default();
+        consumer.seen_ms = time_of(find_named_field(row, "idle")?)?;
+        consumer.active_ms = time_of(find_named_field(row, "inactive")?)?;
+    }
+    for_each_row_by_stream_id(
+        pages,
+        |from, count| key.build_command("XPENDING", &[&name, from, b"+", count]),
+        |id, [_, consumer, age, deliveries]| {
+            let (delivered_ms, deliveries) = (time_of(age)?.max(0), parse_integer(deliveries)?.cast_unsigned());
+            pending.push(StreamPart::Pending { id, delivered_ms, deliveries });
+            consumers.entry(parse_string(consumer)?).or_default().pending.push(id);
+            Ok(())
+        },
+    )?;
+    let mut add = |part: StreamPart<'_>| sink(Element::Stream(part));
+    add(StreamPart::Group {
+        name: name[..].into(),
+        last_id: parse_stream_id(find_named_field(group, "last-delivered-id")?)?,
+        read: parse_integer(find_named_field(group, "entries-read")?).ok().map(i64::cast_unsigned),
+        pending: pending.len() as u64,
+    })?;
+    pending.into_iter().try_for_each(&mut add)?;
+    add(StreamPart::Consumers(consumers.len() as u64))?;
+    for (name, Consumer { seen_ms, active_ms, pending }) in consumers {
+        add(StreamPart::Consumer { name: name[..].into(), seen_ms, active_ms, pending: pending.len() as u64 })?;
+        pending.into_iter().try_for_each(|id| add(StreamPart::Owned(id)))?;
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Autocomplete suggestion dictionaries. They are read with DUMP, and a large dictionary is written with FT.SUGADD.
 
+use anyhow::bail;
 use dstore_rdb::{ModuleName, ModuleParts, RdbError};
 
 use super::ValueTypeTransferOps;
@@ -21,6 +22,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
         digest.set_unreadable();
         Ok(())
     },
+    copy_pages: |_, _, _| bail!("ERR its suggestions are too many for DUMP"),
     digest_old: |value, digest| value.digest_module_value(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),

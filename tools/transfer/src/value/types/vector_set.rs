@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::bail;
+use bytes::Bytes;
 use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
 use dstore_resp::Reply;
 
@@ -11,7 +12,7 @@ use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
-use crate::pages::PageReader;
+use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::CommandSink;
 
 /// The limits on the vector set elements in one RESTORE or KV.VRESTORE payload. Payloads must be small, because each one is written as a
@@ -31,6 +32,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
+    copy_pages,
     digest_old: digest_old_value,
     small_bytes_max: Some(SMALL_SET_BYTES_MAX),
     // Avoid DUMP, which builds an HNSW graph.
@@ -49,6 +51,15 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
+/// The commands that it makes are for DSTORE only, because the payloads have no graph.
+fn copy_pages(pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+    let mut dump_from = |first: u64| -> anyhow::Result<Option<VectorSetDecoder>> {
+        let reply = pages.run_unpaged_command(&key.build_command("KV.VDUMP", &[first.to_string().as_bytes()]))?;
+        Ok(if let Reply::Bulk(payload) = reply { Some(decoder_of(payload)) } else { None })
+    };
+    emit_restore_commands(&mut dump_from, to.key, to.sink)
+}
+
 fn digest_old_value(value: &BackedUpValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(mut elements) = dump_vectors_from(value, digest.vector_count())? {
         digest.add_vectors(&mut elements)?;
@@ -57,17 +68,28 @@ fn digest_old_value(value: &BackedUpValue<'_>, digest: &mut Digest) -> anyhow::R
 }
 
 fn dump_vectors_from(value: &BackedUpValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
-    Ok(value.run_read_command("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
-        let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
-        elements.feed(&mut payload.into());
-        elements
-    }))
+    Ok(value.run_read_command("KV.VDUMP", &[first.to_string().as_bytes()])?.map(decoder_of))
+}
+
+fn decoder_of(payload: Bytes) -> VectorSetDecoder {
+    let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
+    elements.feed(&mut payload.into());
+    elements
 }
 
 fn emit_create_commands(
     value: &BackedUpValue<'_>,
     to: &Key,
     _: &Path,
+    sink: &mut CommandSink<'_>,
+) -> anyhow::Result<()> {
+    emit_restore_commands(&mut |first| dump_vectors_from(value, first), to, sink)
+}
+
+/// Makes the commands that create a vector set. `dump_from` runs KV.VDUMP from a position on.
+fn emit_restore_commands(
+    dump_from: &mut dyn FnMut(u64) -> anyhow::Result<Option<VectorSetDecoder>>,
+    to: &Key,
     sink: &mut CommandSink<'_>,
 ) -> anyhow::Result<()> {
     let (mut batch, mut count, mut is_created) = (None, 0, false);
@@ -82,13 +104,13 @@ fn emit_create_commands(
     let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
         batch.get_or_insert_with(|| VectorElementBatch::new(header, to, ALWAYS_ACCEPTED_ARGUMENT_BYTES)).add(element)
     };
-    while let Some(mut elements) = dump_vectors_from(value, count)? {
+    while let Some(mut elements) = dump_from(count)? {
         while let Some((header, element)) = elements.next_element()? {
             count += 1;
             add(header, element).map_or(Ok(()), &mut send)?;
         }
     }
-    let Some(mut batch) = batch else { bail!("a vector set has no elements") };
+    let Some(mut batch) = batch else { bail!("ERR a vector set has no elements") };
     send(batch.take_payload())
 }
 
