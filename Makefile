@@ -282,6 +282,10 @@ test-replies: test-packages build
 test-import: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) IMPORT_SEEDS=20 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture a_random_load_with_short_deadlines
 
+.PHONY: test-export
+test-export: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --include-ignored --nocapture import::export::
+
 test-failover: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) CLUSTER_KILLS=20 CLUSTER_PAUSES=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \
 		--nocapture --test-threads 1 writes_go_on_when_the_leader_is_killed stood_still packets_are_dropped

@@ -136,13 +136,16 @@ enum Command {
     )]
     Undo(Undo),
 
-    /// Write a running cluster, or a backup, as an .rdb file, which Redis and Valkey load
+    /// Write a running cluster, or a backup, as an .rdb file; or copy a cluster into a running Redis, Valkey or DSTORE
     #[command(
         long_about = "Write a running cluster, or a backup, as an .rdb file, which Redis and Valkey load.\n\n\
-            The file has every key as it was at one moment. Needs up to twice the size of the data beside the file.",
-        after_help = "Exit codes:\n  0  every key and index is in the file\n  1  some are not, or nothing was written: the last lines say why\n\n\
+            The file has every key as it was at one moment. Needs up to twice the size of the data beside the file.\n\n\
+            With a URL, copy the cluster into that running Redis, Valkey or DSTORE. --follow keeps it up to date until you switch your \
+            applications over.",
+        after_help = "Exit codes:\n  0  every key and index is in the file or the server\n  1  some are not, or nothing was written: the last lines say why\n\n\
             Examples:\n  dstore export dump.rdb --connect 10.0.0.1:6379\n  \
-            dstore export /backup dump.rdb --to '2026-12-23 16:29:04' --for valkey"
+            dstore export /backup dump.rdb --to '2026-12-23 16:29:04' --for valkey\n  \
+            dstore export redis://cache.example:6379 --follow --connect 10.0.0.1:6379"
     )]
     Export(Export),
 

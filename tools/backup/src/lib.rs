@@ -26,6 +26,7 @@
 //! | `follow_ranges` | archives the logs of several ranges, through splits and merges |
 //! | `log_source` | asks a node for the logs of several ranges |
 //! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
+//! | `changed_keys` | [`ChangedKeysReader`]: reads from the logs which keys have changed, for a live export |
 //! | `standby` | spare connections to all nodes |
 //! | `transactions` | the transactions that are open where the archived logs end, and their [`TransactionResolution`] |
 //! | `archive` | the files of the archived log |
@@ -44,6 +45,7 @@
 
 mod archive;
 mod bucket;
+mod changed_keys;
 mod chunk;
 mod chunker;
 mod compression;
@@ -76,6 +78,7 @@ mod timeline;
 mod transactions;
 
 pub use self::archive::ReplayPlan;
+pub use self::changed_keys::ChangedKeysReader;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
 pub use self::exact::{ReplayEndPosition, WritesAroundCutoff};

@@ -175,7 +175,7 @@ fn check_archive_not_diverged(
 }
 
 /// The ranges of a cluster, each with its first key.
-fn fetch_range_start_keys(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
+pub(crate) fn fetch_range_start_keys(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
     let Reply::Array(ranges) = client.call(&["KV.BACKUP", "RANGES"])? else { bail!("the ranges are no list") };
     let range = |range: Reply| match range {
         Reply::Array(parts) => match &parts[..] {
@@ -389,7 +389,7 @@ impl<'a> BackupSession<'a> {
 
 /// Asks the node to take a snapshot of `range` that includes every acknowledged write. Returns the snapshot's log index, term and
 /// timestamp.
-fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
+pub(crate) fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let newest = client.call_text(&["KV.STAMP"])?;
     let until = Instant::now() + NODE_CATCH_UP_TIMEOUT;
     loop {

@@ -19,6 +19,8 @@ use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_re
 pub(crate) enum FailedSide {
     Source,
     Cluster,
+    /// The server that an export writes to.
+    ExportTarget,
 }
 
 impl std::fmt::Display for FailedSide {
@@ -26,6 +28,7 @@ impl std::fmt::Display for FailedSide {
         f.write_str(match self {
             FailedSide::Source => "the source",
             FailedSide::Cluster => "the cluster",
+            FailedSide::ExportTarget => "the target",
         })
     }
 }
@@ -50,6 +53,15 @@ impl Connection {
         let target = target.clone();
         let open = Box::new(move || target.connect_within(Duration::ZERO));
         Connection { side: FailedSide::Cluster, open, patience: RETRY_TIMEOUT, client: None }
+    }
+
+    pub(crate) fn to_export_target(target: &Target) -> Connection {
+        Connection { side: FailedSide::ExportTarget, ..Connection::to_cluster(target) }
+    }
+
+    /// Makes the connection retry a failing command only once.
+    pub(crate) fn fail_fast(self) -> Connection {
+        Connection { patience: Duration::ZERO, ..self }
     }
 
     /// Runs `dialogue` with `database` selected, and reconnects and retries after transient errors. `dialogue` must read the replies to all

@@ -77,13 +77,18 @@ fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut Transaction
 }
 
 /// Sends a command to the source. The reply may be an error.
-type SourceCommandFn<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
+pub(crate) type SourceCommandFn<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
 
 /// The commands that recreate the source's search indexes, and messages about the parts of their definitions that cannot be copied.
 #[derive(Default)]
-struct IndexCreationCommands {
-    commands: Vec<Vec<Bytes>>,
-    losses: Vec<String>,
+pub(crate) struct IndexCreationCommands {
+    pub(crate) commands: Vec<Vec<Bytes>>,
+    pub(crate) losses: Vec<String>,
+}
+
+/// Asks a server for the definitions of its search indexes. No command lists aliases, so the result has none.
+pub(crate) fn describe_indexes(ask: &mut SourceCommandFn<'_>) -> anyhow::Result<IndexCreationCommands> {
+    UndecodableSearchIndexes { version: 0, strings: BTreeSet::new() }.fetch_index_commands(ask)
 }
 
 impl UndecodableSearchIndexes {

@@ -23,6 +23,7 @@
 //! | `deadlines`, `expiry` | postpone expiry times (*deadlines*), so that only the source expires keys; restore them at the end |
 //! | `unverified`, `verify`, `compare` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares the import's code for connections, large values and digests |
+//! | [`export`] | the opposite direction, from a cluster into a running server; it shares the comparison and the write pause too |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
 //! | `conditional`, `staging` | conditional writes; build a large value under a temporary name |
@@ -44,6 +45,7 @@ mod deadlines;
 mod definitions;
 mod endpoint;
 mod expiry;
+pub mod export;
 mod files;
 mod follow;
 mod indexes;

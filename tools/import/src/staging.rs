@@ -20,6 +20,8 @@ const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
 const RENAME_ATTEMPTS_MAX: usize = 10;
 /// The maximum size of each transaction that writes part of a large value to its temporary key. A single command may exceed this size.
 const TRANSACTION_BYTES_MAX: usize = 256 << 10;
+/// Stands for every version of a key, also on a server that has no versions.
+pub(crate) const ANY_VERSION: u64 = u64::MAX;
 
 /// The key to which a large value is renamed after it has been built under a temporary name. Also holds the expiry time to set, and the
 /// version that this key must have for the rename to happen.
@@ -27,7 +29,7 @@ const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 pub(crate) struct RenameDestination<'a> {
     pub(crate) key: &'a Key,
     pub(crate) deadline_ms: Option<i64>,
-    /// The version that the destination key must still have; 0 if the key must not exist.
+    /// The version that the destination key must still have, or [`ANY_VERSION`]; 0 if the key must not exist.
     pub(crate) seen: u64,
 }
 
@@ -141,7 +143,11 @@ impl<'a> StagedWrite<'a> {
             Some(ms) => temporary.build_command("PEXPIREAT", &[ms.to_string().as_bytes()]),
             None => temporary.build_command("PERSIST", &[]),
         };
-        let (rename, watched) = if seen == 0 { ("RENAMENX", 0) } else { ("RENAME", 1) };
+        let (rename, watched) = match seen {
+            0 => ("RENAMENX", 0),
+            ANY_VERSION => ("RENAME", 0),
+            _ => ("RENAME", 1),
+        };
         let commands = [deadline, temporary.build_command(rename, &[name]), temporary.build_command("DEL", &[])];
         // Retry only the rename, which is much faster than a rebuild. It cannot succeed twice, since it removes the temporary key.
         for attempt in 0..RENAME_ATTEMPTS_MAX {

@@ -27,9 +27,14 @@ pub(crate) struct WritePause {
 
 impl WritePause {
     pub(crate) fn begin(source: &mut Primaries) -> anyhow::Result<WritePause> {
-        let mut hold = WritePause { since: Instant::now(), renewers: Vec::new() };
         let servers = source.members().iter().map(|member| Connection::to_source(&member.server, Duration::ZERO));
-        for mut server in pause_writes_on_all_servers(servers.collect())? {
+        WritePause::begin_on(servers.collect())
+    }
+
+    /// Pauses writes through these connections, which must give up quickly on errors.
+    pub(crate) fn begin_on(servers: VecDeque<Connection>) -> anyhow::Result<WritePause> {
+        let mut hold = WritePause { since: Instant::now(), renewers: Vec::new() };
+        for mut server in pause_writes_on_all_servers(servers)? {
             let (sender, receiver) = channel();
             let thread = std::thread::Builder::new().name("hold".to_owned()).spawn(move || {
                 while receiver.recv_timeout(PAUSE_DURATION / 4) == Err(RecvTimeoutError::Timeout) {
@@ -96,7 +101,7 @@ pub(crate) fn pause_server_writes(source: &mut Connection) -> anyhow::Result<()>
     })
 }
 
-fn resume_server_writes(source: &mut Connection) {
+pub(crate) fn resume_server_writes(source: &mut Connection) {
     // If UNPAUSE fails, the pause expires by itself.
     let _ = source.call_if_supported(&["CLIENT", "UNPAUSE"]);
 }

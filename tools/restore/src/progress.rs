@@ -30,9 +30,18 @@ impl ProgressLine {
         if self.last_shown.elapsed() < interval {
             return;
         }
+        self.show_now(text(self.began.elapsed()));
+    }
+
+    /// Updates the progress line, however recent the last update was.
+    pub(crate) fn show_now(&mut self, text: String) {
         self.last_shown = Instant::now();
-        let text = text(self.began.elapsed());
         if self.bar.is_hidden() { say(&format!("{text}\n")) } else { self.bar.set_message(text) }
+    }
+
+    /// Whether the progress is drawn on a terminal.
+    pub(crate) fn has_terminal(&self) -> bool {
+        !self.bar.is_hidden()
     }
 
     /// Prints a message that later progress updates do not overwrite.

@@ -7,6 +7,7 @@ mod claims;
 mod clusters;
 mod deadlines;
 mod existing;
+mod export;
 mod files;
 mod indexes;
 mod redis_cluster;
@@ -56,6 +57,11 @@ impl Import {
         let nodes: Vec<String> = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
         let mut command = Command::new(dstore_program());
         command.arg("import").args(args).args(["--to", &nodes.join(",")]).arg("--work-dir").arg(scratch.path());
+        Import::spawn(command, input, scratch)
+    }
+
+    /// Starts an import, or a live export, which has the same steps.
+    fn spawn(mut command: Command, input: Stdio, scratch: &Scratch) -> Import {
         let errors = scratch.path().join("import.stderr");
         let mut process =
             command.stdin(input).stdout(Stdio::piped()).stderr(File::create(&errors).unwrap()).spawn().unwrap();

@@ -1,15 +1,18 @@
-//! `dstore export`: writes a running cluster, or a backup, as an `.rdb` file for Redis or Valkey.
+//! `dstore export`: writes a running cluster, or a backup, as an `.rdb` file for Redis or Valkey; or copies a cluster into a
+//! running server ([`live`]).
 //!
-//! A cluster is first backed up into a scratch directory beside the file, which gives a consistent snapshot. The backup is restored into an
+//! For a file, a cluster is first backed up into a scratch directory beside the file, which gives a consistent snapshot. The backup is restored into an
 //! engine there, from which the file is [written](mod@write).
 
 mod indexes;
+mod live;
 mod write;
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
@@ -23,6 +26,7 @@ use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::HumanCount;
 
+use self::live::{LiveExportArgs, ServerUrl};
 use self::write::{ExportSummary, RdbFormat, write_rdb_file};
 use crate::backup::{back_up, lower_priority_and_throttle};
 use crate::progress::ProgressLine;
@@ -30,15 +34,17 @@ use crate::restore::{BackupSelection, RestoreSummary};
 
 #[derive(Args)]
 #[command(
-    override_usage = "dstore export [OPTIONS] <FILE.rdb>\n       dstore export [OPTIONS] <PLACE> <FILE.rdb>",
+    override_usage = "dstore export [OPTIONS] <FILE.rdb>\n       dstore export [OPTIONS] <PLACE> <FILE.rdb>\n       \
+        dstore export [OPTIONS] <redis://HOST:PORT>",
     mut_arg("at", |at| at.requires("file")),
     mut_arg("to", |to| to.requires("file"))
 )]
 /// The arguments of `dstore export`.
 pub struct Export {
-    /// The file to write from the running cluster; or a directory or s3://BUCKET/PREFIX with backups
-    #[arg(value_name = "FILE.rdb|PLACE")]
-    first: StoreLocation,
+    /// The file to write from the running cluster; or a directory or s3://BUCKET/PREFIX with backups; or the server to copy the
+    /// running cluster into, as redis://HOST:PORT or redis://USER@HOST:PORT
+    #[arg(value_name = "FILE.rdb|PLACE|URL")]
+    first: FirstArgument,
 
     /// The file to write from these backups
     #[arg(value_name = "FILE.rdb", conflicts_with = "connect")]
@@ -61,6 +67,30 @@ pub struct Export {
 
     #[command(flatten)]
     source: BackupSelection,
+
+    #[command(flatten)]
+    live: LiveExportArgs,
+}
+
+#[derive(Clone)]
+enum FirstArgument {
+    Place(StoreLocation),
+    Server(ServerUrl),
+}
+
+impl FromStr for FirstArgument {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<FirstArgument, String> {
+        match text.split_once("://") {
+            Some((scheme, _))
+                if ["redis", "valkey", "unix"].iter().any(|start| scheme.to_lowercase().starts_with(start)) =>
+            {
+                text.parse().map(FirstArgument::Server).map_err(|error| format!("{error:#}"))
+            }
+            _ => text.parse().map(FirstArgument::Place),
+        }
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -78,13 +108,35 @@ enum TargetServer {
 }
 
 impl Export {
-    /// Runs `dstore export`: writes the data of a running cluster or of a backup to an RDB file.
+    /// Runs `dstore export`: writes the data of a running cluster or of a backup to an RDB file, or that of a cluster to a server.
     ///
     /// # Errors
     ///
-    /// The cluster refuses, the backup is damaged, or the file cannot be written.
+    /// The cluster refuses, the backup is damaged, or the file or the server cannot be written.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        let (backups, file) = match (&self.first, &self.file) {
+        match &self.first {
+            FirstArgument::Place(first) => {
+                let is_for_file = self.live == LiveExportArgs::default();
+                ensure!(
+                    is_for_file,
+                    "--follow, --existing, --work-dir and --target-... need a server: dstore export redis://HOST:PORT"
+                );
+                self.export_file(first)
+            }
+            FirstArgument::Server(url) => {
+                ensure!(
+                    self.file.is_none(),
+                    "name a server or a file, not both. The cluster to read is given with --connect"
+                );
+                let is_for_server = matches!(self.loader, TargetServer::Redis) && !self.no_search;
+                ensure!(is_for_server, "--for and --no-search are for a file: a server is asked what it can hold");
+                self.live.run(self.connect.target()?, url, self.rate)
+            }
+        }
+    }
+
+    fn export_file(&self, first: &StoreLocation) -> anyhow::Result<ExitCode> {
+        let (backups, file) = match (first, &self.file) {
             (place, Some(file)) => (Some(place), file),
             (StoreLocation::Directory(file), None) if !file.is_dir() => (None, file),
             (place, None) => bail!("name the file to write: dstore export {place} FILE.rdb"),

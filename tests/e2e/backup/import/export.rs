@@ -1,0 +1,369 @@
+//! `dstore export` into running servers: Redis 7.0 and 8.8, Valkey, and another cluster. Programs that share no code with it compare both sides.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use dstore_e2e::writes::write;
+use dstore_testkit::client::{Client, Reply};
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::ports::free_ports;
+use dstore_testkit::process::{PATIENCE, Signal, dstore_program, start_redis, start_redis_like, until};
+use dstore_testkit::python::valkey_server;
+use dstore_testkit::ranges::{Churn, split};
+use dstore_testkit::requests::Random;
+use dstore_testkit::scratch::Scratch;
+use dstore_testkit::seed::seed;
+
+use super::{Import, assert_has, call, compare, compare_exactly, requirements, start_redis8};
+
+/// A target with this limit gets values from 256 KiB on in pieces.
+const SMALL_ARGUMENTS: [&str; 4] = ["--save", "", "--proto-max-bulk-len", "1mb"];
+
+fn start_export(cluster: &Cluster, target: SocketAddr, flags: &[&str]) -> Import {
+    start_export_to(cluster, &format!("redis://{target}"), flags)
+}
+
+fn start_export_to(cluster: &Cluster, url: &str, flags: &[&str]) -> Import {
+    let mut command = Command::new(dstore_program());
+    command.args(["export", url, "--connect", &cluster.address(0).to_string()]).args(flags);
+    command.arg("--work-dir").arg(cluster.scratch().path());
+    Import::spawn(command, Stdio::null(), cluster.scratch())
+}
+
+fn follow(cluster: &Cluster, target: SocketAddr) -> Import {
+    let mut export = start_export(cluster, target, &["--follow"]);
+    export.wait_for("following");
+    export
+}
+
+/// Waits until the target has all small keys that were written so far.
+fn wait_copied(source: SocketAddr, target: SocketAddr) {
+    // A round copies database 15 last. The first count may be copied before the logs of the other ranges are read.
+    for _ in 0..2 {
+        call(source, "SELECT 15; INCR copied");
+        wait_for_same(source, target, "SELECT 15; GET copied");
+    }
+}
+
+fn wait_for_same(source: SocketAddr, target: SocketAddr, commands: &str) {
+    let expected = call(source, commands);
+    until(commands, || (call(target, commands) == expected).then_some(()));
+}
+
+fn send(address: SocketAddr, args: &[&[u8]]) -> Reply {
+    let reply = Client::connect(address, PATIENCE).unwrap().call(args).unwrap();
+    assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+    reply
+}
+
+fn load_library(address: SocketAddr, name: &str, result: u32) {
+    let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
+    send(address, &[b"FUNCTION", b"LOAD", b"REPLACE", code.as_bytes()]);
+}
+
+fn write_randomly(address: SocketAddr, count: usize) {
+    let (mut client, mut random) = (Client::connect(address, PATIENCE).unwrap(), Random(seed()));
+    (0..count).for_each(|_| write(&mut client, &mut random));
+}
+
+/// Writes a key of each core type with `pieces` elements of 100 KB. The stream has a group with pending entries, one of them deleted.
+fn write_large_keys(address: SocketAddr, pieces: u8) {
+    for piece in 0..pieces {
+        let (text, number) = (format!("{piece:03}{}", "x".repeat(100_000)), (piece + 1).to_string());
+        let line = "APPEND large:string T; RPUSH large:list T; SADD large:set T; ZADD large:zset N T; HSET large:hash N T; \
+                    XADD large:stream N f T";
+        call(address, &line.replace(" N", &format!(" {number}")).replace(" T", &format!(" {text}")));
+    }
+    call(
+        address,
+        "XGROUP CREATE large:stream g 0; XREADGROUP GROUP g c COUNT 2 STREAMS large:stream >; XDEL large:stream 1",
+    );
+    call(address, "XGROUP CREATECONSUMER large:stream g idle; EXPIRE large:list 3600");
+}
+
+/// Writes until the server closes the connection, or `is_over` is set.
+fn keep_writing(address: SocketAddr, is_over: &Arc<AtomicBool>) -> JoinHandle<()> {
+    let is_over = is_over.clone();
+    thread::spawn(move || {
+        let (mut client, mut random) = (Client::connect(address, PATIENCE).unwrap(), Random(seed() + 1));
+        while !is_over.load(Ordering::Relaxed) {
+            write(&mut client, &mut random);
+            thread::sleep(Duration::from_millis(2));
+        }
+    })
+}
+
+#[test]
+fn a_cluster_is_followed_through_its_first_split_and_left_for_redis() {
+    let cluster = Plan::new("export-follow").nodes(1).start();
+    let redis = start_redis8(cluster.scratch(), "target", &SMALL_ARGUMENTS);
+    let (source, target) = (cluster.address(0), redis.address());
+    call(source, "SET flushed 1; SELECT 2; SET flushed 1");
+    load_library(source, "deleted", 1);
+    let export = follow(&cluster, target);
+    assert_eq!(call(target, "GET flushed; FCALL deleted 0"), "1 1");
+
+    call(source, "FLUSHALL; FUNCTION DELETE deleted; SET swapped 1; SELECT 2; SET flushed 2");
+    call(source, &include_str!("redis8.txt").trim().replace('\n', ";"));
+    load_library(source, "loaded", 2);
+    wait_copied(source, target);
+    split(source, "m");
+    write_randomly(source, 200);
+    write_large_keys(source, 4);
+    call(source, "HEXPIRE large:hash 3600 FIELDS 1 1; XADD large:stream 9 f last");
+    call(source, "VADD vectors VALUES 2 3 4 one SETATTR {}; MSET a 1 z 2");
+    call(source, "SELECT 2; FLUSHDB; SET new 1");
+    wait_copied(source, target);
+    // These change no version.
+    call(source, "SELECT 1; XACK x other 9-1; XGROUP SETID x g 0; HPERSIST h FIELDS 1 a");
+    wait_copied(source, target);
+    wait_for_same(source, target, "STRLEN large:string; PEXPIRETIME large:list; SCARD large:set; ZCARD large:zset");
+    wait_for_same(source, target, "HPEXPIRETIME large:hash FIELDS 1 1; XRANGE large:stream 9 +");
+    compare_exactly(source, target);
+    assert_eq!(call(target, "FCALL loaded 0; FUNCTION LIST LIBRARYNAME deleted; SELECT 2; KEYS *"), "2  OK new");
+
+    let writer = keep_writing(source, &Arc::default());
+    let output = export.switch();
+    assert_has(&output, "both sides were equal");
+    assert!(!output.contains("starting over") && !output.contains("not copied"), "{output}");
+    // The write that was held back is never executed.
+    assert!(writer.join().is_err(), "the cluster should have disconnected its clients");
+    call(source, "CLIENT UNPAUSE");
+    compare_exactly(source, target);
+}
+
+#[test]
+fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
+    let cluster = Plan::new("export-targets").nodes(1).start();
+    let (source, scratch) = (cluster.address(0), cluster.scratch());
+    write_large_keys(source, 3);
+    call(
+        source,
+        "SADD packed a b; XADD x 1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XNACK x g FAIL IDS 1 1",
+    );
+    let old = start_redis(scratch, &scratch.directory("old"), &[&SMALL_ARGUMENTS[..], &["--databases", "4"]].concat());
+    assert_has(&start_export(&cluster, old.address(), &[]).ends_with(Some(0)), "both sides were equal");
+    compare(source, old.address());
+
+    call(source, "HSETEX fields EX 3600 FIELDS 1 f v; HEXPIRE large:hash 3600 FIELDS 1 1");
+    let valkey =
+        start_redis_like(&valkey_server(&requirements()), scratch, &scratch.directory("valkey"), &SMALL_ARGUMENTS);
+    start_export(&cluster, valkey.address(), &[]).ends_with(Some(0));
+    compare_exactly(source, valkey.address());
+
+    call(source, "JSON.SET document $ [1]; VADD vectors VALUES 2 3 4 one; FT.SUGADD words apple 1; ACL SETUSER app on");
+    call(source, "FT.CREATE index PREFIX 1 doc: SCHEMA t TEXT; HSET doc:1 t word; SELECT 9; SET ninth 1");
+    let output = start_export(&cluster, old.address(), &["--existing", "delete"]).ends_with(Some(1));
+    for line in [
+        "cannot hold: hashes whose fields expire, JSON documents, vector sets, suggestions, search indexes",
+        "only 4 databases, and the cluster has 1 keys in the others",
+        "1 ACL users (app)",
+        "7 keys, libraries or indexes differ",
+        "  large:hash in database 0: the target cannot hold hashes whose fields expire",
+        "  ninth in database 9: the target has no database 9",
+        "  the search index index: the target has no search",
+    ] {
+        assert_has(&output, line);
+    }
+    assert_eq!(call(old.address(), "KEYS dstore:*; EXISTS large:hash doc:1"), " 1");
+
+    let other = Plan::new("export-targets-other").nodes(1).start();
+    start_export(&cluster, other.address(0), &[]).ends_with(Some(0));
+    let read =
+        "JSON.GET document; VEMB vectors one; FT.SUGGET words a; FT.SEARCH index word; HPEXPIRETIME fields FIELDS 1 f";
+    assert_eq!(call(other.address(0), read), call(source, read));
+}
+
+#[test]
+fn an_unfit_target_is_refused_and_stays_as_it_is() {
+    let cluster = Plan::new("export-refusals").nodes(1).start();
+    let (source, scratch) = (cluster.address(0), cluster.scratch());
+    call(source, "SET key ours");
+    let refusal = |target, flags: &[&str]| start_export(&cluster, target, flags).ends_with(Some(1));
+    assert_has(&refusal(source, &["--existing", "delete"]), "the target is a node of the cluster that is exported");
+    let bus_port = free_ports(1)[0].to_string();
+    let sharded = start_redis8(scratch, "sharded", &["--cluster-enabled", "yes", "--cluster-port", &bus_port]);
+    assert_has(&refusal(sharded.address(), &[]), "a node of a Redis Cluster");
+
+    let redis = start_redis8(scratch, "target", &["--databases", "32"]);
+    let target = redis.address();
+    call(target, "SELECT 20; SET key theirs");
+    assert_has(&refusal(target, &[]), "it has 1 keys");
+    call(source, "SET dstore:import unfinished");
+    assert_has(&refusal(target, &["--existing", "delete"]), "an import into the cluster is not finished");
+    assert_eq!(
+        call(source, "DEL dstore:import; GET key") + &call(target, "DBSIZE; SELECT 20; GET key"),
+        "1 ours0 OK theirs"
+    );
+
+    call(target, "ACL SETUSER mover on >secret ~* +@all; CONFIG SET maxmemory 1");
+    assert_has(&refusal(target, &["--existing", "delete"]), "the target is full");
+    call(target, "CONFIG SET maxmemory 1gb; ACL SETUSER default -restore");
+    let password = scratch.path().join("password");
+    std::fs::write(&password, "secret").unwrap();
+    std::fs::set_permissions(&password, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    assert_has(&refusal(target, &["--existing", "delete"]), "allow RESTORE");
+    let flags = ["--existing", "delete", "--target-password-file", password.to_str().unwrap()];
+    let output = start_export_to(&cluster, &format!("redis://mover@{target}"), &flags).ends_with(Some(0));
+    assert_has(&output, "maxmemory is 1024 MiB");
+    assert_eq!(call(target, "GET key; SELECT 20; DBSIZE"), "ours OK 0");
+}
+
+#[test]
+fn the_switch_repairs_the_target_and_notices_a_write_that_gets_through() {
+    let cluster = Plan::new("export-switch").nodes(1).start();
+    let redis = start_redis8(cluster.scratch(), "target", &[]);
+    let (source, target) = (cluster.address(0), redis.address());
+    call(source, "MSET changed 1 expired 1 renewed 1; EXPIRE renewed 3600");
+    let mut export = follow(&cluster, target);
+    // The target has expired a key whose renewal is on the way.
+    call(target, "DEL renewed expired; SET changed 2; SET foreign 1");
+    call(source, "EXPIRE renewed 7200");
+    send(source, &[b"SET", b"large", &[b'x'; 300_000]]);
+    wait_copied(source, target);
+    assert_eq!(call(target, "PEXPIRETIME renewed"), call(source, "PEXPIRETIME renewed"));
+    assert!((0..3).any(|_| export.wait_for("following").contains("s for large in database 0")));
+    export.go_on();
+    export.wait_for("not ready: 1 keys");
+    export.go_on();
+    assert_has(&export.ends_with(Some(1)), "foreign in database 0: only in the target");
+    assert_eq!(call(target, "MGET changed expired foreign"), "1 1 1");
+
+    call(source, "CLIENT UNPAUSE");
+    let mut export = start_export(&cluster, target, &["--follow", "--existing", "delete"]);
+    export.wait_for("following");
+    export.go_on();
+    export.wait_for("ready");
+    export.signal(Signal::STOP);
+    // A renewal that was already sent can arrive after an UNPAUSE.
+    until("a write gets through", || {
+        call(source, "CLIENT UNPAUSE");
+        Client::connect(source, Duration::from_secs(1)).ok()?.call(&[b"SET", b"late", b"1"]).ok()
+    });
+    export.signal(Signal::CONT);
+    assert_has(&export.ends_with(Some(1)), "the target lacks them. One of the keys is late");
+}
+
+#[test]
+#[ignore = "writes 100 MB: make test-export"]
+fn a_lost_log_starts_the_copy_over_and_keys_beyond_a_reply_are_read_in_pages() {
+    let flags = [
+        "--memory-bytes-max",
+        "16MiB",
+        "--value-bytes-max",
+        "1MiB",
+        "--log-segment-bytes",
+        "10MiB",
+        "--log-bytes-max",
+        "4MiB",
+    ];
+    let cluster = Plan::new("export-lost-log").nodes(1).flags(&flags).start();
+    let redis = start_redis8(cluster.scratch(), "target", &[]);
+    let (source, target) = (cluster.address(0), redis.address());
+    call(source, "SET deleted 1");
+    let mut export = follow(&cluster, target);
+    export.signal(Signal::STOP);
+    call(source, "DEL deleted");
+    for piece in 1..=200 {
+        let text = format!("{piece}{}", "x".repeat(100_000));
+        call(
+            source,
+            &format!(
+                "RPUSH list {text}; SADD set {text}; ZADD zset 1 {text}; HSET hash {piece} {text}; XADD stream {piece} f {text}"
+            ),
+        );
+    }
+    call(
+        source,
+        "XGROUP CREATE stream g 0; XREADGROUP GROUP g c COUNT 2 STREAMS stream >; XDEL stream 1; HEXPIRE hash 3600 FIELDS 1 1",
+    );
+    let dumped = Client::connect(source, PATIENCE).unwrap().call(&[b"DUMP", b"stream"]).unwrap();
+    assert!(matches!(dumped, Reply::Error(_)), "the stream should exceed a reply");
+    export.signal(Signal::CONT);
+    export.wait_for("starting over: the nodes no longer have the log");
+    export.wait_for("following");
+    assert_eq!(
+        call(target, "EXISTS deleted; LLEN list; SCARD set; ZCARD zset; HLEN hash; XLEN stream"),
+        "0 200 200 200 200 199"
+    );
+    export.switch();
+    for read in [
+        "LINDEX list 199; ZRANGE zset 0 0; HGET hash 7; HPEXPIRETIME hash FIELDS 2 1 2",
+        "XRANGE stream 200 +; XPENDING stream g; XINFO GROUPS stream",
+    ] {
+        assert!(call(target, read) == call(source, read), "{read}");
+    }
+}
+
+#[test]
+#[ignore = "takes a minute: make test-export"]
+fn from_redis_and_back_with_churn_and_a_killed_node_both_ends_are_equal() {
+    let scratch = Scratch::new("export-and-back");
+    let [first, last] = ["first", "last"].map(|name| start_redis8(&scratch, name, &[]));
+    let mut cluster = Plan::new("export-and-back-nodes").nodes(4).start();
+    write_randomly(first.address(), 5_000);
+    write_large_keys(first.address(), 50);
+    let churn = Churn::with_moves(&cluster.addresses(cluster.nodes()), cluster.scratch());
+    let is_over = Arc::new(AtomicBool::new(false));
+    let writer = keep_writing(first.address(), &is_over);
+    let mut import = Import::start(&format!("redis://{}", first.address()), &cluster, &scratch);
+    import.wait_for("following");
+    churn.wait_for_changes(2);
+    is_over.store(true, Ordering::Relaxed);
+    writer.join().unwrap();
+    import.switch();
+    call(first.address(), "CLIENT UNPAUSE");
+
+    // The export reads through node 0, which dies. Every write goes to the first Redis too, so that it stays the model.
+    let mut export = start_export(&cluster, last.address(), &["--follow"]);
+    let mut random = Random(seed());
+    export.wait_for("copying");
+    write_to_both(first.address(), cluster.address(1), &mut random);
+    export.wait_for("following");
+    for round in 0..3 {
+        churn.forget_changes();
+        write_to_both(first.address(), cluster.address(1), &mut random);
+        churn.wait_for_changes(2);
+        match round {
+            0 => cluster.kill(0),
+            1 => cluster.restart(0),
+            _ => {}
+        }
+    }
+    wait_copied(cluster.address(1), last.address());
+    // The log alone has led here: no comparison has repaired anything yet.
+    compare(first.address(), last.address());
+    println!("{}", export.switch());
+    compare(first.address(), last.address());
+    compare_exactly(cluster.address(1), last.address());
+}
+
+/// Makes the same writes of all core types in a Redis and in a cluster. Each can be repeated, because a node may fail meanwhile.
+fn write_to_both(model: SocketAddr, node: SocketAddr, random: &mut Random) {
+    const WRITES: [&str; 10] = [
+        "SET string:K N",
+        "MSET a:K N z:K N",
+        "DEL counter:K list:K",
+        "SADD set:K N",
+        "ZADD zset:K N N",
+        "HSET hash:K N N",
+        "PEXPIREAT set:K 4102444800N",
+        "SORT set:K ALPHA STORE list:K",
+        "XTRIM stream:K MAXLEN 3",
+        "XGROUP DESTROY large:stream g",
+    ];
+    for _ in 0..300 {
+        let (key, number) = (random.below(40), 100 + random.below(900));
+        let line = random.pick(&WRITES).replace(":K", &format!(":{key}")).replace(" N", &format!(" {number}"));
+        let line = line.replace("0N", &format!("0{number}"));
+        call(model, &line);
+        let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        until(&line, || {
+            Client::connect(node, PATIENCE).ok()?.call(&words).ok().filter(|reply| !matches!(reply, Reply::Error(_)))
+        });
+    }
+}

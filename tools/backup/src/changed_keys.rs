@@ -1,0 +1,287 @@
+//! [`ChangedKeysReader`]: reads from the Raft logs which keys have changed, for a live export.
+//!
+//! The reader follows the logs as the archiver does, through splits and merges, but keeps only the names of keys. A transaction across
+//! ranges shows when it finishes, and a restore point includes no transaction that is still prepared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
+use dstore_import::export::{ChangeLog, ChangeSink, ClusterChange};
+use dstore_import::{Client, Target};
+use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
+use dstore_resp::DATABASES;
+use dstore_storage::WriteOp;
+use dstore_storage::layout::key;
+use dstore_storage::layout::library::{self, Table, catalog};
+use dstore_storage::snapshot::Records;
+
+use crate::connection::{dial, has_error_code};
+use crate::log_source::{
+    ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, check_no_recovery_since_term, fetch_commit_position,
+    fetch_log_entries,
+};
+use crate::point::{LastLogIndexByRange, advance_log_indexes, range_absorbed_by};
+use crate::take::{SHARDED_ERROR_CODE, begin_snapshot, fetch_range_start_keys, request_restore_point};
+
+/// How long to wait for a node to apply the wanted entries, before another node is asked.
+const NODE_LAG_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Reads a cluster's logs through one node, and takes the next node after an error.
+pub struct ChangedKeysReader {
+    target: Target,
+    cluster_id: String,
+    client: Option<Client>,
+    /// The number of failed reads. It chooses the node.
+    failures: usize,
+    /// How often in a row a node lacked the wanted entries.
+    misses: usize,
+    /// How far the logs are read. None before the first read, and after the logs were lost.
+    logs: Option<LogPositions>,
+    /// Why the logs were lost, until that is reported.
+    loss: Option<&'static str>,
+}
+
+/// The last entry that was read of each range.
+#[derive(Default)]
+struct LogPositions {
+    indexes: LastLogIndexByRange,
+    /// The terms of these entries, as far as they are known.
+    terms: BTreeMap<u64, u64>,
+    /// The last timestamp that was read, as long as the cluster has only one range.
+    single_range_stamp: Option<u64>,
+}
+
+impl ChangedKeysReader {
+    /// A reader that begins at its first read. It uses only nodes whose `INFO` has this id of a cluster.
+    pub fn new(target: Target, cluster_id: String) -> ChangedKeysReader {
+        ChangedKeysReader { target, cluster_id, client: None, failures: 0, misses: 0, logs: None, loss: None }
+    }
+
+    fn connect(&self) -> anyhow::Result<Client> {
+        let addresses = &self.target.addresses;
+        let address =
+            &addresses[self.failures.checked_rem(addresses.len()).context("no address of a node is given")?];
+        let mut client = dial(&self.target, address).with_context(|| format!("the node {address}"))?;
+        let info = client.call_text(&["INFO", "raft"])?;
+        let id = info.lines().find_map(|line| line.trim_end().strip_prefix("raft_cluster:"));
+        ensure!(id == Some(self.cluster_id.as_str()), "the node {address} belongs to another cluster");
+        Ok(client)
+    }
+
+    fn read_through_one_node(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+        let is_new = self.client.is_none();
+        let mut client = self.client.take().map_or_else(|| self.connect(), Ok)?;
+        match &mut self.logs {
+            Some(logs) => logs.read_to_end(&mut client, is_new, sink)?,
+            None => self.logs = Some(LogPositions::at_end(&mut client)?),
+        }
+        // The loss is reported only now, so that the copy which it causes begins after the new position.
+        if let Some(why) = self.loss.take() {
+            sink(ClusterChange::Unknown { why });
+        }
+        self.client = Some(client);
+        Ok(())
+    }
+}
+
+impl ChangeLog for ChangedKeysReader {
+    fn read_changes(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+        let Err(error) = self.read_through_one_node(sink) else {
+            self.misses = 0;
+            return Ok(());
+        };
+        self.failures += 1;
+        // A node that has installed a snapshot lacks entries that the others may have.
+        self.misses += usize::from(has_error_code(&error, LOG_GONE_ERROR_CODE));
+        if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) {
+            self.loss = Some("the cluster was recovered, and may have lost writes");
+        } else if self.misses >= self.target.addresses.len() {
+            self.loss = Some("the nodes no longer have the log that names the changed keys");
+        }
+        if self.loss.is_some() {
+            self.logs = None;
+        }
+        Err(error)
+    }
+}
+
+impl LogPositions {
+    /// The positions behind all writes that were acknowledged so far.
+    fn at_end(client: &mut Client) -> anyhow::Result<LogPositions> {
+        match LogPositions::at_end_of_single_range(client) {
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
+                Ok(LogPositions { indexes: request_restore_point(client)?.0.indexes, ..LogPositions::default() })
+            }
+            positions => positions,
+        }
+    }
+
+    fn at_end_of_single_range(client: &mut Client) -> anyhow::Result<LogPositions> {
+        let [(range, _)] = fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
+        // Only the start of a backup tells the position of a single range.
+        let [index, term, stamp] = begin_snapshot(client, range)?;
+        client.call(&["KV.BACKUP", "END"])?;
+        let (indexes, terms) = ([(range.0, index)].into(), [(range.0, term)].into());
+        Ok(LogPositions { indexes, terms, single_range_stamp: Some(stamp) })
+    }
+
+    fn end_of(&self, range: u64) -> Option<ArchivedLogEnd> {
+        let term = self.terms.get(&range).copied().unwrap_or(0);
+        Some(ArchivedLogEnd { range, index: *self.indexes.get(&range)?, term })
+    }
+
+    /// Reads all entries that were committed before the call. `after_failure` also checks that no recovery has shortened an idle log.
+    fn read_to_end(
+        &mut self,
+        client: &mut Client,
+        after_failure: bool,
+        sink: &mut ChangeSink<'_>,
+    ) -> anyhow::Result<()> {
+        if self.single_range_stamp.is_some() {
+            match self.read_single_range(client, sink) {
+                Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
+                    // The term that is known is that of the first position, not of the last entry.
+                    self.terms.clear();
+                    self.single_range_stamp = None;
+                }
+                read => return read,
+            }
+        }
+        let goals = request_restore_point(client)?.0.indexes;
+        for (&range, &goal) in &goals {
+            if let Some(end) = self.end_of(range).filter(|end| goal < end.index || (after_failure && goal == end.index))
+            {
+                fetch_commit_position(client, end)?;
+            }
+        }
+        let next = |reached: &LastLogIndexByRange| {
+            goals.iter().find(|(range, goal)| reached.get(range).is_some_and(|last| last < goal))
+        };
+        while let Some((&range, &goal)) = next(&self.indexes) {
+            self.read_range(client, (range, goal), &mut BTreeSet::new(), sink)?;
+        }
+        let has_same_ranges = self.indexes.keys().eq(goals.keys());
+        ensure!(has_same_ranges, "{LOG_GONE_ERROR_CODE} its logs do not lead to the ranges that it has");
+        Ok(())
+    }
+
+    fn read_single_range(&mut self, client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+        let range = *self.indexes.keys().next().context("there is no range")?;
+        let newest: u64 = client.call_text(&["KV.STAMP"])?.parse()?;
+        let mut end = self.end_of(range).context("there is no range")?;
+        // This also fails after the first split, from which on the timestamp is not that of this log.
+        check_no_recovery_since_term(client, range, end.term)?;
+        while self.single_range_stamp < Some(newest) {
+            let (_, entries) = fetch_log_entries(client, "LOG", end, NODE_LAG_TIMEOUT)?;
+            ensure!(!entries.is_empty(), "it sent no entry");
+            for record in decode_entries(&entries)? {
+                let (index, entry) = record?;
+                self.advance((range, index), entry.as_ref(), sink)?;
+                self.single_range_stamp = self.single_range_stamp.max(entry.map(|entry| entry.last_stamp.as_u64()));
+                end.index = index;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a range's log up to the index `goal`, and the rest of the log of each range that it absorbs. `waiting` holds the ranges whose
+    /// reading waits for this one.
+    fn read_range(
+        &mut self,
+        client: &mut Client,
+        (range, goal): (u64, u64),
+        waiting: &mut BTreeSet<u64>,
+        sink: &mut ChangeSink<'_>,
+    ) -> anyhow::Result<()> {
+        ensure!(waiting.insert(range), "its logs say that range {range} absorbs itself");
+        while let Some(end) = self.end_of(range).filter(|end| end.index < goal) {
+            let (term, entries) = fetch_log_entries(client, "ENTRIES", end, NODE_LAG_TIMEOUT)?;
+            ensure!(!entries.is_empty(), "it sent no entry of range {range}");
+            ensure!(
+                end.term == 0 || term.saturating_sub(end.term) < TERMS_SKIPPED_ON_RECOVERY / 2,
+                "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
+            );
+            for record in decode_entries(&entries)?.take(usize::try_from(goal - end.index).unwrap_or(usize::MAX)) {
+                let (index, entry) = record?;
+                if let Some(right) = entry.as_ref().and_then(range_absorbed_by) {
+                    self.read_range(client, right, waiting, sink)?;
+                    self.terms.remove(&right.0);
+                }
+                self.advance((range, index), entry.as_ref(), sink)?;
+                self.terms.insert(range, term);
+            }
+        }
+        waiting.remove(&range);
+        Ok(())
+    }
+
+    fn advance(&mut self, at: (u64, u64), entry: Option<&Entry>, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+        advance_log_indexes(&mut self.indexes, at, entry).map_err(|why| anyhow!("in its logs, {why}"))?;
+        report_changes(entry.map_or(&[], |entry| &entry.ops), sink);
+        Ok(())
+    }
+}
+
+/// The index and the content of each entry in a reply. An election leaves an entry without content.
+fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow::Result<(u64, Option<Entry>)>>> {
+    Ok(Records::parse(entries).map_err(anyhow::Error::msg)?.map(move |(index, payload)| {
+        let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
+        Ok((u64::from_be_bytes(index.try_into()?), entry))
+    }))
+}
+
+/// Passes on what an entry's operations change. A change of any record of a key counts, because consumer groups and the expiry times of
+/// fields change without the key's version.
+fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
+    let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
+    for op in ops {
+        match op {
+            WriteOp::DeleteRange { start, end } if key::is_users(start) => {
+                databases_in(start, end).for_each(|database| sink(ClusterChange::Flush { database: database.into() }));
+            }
+            WriteOp::DeleteRange { .. } => {}
+            WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
+                if key.starts_with(&libraries) || catalog::name(key).is_some() {
+                    sink(ClusterChange::Definitions);
+                } else if let Ok(head) = key::head(key)
+                    && previous.replace(head) != Some(head)
+                    && let Ok(user) = key::decode(head)
+                {
+                    sink(ClusterChange::Key { database: user.db.into(), name: user.key.into() });
+                }
+            }
+        }
+    }
+}
+
+/// The databases that have keys in a span which begins among the users' keys.
+fn databases_in(start: &[u8], end: &[u8]) -> RangeInclusive<u8> {
+    let last = (0..DATABASES).rfind(|database| key::db_span(*database).start[..] < *end);
+    start.get(1).copied().unwrap_or(0)..=last.unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_names_only_the_databases_in_its_span() {
+        let (all, third, cut) = (key::user_span(), key::db_span(3), key::encode(3, b"m"));
+        assert_eq!(databases_in(&all.start, &all.end), 0..=15);
+        assert_eq!(databases_in(&third.start, &third.end), 3..=3);
+        assert_eq!(databases_in(&all.start, &cut), 0..=3);
+        assert_eq!(databases_in(&cut, &all.end), 3..=15);
+    }
+
+    #[test]
+    fn the_records_of_a_key_are_one_change() {
+        let head = key::encode(2, b"a\0b");
+        let keys = [[&head[..], b"\x02member"].concat().into(), head, library::key(Table::Scripts, b"s")];
+        let mut changes = Vec::new();
+        report_changes(&keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
+        assert_eq!(changes, [ClusterChange::Key { database: 2, name: "a\0b".into() }]);
+    }
+}

@@ -1,0 +1,209 @@
+//! [`TargetCapabilities`]: finds out what the target can hold, and converts values to forms that it accepts.
+//!
+//! A version number does not tell: Valkey calls itself Redis 7.2, and modules vary. So the target is asked with sample payloads.
+
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use dstore_rdb::{
+    Dialect, Element, Kind, Packing, REDIS_FIELD_DEADLINE_MS_MAX, Shape, ValueWriter, VectorSetReader,
+    downgrade_for_redis_7_0, has_field_deadlines, rewrite_hash, seal_payload, without_stream_extras,
+};
+use dstore_resp::DATABASES;
+use dstore_transfer::command::{Command, parse_number};
+use dstore_transfer::pieces::CommandSink;
+
+use super::writes::send_writes;
+use crate::connection::{Connection, info_field, is_permanent_error};
+
+/// The key in the commands that test the target. None of them creates it.
+const PROBE_KEY: &str = "dstore:export:probe";
+/// Redis's default for the length of an argument. It is assumed if the target forbids CONFIG.
+const DEFAULT_ARGUMENT_BYTES_MAX: usize = 512 << 20;
+/// The RDB versions of Redis 7.0, 7.2 and 8.8.
+const RDB_VERSION_7_0: u16 = 10;
+const RDB_VERSION_7_2: u16 = 11;
+const RDB_VERSION_8_8: u16 = 14;
+/// The RDB type of a stream with idempotent producers, or with entries that XNACK has released.
+const RDB_TYPE_STREAM_WITH_EXTRAS: u8 = 27;
+
+/// The types of modules: the reply of TYPE, a read that only a server with the type knows, and a name for messages.
+const MODULE_TYPES: [(&str, &str, &str); 3] = [
+    ("ReJSON-RL", "JSON.TYPE", "JSON documents"),
+    (VECTOR_SET_TYPE, "VCARD", "vector sets"),
+    ("trietype0", "FT.SUGLEN", "suggestions"),
+];
+pub(super) const VECTOR_SET_TYPE: &str = "vectorset";
+
+/// Why the target cannot hold a value.
+#[derive(Debug)]
+pub(super) struct Unsupported(pub(super) String);
+
+impl std::fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Unsupported {}
+
+/// What a target can hold.
+#[derive(Clone)]
+pub(super) struct TargetCapabilities {
+    pub(super) is_dstore: bool,
+    /// How many of the cluster's databases the target has.
+    pub(super) databases: u64,
+    pub(super) argument_bytes_max: usize,
+    pub(super) has_search: bool,
+    has_types_of_redis_7_2: bool,
+    has_stream_extras: bool,
+    /// The form in which the target takes a hash whose fields expire.
+    field_expiry: Option<Dialect>,
+    /// The rows of `MODULE_TYPES` that the target lacks, without the command.
+    missing_types: Vec<(&'static str, &'static str)>,
+}
+
+impl TargetCapabilities {
+    /// Tests the target without changing it. Fails if it can take no data.
+    pub(super) fn probe(target: &mut Connection) -> anyhow::Result<TargetCapabilities> {
+        let info = target.info("default")?;
+        ensure!(
+            info_field(&info, "cluster_enabled") != Some("1"),
+            "the target is a node of a Redis Cluster, which holds only some of the keys. Export into a single server, and move its \
+             keys on with redis-cli --cluster import"
+        );
+        let is_dstore = info_field(&info, "dstore_version").is_some();
+        ensure!(is_dstore || info_field(&info, "role") != Some("slave"), "the target is a replica: name its primary");
+        if let Some(refusal) = try_restore(target, &sample_string(RDB_VERSION_7_0))? {
+            bail!("the target must be Redis 7.0 or later, Valkey or DSTORE, and allow RESTORE. It says: {refusal}");
+        }
+        let mut takes = |payload: Vec<u8>| try_restore(target, &payload).map(|refusal| refusal.is_none());
+        let has_types_of_redis_7_2 = takes(sample_string(RDB_VERSION_7_2))?;
+        let (takes_redis, takes_valkey) = (takes(sample_hash(Dialect::Redis)?)?, takes(sample_hash(Dialect::Valkey)?)?);
+        // Valkey can be set to accept every version, but still lacks Redis's types.
+        let has_stream_extras = takes_redis && takes(sample_string(RDB_VERSION_8_8))?;
+        let mut missing_types = Vec::new();
+        for (name, command, description) in MODULE_TYPES {
+            if target.call_if_supported(&[command, PROBE_KEY])?.is_none() {
+                missing_types.push((name, description));
+            }
+        }
+        let argument_bytes_max = target.config_get("proto-max-bulk-len")?.and_then(|text| parse_number(&text));
+        Ok(TargetCapabilities {
+            is_dstore,
+            databases: count_databases(target)?,
+            argument_bytes_max: argument_bytes_max.unwrap_or(DEFAULT_ARGUMENT_BYTES_MAX),
+            has_search: target.call_if_supported(&["FT._LIST"])?.is_some(),
+            has_types_of_redis_7_2,
+            has_stream_extras,
+            field_expiry: takes_valkey.then_some(Dialect::Valkey).or(takes_redis.then_some(Dialect::Redis)),
+            missing_types,
+        })
+    }
+
+    /// Describes the kinds of keys that the target cannot hold.
+    pub(super) fn describe_missing_types(&self) -> Vec<&'static str> {
+        let hashes = self.field_expiry.is_none().then_some("hashes whose fields expire");
+        hashes.into_iter().chain(self.missing_types.iter().map(|(_, description)| *description)).collect()
+    }
+
+    /// Whether streams keep the ids of idempotent XADDs, and the marks of XNACK.
+    pub(super) fn has_stream_extras(&self) -> bool {
+        self.has_stream_extras
+    }
+
+    /// Fails if the target cannot hold a key of this database for which TYPE replies `type_name`.
+    pub(super) fn check_key(&self, database: u64, type_name: &[u8]) -> Result<(), Unsupported> {
+        match self.missing_types.iter().find(|(name, _)| name.as_bytes() == type_name) {
+            _ if database >= self.databases => Err(Unsupported(format!("the target has no database {database}"))),
+            Some((_, description)) => Err(Unsupported(format!("the target cannot hold {description}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the function that gives the expiry time which the target stores for a hash field. Redis has none after the year 4199.
+    pub(super) fn storable_field_deadline(&self) -> fn(i64) -> i64 {
+        if self.field_expiry == Some(Dialect::Redis) {
+            |ms| ms.min(REDIS_FIELD_DEADLINE_MS_MAX.cast_signed())
+        } else {
+            |ms| ms
+        }
+    }
+
+    fn field_expiry_dialect(&self) -> Result<Dialect, Unsupported> {
+        self.field_expiry.ok_or_else(|| Unsupported("the target cannot hold hashes whose fields expire".to_owned()))
+    }
+
+    /// Converts a DUMP payload of the cluster for the target's RESTORE. The error may be [`Unsupported`].
+    pub(super) fn convert_payload(&self, mut payload: Bytes) -> anyhow::Result<Bytes> {
+        if has_field_deadlines(&payload) && !self.is_dstore {
+            let storable = |ms: u64| self.storable_field_deadline()(ms.cast_signed()).cast_unsigned();
+            payload = rewrite_hash(&payload, self.field_expiry_dialect()?, usize::MAX, &storable)?.into();
+        }
+        if payload.first() == Some(&RDB_TYPE_STREAM_WITH_EXTRAS) && !self.has_stream_extras {
+            payload = without_stream_extras(&payload)?.into();
+        }
+        if !self.has_types_of_redis_7_2 {
+            payload = downgrade_for_redis_7_0(&payload)?.map_or(payload, Bytes::from);
+        }
+        if payload.len() > self.argument_bytes_max {
+            return Err(Unsupported("it exceeds the target's proto-max-bulk-len".to_owned()).into());
+        }
+        Ok(payload)
+    }
+
+    /// Converts one of the commands that build a large value, and passes the result to `sink`. The error may be [`Unsupported`].
+    pub(super) fn convert_piece(&self, mut command: Command, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+        if command.has_name_in(&["RESTORE"]) {
+            if VectorSetReader::recognizes(&command.args[3]) && !self.is_dstore {
+                return Err(Unsupported("its vectors are too large for DUMP: export a file".to_owned()).into());
+            }
+            command.args[3] = self.convert_payload(command.args[3].clone())?;
+        } else if let [verb, key, _, deadline, _, _, field, value] = &command.args[..]
+            && verb == "HSETEX"
+        {
+            // Redis 7.4 has fields that expire, but no HSETEX.
+            self.field_expiry_dialect()?;
+            let deadline = self.storable_field_deadline()(parse_number(deadline).unwrap_or(i64::MAX)).to_string();
+            sink(Command::new(command.database, &[b"HSET", key, field, value]))?;
+            return sink(Command::new(
+                command.database,
+                &[b"HPEXPIREAT", key, deadline.as_bytes(), b"FIELDS", b"1", field],
+            ));
+        }
+        sink(command)
+    }
+}
+
+/// Sends a RESTORE whose expiry time has passed, so that the target checks the payload and stores nothing. Returns its refusal, if any.
+fn try_restore(target: &mut Connection, payload: &[u8]) -> anyhow::Result<Option<String>> {
+    let command = Command::new(0, &[b"RESTORE", PROBE_KEY.as_bytes(), b"1", payload, b"ABSTTL"]);
+    Ok(send_writes(target, &[command])?.pop().flatten())
+}
+
+fn count_databases(target: &mut Connection) -> anyhow::Result<u64> {
+    for database in 1..u64::from(DATABASES) {
+        match target.run_with_retries(database, |_| Ok(())) {
+            Err(error) if is_permanent_error(&error) => return Ok(database),
+            selected => selected?,
+        }
+    }
+    Ok(DATABASES.into())
+}
+
+/// The payload of an empty string that claims an RDB version.
+fn sample_string(version: u16) -> Vec<u8> {
+    let mut payload = vec![0, 0];
+    seal_payload(&mut payload, version);
+    payload
+}
+
+/// The payload of a hash with a field that expires.
+fn sample_hash(dialect: Dialect) -> anyhow::Result<Vec<u8>> {
+    let (deadline_ms, mut payload) = (Some(REDIS_FIELD_DEADLINE_MS_MAX), Vec::new());
+    let shape = Shape { kind: Kind::Hash, len: 1, earliest_deadline_ms: deadline_ms };
+    let mut writer = ValueWriter::new(shape, dialect, Packing::default(), &mut payload)?;
+    writer.push(Element::Field { name: "field".into(), value: "value".into(), deadline_ms }, &mut payload);
+    let version = writer.finish(&mut payload);
+    seal_payload(&mut payload, version);
+    Ok(payload)
+}

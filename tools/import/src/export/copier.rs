@@ -1,0 +1,339 @@
+//! [`KeyCopier`]: copies keys of any size from the cluster to the target, and compares them.
+//!
+//! A key is read with DUMP, or page by page if the cluster refuses so large a reply. A small key is written with one RESTORE. A large one
+//! is built under a temporary name, so the target never shows a part of it.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use dstore_rdb::{Element, Event, FileReader};
+use dstore_resp::Reply;
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::old_value::STRING_BYTES_MAX;
+use dstore_transfer::pages::{CopyDestination, PageReader, PageSource};
+use dstore_transfer::pieces::{CommandBuilder, CommandSink};
+use dstore_transfer::reply::{parse_integer, parse_string, unexpected_reply_error};
+use dstore_transfer::types::string::emit_append_commands;
+use tempfile::{SpooledTempFile, spooled_tempfile_in};
+
+use super::capabilities::{TargetCapabilities, Unsupported, VECTOR_SET_TYPE};
+use super::options::ExportOptions;
+use super::writes::{as_failure_of_target, send_writes};
+use crate::compare::{rdb_version_for_type, read_cluster_digests};
+use crate::conditional::ConditionalWriteOutcome;
+use crate::connection::{Connection, is_permanent_error};
+use crate::preflight::{cluster_time_ms, local_time_ms, source_time_ms};
+use crate::snapshot::READ_CHUNK_BYTES;
+use crate::staging::{ANY_VERSION, RenameDestination, StagedWrite};
+
+/// The names under which large values are built in the target begin with this.
+pub(super) const TEMPORARY_KEY_PREFIX: &str = "dstore:export:";
+/// A payload of this size is written in pieces. Smaller ones are sent together, up to this size.
+const LARGE_PAYLOAD_BYTES: usize = 4 << 20;
+/// The time to copy a key is measured from this size on.
+const COSTLY_PAYLOAD_BYTES: u64 = 256 << 10;
+/// The payloads of one batch of keys go to a temporary file if they exceed this size.
+const BATCH_MEMORY_BYTES_MAX: usize = 16 << 20;
+/// DUMP builds the graph that Redis needs for a vector set. For more elements, that takes longer than a reply may.
+const DUMPED_VECTOR_SET_LEN_MAX: i64 = 50_000;
+/// How often a large value is built again after the target has failed.
+const STAGING_ATTEMPTS_MAX: usize = 10;
+const RDB_TYPE_MODULE: u8 = 7;
+
+/// Connections to the cluster and to the target.
+pub(super) struct KeyCopier {
+    pub(super) cluster: Connection,
+    pub(super) target: Connection,
+    pub(super) capabilities: TargetCapabilities,
+    directory: PathBuf,
+}
+
+/// What happened when some keys were copied.
+#[derive(Default)]
+pub(super) struct CopyResult {
+    /// The keys that the target cannot hold, each with the reason. It does not keep an older value of these.
+    pub(super) refused: BTreeMap<Bytes, String>,
+    /// The time that each large key took.
+    pub(super) costs: Vec<(Bytes, Duration)>,
+    /// The size of the payloads that were read.
+    pub(super) bytes: u64,
+}
+
+/// How a key's value gets to the target.
+#[derive(Clone)]
+enum Route {
+    /// The cluster does not have the key.
+    Delete,
+    /// By its DUMP payload, which is in this part of the batch's file once it is read.
+    Dump(Range<u64>),
+    Pages,
+    Refuse(String),
+}
+
+/// A key of a batch.
+struct Item {
+    key: Key,
+    deadline_ms: Option<i64>,
+    route: Route,
+}
+
+impl KeyCopier {
+    pub(super) fn new(options: &ExportOptions, capabilities: TargetCapabilities) -> KeyCopier {
+        KeyCopier {
+            cluster: Connection::to_cluster(&options.cluster),
+            target: Connection::to_export_target(&options.target),
+            capabilities,
+            directory: options.directory.clone(),
+        }
+    }
+
+    /// Gives these keys in the target the state that they have in the cluster now.
+    pub(super) fn copy(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CopyResult> {
+        let (began, planned) = (Instant::now(), self.choose_routes(database, names)?);
+        let (items, mut file) = self.download(database, &planned)?;
+        let mut result = CopyResult { bytes: file.stream_position()?, ..CopyResult::default() };
+        let (download_time, mut queued, mut queued_bytes) = (began.elapsed(), Vec::new(), 0);
+        for item in &items {
+            let began = Instant::now();
+            match self.write_or_build_command(item, &mut file) {
+                Ok(command) => {
+                    queued_bytes += command.as_ref().map_or(0, Command::memory_bytes);
+                    queued.extend(command);
+                }
+                Err(error) => _ = result.refused.insert(item.key.name.clone(), error.downcast::<Unsupported>()?.0),
+            }
+            let bytes = if let Route::Dump(span) = &item.route { span.end - span.start } else { 0 };
+            let is_costly = bytes >= COSTLY_PAYLOAD_BYTES || matches!(item.route, Route::Pages);
+            if is_costly || queued_bytes >= LARGE_PAYLOAD_BYTES {
+                self.send(&std::mem::take(&mut queued), &mut result)?;
+                queued_bytes = 0;
+            }
+            if is_costly {
+                let share = download_time.mul_f64(bytes as f64 / result.bytes.max(1) as f64);
+                result.costs.push((item.key.name.clone(), share + began.elapsed()));
+            }
+        }
+        self.send(&queued, &mut result)?;
+        let outdated = Vec::from_iter(result.refused.keys().map(|name| Command::new(database, &[b"UNLINK", name])));
+        self.send(&outdated, &mut CopyResult::default())?;
+        Ok(result)
+    }
+
+    fn send(&mut self, commands: &[Command], result: &mut CopyResult) -> anyhow::Result<()> {
+        // A database that the target lacks gets only deletions.
+        if commands.first().is_some_and(|first| first.database < self.capabilities.databases) {
+            for (command, refusal) in commands.iter().zip(send_writes(&mut self.target, commands)?) {
+                result.refused.extend(refusal.map(|refusal| (command.args[1].clone(), refusal)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The cluster's reply to TYPE for each key.
+    pub(super) fn read_types(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<Bytes>> {
+        self.cluster.run_with_retries(database, |client| {
+            names.iter().for_each(|name| client.queue_command(&[&b"TYPE"[..], name]));
+            names.iter().map(|_| parse_string(&client.read_reply()?)).collect()
+        })
+    }
+
+    fn choose_routes(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<Item>> {
+        let mut items = Vec::new();
+        for (name, type_name) in names.iter().zip(self.read_types(database, names)?) {
+            let key = Key { database, name: name.clone() };
+            let route = match self.capabilities.check_key(database, &type_name) {
+                _ if type_name == "none" => Route::Delete,
+                Err(Unsupported(why)) => Route::Refuse(why),
+                Ok(()) if type_name == VECTOR_SET_TYPE => self.route_of_vector_set(&key)?,
+                Ok(()) => Route::Dump(0..0),
+            };
+            items.push(Item { key, deadline_ms: None, route });
+        }
+        Ok(items)
+    }
+
+    fn route_of_vector_set(&mut self, key: &Key) -> anyhow::Result<Route> {
+        if self.capabilities.is_dstore {
+            return Ok(Route::Pages);
+        }
+        // The reply is an error if the key has got another type meanwhile.
+        let count = parse_integer(&self.cluster.call_unchecked(&key.build_command("VCARD", &[]))?).unwrap_or(0);
+        if count > DUMPED_VECTOR_SET_LEN_MAX {
+            return Ok(Route::Refuse(format!("it has more than {DUMPED_VECTOR_SET_LEN_MAX} vectors: export a file")));
+        }
+        Ok(Route::Dump(0..0))
+    }
+
+    /// Reads the expiry times of keys, and their payloads into a file.
+    fn download(&mut self, database: u64, planned: &[Item]) -> anyhow::Result<(Vec<Item>, SpooledTempFile)> {
+        self.cluster.run_with_retries(database, |client| {
+            let (mut items, mut file) = (Vec::new(), spooled_tempfile_in(BATCH_MEMORY_BYTES_MAX, &self.directory));
+            for Item { key, route, .. } in planned {
+                client.queue_command(&[&b"PEXPIRETIME"[..], &key.name]);
+                if matches!(route, Route::Dump(_)) {
+                    client.queue_command(&[&b"DUMP"[..], &key.name]);
+                }
+            }
+            for Item { key, route, .. } in planned {
+                let (deadline_ms, start) = (parse_integer(&client.read_reply()?)?, file.stream_position()?);
+                let route = match route {
+                    Route::Dump(_) => match client.read_reply_in_chunks(&mut |piece| Ok(file.write_all(piece)?))? {
+                        None => Route::Dump(start..file.stream_position()?),
+                        Some(Reply::Null) => Route::Delete,
+                        Some(Reply::Error(text)) if text.starts_with(b"ERR ") => Route::Pages,
+                        Some(other) => return Err(unexpected_reply_error(&other)),
+                    },
+                    other => other.clone(),
+                };
+                items.push(Item { key: key.clone(), deadline_ms: (deadline_ms > 0).then_some(deadline_ms), route });
+            }
+            Ok((items, file))
+        })
+    }
+
+    /// Writes a large value, or returns the one command that writes a small one. The error may be [`Unsupported`].
+    fn write_or_build_command(&mut self, item: &Item, file: &mut SpooledTempFile) -> anyhow::Result<Option<Command>> {
+        let span = match &item.route {
+            Route::Delete => return Ok(Some(item.key.build_command("UNLINK", &[]))),
+            Route::Refuse(why) => return Err(Unsupported(why.clone()).into()),
+            Route::Pages => return self.write_in_pieces(item, None),
+            Route::Dump(span) => span,
+        };
+        let (bytes, mut type_number) = (usize::try_from(span.end - span.start)?, [0]);
+        file.seek(SeekFrom::Start(span.start))?;
+        file.read_exact(&mut type_number)?;
+        // A conversion may enlarge a payload. The value of a module cannot be divided.
+        if bytes >= LARGE_PAYLOAD_BYTES.min(self.capabilities.argument_bytes_max / 4)
+            && type_number != [RDB_TYPE_MODULE]
+        {
+            return self.write_in_pieces(item, Some((file, span)));
+        }
+        let mut payload = vec![type_number[0]; bytes];
+        file.read_exact(&mut payload[1..])?;
+        let mut command = item.key.build_command("RESTORE", &[item.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
+        command.args.extend([self.capabilities.convert_payload(payload.into())?, "REPLACE".into(), "ABSTTL".into()]);
+        Ok(Some(command))
+    }
+
+    /// Builds a value under a temporary name, from its payload or else from the cluster's pages, and renames it. Returns the command that
+    /// deletes the key if the value turns out empty.
+    fn write_in_pieces(
+        &mut self,
+        Item { key, deadline_ms, .. }: &Item,
+        mut payload: Option<(&mut SpooledTempFile, &Range<u64>)>,
+    ) -> anyhow::Result<Option<Command>> {
+        let KeyCopier { cluster, target, capabilities, directory } = self;
+        let is_never_interrupted = || Ok(());
+        for _ in 0..STAGING_ATTEMPTS_MAX {
+            let pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
+                let sink = &mut |command| capabilities.convert_piece(command, sink);
+                match &mut payload {
+                    Some((file, span)) => {
+                        file.seek(SeekFrom::Start(span.start))?;
+                        emit_payload(&mut file.take(span.end - span.start), temporary, directory, sink)
+                    }
+                    None => {
+                        PageReader::new(cluster, key).copy_value(CopyDestination { key: temporary, directory, sink })
+                    }
+                }
+            };
+            let to = RenameDestination { key, deadline_ms: *deadline_ms, seen: ANY_VERSION };
+            let staged = StagedWrite::new(target, TEMPORARY_KEY_PREFIX, to, &is_never_interrupted);
+            match staged.write_temp_key_and_rename(pieces, capabilities.argument_bytes_max).map_err(classify_error)? {
+                None => return Ok(Some(key.build_command("UNLINK", &[]))),
+                Some(ConditionalWriteOutcome::Executed) => return Ok(None),
+                Some(ConditionalWriteOutcome::Refused(why)) => return Err(Unsupported(why).into()),
+                Some(ConditionalWriteOutcome::NotExecuted | ConditionalWriteOutcome::Unknown) => {}
+            }
+        }
+        Err(Unsupported("the target failed each time that it was written".to_owned()).into())
+    }
+
+    /// Compares keys, and describes those that differ. The two sides are read at different times.
+    pub(super) fn compare(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<(Bytes, String)>> {
+        let types = self.read_types(database, names)?;
+        if database >= self.capabilities.databases {
+            let existing = names.iter().zip(types).filter(|(_, type_name)| type_name != "none");
+            return Ok(existing.map(|(name, _)| (name.clone(), "missing in the target".to_owned())).collect());
+        }
+        match self.compare_values(database, names, &types) {
+            // A large key has been deleted or replaced between two of its pages.
+            Err(error) if is_permanent_error(&error) && !error.root_cause().to_string().starts_with("NOPERM") => {
+                Ok(names.iter().map(|name| (name.clone(), format!("cannot be compared: {error:#}"))).collect())
+            }
+            compared => compared,
+        }
+    }
+
+    fn compare_values(
+        &mut self,
+        database: u64,
+        names: &[Bytes],
+        types: &[Bytes],
+    ) -> anyhow::Result<Vec<(Bytes, String)>> {
+        let times = (local_time_ms(), self.capabilities.storable_field_deadline());
+        let read = |side: &mut Connection, is_dstore: bool| {
+            // DSTORE would have to build a graph for the DUMP of a vector set.
+            let is_dumped = types.iter().map(|type_name| !is_dstore || type_name != VECTOR_SET_TYPE);
+            let keys = Vec::from_iter(names.iter().cloned().zip(is_dumped));
+            read_cluster_digests(side, database, &keys, times, STRING_BYTES_MAX)
+        };
+        let (ours, theirs) = (read(&mut self.cluster, true)?, read(&mut self.target, self.capabilities.is_dstore)?);
+        let differences_at = |time_ms| {
+            let pairs = names.iter().zip(ours.iter().zip(&theirs));
+            Vec::from_iter(pairs.filter_map(|(name, (ours, theirs))| {
+                // The description is an import's, in which the cluster is the copy.
+                Some((name.clone(), ours.describe_difference(theirs, time_ms, 0)?.replace("the cluster", "the target")))
+            }))
+        };
+        if differences_at(0).is_empty() {
+            return Ok(Vec::new());
+        }
+        let cluster_ms = self.cluster.run_with_retries(database, cluster_time_ms)?;
+        Ok(differences_at(cluster_ms.max(self.target.run_with_retries(database, source_time_ms)?)))
+    }
+}
+
+/// Turns an error that concerns only one large value into [`Unsupported`]. The usual cause is a key that is replaced while its pages are read.
+fn classify_error(error: anyhow::Error) -> anyhow::Error {
+    let text = error.root_cause().to_string();
+    match text.find("OOM ").and_then(|at| as_failure_of_target(&text[at..])) {
+        Some(failure) => failure,
+        None if is_permanent_error(&error) || text.starts_with("NOGROUP ") => Unsupported(text).into(),
+        None => error,
+    }
+}
+
+/// Makes the commands that create the value of a DUMP payload as the new key `to`.
+fn emit_payload(payload: &mut dyn Read, to: &Key, directory: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+    let mut chunk = vec![0; READ_CHUNK_BYTES];
+    payload.read_exact(&mut chunk[..1])?;
+    let mut reader = FileReader::of_value(rdb_version_for_type(chunk[0]), &chunk[..1], STRING_BYTES_MAX)?;
+    reader.keep_stream_extras();
+    let mut pieces = None;
+    loop {
+        match reader.next()? {
+            None => {
+                let count = payload.read(&mut chunk)?;
+                ensure!(count > 0, "a payload is cut off");
+                reader.feed(&chunk[..count]);
+            }
+            Some(Event::Element(Element::String(text))) => return emit_append_commands(&text.text(), to, sink),
+            Some(Event::Element(element)) => {
+                let pieces = match &mut pieces {
+                    Some(pieces) => pieces,
+                    None => pieces.insert(CommandBuilder::new(to, element.kind(), directory, STRING_BYTES_MAX)?),
+                };
+                pieces.add(element, sink)?;
+            }
+            Some(_) => break,
+        }
+    }
+    let Some(pieces) = pieces else { bail!("a payload has no elements") };
+    pieces.finish(reader.take_stream_extras(), sink)
+}

@@ -1,0 +1,138 @@
+//! The last step of a live export: it pauses the cluster's writes, copies the last changes, and keeps checking that no write gets through
+//! while the operator moves the applications.
+//!
+//! A node that restarts or is cut off may miss the pause. So only the log shows that the cluster has accepted no write.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use dstore_transfer::command::Key;
+
+use super::changes::Changes;
+use super::mirror::{Mirror, PAUSE_SETTLE_TIME};
+use super::options::ExportOptions;
+use super::preflight::target_clock_ahead_warning;
+use super::progress::{ExportPhase, LiveExportSummary};
+use crate::connection::Connection;
+use crate::follow::POLL_INTERVAL;
+use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes, resume_server_writes};
+
+/// The last comparison is repeated at most so often, if writes that began before the pause end during it.
+const FINAL_COMPARISONS_MAX: usize = 10;
+/// The time between two attempts at a blocked switch.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Performs the switch, and returns when the operator ends the export. The cluster's writes stay paused for some seconds more.
+pub(super) fn switch(options: &ExportOptions, mirror: &mut Mirror<'_>) -> anyhow::Result<LiveExportSummary> {
+    // The clocks come first, because a key that expires early after its comparison would stay lost.
+    while let Some(obstacle) = target_clock_ahead_warning(&mut mirror.sides.cluster, &mut mirror.sides.target)? {
+        wait_while_blocked(mirror, obstacle)?;
+    }
+    mirror.verify_everything()?;
+    let mut cluster = Connection::to_cluster(&options.cluster).fail_fast();
+    let pause = loop {
+        match WritePause::begin_on([Connection::to_cluster(&options.cluster).fail_fast()].into()) {
+            Ok(pause) => break pause,
+            Err(error) => {
+                // The nodes that have confirmed the pause would stay paused.
+                resume_server_writes(&mut cluster);
+                wait_while_blocked(mirror, format!("writes cannot be paused: {error:#}"))?;
+                mirror.verify_remaining_keys()?;
+            }
+        }
+    };
+    match verify_during_pause(mirror, &pause) {
+        Ok(summary) => await_operator(mirror, &mut cluster, &pause, &summary).map(|()| summary),
+        Err(error) => {
+            pause.resume_writes();
+            Err(error)
+        }
+    }
+}
+
+/// Shows why the switch is blocked, and copies changes for a while. Fails if the operator gives up.
+fn wait_while_blocked(mirror: &mut Mirror<'_>, obstacle: String) -> anyhow::Result<()> {
+    mirror.operator.show(&ExportPhase::Blocked(obstacle.clone()));
+    std::thread::sleep(RETRY_INTERVAL);
+    ensure!(!mirror.operator.wants_next_step(), "the export has ended without a switch: {obstacle}");
+    mirror.copy_collected_changes()
+}
+
+fn verify_during_pause(mirror: &mut Mirror<'_>, pause: &WritePause) -> anyhow::Result<LiveExportSummary> {
+    for _ in 0..FINAL_COMPARISONS_MAX {
+        let mut summary = mirror.verify_remaining_keys()?;
+        if mirror.sides.capabilities.is_dstore && mirror.sides.target.has_eviction_enabled()? {
+            // No counter shows whether any of the target's nodes has evicted a key.
+            mirror.compare_all_keys()?;
+            summary = mirror.verify_remaining_keys()?;
+        }
+        std::thread::sleep(PAUSE_SETTLE_TIME.saturating_sub(pause.age()));
+        mirror.changes.catch_up()?;
+        if mirror.changes.is_empty() {
+            return Ok(summary);
+        }
+    }
+    bail!("the cluster accepts writes although it was told to hold them back")
+}
+
+/// Shows the result until the operator ends the export. Fails if the cluster accepts a write meanwhile. That write is not copied, because
+/// applications may have given the target a newer value.
+fn await_operator(
+    mirror: &mut Mirror<'_>,
+    cluster: &mut Connection,
+    pause: &WritePause,
+    summary: &LiveExportSummary,
+) -> anyhow::Result<()> {
+    let (mut confirmed_at, mut is_over) = (Instant::now(), false);
+    loop {
+        let confirmed = renew_pause(mirror, cluster, is_over);
+        check_no_writes(mirror.changes.take()?)?;
+        match confirmed {
+            Ok(()) if is_over => {
+                ensure!(!mirror.has_target_restarted()?, "the target has restarted after the last comparison");
+                return Ok(());
+            }
+            Ok(()) => {
+                confirmed_at = Instant::now();
+                mirror.operator.show(&match summary.different.count {
+                    0 => ExportPhase::Ready { held: pause.age() },
+                    different => ExportPhase::Incomplete { different },
+                });
+            }
+            Err(error) if confirmed_at.elapsed() >= PAUSE_DURATION => {
+                return Err(error.context("the cluster may have accepted writes again"));
+            }
+            Err(error) => mirror.operator.show(&ExportPhase::Blocked(format!("{error:#}"))),
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        is_over |= mirror.operator.wants_next_step();
+    }
+}
+
+/// Renews the pause, and reads the log to its end.
+fn renew_pause(mirror: &mut Mirror<'_>, cluster: &mut Connection, is_over: bool) -> anyhow::Result<()> {
+    pause_server_writes(cluster)?;
+    if !is_over {
+        return mirror.changes.catch_up_within(Duration::ZERO);
+    }
+    // The writes that are held back would run when the pause ends, and their clients would take them for stored.
+    if cluster.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_none() {
+        mirror
+            .operator
+            .tell("warning: the cluster refuses CLIENT KILL, so it executes the waiting writes when the pause ends");
+    }
+    // This needs several attempts, because the log's connection was closed too.
+    mirror.changes.catch_up_within(PAUSE_DURATION)
+}
+
+fn check_no_writes(mut changes: Changes) -> anyhow::Result<()> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let first = changes.keys.drain_batches()?.next().transpose()?;
+    let example = first.and_then(|(database, names)| Some(Key { database, name: names.into_iter().next()? }));
+    bail!(
+        "the cluster has accepted writes again, and the target lacks them{}",
+        example.map_or(String::new(), |key| format!(". One of the keys is {key}"))
+    )
+}

@@ -1,0 +1,372 @@
+//! [`Mirror`]: keeps the target up to date with the cluster, and finds the keys that differ.
+//!
+//! A key that was found equal stays equal until the log names it. So all keys are compared once while the cluster is written, and afterwards
+//! only those that are copied. If the log names nothing during such a round, the round has found every difference.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use dstore_resp::DATABASES;
+use dstore_transfer::command::{Command, Key};
+
+use super::changes::{ChangeCollector, Changes};
+use super::copier::{CopyResult, KeyCopier, TEMPORARY_KEY_PREFIX};
+use super::costly::CostlyKeys;
+use super::definitions::DefinitionCopier;
+use super::options::ExportOptions;
+use super::preflight::count_keys;
+use super::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
+use super::writes::send_write;
+use crate::connection::{KeyspaceScan, info_field};
+use crate::follow::POLL_INTERVAL;
+use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
+use crate::progress::CappedListing;
+
+/// With at most this many changed keys left, the last comparison is short enough to run while writes are paused.
+const PAUSED_KEYS_MAX: u64 = 200;
+/// After so many different messages about single keys, further ones are left to the summary.
+const KEY_MESSAGES_MAX: usize = 100;
+/// The progress line names so many of the keys that lengthen the pause.
+const COSTLY_KEYS_SHOWN_MAX: usize = 3;
+/// In the pause, a changed key is copied and then compared, which takes about as long again.
+const PAUSE_TO_COPY_TIME_RATIO: u32 = 2;
+/// A node may still commit a write that it accepted just before the pause. The last comparison waits at least so long for it.
+pub(super) const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(200);
+
+/// What shows whether the target has lost keys by itself.
+#[derive(PartialEq, Eq)]
+struct TargetState {
+    run_id: Option<String>,
+    evicted_keys: Option<String>,
+}
+
+/// See the [module](self).
+pub(super) struct Mirror<'a> {
+    options: &'a ExportOptions,
+    pub(super) sides: KeyCopier,
+    pub(super) changes: ChangeCollector,
+    pub(super) operator: &'a mut dyn ExportOperator,
+    definitions: DefinitionCopier,
+    costly: CostlyKeys,
+    target_state: TargetState,
+    /// Whether the comparison of all keys has begun. From then on, each copied key is added to `unverified`.
+    is_verifying: bool,
+    /// The keys that were copied after their last comparison, or differed in it.
+    unverified: SpillingKeySet,
+    /// Keys that were found only in the target. Somebody else may have written them, so they are not deleted.
+    extra: SpillingKeySet,
+    /// The target has all writes before this time, except those of deferred keys.
+    complete_until: Instant,
+    /// The time that the small keys took in the last round of changes.
+    round_time: Duration,
+    told: BTreeSet<String>,
+    summary: LiveExportSummary,
+}
+
+impl<'a> Mirror<'a> {
+    pub(super) fn new(
+        options: &'a ExportOptions,
+        mut sides: KeyCopier,
+        changes: ChangeCollector,
+        operator: &'a mut dyn ExportOperator,
+    ) -> anyhow::Result<Mirror<'a>> {
+        Ok(Mirror {
+            options,
+            target_state: read_target_state(&mut sides)?,
+            sides,
+            changes,
+            operator,
+            definitions: DefinitionCopier::new(options.has_other_strings_in_redis),
+            costly: CostlyKeys::default(),
+            is_verifying: false,
+            unverified: SpillingKeySet::new(&options.directory)?,
+            extra: SpillingKeySet::new(&options.directory)?,
+            complete_until: Instant::now(),
+            round_time: Duration::ZERO,
+            told: BTreeSet::new(),
+            summary: LiveExportSummary::default(),
+        })
+    }
+
+    fn tell_once(&mut self, line: String) {
+        if self.told.len() < KEY_MESSAGES_MAX && !self.told.contains(&line) {
+            self.operator.tell(&line);
+            self.told.insert(line);
+        }
+    }
+
+    /// Copies the definitions and all keys that the cluster has.
+    pub(super) fn copy_everything(&mut self) -> anyhow::Result<()> {
+        self.copy_definitions()?;
+        let keys_total = count_keys(&mut self.sides.cluster, 0..DATABASES.into())?;
+        self.summary.keys = 0;
+        self.operator.show(&ExportPhase::Copying { keys: 0, keys_total });
+        self.copy_databases(KeyspaceScan::of_all_target_databases(), &mut |mirror, keys| {
+            mirror.summary.keys += keys;
+            mirror.operator.show(&ExportPhase::Copying { keys: mirror.summary.keys, keys_total });
+        })
+    }
+
+    /// Copies the keys that a scan of the cluster finds, at the allowed rate. `count` gets the number of keys after each batch.
+    fn copy_databases(&mut self, mut scan: KeyspaceScan, count: &mut dyn FnMut(&mut Self, u64)) -> anyhow::Result<()> {
+        while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
+            for names in names.chunks(KEYS_PER_READ_BATCH) {
+                let (began, bytes) = (Instant::now(), self.copy_keys(database, names)?.bytes);
+                count(self, names.len() as u64);
+                if self.options.bytes_per_second > 0 && !self.is_verifying {
+                    let allowed = Duration::from_secs_f64(bytes as f64 / self.options.bytes_per_second as f64);
+                    std::thread::sleep(allowed.saturating_sub(began.elapsed()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CopyResult> {
+        let result = self.sides.copy(database, names)?;
+        for (name, why) in &result.refused {
+            self.tell_once(format!("not copied: {}: {why}", Key { database, name: name.clone() }));
+        }
+        if self.is_verifying {
+            names.iter().try_for_each(|name| self.unverified.insert(Key { database, name: name.clone() }))?;
+        }
+        Ok(result)
+    }
+
+    fn copy_definitions(&mut self) -> anyhow::Result<Vec<String>> {
+        let losses = self.definitions.copy(&mut self.sides)?;
+        losses.iter().for_each(|loss| self.tell_once(format!("not copied: {loss}")));
+        Ok(losses)
+    }
+
+    /// Copies changes until the operator asks for the switch.
+    pub(super) fn follow_until_next_step(&mut self) -> anyhow::Result<()> {
+        let mut has_told_failure = false;
+        loop {
+            self.show_lag();
+            if self.operator.wants_next_step() {
+                return Ok(());
+            }
+            self.copy_collected_changes()?;
+            let failure = self.changes.read_failure();
+            if let Some(why) = failure.as_ref().filter(|_| !has_told_failure) {
+                self.operator.tell(&format!("cannot read the cluster's log, trying again: {why}"));
+            }
+            has_told_failure = failure.is_some();
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn show_lag(&mut self) {
+        let costs = self.costly.by_cost();
+        let copy_time = self.round_time + costs.iter().map(|(_, cost)| *cost).sum::<Duration>();
+        let shown = costs.iter().take(COSTLY_KEYS_SHOWN_MAX);
+        self.operator.show(&ExportPhase::Following(ExportLag {
+            changes: self.summary.changes,
+            behind: self.costly.outdated_since().unwrap_or(self.complete_until).min(self.complete_until).elapsed(),
+            pause: PAUSE_SETTLE_TIME.max(copy_time * PAUSE_TO_COPY_TIME_RATIO),
+            costly_keys: shown.map(|(key, cost)| (key.to_string(), *cost * PAUSE_TO_COPY_TIME_RATIO)).collect(),
+        }));
+    }
+
+    /// Copies the changes that were read from the log so far.
+    pub(super) fn copy_collected_changes(&mut self) -> anyhow::Result<()> {
+        let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until } = self.changes.take()?;
+        if let Some(why) = self.check_target()?.or(loss) {
+            self.operator.tell(&format!("starting over: {why}. All keys are copied again"));
+            self.copy_everything()?;
+            self.visit_keys_only_in_target(&mut |mirror, database, names| mirror.copy_keys(database, names).map(drop))?;
+        } else {
+            for &database in &flushed_databases {
+                self.copy_flush(database)?;
+            }
+            if has_definitions || flushed_databases.contains(&0) {
+                self.copy_definitions()?;
+            }
+        }
+        self.copy_changed_keys(&mut keys)?;
+        self.complete_until = complete_until;
+        Ok(())
+    }
+
+    /// Returns the reason if the target may have lost its keys. Fails if it would keep losing some.
+    fn check_target(&mut self) -> anyhow::Result<Option<&'static str>> {
+        let before = std::mem::replace(&mut self.target_state, read_target_state(&mut self.sides)?);
+        if before.run_id != self.target_state.run_id {
+            return Ok(Some("the target has restarted"));
+        }
+        ensure!(
+            before == self.target_state,
+            "the target is full, and has evicted keys: raise its maxmemory, and start again"
+        );
+        Ok(None)
+    }
+
+    /// Whether the target has restarted since it was last written.
+    pub(super) fn has_target_restarted(&mut self) -> anyhow::Result<bool> {
+        Ok(read_target_state(&mut self.sides)?.run_id != self.target_state.run_id)
+    }
+
+    /// Empties a database of the target. Keys that were written after the cluster's flush may already have been copied, so the cluster's
+    /// database is copied again.
+    fn copy_flush(&mut self, database: u64) -> anyhow::Result<()> {
+        if database < self.sides.capabilities.databases {
+            send_write(&mut self.sides.target, Command::new(database, &[b"FLUSHDB", b"ASYNC"]))?;
+        }
+        self.copy_databases(KeyspaceScan::new([database]), &mut |mirror, keys| mirror.summary.changes += keys)
+    }
+
+    fn copy_changed_keys(&mut self, keys: &mut SpillingKeySet) -> anyhow::Result<()> {
+        let (began, has_keys, mut costly_time) = (Instant::now(), keys.count() > 0, Duration::ZERO);
+        for batch in keys.drain_batches()? {
+            let (database, mut names) = batch?;
+            names.retain(|name| !self.costly.defer(&Key { database, name: name.clone() }, self.complete_until));
+            costly_time += self.copy_and_record_costs(database, &names)?;
+            if self.options.follows && !self.is_verifying {
+                self.show_lag();
+            }
+        }
+        if has_keys {
+            self.round_time = began.elapsed().saturating_sub(costly_time);
+        }
+        for Key { database, name } in self.costly.take_due(Instant::now(), self.is_verifying) {
+            self.copy_and_record_costs(database, &[name])?;
+        }
+        Ok(())
+    }
+
+    /// Copies keys that have changed. Returns the time that the large ones took.
+    fn copy_and_record_costs(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Duration> {
+        let mut total = Duration::ZERO;
+        self.summary.changes += names.len() as u64;
+        for (name, cost) in self.copy_keys(database, names)?.costs {
+            self.costly.record_copy(Instant::now(), Key { database, name }, cost);
+            total += cost;
+        }
+        Ok(total)
+    }
+
+    /// Scans the target, and passes the keys that the cluster lacks to `visit`.
+    fn visit_keys_only_in_target(&mut self, visit: &mut VisitKeys<'_, 'a>) -> anyhow::Result<()> {
+        let mut scan = KeyspaceScan::new(0..self.sides.capabilities.databases);
+        while let Some((database, names)) = scan.next_key_page(&mut self.sides.target)? {
+            let types = self.sides.read_types(database, &names)?;
+            let absent = names.into_iter().zip(types).filter(|(_, type_name)| type_name == "none");
+            visit(self, database, &Vec::from_iter(absent.map(|(name, _)| name)))?;
+        }
+        Ok(())
+    }
+
+    /// Compares all keys, and then the changed ones until few are left or their number stops falling.
+    pub(super) fn verify_everything(&mut self) -> anyhow::Result<()> {
+        self.changes.catch_up()?;
+        self.copy_collected_changes()?;
+        self.is_verifying = true;
+        self.compare_all_keys()?;
+        let mut before = u64::MAX;
+        loop {
+            self.copy_and_verify_changes()?;
+            let left = self.changes.key_count();
+            if left <= PAUSED_KEYS_MAX || left > before - before / 4 {
+                return Ok(());
+            }
+            before = left;
+        }
+    }
+
+    /// Compares all keys, and queues those that differ for `copy_and_verify_changes`.
+    pub(super) fn compare_all_keys(&mut self) -> anyhow::Result<()> {
+        let (mut keys, keys_total) = (0, count_keys(&mut self.sides.cluster, 0..DATABASES.into())?);
+        let mut scan = KeyspaceScan::of_all_target_databases();
+        while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
+            self.operator.show(&ExportPhase::Comparing { keys, keys_total });
+            keys += names.len() as u64;
+            for names in names.chunks(KEYS_PER_READ_BATCH) {
+                for (name, _) in self.sides.compare(database, names)? {
+                    self.unverified.insert(Key { database, name })?;
+                }
+            }
+        }
+        self.visit_keys_only_in_target(&mut |mirror, database, names| {
+            for name in names {
+                // A temporary key is left if the target failed while a large value was built.
+                let is_ours = name.starts_with(TEMPORARY_KEY_PREFIX.as_bytes());
+                let set = if is_ours { &mut mirror.unverified } else { &mut mirror.extra };
+                set.insert(Key { database, name: name.clone() })?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Copies all changes so far, compares the unverified keys, and repairs these. Returns the differences that no write explains.
+    fn copy_and_verify_changes(&mut self) -> anyhow::Result<CappedListing> {
+        self.changes.catch_up()?;
+        self.copy_collected_changes()?;
+        let mut different = CappedListing::default();
+        for batch in self.unverified.drain_batches()? {
+            let (database, names) = batch?;
+            self.verify_and_repair(database, &names, &mut different)?;
+        }
+        Ok(different)
+    }
+
+    fn verify_and_repair(
+        &mut self,
+        database: u64,
+        names: &[Bytes],
+        different: &mut CappedListing,
+    ) -> anyhow::Result<()> {
+        let names = Vec::from_iter(self.sides.compare(database, names)?.into_iter().map(|(name, _)| name));
+        self.changes.watch(names.iter().map(|name| Key { database, name: name.clone() }).collect());
+        let mut refused = self.sides.copy(database, &names)?.refused;
+        let remaining = self.sides.compare(database, &names)?;
+        if remaining.iter().any(|(name, _)| !refused.contains_key(name)) {
+            self.changes.catch_up()?;
+        }
+        for (name, what) in remaining {
+            let (refusal, key) = (refused.remove(&name), Key { database, name });
+            if refusal.is_some() || self.changes.is_unchanged(&key) {
+                different.push(format!("{key}: {}", refusal.unwrap_or(what)));
+            }
+            self.unverified.insert(key)?;
+        }
+        Ok(())
+    }
+
+    /// Runs one more round, and returns the result. It is exact unless it is outdated.
+    pub(super) fn verify_remaining_keys(&mut self) -> anyhow::Result<LiveExportSummary> {
+        let mut different = self.copy_and_verify_changes()?;
+        let mut extra = CappedListing::default();
+        for batch in self.extra.drain_batches()? {
+            let (database, names) = batch?;
+            for (name, what) in self.sides.compare(database, &names)? {
+                let key = Key { database, name };
+                extra.push(format!("{key}: {what}"));
+                self.extra.insert(key)?;
+            }
+        }
+        self.copy_definitions()?.into_iter().for_each(|loss| different.push(loss));
+        self.changes.catch_up()?;
+        if let Some(why) = self.check_target()? {
+            bail!("{why} during the last comparison, and may have lost keys");
+        }
+        let is_outdated = !self.changes.is_empty();
+        // While the cluster is written, a key that it has just deleted is only in the target too.
+        if !is_outdated {
+            different.append(extra);
+        }
+        Ok(LiveExportSummary { different, is_outdated, ..self.summary.clone() })
+    }
+}
+
+/// A callback that gets the names of some keys in one database.
+type VisitKeys<'f, 'a> = dyn FnMut(&mut Mirror<'a>, u64, &[Bytes]) -> anyhow::Result<()> + 'f;
+
+fn read_target_state(sides: &mut KeyCopier) -> anyhow::Result<TargetState> {
+    // The nodes of a DSTORE keep their data when they restart, and each has its own id and counters.
+    let info = if sides.capabilities.is_dstore { String::new() } else { sides.target.info("default")? };
+    let field = |name| info_field(&info, name).map(str::to_owned);
+    Ok(TargetState { run_id: field("run_id"), evicted_keys: field("evicted_keys") })
+}

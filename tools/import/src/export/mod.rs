@@ -1,0 +1,78 @@
+//! Copies a running cluster into a running Redis, Valkey or other DSTORE, the *target*: `dstore export redis://HOST`.
+//!
+//! The export notes the end of the cluster's logs, and copies all keys. From then on it copies each key that the logs name, as a whole and
+//! with the value that it has by then. Three things follow:
+//!
+//! - The order of changes does not matter, repeated changes cost one copy, and every write to the target can be repeated.
+//! - Expiry times stay the real ones, unlike in an import. If the target expires a key while its renewal is on the way, the renewal
+//!   copies the key again.
+//! - The target has no state of one moment until the cluster's writes are paused.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `options`, `progress` | the interface to the command line |
+//! | `capabilities`, `preflight` | what the target can hold; the checks and warnings at the start |
+//! | `changes` | collects the changes that the logs name, on a thread of its own |
+//! | `copier`, `writes` | copy and compare keys; send writes to the target |
+//! | `definitions` | function libraries and search indexes |
+//! | `costly` | large keys, which are copied less often and lengthen the pause |
+//! | `mirror` | keeps the target up to date, and finds the keys that differ |
+//! | `cutover` | pauses the cluster's writes for the switch |
+//!
+//! Start with [`export`].
+
+mod capabilities;
+mod changes;
+mod copier;
+mod costly;
+mod cutover;
+mod definitions;
+mod mirror;
+mod options;
+mod preflight;
+mod progress;
+mod writes;
+
+use self::capabilities::TargetCapabilities;
+use self::changes::ChangeCollector;
+pub use self::changes::{ChangeLog, ChangeSink, ClusterChange};
+use self::copier::KeyCopier;
+use self::mirror::Mirror;
+pub use self::options::ExportOptions;
+pub use self::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
+use crate::connection::Connection;
+
+/// Copies the cluster into the target. With [`ExportOptions::follows`], it goes on until the operator has moved the applications.
+///
+/// # Errors
+///
+/// The target is unfit or full, a side cannot be reached for minutes, or the cluster has accepted a write during the switch.
+pub fn export(
+    options: &ExportOptions,
+    log: Box<dyn ChangeLog>,
+    operator: &mut dyn ExportOperator,
+) -> anyhow::Result<LiveExportSummary> {
+    preflight::check_different_servers(options)?;
+    let (mut cluster, mut target) =
+        (Connection::to_cluster(&options.cluster), Connection::to_export_target(&options.target));
+    let capabilities = TargetCapabilities::probe(&mut target)?;
+    preflight::check_and_warn(options, &mut cluster, &mut target, &capabilities, operator)?;
+    // The log is read before the target is emptied, so that a missing right destroys nothing.
+    let changes = ChangeCollector::start(log, &options.directory)?;
+    if options.deletes_existing {
+        preflight::delete_existing_data(&mut target)?;
+    }
+    let mut mirror = Mirror::new(options, KeyCopier::new(options, capabilities), changes, operator)?;
+    mirror.copy_everything()?;
+    if options.follows {
+        mirror.follow_until_next_step()?;
+    }
+    let not_copied = preflight::uncopied_users_and_aliases(&mut cluster, &mut target)?;
+    let summary = if options.follows {
+        cutover::switch(options, &mut mirror)?
+    } else {
+        mirror.verify_everything()?;
+        mirror.verify_remaining_keys()?
+    };
+    Ok(LiveExportSummary { not_copied, ..summary })
+}

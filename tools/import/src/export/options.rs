@@ -1,0 +1,23 @@
+//! [`ExportOptions`]: the cluster, the target and the policies of a live export.
+
+use std::path::PathBuf;
+
+use crate::target::Target;
+
+/// The settings of one live export.
+pub struct ExportOptions {
+    /// The cluster to read.
+    pub cluster: Target,
+    /// The server to write to.
+    pub target: Target,
+    /// Whether the target's data is deleted first. Otherwise a target with data is refused.
+    pub deletes_existing: bool,
+    /// Whether the export goes on after the first copy, until the operator switches.
+    pub follows: bool,
+    /// Bytes of values to read per second while all keys are copied; 0 for no limit.
+    pub bytes_per_second: u64,
+    /// Directory for temporary files: the names of changed keys, and large values.
+    pub directory: PathBuf,
+    /// Whether Redis and Valkey read the strings in a function library's code as other bytes than DSTORE does.
+    pub has_other_strings_in_redis: fn(&[u8]) -> bool,
+}

@@ -1,0 +1,169 @@
+//! The checks before a live export writes anything, and the warnings about what the target will lack.
+
+use anyhow::{Context, ensure};
+use dstore_resp::{DATABASES, Reply};
+use dstore_transfer::command::{Command, format_key_name, parse_number};
+use dstore_transfer::reply::{parse_integer, parse_strings};
+
+use super::capabilities::TargetCapabilities;
+use super::definitions::read_libraries;
+use super::options::ExportOptions;
+use super::progress::ExportOperator;
+use super::writes::send_write;
+use crate::applier::CHECKPOINT_KEY;
+use crate::connection::{Connection, info_field};
+use crate::preflight::{cluster_time_ms, source_time_ms};
+use crate::target::{FIRST_CONNECT_TIMEOUT, Target};
+
+/// How far the target's clock may be ahead of the cluster's. Keys expire early by that time.
+const TARGET_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
+/// The maximum number of users that a message names.
+const USERS_SHOWN_MAX: usize = 20;
+
+/// Fails if the target is a node of the cluster, under any address. It also fails quickly if an address or a password is wrong.
+pub(super) fn check_different_servers(options: &ExportOptions) -> anyhow::Result<()> {
+    let cluster_id = |side: &Target| {
+        let info = side.connect_within(FIRST_CONNECT_TIMEOUT)?.call_text(&["INFO", "all"])?;
+        anyhow::Ok(info_field(&info, "raft_cluster").map(str::to_owned))
+    };
+    let ours = cluster_id(&options.cluster)?.context("--connect does not name a DSTORE cluster")?;
+    let theirs = cluster_id(&options.target).context("the target")?;
+    ensure!(theirs != Some(ours), "the target is a node of the cluster that is exported");
+    Ok(())
+}
+
+/// Fails if the export must not begin. Otherwise tells the operator what will not be copied.
+pub(super) fn check_and_warn(
+    options: &ExportOptions,
+    cluster: &mut Connection,
+    target: &mut Connection,
+    capabilities: &TargetCapabilities,
+    operator: &mut dyn ExportOperator,
+) -> anyhow::Result<()> {
+    // An unfinished import has postponed the cluster's expiry times, and its source may be this very target.
+    ensure!(
+        cluster.run_with_retries(0, |client| client.call(&["EXISTS", CHECKPOINT_KEY]))? == Reply::Integer(0),
+        "an import into the cluster is not finished: complete it, or give it up with dstore import --restore-deadlines"
+    );
+    if !options.deletes_existing {
+        check_empty(target, capabilities)?;
+    }
+    let mut lines = describe_missing_features(cluster, capabilities)?;
+    lines.extend(uncopied_users_and_aliases(cluster, target)?);
+    for name in ["notify-keyspace-events", "maxmemory-policy"] {
+        if let Some((ours, _)) =
+            cluster.config_get(name)?.zip(target.config_get(name)?).filter(|(one, other)| one != other)
+        {
+            lines.push(format!(
+                "not copied: the setting {name}, which is \"{}\" in the cluster",
+                format_key_name(&ours)
+            ));
+        }
+    }
+    let warnings = [memory_warning(cluster, target)?, target_clock_ahead_warning(cluster, target)?];
+    lines.extend(warnings.into_iter().flatten().map(|warning| format!("warning: {warning}")));
+    if options.follows && cluster.call_if_supported(&["CLIENT", "PAUSE", "0", "WRITE"])?.is_none() {
+        lines.push("warning: the cluster refuses CLIENT PAUSE, which the switch needs".to_owned());
+    }
+    lines.iter().for_each(|line| operator.tell(line));
+    Ok(())
+}
+
+fn check_empty(target: &mut Connection, capabilities: &TargetCapabilities) -> anyhow::Result<()> {
+    // DSTORE's INFO may lag, and only Redis's shows databases beyond the cluster's.
+    let listed: u64 = target.fetch_key_counts_by_database()?.iter().map(|(_, keys)| keys).sum();
+    let keys = count_keys(target, 0..capabilities.databases)?.max(if capabilities.is_dstore { 0 } else { listed });
+    let libraries = read_libraries(target)?.unwrap_or_default().len();
+    let indexes = target.fetch_search_index_names()?.len();
+    ensure!(
+        keys == 0 && libraries == 0 && indexes == 0,
+        "the target is not empty: it has {keys} keys, {libraries} function libraries and {indexes} search indexes. --existing delete \
+         deletes them"
+    );
+    Ok(())
+}
+
+/// Deletes the target's keys. Its libraries and indexes go when the cluster's are copied.
+pub(super) fn delete_existing_data(target: &mut Connection) -> anyhow::Result<()> {
+    send_write(target, Command::new(0, &[b"FLUSHALL", b"ASYNC"]))
+}
+
+/// The number of a server's keys in some databases.
+pub(super) fn count_keys(server: &mut Connection, databases: impl Iterator<Item = u64>) -> anyhow::Result<u64> {
+    let count = |database| server.run_with_retries(database, |client| parse_integer(&client.call(&["DBSIZE"])?));
+    databases.map(count).map(|count| count.map(i64::cast_unsigned)).sum()
+}
+
+fn describe_missing_features(
+    cluster: &mut Connection,
+    capabilities: &TargetCapabilities,
+) -> anyhow::Result<Vec<String>> {
+    let (mut lines, mut missing) = (Vec::new(), capabilities.describe_missing_types());
+    missing.extend((!capabilities.has_search).then_some("search indexes"));
+    if !missing.is_empty() {
+        lines.push(format!("the target cannot hold: {}. Any of these will be named, and left out", missing.join(", ")));
+    }
+    if !capabilities.has_stream_extras() {
+        lines.push(
+            "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK".to_owned(),
+        );
+    }
+    if capabilities.databases < u64::from(DATABASES) {
+        let (databases, keys) =
+            (capabilities.databases, count_keys(cluster, capabilities.databases..DATABASES.into())?);
+        lines.push(format!("the target has only {databases} databases, and the cluster has {keys} keys in the others"));
+    }
+    Ok(lines)
+}
+
+/// Messages about what no command can read from the cluster, or what the operator must adapt for the target.
+pub(super) fn uncopied_users_and_aliases(
+    cluster: &mut Connection,
+    target: &mut Connection,
+) -> anyhow::Result<Vec<String>> {
+    let users =
+        |side: &mut Connection| side.call_if_supported(&["ACL", "USERS"])?.as_ref().map(parse_strings).transpose();
+    let (mut lines, theirs) = (Vec::new(), users(target)?.unwrap_or_default());
+    match users(cluster)? {
+        None => lines.push("not copied: any ACL users of the cluster, which refuses to list them".to_owned()),
+        Some(mut missing) => {
+            missing.retain(|name| name != "default" && !theirs.contains(name));
+            let names =
+                Vec::from_iter(missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name))).join(", ");
+            let line =
+                format!("not copied: {} ACL users ({names}). Create them in the target from ACL LIST", missing.len());
+            lines.extend((!missing.is_empty()).then_some(line));
+        }
+    }
+    if !cluster.fetch_search_index_names()?.is_empty() {
+        lines.push("not copied: any aliases of search indexes, and any dictionaries of FT.DICTADD".to_owned());
+    }
+    Ok(lines)
+}
+
+fn memory_warning(cluster: &mut Connection, target: &mut Connection) -> anyhow::Result<Option<String>> {
+    let (ours, theirs) = (cluster.info("memory")?, target.info("memory")?);
+    let mebibytes = |info, name| Some(parse_number::<u64>(info_field(info, name)?.as_bytes())?.div_ceil(1 << 20));
+    Ok(mebibytes(&theirs, "maxmemory").filter(|limit| *limit > 0).map(|limit| {
+        format!(
+            "the target's maxmemory is {limit} MiB, and the cluster stores about {} MiB. The export fails if the target fills up",
+            mebibytes(&ours, "used_memory_dataset").unwrap_or(0)
+        )
+    }))
+}
+
+/// A message if the target's clock is so far ahead that it would expire keys that the cluster still has.
+pub(super) fn target_clock_ahead_warning(
+    cluster: &mut Connection,
+    target: &mut Connection,
+) -> anyhow::Result<Option<String>> {
+    // The target's clock is read first, so that a delay cannot make it seem further ahead.
+    let lead_ms =
+        target.run_with_retries(0, source_time_ms)?.saturating_sub(cluster.run_with_retries(0, cluster_time_ms)?);
+    Ok((lead_ms > TARGET_CLOCK_AHEAD_MS_MAX).then(|| {
+        format!(
+            "the target's clock is {} s ahead of the cluster's, so keys would expire early. Set the clocks",
+            lead_ms / 1000
+        )
+    }))
+}

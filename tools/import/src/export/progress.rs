@@ -1,0 +1,78 @@
+//! The interface between a live export and its user: progress, messages and the final summary.
+
+use std::time::Duration;
+
+use crate::progress::CappedListing;
+
+/// The person or program that runs a live export.
+pub trait ExportOperator {
+    /// Displays the export's progress. It is called often, so an implementation may skip updates.
+    fn show(&mut self, phase: &ExportPhase);
+
+    /// Prints a permanent message.
+    fn tell(&mut self, line: &str);
+
+    /// Whether the operator has asked for the next step since the last call: first to switch, then to end the export.
+    fn wants_next_step(&mut self) -> bool;
+}
+
+/// The current phase of a live export.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExportPhase {
+    /// All keys are being copied.
+    Copying {
+        /// Keys copied so far.
+        keys: u64,
+        /// The cluster's keys when the copy began.
+        keys_total: u64,
+    },
+    /// Changed keys are being copied.
+    Following(ExportLag),
+    /// All keys are being compared.
+    Comparing {
+        /// Keys compared so far.
+        keys: u64,
+        /// The cluster's keys when the comparison began.
+        keys_total: u64,
+    },
+    /// The switch is on hold for this reason, and goes on when that is resolved.
+    Blocked(String),
+    /// The cluster's writes are paused, and the target has the same keys: applications can move.
+    Ready {
+        /// How long the writes have been paused so far.
+        held: Duration,
+    },
+    /// The cluster's writes are paused, but the target does not have the same data.
+    Incomplete {
+        /// The number of keys, function libraries and search indexes that differ.
+        different: u64,
+    },
+}
+
+/// How far the target is behind the cluster, and what a switch would cost now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExportLag {
+    /// The number of changed keys that were copied so far.
+    pub changes: u64,
+    /// The target has all writes that are older than this, apart from those that it has refused.
+    pub behind: Duration,
+    /// An estimate of the time from the pause of the cluster's writes until the target is ready.
+    pub pause: Duration,
+    /// The large keys that take the most of that time, each with its share.
+    pub costly_keys: Vec<(String, Duration)>,
+}
+
+/// The result of a live export.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LiveExportSummary {
+    /// Keys that were copied because they existed.
+    pub keys: u64,
+    /// Keys that were copied because they had changed.
+    pub changes: u64,
+    /// The keys, function libraries and search indexes that differ, each with the reason.
+    pub different: CappedListing,
+    /// Whether the cluster was written after the last changes were copied. That cannot happen in a switch.
+    pub is_outdated: bool,
+    /// Messages about what an export never copies, such as users.
+    pub not_copied: Vec<String>,
+}

@@ -1,0 +1,51 @@
+//! Sends writes to the target of an export, and tells the refusal of one value from a failure of the whole target.
+
+use anyhow::{anyhow, bail};
+use dstore_resp::Reply;
+use dstore_transfer::command::Command;
+
+use crate::connection::Connection;
+
+/// The codes of errors that describe the server's state at the moment, in Redis or in DSTORE.
+const TRANSIENT_ERROR_CODES: [&str; 9] =
+    ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "NOQUORUM", "NOREPLICAS", "TRYAGAIN", "UNCERTAIN"];
+
+/// Whether a later attempt may not get this error reply.
+pub(super) fn is_transient(error: &[u8]) -> bool {
+    let code = error.split(|byte| *byte == b' ').next();
+    TRANSIENT_ERROR_CODES.iter().any(|transient| code == Some(transient.as_bytes()))
+}
+
+/// Sends commands of one database together, and returns the target's refusal of each, if any. After a failure all of them are sent again.
+pub(super) fn send_writes(target: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Option<String>>> {
+    let Some(first) = commands.first() else { return Ok(Vec::new()) };
+    let refusals: Vec<Option<String>> = target.run_with_retries(first.database, |client| {
+        commands.iter().for_each(|command| client.queue_command(&command.args));
+        let read = |_| match client.read_reply()? {
+            Reply::Error(text) if is_transient(&text) => bail!("{}", String::from_utf8_lossy(&text)),
+            Reply::Error(text) => Ok(Some(String::from_utf8_lossy(&text).replace(char::is_control, " "))),
+            _ => Ok(None),
+        };
+        commands.iter().map(read).collect()
+    })?;
+    match refusals.iter().flatten().find_map(|refusal| as_failure_of_target(refusal)) {
+        Some(failure) => Err(failure),
+        None => Ok(refusals),
+    }
+}
+
+/// Sends a command that the target must not refuse.
+pub(super) fn send_write(target: &mut Connection, command: Command) -> anyhow::Result<()> {
+    let shown = command.to_string();
+    let refusal = send_writes(target, &[command])?.pop().flatten();
+    refusal.map_or(Ok(()), |refusal| Err(anyhow!("the target refuses {shown}: {refusal}")))
+}
+
+/// The error that ends the export, if this error reply means that the target takes no more writes.
+pub(super) fn as_failure_of_target(reply: &str) -> Option<anyhow::Error> {
+    match reply.split(' ').next() {
+        Some("OOM") => Some(anyhow!("the target is full: raise its maxmemory, and start again ({reply})")),
+        Some("READONLY") => Some(anyhow!("the target has become a replica: start again with its primary")),
+        _ => None,
+    }
+}

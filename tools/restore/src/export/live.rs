@@ -1,0 +1,267 @@
+//! `dstore export redis://HOST`: parses the flags for [`dstore_import::export`], shows its progress, and passes on the operator's signals.
+//!
+//! The exit code is 0 only if no key, function library or search index differs.
+
+use std::io::BufRead;
+use std::mem::Discriminant;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context as _, ensure};
+use clap::{Args, ValueEnum};
+use dstore_backup::ChangedKeysReader;
+use dstore_client::access::Credentials;
+use dstore_client::info::NodeInfo;
+use dstore_client::link::ClusterConnection;
+use dstore_client::password_file::PasswordFile;
+use dstore_client::tls::TlsArgs;
+use dstore_config::ByteSize;
+use dstore_config::private::read_secret;
+use dstore_config::terminal::say;
+use dstore_import::export::{ExportLag, ExportOperator, ExportOptions, ExportPhase, LiveExportSummary, export};
+use dstore_import::{Endpoint, Login, Target};
+use dstore_kv::{LuaDialect, load_elsewhere};
+use indicatif::HumanCount;
+use signal_hook::consts::SIGUSR1;
+
+use crate::progress::ProgressLine;
+
+/// The server that a live export writes to.
+#[derive(Clone)]
+pub(super) struct ServerUrl {
+    address: String,
+    user: Option<String>,
+    has_tls: bool,
+}
+
+impl FromStr for ServerUrl {
+    type Err = anyhow::Error;
+
+    fn from_str(url: &str) -> anyhow::Result<ServerUrl> {
+        let Endpoint { address, login: Login { user, password }, has_tls, database } = url.parse()?;
+        ensure!(
+            password.is_none(),
+            "other users of this machine can read a password on the command line: use --target-password-file"
+        );
+        ensure!(database.is_none(), "all databases are copied: remove the number of the database from the URL");
+        Ok(ServerUrl { address, user, has_tls: has_tls == Some(true) })
+    }
+}
+
+/// The flags that only an export into a server has.
+#[derive(Args, Default, PartialEq)]
+#[command(next_help_heading = "Into a server")]
+pub(super) struct LiveExportArgs {
+    /// Keep copying changes until you switch your applications over
+    #[arg(long)]
+    follow: bool,
+
+    /// What happens if the target has keys, functions or search indexes [default: refuse]
+    #[arg(long, value_enum)]
+    existing: Option<ExistingData>,
+
+    /// File with the target's password
+    #[arg(long, value_name = "FILE")]
+    target_password_file: Option<PathBuf>,
+
+    /// For rediss://: file with the certificate of the target's CA [default: those that this machine trusts]
+    #[arg(long, value_name = "FILE")]
+    target_tls_ca_cert_file: Option<PathBuf>,
+
+    /// Certificate for a target that wants one from its clients
+    #[arg(long, value_name = "FILE", requires = "target_tls_key_file")]
+    target_tls_cert_file: Option<PathBuf>,
+
+    /// Its key
+    #[arg(long, value_name = "FILE", requires = "target_tls_cert_file")]
+    target_tls_key_file: Option<PathBuf>,
+
+    /// Directory for large values and the names of changed keys [default: the one for temporary files]
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum ExistingData {
+    /// Do not begin
+    Refuse,
+    /// Delete all of them first
+    Delete,
+}
+
+impl LiveExportArgs {
+    /// Copies the cluster into a server.
+    pub(super) fn run(&self, mut cluster: Target, url: &ServerUrl, rate: ByteSize) -> anyhow::Result<ExitCode> {
+        let target = self.target(url)?;
+        // Fail fast on a wrong address; `connect` would keep retrying for minutes.
+        ClusterConnection::connect(cluster.clone())?.call_with_retries(&[b"PING"], false)?;
+        let info =
+            NodeInfo::parse(&cluster.connect()?.call_text(&["INFO", "all"])?).context("the server in --connect")?;
+        let mut others = Vec::from_iter(info.members.iter().filter_map(|member| member.client_address()));
+        others.retain(|address| !cluster.addresses.contains(address));
+        cluster.addresses.extend(others);
+        let log = Box::new(ChangedKeysReader::new(cluster.clone(), info.cluster));
+        let options = ExportOptions {
+            cluster,
+            target,
+            deletes_existing: self.existing == Some(ExistingData::Delete),
+            follows: self.follow,
+            bytes_per_second: rate.0,
+            directory: self.work_dir.clone().unwrap_or_else(std::env::temp_dir),
+            has_other_strings_in_redis,
+        };
+        let summary = export(&options, log, &mut Terminal::new(self.follow)?)?;
+        Ok(print_summary(&summary, self.follow))
+    }
+
+    fn target(&self, url: &ServerUrl) -> anyhow::Result<Target> {
+        let file = self.target_password_file.clone();
+        let password = file.as_ref().map(|file| read_secret(file, "target's password")).transpose()?;
+        ensure!(
+            url.user.is_none() || password.is_some(),
+            "the target's user needs a password: give --target-password-file"
+        );
+        let password_file = file.zip(password).map(|(file, first)| Arc::new(PasswordFile::new(file, first)));
+        let tls = TlsArgs {
+            tls_ca_cert_file: self.target_tls_ca_cert_file.clone(),
+            tls_cert_file: self.target_tls_cert_file.clone(),
+            tls_key_file: self.target_tls_key_file.clone(),
+        };
+        ensure!(
+            url.has_tls || (tls.tls_ca_cert_file.is_none() && tls.tls_cert_file.is_none()),
+            "certificates are for a target with TLS: write rediss://"
+        );
+        let tls = url.has_tls.then(|| tls.build_tls_client()).transpose()?;
+        let dial = Credentials { login: Login { user: url.user.clone(), password: None }, password_file, tls }.dialer();
+        Ok(Target { addresses: vec![url.address.clone()], login: Login::default(), dial })
+    }
+}
+
+fn has_other_strings_in_redis(code: &[u8]) -> bool {
+    let dialects = [LuaDialect::Redis, LuaDialect::Valkey];
+    dialects.into_iter().any(|dialect| load_elsewhere(code, dialect).is_ok_and(|library| library.has_other_strings))
+}
+
+/// Shows the progress. The operator asks for the next step with Enter or SIGUSR1.
+struct Terminal {
+    line: ProgressLine,
+    next_step: Arc<AtomicBool>,
+    /// The phase that was shown last, and whether it named costly keys.
+    shown: Option<(Discriminant<ExportPhase>, bool)>,
+}
+
+impl Terminal {
+    fn new(follows: bool) -> anyhow::Result<Terminal> {
+        let next_step = Arc::new(AtomicBool::new(false));
+        if follows {
+            signal_hook::flag::register(SIGUSR1, next_step.clone())?;
+            let entered = next_step.clone();
+            // The thread ends with the process, or when standard input ends.
+            std::thread::Builder::new().name("keyboard".to_owned()).spawn(move || {
+                for _ in std::io::stdin().lock().lines().map_while(Result::ok) {
+                    entered.store(true, Ordering::Relaxed);
+                }
+            })?;
+        }
+        Ok(Terminal { line: ProgressLine::new(), next_step, shown: None })
+    }
+}
+
+impl ExportOperator for Terminal {
+    fn show(&mut self, phase: &ExportPhase) {
+        let has_costly_keys = matches!(phase, ExportPhase::Following(lag) if !lag.costly_keys.is_empty());
+        let kind = (std::mem::discriminant(phase), has_costly_keys);
+        let is_new = self.shown.replace(kind) != Some(kind);
+        // A request that was made before the operator could see the result must not end the export.
+        if is_new && matches!(phase, ExportPhase::Ready { .. } | ExportPhase::Incomplete { .. }) {
+            self.next_step.store(false, Ordering::Relaxed);
+        }
+        let has_terminal = self.line.has_terminal();
+        let go_on = || {
+            if has_terminal {
+                "press Enter".to_owned()
+            } else {
+                format!("send SIGUSR1 to process {}", std::process::id())
+            }
+        };
+        if is_new {
+            self.line.show_now(describe_phase(phase, &go_on()));
+        } else {
+            self.line.show(|_| describe_phase(phase, &go_on()));
+        }
+    }
+
+    fn tell(&mut self, line: &str) {
+        self.line.print_message(line);
+    }
+
+    fn wants_next_step(&mut self) -> bool {
+        self.next_step.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// One line of progress. `go_on` says how to ask for the next step.
+fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
+    match phase {
+        ExportPhase::Copying { keys, keys_total } => {
+            format!("copying: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
+        }
+        ExportPhase::Comparing { keys, keys_total } => {
+            format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
+        }
+        ExportPhase::Following(ExportLag { changes, behind, pause, costly_keys }) => {
+            let shares = costly_keys.iter().map(|(key, cost)| format!(", {:.1} s for {key}", cost.as_secs_f64()));
+            format!(
+                "following: {} changed keys, {:.1} s behind. A switch would pause writes for about {:.1} s{}. When your applications \
+                 can move, {go_on}",
+                HumanCount(*changes),
+                behind.as_secs_f64(),
+                pause.as_secs_f64(),
+                shares.collect::<String>()
+            )
+        }
+        ExportPhase::Blocked(why) => {
+            format!("not ready: {why}. Do not move your applications yet. To end the export, {go_on}")
+        }
+        ExportPhase::Ready { held } => format!(
+            "ready: the cluster has held back writes for {:.1} s, and the target has all keys. Point your applications to the \
+             target, then {go_on}",
+            held.as_secs_f64()
+        ),
+        ExportPhase::Incomplete { different } => format!(
+            "not ready: {different} keys, libraries or indexes differ. Do not move your applications, unless they can do without \
+             these. For the list, {go_on}"
+        ),
+    }
+}
+
+/// Prints the summary, and returns the exit code.
+fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> ExitCode {
+    let LiveExportSummary { keys, changes, different, is_outdated, not_copied } = summary;
+    say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
+    let is_complete = different.count == 0;
+    if !is_complete {
+        say(&format!("{} keys, libraries or indexes differ:\n  {}\n", different.count, different.lines.join("\n  ")));
+    }
+    if different.count > different.lines.len() as u64 {
+        say(&format!("  and {} more\n", different.count - different.lines.len() as u64));
+    }
+    if *is_outdated {
+        say(
+            "the cluster was written meanwhile, so the target lacks the last writes, and is no state of one moment. For that, use \
+             --follow, or export a file\n",
+        );
+    } else if is_complete {
+        say("every key was compared: both sides were equal\n");
+    }
+    not_copied.iter().for_each(|line| say(&format!("{line}\n")));
+    if has_switched && is_complete {
+        say("stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n");
+    } else if has_switched {
+        say("keep the cluster: the target lacks some of its data. The cluster accepts writes again in 20 seconds\n");
+    }
+    if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
