@@ -6,12 +6,12 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use dstore_testkit::client::pack;
 use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::delays::Delays;
 use dstore_testkit::process::dstore_program;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::load::{Client, System};
-use super::slow::Delays;
 
 /// The nodes.
 pub(crate) struct Nodes {

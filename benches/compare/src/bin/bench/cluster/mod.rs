@@ -15,20 +15,20 @@
 mod dstore;
 mod etcd;
 mod load;
-mod slow;
 
 use std::path::Path;
+use std::time::Duration;
 
 use dstore_bench::base::{self, Build};
 use dstore_bench::disk::Probe;
 use dstore_bench::report::Report;
 use dstore_bench::{Run, in_turn, middle, options, usage};
 use dstore_load::Histogram;
+use dstore_testkit::delays::Delays;
 use dstore_testkit::process::dstore_program;
 use dstore_testkit::scratch::Scratch;
 
 use self::load::{LOADS, Load, System};
-use self::slow::Delays;
 
 /// Blocks synced between two rounds, to see what the disk does at the time.
 const PROBES: u32 = 100;
@@ -50,7 +50,7 @@ struct Round {
 }
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    let delays = Delays::from_environment()?;
+    let delays = delays_from_environment()?;
     let names = Vec::from_iter(LOADS.iter().map(|load| load.name).chain([MEMORY]));
     let rows = options::rows(&names, |name| name)?;
     let loads = Vec::from_iter(LOADS.iter().copied().filter(|load| rows.contains(&load.name)));
@@ -167,4 +167,14 @@ fn measure<S: System>(loads: &[Load]) -> anyhow::Result<Round> {
         runs.push(runtime.block_on(load.run(&system, load::LONG))?);
     }
     Ok(Round { runs, memory_mib: memory_mib(&system) })
+}
+
+/// The delays in the variables `SYNC_MS` and `ROUND_TRIP_MS`.
+fn delays_from_environment() -> anyhow::Result<Delays> {
+    let read = |name| {
+        let Ok(text) = std::env::var(name) else { return Ok(Duration::ZERO) };
+        let time = text.parse::<f64>().ok().and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok());
+        time.ok_or_else(|| anyhow::anyhow!("{name} must be a number of milliseconds, not {text:?}"))
+    };
+    Ok(Delays { sync: read("SYNC_MS")?, round_trip: read("ROUND_TRIP_MS")? })
 }

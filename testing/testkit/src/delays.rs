@@ -1,71 +1,91 @@
 //! [`Delays`]: a slower disk and network than this machine has.
 //!
-//! Not every kernel has netem or dm-delay, and both need root. So a preloaded library (`slow.c`) prolongs each sync, and leads connections
+//! Not every kernel has netem or dm-delay, and both need root. So a preloaded library (`delays.c`) prolongs each sync, and leads connections
 //! between nodes through relays in this process. Clients connect directly.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroU64;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use anyhow::Context;
-use dstore_testkit::cluster::Cluster;
-use dstore_testkit::process::run;
+use crate::cluster::Cluster;
+use crate::process::run;
 
 const WRAPPER: &str = "#!/bin/sh\nLD_PRELOAD=\"$0.so\" exec \"$0.program\" \"$@\"\n";
 
 /// See the [module](self).
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Delays {
-    sync: Duration,
-    round_trip: Duration,
+pub struct Delays {
+    /// The least time that a sync takes.
+    pub sync: Duration,
+    /// The time added to a round trip between two nodes.
+    pub round_trip: Duration,
 }
 
 impl Delays {
-    /// From the variables `SYNC_MS` and `ROUND_TRIP_MS`.
-    pub(crate) fn from_environment() -> anyhow::Result<Delays> {
-        let read = |name| {
-            let Ok(text) = std::env::var(name) else { return Ok(Duration::ZERO) };
-            let time = text.parse::<f64>().ok().and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok());
-            time.with_context(|| format!("{name} must be a number of milliseconds, not {text:?}"))
-        };
-        Ok(Delays { sync: read("SYNC_MS")?, round_trip: read("ROUND_TRIP_MS")? })
-    }
-
     /// The least time that a write can take: one sync and one round trip. None without delays.
-    pub(crate) fn write_min(self) -> Option<Duration> {
+    pub fn write_min(self) -> Option<Duration> {
         Some(self.sync + self.round_trip).filter(|time| !time.is_zero())
     }
 
     /// Slows down a cluster of `program` that has not started yet.
-    pub(crate) fn impose(self, cluster: &mut Cluster, program: &Path) -> io::Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written, or the address of a relay is in use.
+    pub fn impose(self, cluster: &mut Cluster, program: &Path) -> io::Result<()> {
         if self.write_min().is_none() {
             return Ok(());
         }
-        let wrapper = cluster.scratch().path().join("slow");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-O2", "-fPIC", "-shared", "-xc", "-", "-o"]).arg(wrapper.with_extension("so"));
-        compiler.arg(format!("-DSYNC_NS={}", self.sync.as_nanos()));
-        compiler.arg(format!("-DRELAYED={}", u8::from(!self.round_trip.is_zero())));
-        run(&mut compiler, include_bytes!("slow.c"));
-        symlink(program.canonicalize()?, wrapper.with_extension("program"))?;
-        fs::write(&wrapper, WRAPPER)?;
-        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
+        let wrapper = self.wrap(cluster, program, 0)?;
         for node in cluster.nodes() {
             cluster.use_program(node, &wrapper);
-            relay(cluster.peer(node), self.round_trip / 2)?;
+            relay(0, cluster.peer(node), self.round_trip / 2)?;
         }
         Ok(())
     }
+
+    /// The same, but delays only the connections between different sites. `sites` has the site of each node, from 0 on.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written, or the address of a relay is in use.
+    pub fn impose_between(self, cluster: &mut Cluster, program: &Path, sites: &[u8]) -> io::Result<()> {
+        for site in BTreeSet::from_iter(sites.iter().copied()) {
+            let wrapper = self.wrap(cluster, program, site)?;
+            for (node, its_site) in sites.iter().enumerate() {
+                if *its_site == site {
+                    cluster.use_program(node, &wrapper);
+                }
+                relay(site, cluster.peer(node), if *its_site == site { Duration::ZERO } else { self.round_trip / 2 })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a script that runs `program` with the library, which leads its connections to the relays of `site`.
+    fn wrap(self, cluster: &Cluster, program: &Path, site: u8) -> io::Result<PathBuf> {
+        let wrapper = cluster.scratch().path().join(format!("slow{site}"));
+        let mut compiler = Command::new("cc");
+        compiler.args(["-O2", "-fPIC", "-shared", "-xc", "-", "-o"]).arg(wrapper.with_extension("so"));
+        compiler.arg(format!("-DSYNC_NS={}", self.sync.as_nanos())).arg(format!("-DSITE={site}"));
+        compiler.arg(format!("-DRELAYED={}", u8::from(!self.round_trip.is_zero())));
+        run(&mut compiler, include_bytes!("delays.c"));
+        symlink(program.canonicalize()?, wrapper.with_extension("program"))?;
+        fs::write(&wrapper, WRAPPER)?;
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
+        Ok(wrapper)
+    }
 }
 
-/// Relays connections to `peer` until this process ends.
-fn relay(peer: SocketAddr, delay: Duration) -> io::Result<()> {
-    let listener = TcpListener::bind((Ipv4Addr::new(127, 0, 0, 2), peer.port()))?;
+/// Relays the connections of the nodes in `site` to `peer`, until this process ends.
+fn relay(site: u8, peer: SocketAddr, delay: Duration) -> io::Result<()> {
+    let listener = TcpListener::bind((Ipv4Addr::new(127, 0, 0, 2 + site), peer.port()))?;
     thread::spawn(move || {
         for near in listener.incoming().flatten() {
             // The peer may not listen yet. The other node then dials again.

@@ -1,4 +1,4 @@
-// Preloaded into the nodes of a benchmark: see slow.rs, which defines SYNC_NS and RELAYED.
+// Preloaded into the nodes of a test or a benchmark: see delays.rs, which defines SYNC_NS, RELAYED and SITE.
 
 #define _GNU_SOURCE
 #include <errno.h>
@@ -22,12 +22,12 @@ int fdatasync(int file) {
     return result;
 }
 
-// Connects to the relay on 127.0.0.2 instead of the peer on 127.0.0.1.
+// Connects to the site's relay, on 127.0.0.2 or above, instead of the peer on 127.0.0.1.
 int connect(int socket, const struct sockaddr *address, socklen_t length) {
     if (!RELAYED || address->sa_family != AF_INET) {
         return (int)syscall(SYS_connect, socket, address, length);
     }
     struct sockaddr_in relay = *(const struct sockaddr_in *)address;
-    relay.sin_addr.s_addr = htonl(INADDR_LOOPBACK + 1);
+    relay.sin_addr.s_addr = htonl(INADDR_LOOPBACK + 1 + SITE);
     return (int)syscall(SYS_connect, socket, &relay, sizeof relay);
 }
