@@ -99,6 +99,21 @@ tests:
               summary: "4 ranges have too few live copies"
               description: "Start the nodes that are down, or add nodes. `dstore cluster status` says what the repair waits for."
 
+  - name: the second site is cut off, which only its own node notices in an idle cluster
+    interval: 1m
+    input_series:
+      - { series: 'dstore_second_site_lag_seconds{job="dstore", instance="a"}', values: "0x20" }
+      - { series: 'dstore_second_site_lag_seconds{job="dstore", instance="b"}', values: "0+60x20" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DstoreSecondSiteLags, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: DstoreSecondSiteLags
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "the second site may lack the writes of the last 10m 0s"
+              description: "The loss of the main site would lose them. Look at the link between the sites, and at `dstore cluster status`."
+
   - name: a pause is forgotten, and a node fills up; little data need not be even
     interval: 1m
     input_series:

@@ -49,6 +49,14 @@ groups:
           summary: "{{ $value }} ranges have too few live copies"
           description: "Start the nodes that are down, or add nodes. `dstore cluster status` says what the repair waits for."
 
+      - alert: DstoreSecondSiteLags
+        expr: max by (job) (dstore_second_site_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the second site may lack the writes of the last {{ $value | humanizeDuration }}"
+          description: "The loss of the main site would lose them. Look at the link between the sites, and at `dstore cluster status`."
+
       - alert: DstoreUnbalanced
         expr: dstore_placement_assigned_bytes > 1.5 * (dstore_placement_share_bytes > 1e9)
         for: 2h

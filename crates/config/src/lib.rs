@@ -16,6 +16,7 @@ pub mod random;
 pub mod realtime;
 mod secret_text;
 pub mod secrets;
+pub mod shell;
 pub mod socket_file;
 pub mod space;
 pub mod terminal;

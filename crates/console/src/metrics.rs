@@ -204,6 +204,8 @@ fn placement(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     let moving = |reason| placement.notable.iter().filter(|range| range.reason == Some(reason)).count() as u64;
     let reasons = (0..).map_while(|number| Reason::try_from(number).ok()).map(reason_name);
     page.gauges("placement_ranges_moving", "Ranges that move", None, reasons.map(|it| ([("reason", it)], moving(it))))?;
+    let lag_s = placement.second_site.as_ref().and_then(|site| site.lag_seconds);
+    page.age("second_site_lag", "Age of the oldest write that the second site may lack", lag_s)?;
     let own = placement.node(&snapshot.node).cloned().unwrap_or_default();
     page.gauge("placement_assigned", "Size of the replicas assigned to the node", Some(Unit::Bytes), own.bytes)?;
     page.gauge("placement_share", "The node's equal part of all replicas", Some(Unit::Bytes), own.share_bytes)

@@ -255,6 +255,8 @@ pub struct ServerInfo {
     pub version: &'static str,
     /// Settings for CONFIG GET, under Redis's names if they mean the same.
     pub settings: Vec<(&'static str, String)>,
+    /// The absolute path of the file with the cluster's secret, as printable text. Tools put it into the commands that they suggest.
+    pub cluster_secret_file: Option<String>,
     /// The number of I/O threads.
     pub io_threads: usize,
     /// Maximum number of connected clients.

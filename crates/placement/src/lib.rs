@@ -13,6 +13,7 @@ mod reshape;
 mod room;
 mod round;
 mod state;
+mod switch;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,7 @@ pub use reshape::CROSSING_MIN;
 pub use round::MERGE_PIN_MS;
 use round::Round;
 pub use state::{Cluster, NodeState, RangeState, Step};
+pub use switch::{SwitchStep, switch_site, with_sites_exchanged};
 
 /// The next steps, the most urgent first. No range has more than one.
 pub fn plan(cluster: &Cluster) -> Vec<Step> {

@@ -8,7 +8,10 @@ use dstore_wire::placement::{Policy, Reason};
 use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
 
 /// A move is withdrawn once its target is silent for so long. A restart takes less, and the move then goes on.
-const WITHDRAW_AFTER_MS: u64 = 10_000;
+pub(crate) const WITHDRAW_AFTER_MS: u64 = 10_000;
+
+/// The ranges of one leader whose votes move out of the far place at a time, if nothing must be copied for that.
+const PROMOTIONS_MAX: usize = 16;
 
 /// A move may take so long, and the time for its bytes.
 const MOVE_MS_MIN: u64 = 600_000;
@@ -46,7 +49,7 @@ pub(crate) fn plan(round: &mut Round<'_>) {
     let core_goal = Goal::new(round, VOTER, core_voters(round));
     revise(round, round.core(), &[core_goal], is_steady);
 
-    let counts = [policy.replicas.max(1), policy.far_replicas];
+    let counts = [policy.replicas.max(1), policy.far_copies()];
     let goals = ROLES.map(|role| Goal::new(round, role, counts[role] as usize));
     let mut due: Vec<usize> = (0..round.core()).filter(|at| !is_in_order(round, *at, &goals)).collect();
     due.sort_by_cached_key(|at| {
@@ -156,20 +159,25 @@ fn withdraw(round: &Round<'_>, at: usize, role: usize, members: &mut Members) ->
 /// Replaces the members that cannot stay, and corrects their number. None if nothing can change now.
 fn replace(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Option<(Vec<usize>, Reason)> {
     let (range, before, is_paused) = (round.range(at), &members[goal.role], round.cluster.policy.is_paused);
+    if goal.role == LEARNER && awaits_promotion(round, members) {
+        return None;
+    }
     let is_fixed = is_paused || range.is_pinned;
     let fault = |node: usize| match round.node(node) {
         node if node.is_leaving => Some(Reason::Drain),
         node if node.is_dead && !is_paused => Some(Reason::Repair),
-        node if node.role != goal.role && !is_fixed => Some(Reason::Place),
+        // No move by hand crosses the border of the far place, so a pin is older than this fault.
+        node if node.role != goal.role && !is_paused => Some(Reason::Place),
         _ => None,
     };
     let (mut nodes, mut faulty): (Vec<usize>, Vec<usize>) = before.iter().partition(|node| fault(**node).is_none());
     let count = if is_fixed { goal.count.max(nodes.len()) } else { goal.count };
     let count = if is_paused { count.min(before.len()) } else { count };
     let is_urgent = faulty.iter().any(|node| !round.node(*node).stays());
+    let moves_max = if only_promotes(round, at) { PROMOTIONS_MAX } else { MOVES_MAX + usize::from(is_urgent) };
     let mut waits = false;
     while nodes.len() < count && !waits {
-        match target(round, at, goal.role, (&nodes, members), MOVES_MAX + usize::from(is_urgent)) {
+        match target(round, at, goal.role, (&nodes, members), moves_max) {
             Target::Ready(node) => nodes.push(node),
             Target::Later => waits = true,
             Target::None => break,
@@ -187,6 +195,24 @@ fn replace(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Optio
     let is_same = nodes.len() == before.len() && nodes.iter().all(|node| before.contains(node));
     let reason = before.iter().filter(|node| !nodes.contains(node)).filter_map(|node| fault(*node)).min();
     (!is_same && (has_quorum || goal.role == LEARNER)).then(|| (nodes, reason.unwrap_or(Reason::Copies)))
+}
+
+/// The numbers of voters on far nodes, and of learners on near nodes. A range has both after `far_place` has changed.
+fn misplaced(round: &Round<'_>, members: &Members) -> [usize; 2] {
+    ROLES.map(|role| {
+        members[role].iter().map(|node| round.node(*node)).filter(|node| node.stays() && node.role != role).count()
+    })
+}
+
+/// Whether the learners must stay as they are, because some of them are about to get a vote.
+fn awaits_promotion(round: &Round<'_>, members: &Members) -> bool {
+    !misplaced(round, members).contains(&0) && members[LEARNER].iter().all(|node| round.node(*node).stays())
+}
+
+/// Whether a range has voters on far nodes, and a learner that can take the vote of each.
+fn only_promotes(round: &Round<'_>, at: usize) -> bool {
+    let [voters, learners] = misplaced(round, &round.range(at).members);
+    (1..=learners).contains(&voters)
 }
 
 /// Moves one member to a better place.

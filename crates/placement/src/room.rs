@@ -29,7 +29,7 @@ fn is_cramped(round: &Round<'_>) -> bool {
             || free_bytes(node).is_some_and(|free| free < bytes)
     };
     let mut copies = [0; ROLES.len()];
-    (copies[VOTER], copies[LEARNER]) = (policy.replicas, policy.far_replicas);
+    (copies[VOTER], copies[LEARNER]) = (policy.replicas, policy.far_copies());
     let mut with_spare_nodes = ROLES.into_iter().filter(|role| round.pool(*role).count() > copies[*role] as usize);
     with_spare_nodes.any(|role| round.pool(role).any(|node| is_cramped(round.node(node))))
 }

@@ -28,11 +28,11 @@ const SETTLED_AFTER_MS: u64 = 60_000;
 /// See [`Round::discount`].
 const SETTLED_PERCENT: u64 = 85;
 /// A node that is silent for longer gets nothing.
-const SILENT_MS_MAX: u64 = 3000;
+pub(crate) const SILENT_MS_MAX: u64 = 3000;
 /// Optional moves that a node receives at a time, and that a leader sends. Repair and drain get one more.
 pub(crate) const MOVES_MAX: usize = 2;
 /// No move takes the last of a disk.
-const FREE_BYTES_MIN: u64 = 64 << 20;
+pub(crate) const FREE_BYTES_MIN: u64 = 64 << 20;
 /// An optional move counts as so much larger. That keeps its target above the default `free_bytes_floor`.
 const SPARE_BYTES_MIN: u64 = 128 << 20;
 /// For so long, balance leaves a range alone that was moved for a merge, and its neighbours.

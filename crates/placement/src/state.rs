@@ -58,6 +58,10 @@ pub struct RangeState {
     pub voters: Vec<u64>,
     /// Its other members, ascending.
     pub learners: Vec<u64>,
+    /// How many of its members in the far place have their data, and follow the log.
+    pub far_copies: usize,
+    /// The age of the oldest committed entry that none of these has.
+    pub far_lag_ms: u64,
     /// Its leader, if one was heard lately.
     pub leader: Option<NodeId>,
     /// Its size.

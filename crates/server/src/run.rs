@@ -491,6 +491,7 @@ fn facts(config: &Config, dir: &DataDir, bootstrapped: &Bootstrapped) -> anyhow:
         version: VERSION,
         settings,
         clients_max: config.node.clients_max,
+        cluster_secret_file: config.cluster.absolute_secret_file(),
         io_threads: config.io_threads,
         client_address: String::new(),
         tls_beside_plain: None,

@@ -136,6 +136,20 @@ pub struct PlacementOverview {
     /// The commands of all nodes, and those that cross ranges.
     #[prost(message, required, tag = "6")]
     pub traffic: Traffic,
+    /// How far the second site is behind; none without one, or if that is unknown.
+    #[prost(message, optional, tag = "7")]
+    pub far_lag: Option<SiteLag>,
+}
+
+/// The age of the oldest acknowledged write that the second site may lack.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct SiteLag {
+    /// Rounded down.
+    #[prost(uint64, tag = "1")]
+    pub seconds: u64,
+    /// Whether the site may lack older writes too, as before its first copy is complete.
+    #[prost(bool, tag = "2")]
+    pub is_lower_bound: bool,
 }
 
 /// A node in a [`PlacementOverview`].

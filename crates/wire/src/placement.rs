@@ -87,6 +87,9 @@ pub struct Policy {
     /// The same for `range_bytes_min`.
     #[prost(bool, tag = "13")]
     pub has_set_bytes_min: bool,
+    /// From feature level 18 on: whether the far place is about to become the main one. See [`Policy::far_copies`].
+    #[prost(bool, tag = "14")]
+    pub is_preparing_switch: bool,
 }
 
 /// Data keys that many requests have used together, so that a cut between them cost more than it brought.
@@ -115,6 +118,11 @@ impl Policy {
     /// Whether a node with these labels holds only copies without a vote.
     pub fn is_far(&self, place: &[String]) -> bool {
         place.contains(&self.far_place)
+    }
+
+    /// How many far copies each range should have now. Before a switch of sites, every future voter needs one.
+    pub fn far_copies(&self) -> u32 {
+        if self.is_preparing_switch { self.far_replicas.max(self.replicas) } else { self.far_replicas }
     }
 
     /// Whether a cut would part keys that must stay together.
@@ -191,6 +199,10 @@ pub struct PolicyChange {
     /// Whether both sizes of ranges return to their defaults, which hold only when the cluster needs the room.
     #[prost(bool, tag = "12")]
     pub resets_sizes: bool,
+    /// Instead of all other fields: makes the nodes with this label the main site, and is `pending` until they have all votes.
+    /// A node below feature level 18 ignores it, and answers with the policy.
+    #[prost(string, optional, tag = "13")]
+    pub main_site: Option<String>,
 }
 
 impl PolicyChange {
@@ -198,7 +210,9 @@ impl PolicyChange {
     pub fn applied_to(self, old: Policy) -> Policy {
         let Policy { range_bytes_max, range_bytes_min, has_set_bytes_max, has_set_bytes_min, .. } =
             if self.resets_sizes { Policy::default() } else { old.clone() };
+        let keeps_far_place = self.far_place.as_ref().is_none_or(|place| *place == old.far_place);
         Policy {
+            is_preparing_switch: old.is_preparing_switch && keeps_far_place,
             replicas: self.replicas.unwrap_or(old.replicas),
             is_paused: self.is_paused.unwrap_or(old.is_paused),
             repair_after_ms: self.repair_after_ms.unwrap_or(old.repair_after_ms),
@@ -361,6 +375,23 @@ pub struct RangeReport {
     /// The size of the segments of its indexes.
     #[prost(uint64, tag = "16")]
     pub index_bytes: u64,
+    /// Its replicas in the policy's `far_place`. None without such a place, and from a node below feature level 18.
+    #[prost(message, optional, tag = "17")]
+    pub far: Option<FarReport>,
+}
+
+/// A range's replicas at the second site, as its leader sees them.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct FarReport {
+    /// The age of the oldest committed entry that none of them has.
+    #[prost(uint64, tag = "1")]
+    pub lag_ms: u64,
+    /// How many of them have their data, and follow the log.
+    #[prost(uint32, tag = "2")]
+    pub copies: u32,
+    /// Whether the lag may be greater: no leader has seen them catch up, so they may lack entries of any age.
+    #[prost(bool, tag = "3")]
+    pub is_lower_bound: bool,
 }
 
 impl RangeReport {

@@ -50,6 +50,9 @@ pub struct NodeInfo {
     /// such as `role` and `term`, describe only the first range.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
+    /// The path of the file with the cluster's secret, on the node's machine; none if not reported.
+    #[serde(skip)]
+    pub cluster_secret_file: Option<String>,
     /// The node's view of which nodes hold each range; none until sharding is enabled.
     #[serde(skip)]
     pub placement: Option<PlacementOverview>,
@@ -188,6 +191,7 @@ impl NodeInfo {
                 .map(|line| RangeInfo::parse(line))
                 .collect::<Option<_>>()
                 .context("tells of a malformed range")?,
+            cluster_secret_file: fields.get("dstore_cluster_secret_file").map(|path| (*path).to_owned()),
             placement: parse_placement(text),
             upgrade: parse_upgrade(&fields),
             removed: removed.split(',').filter(|id| is_node_id(id)).map(str::to_owned).collect(),

@@ -14,6 +14,7 @@ pub mod link;
 pub mod password_file;
 pub mod placement;
 mod quorum;
+pub mod second_site;
 pub mod stalls;
 pub mod status;
 pub mod tls;

@@ -14,6 +14,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use serde::Serialize;
 
 use crate::crossings::CrossRangeTraffic;
+use crate::second_site::SecondSite;
 
 /// Maximum number of ranges that the text output lists.
 const LISTED_RANGES_MAX: usize = 12;
@@ -45,6 +46,8 @@ pub struct PlacementSummary {
     pub crowded: Vec<u64>,
     /// Statistics of cross-range commands.
     pub crossings: CrossRangeTraffic,
+    /// The state of the second site; none if the cluster has none.
+    pub second_site: Option<SecondSite>,
 }
 
 /// The replicas, leaders, data size and traffic of one node.
@@ -77,6 +80,8 @@ pub struct RangeHealth {
     pub bytes: u64,
     /// The number of the range's voters that are on live nodes.
     pub live_copies: u64,
+    /// The number of the range's replicas without a vote on live nodes of the second site.
+    pub live_far_copies: u64,
     /// Whether the range has a known leader.
     pub has_leader: bool,
     /// Why the range is being moved; none if it is not moving.
@@ -119,9 +124,8 @@ impl PlacementSummary {
                     leader.commands_per_second.saturating_add(range.reads).saturating_add(range.writes);
             }
         }
-        let mut notable = Vec::from_iter(
-            overview.ranges.iter().map(|range| RangeHealth::from_placed_range(range, &nodes, overview.copies)),
-        );
+        let mut notable =
+            Vec::from_iter(overview.ranges.iter().map(|range| RangeHealth::from_placed_range(range, &nodes, overview)));
         notable.retain(|range| range.reason.is_some() || range.live_copies < overview.copies || !range.has_leader);
         notable.sort_by_key(|range| (range.live_copies, range.reason.is_none()));
         PlacementSummary {
@@ -141,6 +145,7 @@ impl PlacementSummary {
                 .map(|it| it.range)
                 .collect(),
             crossings: CrossRangeTraffic::from_traffic(&overview.traffic),
+            second_site: SecondSite::from_overview(overview),
         }
     }
 
@@ -153,7 +158,9 @@ impl PlacementSummary {
     pub fn under_replication_warning(&self) -> Option<String> {
         let PlacementSummary { ranges, ranges_short, copies, .. } = *self;
         let have = if ranges_short == 1 { "has" } else { "have" };
-        let few = if copies == 1 { "no live copy".to_owned() } else { format!("fewer than {copies} live copies") };
+        // The copies at a second site do not count here, so the text must not deny them.
+        let kind = if self.second_site.is_some() { "live voting" } else { "live" };
+        let few = if copies == 1 { format!("no {kind} copy") } else { format!("fewer than {copies} {kind} copies") };
         (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} {few}"))
     }
 
@@ -247,8 +254,13 @@ impl NodeLoad {
 }
 
 impl RangeHealth {
-    fn from_placed_range(range: &PlacedRange, nodes: &BTreeMap<u64, NodeLoad>, copies: u64) -> RangeHealth {
+    fn from_placed_range(
+        range: &PlacedRange,
+        nodes: &BTreeMap<u64, NodeLoad>,
+        overview: &PlacementOverview,
+    ) -> RangeHealth {
         let is_live = |voter: &&u64| nodes.get(voter).is_some_and(|node| node.repair_in_ms.is_none());
+        let is_far = |learner: &&u64| nodes.get(learner).is_some_and(|node| overview.policy.is_far(&node.place));
         let (mut from, mut to) = (Vec::new(), Vec::new());
         if let Some(wanted) = range.destination() {
             from.extend(range.voters.iter().filter(|node| !wanted.voters.contains(node)));
@@ -262,11 +274,12 @@ impl RangeHealth {
             range: range.range,
             bytes: range.share.bytes.unwrap_or(0),
             live_copies,
+            live_far_copies: range.learners.iter().filter(is_live).filter(is_far).count() as u64,
             has_leader: range.leader != 0,
             reason: range.destination().map(|wanted| reason_name(wanted.reason())),
             from: names(from),
             to: names(to),
-            is_manually_under_replicated: (range.voters.len() as u64) < copies
+            is_manually_under_replicated: (range.voters.len() as u64) < overview.copies
                 && range.assignment.as_ref().is_some_and(|it| it.reason() == Reason::Operator),
             lacks_nodes: !range.voters.iter().any(|voter| nodes.contains_key(voter)),
             lacks_majority: 2 * live_copies <= range.voters.len() as u64,
@@ -274,10 +287,14 @@ impl RangeHealth {
     }
 
     fn table_row(&self) -> [String; 6] {
+        let copies = match self.live_far_copies {
+            0 => self.live_copies.to_string(),
+            far => format!("{} voting, {far} far", self.live_copies),
+        };
         [
             self.range.to_string(),
             HumanBytes(self.bytes).to_string(),
-            format!("{}{}", self.live_copies, if self.has_leader { "" } else { ", no leader" }),
+            format!("{copies}{}", if self.has_leader { "" } else { ", no leader" }),
             abbreviate_node_ids(&self.from),
             abbreviate_node_ids(&self.to),
             self.reason.unwrap_or("-").to_owned(),

@@ -128,6 +128,12 @@ impl ClusterConfig {
             policy: first_policy(settings, voters_max)?,
         })
     }
+
+    /// The path of the secret's file as text, for a command that runs in another directory.
+    pub fn absolute_secret_file(&self) -> Option<String> {
+        let path = std::path::absolute(self.secret_file.as_ref()?).ok()?;
+        Some(crate::terminal::printable(path.to_str()?).into_owned())
+    }
 }
 
 fn place(settings: &Settings) -> anyhow::Result<Vec<String>> {

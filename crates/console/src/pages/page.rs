@@ -273,6 +273,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         leader: (leader != 0).then(|| node_text(NodeId(leader))),
         commit,
         applied,
+        cluster_secret_file: None,
         placement: overview.placement.clone(),
         upgrade: overview.upgrade,
         log_bytes: 0,

@@ -69,6 +69,9 @@ fn describe_change(request: &Administer) -> Option<String> {
         Administer { invite: Some(invite), .. } if invite.token.is_empty() => "INVITE, withdrawn".to_owned(),
         Administer { invite: Some(_), .. } => "INVITE".to_owned(),
         Administer { relocate: Some(wanted), .. } => format!("MOVE range {}", wanted.range),
+        Administer { policy: Some(PolicyChange { main_site: Some(_), .. }), .. } => {
+            "PLACEMENT, switch of sites".to_owned()
+        }
         Administer { policy: Some(change), .. } if *change != PolicyChange::default() => "PLACEMENT".to_owned(),
         Administer { remove: Some(wanted), .. } => {
             let node = if wanted.node == 0 { wanted.names.join(" ") } else { format!("{:016x}", wanted.node) };

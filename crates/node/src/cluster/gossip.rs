@@ -9,9 +9,10 @@ use dstore_raft::{NodeId, Time};
 use dstore_range::SYSTEM_RANGE;
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::Now;
-use dstore_wire::placement::{NODE_REPORT, NodeReport};
+use dstore_wire::placement::{NODE_REPORT, NodeReport, RangeReport};
 use prost::Message as _;
 
+use super::far_lag::FarLag;
 use crate::NodeError;
 use crate::cluster::store::Store;
 use crate::output::{Outbox, Output};
@@ -32,6 +33,7 @@ pub(crate) struct Gossip {
     /// Ranges whose report cannot wait for it.
     urgent: BTreeSet<RangeId>,
     heard: BTreeMap<NodeId, Heard>,
+    far_lag: FarLag,
 }
 
 /// What a node has last told about itself.
@@ -60,6 +62,11 @@ impl Gossip {
         now >= self.next_round || !self.urgent.is_empty()
     }
 
+    /// Names the nodes whose lag the next reports tell; none without a second site.
+    pub(super) fn set_far_nodes(&mut self, nodes: Option<Vec<NodeId>>, ranges: &impl Store) {
+        self.far_lag.refresh(nodes, ranges);
+    }
+
     /// Sends the reports that are due.
     pub(super) fn tell(
         &mut self,
@@ -86,7 +93,8 @@ impl Gossip {
             metadata: ranges.metadata_report(now.mono),
         };
         for id in ids {
-            report.ranges.extend(ranges.range_report(now, id)?);
+            let Some(range) = ranges.range_report(now, id)? else { continue };
+            report.ranges.push(RangeReport { far: self.far_lag.measure(now.mono, id, ranges), ..range });
         }
         if is_complete || !report.ranges.is_empty() {
             send(&report, peers, out);

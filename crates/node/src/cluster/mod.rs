@@ -7,6 +7,7 @@ pub(crate) mod backup_times;
 mod copies;
 pub(crate) mod database_reports;
 pub(crate) mod event_log;
+pub(crate) mod far_lag;
 mod gossip;
 pub(crate) mod health;
 mod inspections;
@@ -23,6 +24,7 @@ mod rebalancer;
 mod recovery;
 mod removals;
 pub(crate) mod rollback;
+mod sites;
 pub(crate) mod snapshots;
 pub(crate) mod store;
 #[cfg(test)]
@@ -232,6 +234,7 @@ impl Controller {
         }
         let floor = ranges.limits().free_bytes_floor;
         let room = self.health.disks().status(None).free_bytes.map(|free| free.saturating_sub(floor));
+        self.gossip.set_far_nodes(self.far_nodes(ranges), ranges);
         self.gossip.tell(now, &self.membership.registry().peers(), room, ranges, out)
     }
 
@@ -292,6 +295,7 @@ impl Controller {
     ) -> Result<(), NodeError> {
         self.enforce_deadlines(now, ranges);
         self.finish_drains(now, ranges)?;
+        self.promote_last_site(now, ranges);
 
         self.count_unknown_coordinators(now, ranges);
         self.membership.store_lost(now, ranges)?;

@@ -3,22 +3,23 @@
 use dstore_raft::NodeId;
 use dstore_range::{FORWARDED_REQUESTS_LEVEL, SYSTEM_RANGE};
 use dstore_storage::RangeId;
-use dstore_storage::layout::system;
 use dstore_wire::Now;
 use dstore_wire::messages::Administered;
 use dstore_wire::placement::{Assignment, Move, Policy, PolicyChange, Reason};
 
 use super::admin::{Answer, Failure, done, pending, refuse, require_served};
 use super::rebalancer::{assign, is_settled, policy};
+use super::sites::store_policy;
 use super::{Controller, SILENT_AFTER, plans};
 use crate::cluster::store::Store;
-use crate::metadata;
 
 impl Controller {
     /// Reads or changes the policy.
     pub(super) fn change_policy(&self, now: Now, change: &PolicyChange, ranges: &mut impl Store) -> Answer {
         if !self.may_place(ranges)? {
             return Ok(pending(""));
+        } else if let Some(site) = &change.main_site {
+            return self.switch_site(now, site, ranges);
         }
         let new = change.clone().applied_to(policy(ranges));
         if ranges.descriptors().policy.as_ref() == Some(&new) {
@@ -43,8 +44,7 @@ impl Controller {
             }
             tracing::warn!("the placement is being changed: {loss}");
         }
-        ranges.write_system(now, metadata::put(system::policy_key(), &new));
-        tracing::info!(target: "audit", event = "placement changed", what = format!("{new:?}"));
+        store_policy(now, &new, ranges);
         Ok(pending(""))
     }
 

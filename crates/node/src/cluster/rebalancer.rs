@@ -144,6 +144,8 @@ impl Controller {
         RangeState {
             voters: report.voters.clone(),
             learners: report.learners.clone(),
+            far_copies: report.far.map_or(0, |far| far.copies as usize),
+            far_lag_ms: report.far.map_or(0, |far| far.lag_ms),
             leader: reported.is_current.then_some(reported.leader),
             bytes: report.replica_bytes(),
             reads: report.reads,

@@ -126,7 +126,7 @@ pub struct RangeRecovery {
     /// Its shape at `last`.
     pub(super) shape: Option<LocalDescriptor>,
     /// Its last stamp then.
-    pub(super) stamp: Stamp,
+    pub stamp: Stamp,
 }
 
 /// Writes one batch to the data. Batches must be written in the order of the calls.

@@ -84,6 +84,7 @@ pub(super) fn report_of<E: Engine>(
         scores,
         expiring_keys,
         index_bytes: replica.search_index_bytes(),
+        far: None,
     }))
 }
 

@@ -73,6 +73,7 @@ struct Info<'a> {
     expires: [Expires; DATABASES as usize],
     /// The numbers of stored scripts and functions.
     scripts: [usize; 2],
+    far_lag_s: Option<u64>,
     transactions: Vec<String>,
 }
 
@@ -172,6 +173,7 @@ fn collect<'a>(
         peak_bytes,
         shared: node.shared(),
         expires: Default::default(),
+        far_lag_s: crate::cluster::far_lag::site_lag(now.mono, node.ranges).map(|lag| lag.seconds),
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
         transactions: status
             .transactions
@@ -318,6 +320,7 @@ fn server_lines(info: &Info<'_>) -> Vec<String> {
     lines.extend(facts.listeners.iter().enumerate().map(|(place, (name, address))| {
         format!("listener{place}:name={name},bind={},port={}", address.ip(), address.port())
     }));
+    lines.extend(facts.cluster_secret_file.as_ref().map(|path| format!("dstore_cluster_secret_file:{path}")));
     let socket = facts.settings.iter().find(|(name, path)| *name == "unixsocket" && !path.is_empty());
     lines.extend(socket.map(|(_, path)| format!("listener{}:name=unix,bind={path}", facts.listeners.len())));
     lines
@@ -500,6 +503,7 @@ fn replication_lines(info: &Info<'_>) -> Vec<String> {
         "repl_backlog_first_byte_offset:0".to_owned(),
         "repl_backlog_histlen:0".to_owned(),
     ]);
+    lines.extend(info.far_lag_s.map(|seconds| format!("dstore_second_site_lag_seconds:{seconds}")));
     lines
 }
 

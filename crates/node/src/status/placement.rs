@@ -12,6 +12,7 @@ use dstore_wire::plan::ReshapeKind;
 use super::ranges::{RangeState, share};
 use super::view::NodeView;
 use crate::NodeError;
+use crate::cluster::far_lag::site_lag;
 use crate::cluster::store::Store;
 use crate::descriptors::cut;
 use crate::ranges::Ranges;
@@ -39,7 +40,12 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
             silent_ms,
         }
     };
-    let may_vote = survey.nodes.values().filter(|state| !state.is_leaving && !survey.policy.is_far(&state.place));
+    let staying = survey.nodes.values().filter(|state| !state.is_leaving);
+    // Far nodes vote if no others are left.
+    let may_vote = match staying.clone().filter(|state| !survey.policy.is_far(&state.place)).count() {
+        0 => staying.count(),
+        near => near,
+    };
     let mut all = placed_ranges(ranges)?;
     for assignment in all.iter_mut().filter(|it| it.destination().is_none()).flat_map(|it| &mut it.assignment) {
         if assignment.reason() == Reason::Operator && !assignment.is_pinned(now.wall_ms()) {
@@ -49,9 +55,10 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
     Ok(Some(PlacementOverview {
         nodes: survey.nodes.iter().map(placed).collect(),
         ranges: all,
-        copies: u64::from(survey.policy.replicas).min(may_vote.count() as u64),
+        copies: u64::from(survey.policy.replicas).min(may_vote as u64),
         system_index: ranges.descriptors().index.0,
         policy: survey.policy,
+        far_lag: site_lag(now.mono, ranges),
         traffic: cluster.traffic.of_cluster(),
     }))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dstore_wire::overview::{PlacedNode, PlacedRange, PlacementOverview, Share};
+use dstore_wire::overview::{PlacedNode, PlacedRange, PlacementOverview, Share, SiteLag};
 use dstore_wire::placement::{Assignment, Policy, Reason};
 use dstore_wire::traffic::Traffic;
 
@@ -31,11 +31,17 @@ pub(super) fn lines(placement: &PlacementOverview) -> Vec<String> {
         format!("placement_paused:{}", u8::from(placement.policy.is_paused)),
         format!("placement_repair_after_ms:{}", placement.policy.repair_after_ms),
         format!("placement_far_place:{}", placement.policy.far_place),
+        format!("placement_preparing_switch:{}", u8::from(placement.policy.is_preparing_switch)),
+        format!("placement_replicas:{}", placement.policy.replicas),
         format!("placement_copies:{}", placement.copies),
         format!("placement_system_index:{}", placement.system_index),
         format!("placement_commands_per_second:{}", placement.traffic.commands),
         format!("placement_crossing_per_second:{}", placement.traffic.crossing),
     ];
+    if let Some(SiteLag { seconds, is_lower_bound }) = placement.far_lag {
+        lines.push(format!("placement_far_lag_seconds:{seconds}"));
+        lines.push(format!("placement_far_lag_is_lower_bound:{}", u8::from(is_lower_bound)));
+    }
     for (at, PlacedNode { node, place, bytes, share_bytes, silent_ms }) in placement.nodes.iter().enumerate() {
         let (place, silent) = (place.join("+"), silent_ms.map(|ms| format!(",silent_ms={ms}")).unwrap_or_default());
         lines.push(format!(
@@ -64,8 +70,12 @@ pub fn parse_placement(info: &str) -> Option<PlacementOverview> {
     let all = Fields(info.lines().filter_map(|line| line.strip_prefix("placement_")?.split_once(':')).collect());
     let (is_paused, repair_after_ms) = (all.number("paused")? == 1, all.number("repair_after_ms")?);
     let far_place = all.text("far_place").unwrap_or_default().to_owned();
+    let is_preparing_switch = all.number("preparing_switch") == Some(1);
+    let is_lower_bound = all.number("far_lag_is_lower_bound") == Some(1);
+    let replicas = all.number("replicas").and_then(|count| count.try_into().ok()).unwrap_or(Policy::default().replicas);
     Some(PlacementOverview {
-        policy: Policy { is_paused, repair_after_ms, far_place, ..Policy::default() },
+        policy: Policy { replicas, is_paused, repair_after_ms, far_place, is_preparing_switch, ..Policy::default() },
+        far_lag: all.number("far_lag_seconds").map(|seconds| SiteLag { seconds, is_lower_bound }),
         nodes: all.rows("node", parse_node)?,
         ranges: all.rows("range", parse_range)?,
         copies: all.number("copies")?,
@@ -142,8 +152,16 @@ mod tests {
         let pinned = PlacedRange { voters: vec![1, 0xab], ..moving.clone() };
         let (nodes, ranges) = (vec![node, PlacedNode::default()], vec![moving, pinned, bare]);
         let traffic = Traffic { commands: 10, crossing: 4, ..Traffic::default() };
-        let placement =
-            PlacementOverview { nodes, ranges, copies: 2, system_index: 8, traffic, ..PlacementOverview::default() };
+        let policy = Policy { replicas: 5, far_place: "site=b".into(), is_preparing_switch: true, ..Policy::default() };
+        let placement = PlacementOverview {
+            policy,
+            nodes,
+            ranges,
+            copies: 2,
+            system_index: 8,
+            traffic,
+            far_lag: Some(SiteLag { seconds: 11, is_lower_bound: true }),
+        };
         assert_eq!(parse_placement(&lines(&placement).join("\r\n")), Some(placement));
         assert_eq!(parse_placement("# Placement\r\n"), None);
     }

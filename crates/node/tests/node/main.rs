@@ -37,6 +37,7 @@ mod recovery;
 mod removals;
 mod scripts;
 mod settings;
+mod sites;
 mod slow_clients;
 mod stale_users;
 mod sweeps;

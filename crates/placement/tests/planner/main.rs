@@ -3,4 +3,5 @@
 mod rules;
 mod scale;
 mod scenarios;
+mod sites;
 mod world;

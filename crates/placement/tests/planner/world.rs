@@ -245,6 +245,11 @@ impl World {
                 (live.len() * 2 > range.voters.len()).then(|| NodeId(live[self.below(live.len() as u64) as usize]));
             range.led_ms = 0;
         }
+        let is_far = |id: &&u64| {
+            self.cluster.nodes.get(&NodeId(**id)).is_some_and(|node| self.cluster.policy.is_far(&node.place))
+        };
+        let members = range.voters.iter().chain(&range.learners);
+        range.far_copies = members.filter(is_far).filter(|id| !self.down.contains(id)).count();
         range.led_ms += self.round_ms;
         range.reshaped_ms += self.round_ms;
         let (reads, writes) = self.rates.get(&range.id.0).copied().unwrap_or_default();

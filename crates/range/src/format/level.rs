@@ -97,6 +97,9 @@ pub const REPLICATED_METRICS_LEVEL: u32 = 14;
 /// Once a cluster is upgraded to this feature level, hashes, sets and sorted sets pack several short members into one record (a page).
 const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 
+/// Once a cluster is upgraded to this feature level, its main site and its second site can exchange their roles.
+pub const SITE_SWITCH_LEVEL: u32 = 18;
+
 /// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
 const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
 

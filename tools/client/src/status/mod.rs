@@ -3,9 +3,11 @@
 //! Each range is evaluated separately, and the least healthy range decides the cluster's verdict. Besides the ranges of user data, there
 //! are two internal ones: the *system range* lists the nodes and ranges, and the *metadata range* stores users, scripts and settings.
 
+mod outage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::bail;
 use dstore_config::identity::node_text;
@@ -14,6 +16,7 @@ use dstore_node::{METADATA_RANGE, PlacedRange, PlacementOverview, RangeState, SY
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
+pub use self::outage::RecoveryAdvice;
 use crate::access::Credentials;
 use crate::debounce::ProblemDebouncer;
 use crate::discovery;
@@ -21,6 +24,7 @@ use crate::gaps::ArchiveGaps;
 use crate::info::{LEARNER_ROLE_NAME, Member, NodeInfo, NodeQueryResult, RangeInfo, VOTER_ROLE_NAME};
 use crate::placement::PlacementSummary;
 use crate::quorum::{QuorumStatus, describe_unreachable_voters};
+use crate::second_site::SecondSite;
 use crate::stalls::{LaggingReplica, STUCK_REPLICA_TEXT_PREFIX, StallDetector};
 use crate::upgrade::UpgradeProgress;
 
@@ -51,6 +55,8 @@ pub struct ClusterStatus {
     /// The version of the data formats that the cluster writes (its feature level), and the state of its rolling upgrade. `None` if no node
     /// reports them.
     pub upgrade: Option<UpgradeProgress>,
+    /// How to go on if the nodes that do not answer are lost; none unless some range has no quorum. Only [`Self::query_nodes`] sets it.
+    pub recovery: Option<RecoveryAdvice>,
     /// Whether the verdict on some range is inferred, because its leader or a majority of its voters could not be
     /// queried.
     #[serde(skip)]
@@ -189,6 +195,7 @@ impl ClusterStatus {
     fn poll_until_stable(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let (begun, mut lasting, mut is_confirmed) = (Instant::now(), ProblemDebouncer::default(), false);
         loop {
+            let asked_at = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
             let discovery = discovery::discover_nodes(addresses, credentials);
             if discovery.nodes.is_empty() {
                 let why = discovery.seed_errors.join("; ");
@@ -197,7 +204,8 @@ impl ClusterStatus {
                 }
                 bail!("no node answers; name one with --connect HOST:PORT: {why}");
             }
-            let status = evaluate_health(&discovery.nodes);
+            let mut status = evaluate_health(&discovery.nodes);
+            status.recovery = RecoveryAdvice::of(&status, asked_at.as_millis() as u64);
             lasting.record_poll(Instant::now(), status.problems());
             if status.is_inferred && !std::mem::replace(&mut is_confirmed, true) {
                 std::thread::sleep(VERDICT_RECHECK_DELAY);
@@ -270,12 +278,9 @@ impl ClusterStatus {
             id if id == METADATA_RANGE.0 => format!("{id} (users, scripts and settings)"),
             id => id.to_string(),
         };
-        let mut text =
-            format!("\nranges without a quorum: {}\n", Vec::from_iter(self.down.iter().map(name)).join(", "));
-        if self.nodes.iter().any(|node| node.info.is_none()) {
-            text += "bring their nodes back; if those are lost for good, see `dstore cluster recover --help`\n";
-        }
-        text
+        let ranges = Vec::from_iter(self.down.iter().map(name)).join(", ");
+        let advice = self.recovery.as_ref().map(RecoveryAdvice::format_report).unwrap_or_default();
+        format!("\nranges without a quorum: {ranges}\n{advice}")
     }
 
     /// Whether the cluster may soon promote a learner to voter. The cluster aims for an odd number of voters, and at least three, so this
@@ -324,6 +329,7 @@ impl ClusterStatus {
         let gaps = self.nodes.iter().filter_map(|node| node.info.as_ref()?.archive_gaps.as_ref()).max();
         text.extend(gaps.map(ArchiveGaps::format_report));
         text.extend(self.placement.as_ref().map(PlacementSummary::format_tables));
+        text.extend(self.placement.iter().flat_map(|it| &it.second_site).map(SecondSite::format_report));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
         text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(PlacementSummary::too_few_nodes_note));
         text.extend(self.unfinished_upgrade().map(|upgrade| format!("\n{}\n", upgrade.format_report())));
@@ -552,6 +558,7 @@ fn evaluate_range_health(
         nodes,
         placement: None,
         upgrade: None,
+        recovery: None,
         is_inferred,
         laggards,
         down: BTreeSet::new(),

@@ -227,3 +227,29 @@ fn the_json_says_what_the_table_says() {
     assert_eq!(json["nodes"][1]["info"]["role"], "follower");
     assert_eq!(json["nodes"][2]["info"], serde_json::Value::Null);
 }
+
+#[test]
+fn an_outage_leads_to_the_surviving_copy_and_to_a_command_that_can_be_pasted() {
+    let mut asked = cluster([None, None, CANDIDATE]);
+    let advise = |asked: &[NodeQueryResult]| RecoveryAdvice::of(&evaluate_health(asked), 100_000).unwrap();
+    assert!(advise(&asked).format_command().contains("secret as FILE"));
+    let info = asked[2].answer.as_mut().unwrap();
+    info.cluster_secret_file = Some("/etc/my secret".to_owned());
+    let mut overview = PlacementOverview { far_lag: Some(Default::default()), ..PlacementOverview::default() };
+    overview.policy.far_place = "site=b".to_owned();
+    overview.nodes.push(dstore_node::PlacedNode { node: 3, place: vec!["site=b".to_owned()], ..Default::default() });
+    overview.ranges.push(PlacedRange { range: 3, voters: vec![1, 2], ..PlacedRange::default() });
+    info.placement = Some(overview);
+    let advice = advise(&asked);
+    assert_eq!(
+        advice.command,
+        "dstore cluster recover 0000000000000001 0000000000000002 --connect h3:7101 --cluster-secret-file '/etc/my secret'"
+    );
+    assert_eq!((advice.survivors, advice.ranges_without_copy), (vec!["h3:7001".to_owned()], vec![3]));
+    assert_eq!(advice.complete_before_ms, Some(96_000));
+
+    let overview = asked[2].answer.as_mut().unwrap().placement.as_mut().unwrap();
+    overview.far_lag.as_mut().unwrap().is_lower_bound = true;
+    assert_eq!(advise(&asked).complete_before_ms, None, "a site that has never caught up has no such date");
+    assert_eq!(RecoveryAdvice::of(&evaluate_health(&cluster([LEADER, FOLLOWER, None])), 0), None);
+}

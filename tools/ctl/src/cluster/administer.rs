@@ -303,6 +303,30 @@ impl AdminClient {
         Ok(policy)
     }
 
+    /// Makes the nodes with the label `site` the main site, and waits until they have all votes. `report` is called with the progress.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub(crate) fn switch_site(&mut self, site: &str, report: impl FnMut(&str)) -> anyhow::Result<String> {
+        if let Transport::User(link) = &mut self.0 {
+            // Copying may take hours, in which the connected node may restart.
+            link.discover_members();
+        }
+        let policy = Some(PolicyChange { main_site: Some(site.to_owned()), ..PolicyChange::default() });
+        let mut report = deduplicate_lines(report);
+        let answer = self.poll_until_done(Administer { policy, ..Administer::default() }, |pending, _| {
+            if !pending.done.is_empty() && pending.done != NOBODY_LEADS {
+                report(&pending.done);
+            }
+            Ok(())
+        })?;
+        if answer.policy.is_some() {
+            bail!("a node runs an older version, which cannot switch sites: upgrade all nodes");
+        }
+        success_message_or_error(&answer)
+    }
+
     /// Finalizes the upgrade, and waits until the cluster has enabled the new release's features by raising its feature level. Returns a
     /// description of the result.
     ///

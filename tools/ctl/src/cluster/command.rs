@@ -16,7 +16,7 @@ use dstore_client::link::ClusterConnection;
 use dstore_client::status::{ClusterStatus, HealthVerdict};
 use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
-use dstore_node::DATABASES;
+use dstore_node::{DATABASES, is_label};
 
 use super::administer::{AdminClient, NodeSelector, RemovalOverride};
 use super::churn::RangeChurn;
@@ -149,6 +149,16 @@ pub enum ClusterCommand {
     #[command(after_help = "Examples:\n  dstore cluster placement --connect 10.0.0.1:6379\n  \
             dstore cluster placement --replicas 5 --leader-place zone=a --connect 10.0.0.1:6379")]
     Placement(SetPlacementPolicy),
+
+    /// Make the second site the main one, without losing a write
+    #[command(
+        long_about = "Make the second site the main one, while clients work. No write is lost.\n\n\
+            Checks that the site can take over, and gives it a copy of each range for every voter. Then moves all votes and leaders there. \
+            The old main site becomes the second site. If the command is interrupted, run it again; or run it with the old site, to go back.",
+        after_help = "Exit codes:\n  0  the site has the voters and the leader of every range\n  1  refused, or nobody answers\n  \
+            2  wrong usage\n\nExample:\n  dstore cluster switch-site site=b --connect 10.0.0.1:6379"
+    )]
+    SwitchSite(SwitchSite),
 
     /// Show whether an upgrade is open, or make it final
     #[command(
@@ -347,6 +357,21 @@ pub struct SetPlacementPolicy {
     changes: PolicyArgs,
 }
 
+/// `dstore cluster switch-site`.
+#[derive(Args)]
+pub struct SwitchSite {
+    /// The label of the nodes that become the main site, such as site=b
+    #[arg(value_name = "LABEL", value_parser = parse_label)]
+    site: String,
+
+    #[command(flatten)]
+    access: AdminConnectArgs,
+}
+
+fn parse_label(text: &str) -> Result<String, &'static str> {
+    is_label(text).then(|| text.to_owned()).ok_or("a site is one label, such as site=b")
+}
+
 /// `dstore cluster upgrade`.
 #[derive(Args)]
 pub struct UpgradeCluster {
@@ -452,6 +477,9 @@ impl ClusterCommand {
                     .change_placement_policy(&changes.into_policy_change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::to_json(&policy)) } else { policy::format_table(&policy) }
             }
+            ClusterCommand::SwitchSite(SwitchSite { site, access }) => {
+                access.connect_admin_client()?.switch_site(&site, print_progress)?
+            }
             ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
                 let operator = (moves || access.cluster_secret_file.is_some())
@@ -495,7 +523,8 @@ impl RemoveNode {
 impl RecoverRanges {
     fn run(&self) -> anyhow::Result<String> {
         let mut operator = self.access.connect_admin_client()?;
-        let preview = operator.recover_ranges(&self.lost, &self.give_up, false, print_progress)?;
+        let preview = operator.recover_ranges(&self.lost, &self.give_up, false, print_progress);
+        let preview = preview.inspect_err(|error| self.suggest_secret(error))?;
         say(if self.yes { "Recovering:\n" } else { "If you go on:\n" });
         for line in preview.lines() {
             say(&format!("  {}\n", printable(line)));
@@ -507,6 +536,21 @@ impl RecoverRanges {
         }
         anyhow::ensure!(self.yes || answer.trim() == "yes", "nothing was changed: to go on, say --yes");
         operator.recover_ranges(&self.lost, &self.give_up, true, print_progress)
+    }
+
+    /// Prints the command with the cluster's secret, if the request has failed because no node can check a user's rights.
+    fn suggest_secret(&self, error: &anyhow::Error) {
+        if !error.to_string().starts_with("no answer") {
+            return;
+        }
+        say(
+            "Without a quorum the nodes cannot check a user's rights, so a recovery needs --cluster-secret-file, and a port for peers.\n",
+        );
+        let asked = self.access.connect.addresses_and_credentials();
+        let status = asked.and_then(|(nodes, credentials)| Status::query_cluster_status(&nodes, &credentials));
+        if let Some(advice) = status.ok().and_then(|status| status.recovery) {
+            say(&format!("If all nodes that do not answer are lost, {}", advice.format_command()));
+        }
     }
 }
 

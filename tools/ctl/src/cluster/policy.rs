@@ -82,6 +82,7 @@ impl PolicyArgs {
                 .together
                 .map(|all| Prefixes { all: all.into_iter().filter(|it| !it.is_empty()).map(Into::into).collect() }),
             resets_sizes: self.default_sizes,
+            main_site: None,
         };
         // Without flags the request must stay empty: an empty request only reads the policy, and needs fewer
         // permissions.

@@ -9,7 +9,8 @@ use prost::Message as _;
 
 /// Whether the cluster completes the request even if the client stops polling.
 pub(super) fn completes_without_polling(request: &Administer) -> bool {
-    request.check.is_none() && request.operations.is_none() && request.recover.is_none()
+    let is_switch = request.policy.as_ref().is_some_and(|change| change.main_site.is_some());
+    !is_switch && request.check.is_none() && request.operations.is_none() && request.recover.is_none()
 }
 
 pub(super) fn send_admin_request(link: &mut ClusterConnection, request: &Administer) -> anyhow::Result<Administered> {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -18,9 +18,10 @@ use dstore_config::clock::random_u64;
 use dstore_config::data_dir::{DataDir, Look};
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
 use dstore_config::terminal::say;
-use dstore_config::{PeerAddress, random};
+use dstore_config::{PeerAddress, random, shell};
 use dstore_node::offline::{Inventory, JointRecovery, RangeRecovery, Recovery, RecoveryError, WriteBatch};
 use dstore_rpc::NodeId;
+use dstore_storage::date::time;
 use dstore_storage::log::inspect::{Inspection, inspect};
 use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -176,12 +177,16 @@ impl RecoverOptions {
         if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
             return Ok(true);
         }
-        let more = if living { " --i-know-that-two-clusters-will-diverge" } else { "" };
-        let with = String::from_iter(self.with.iter().map(|path| format!(" --with {}", path.display())));
-        let again = format!(
-            "dstore debug recover {}{with} --i-know-that-writes-may-be-lost{more}",
-            survivor.look.path().display()
-        );
+        let flags = [
+            (living, " --i-know-that-two-clusters-will-diverge"),
+            (self.i_know_that_ranges_are_lost, " --i-know-that-ranges-are-lost"),
+            (self.i_know_that_transactions_are_torn, " --i-know-that-transactions-are-torn"),
+        ];
+        let more = String::from_iter(flags.into_iter().filter_map(|(is_needed, flag)| is_needed.then_some(flag)));
+        let word = |path: &Path| shell::quote(&path.to_string_lossy());
+        let with = String::from_iter(self.with.iter().map(|path| format!(" --with {}", word(path))));
+        let again =
+            format!("dstore debug recover {}{with} --i-know-that-writes-may-be-lost{more}", word(survivor.look.path()));
         say(&format!("\nNOTHING WAS CHANGED. To do it{}:\n  {again}\n", if living { " all the same" } else { "" }));
         Ok(false)
     }
@@ -232,12 +237,13 @@ fn bootstrap_plan_and_members(identity: &Identity) -> anyhow::Result<(&Plan, Vec
 fn describe_recovery(recovery: &Recovery, identity: &Identity) -> String {
     let mut text = format!("node {} goes on alone, under a new id, in a new cluster\n", node_text(identity.node));
     for found in &recovery.ranges {
-        let RangeRecovery { range, term, applied, last, members, .. } = found;
+        let RangeRecovery { range, term, applied, last, members, stamp, .. } = found;
         let behind = last.index.0.saturating_sub(applied.index.0);
         let (name, members) = (describe::format_range_id(*range), describe::format_raft_members(members));
         // Writing to a `String` cannot fail.
         let _ = write!(text, "\n{name}: term {term}, {members}\n  the data is applied up to {applied}, ");
         let _ = writeln!(text, "the log ends at {last}");
+        let _ = writeln!(text, "  its last write is from {} UTC", time(stamp.ms()));
         if behind > 0 {
             let _ = writeln!(
                 text,

@@ -106,7 +106,8 @@ impl Controller {
                     "these nodes are already removed, and every range has a majority: nothing more is lost",
                 ));
             } else if !wanted.is_confirmed {
-                return Ok(done(preview::text(now, &diagnosis, &findings, &lost, self.registry())));
+                let policy = ranges.descriptors().policy.as_ref();
+                return Ok(done(preview::text(now, &diagnosis, &findings, &lost, self.registry(), policy)));
             }
             tracing::info!(target: "audit", event = "recovery begun", what = format!("without the nodes {named:016x?}"));
             self.recovery = OnlineRecovery { deadline: now.mono + DURATION_MAX, ..OnlineRecovery::default() };

@@ -6,8 +6,10 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_range::{METADATA_RANGE, SYSTEM_RANGE};
 use dstore_storage::RangeId;
+use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_wire::Now;
+use dstore_wire::placement::Policy;
 
 use super::diagnosis::{Diagnosis, Finding};
 use crate::cluster::membership::Registry;
@@ -22,6 +24,9 @@ const RISKS: &str = "Acknowledged writes that only the lost nodes had are gone, 
 
 const MAJORITY_NAMED: &str = "These nodes are MOST OF THE CLUSTER. If they are only cut off from here, they still serve their clients.\n\
     They will then stop when they reach this node, and their writes are lost.";
+
+const MAIN_SITE_NAMED: &str =
+    "If the old one is only cut off from here, IT STILL SERVES, and those writes will be lost too.";
 
 const METADATA_CHANGE_LOST: &str =
     "A recent change of users, scripts or settings is lost, and a revoked password may work again: repeat that change.";
@@ -61,6 +66,7 @@ pub(super) fn text(
     findings: &BTreeMap<RangeId, Finding>,
     lost: &[NodeId],
     registry: &Registry,
+    policy: Option<&Policy>,
 ) -> String {
     let mut lines =
         Vec::from_iter(lost.iter().map(|node| format!("{} is removed for good", registry.name_for_operators(*node))));
@@ -69,10 +75,12 @@ pub(super) fn text(
             Finding::Led | Finding::Electing => continue,
             Finding::Unborn => "continues as it was when it was split off".to_owned(),
             Finding::Recoverable(order, stamp) => {
-                let age_s = now.wall_ms().saturating_sub(Stamp::from_u64(*stamp).ms()) / 1000;
+                let written_ms = Stamp::from_u64(*stamp).ms();
+                let age_s = now.wall_ms().saturating_sub(written_ms) / 1000;
                 format!(
-                    "continues from {}, whose last write is {age_s} s old",
-                    registry.name_for_operators(NodeId(order.node))
+                    "continues from {}, whose last write is {age_s} s old: writes after {} UTC are lost, if there were any",
+                    registry.name_for_operators(NodeId(order.node)),
+                    time(written_ms)
                 )
             }
             Finding::Lost(..) => "is given up: ALL ITS KEYS ARE LOST".to_owned(),
@@ -82,6 +90,10 @@ pub(super) fn text(
     lines.push(RISKS.to_owned());
     lines.extend(diagnosis.loses_metadata_change().then(|| METADATA_CHANGE_LOST.to_owned()));
     lines.extend((lost.len() > diagnosis.survivor_count()).then(|| MAJORITY_NAMED.to_owned()));
+    let mut survivors = registry.members().filter(|record| !lost.contains(&record.id()));
+    if let Some(policy) = policy.filter(|policy| survivors.all(|record| policy.is_far(&record.place))) {
+        lines.push(format!("{} becomes the main site. {MAIN_SITE_NAMED}", policy.far_place));
+    }
     lines.join("\n")
 }
 
