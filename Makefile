@@ -22,7 +22,7 @@ CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-libraries test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis test-deb test-alerts audit fuzz
 .PHONY: lint check part golden sim-renew e2e test-upgrade check-packages
-.PHONY: test-disks bench
+.PHONY: test-disks test-sites bench
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]    build and start a cluster on this machine"
@@ -289,6 +289,9 @@ test-export: test-packages build
 test-failover: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) CLUSTER_KILLS=20 CLUSTER_PAUSES=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \
 		--nocapture --test-threads 1 writes_go_on_when_the_leader_is_killed stood_still packets_are_dropped
+
+test-sites: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture --ignored a_switch_of_distant_sites
 
 # Options such as PROGRAM and ROUNDS reach the script through its environment. NAME counts only on the command line, since some systems
 # export the host's name in it.

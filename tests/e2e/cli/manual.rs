@@ -1,4 +1,4 @@
-//! The commands of the tutorial and of the recipe for production, as they stand in the pages. `manual/run.py` runs them.
+//! The commands of the tutorial, of the recipe for production and of the page on a second site, as they stand in the pages. `manual/run.py` runs them.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,4 +25,9 @@ fn the_tutorial_works_as_it_is_written() {
 #[test]
 fn the_recipe_for_production_works_as_it_is_written() {
     follow("production", &free_ports(4));
+}
+
+#[test]
+fn the_procedure_for_a_second_site_works_as_it_is_written() {
+    follow("second-site", &free_ports(4));
 }

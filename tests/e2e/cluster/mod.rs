@@ -7,6 +7,7 @@ mod membership;
 mod placement;
 mod planned_work;
 pub(crate) mod ranges;
+mod sites;
 mod steering;
 mod transfers;
 mod upgrade;

@@ -26,6 +26,7 @@ NODE = re.compile(r"\b[0-9a-f]{16}\b|\b127\.0\.0\.\d+:\d+")
 
 # Other parts of an output that differ from run to run.
 VARYING = {
+    "<machine of the secret>": r"\S+(?=/etc/dstore/secret\b)",
     "<time>": r"\d{4}-\d\d-\d\d[T ]\d\d[-:]\d\d[-:]\d\d\.\d+Z?",
     "<seconds since 1970>": r"\b\d{10}\b",
     "<size and rate>": r"\b[\d.]+ (B|KiB) +[\d-]+ ",

@@ -2,6 +2,7 @@
 
     run.py tutorial   DSTORE EMPTY_DIRECTORY PORT...    first ports for a demo, of which one must be free
     run.py production DSTORE EMPTY_DIRECTORY PORT PORT PORT PORT
+    run.py second-site DSTORE EMPTY_DIRECTORY PORT PORT PORT PORT
 
 Each machine of a page is a bash with a directory of its own. `substitutions` has all that is changed in a command,
 `machine.sh` has stand-ins for scp and systemctl, and `page.py` says how a page is read.
@@ -32,6 +33,9 @@ POLL_SECONDS = 0.25
 # The machines that each prompt stands for.
 NODES = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 MACHINES = {"": ["local"], "ops": ["ops"], "db1": NODES[:1], "db2": NODES[1:2], "db3": NODES[2:], "each": NODES}
+SITES = {"a": NODES, "b": ["127.0.0.4", "127.0.0.5", "127.0.0.6"]}
+MACHINES |= SITES | {"all": SITES["a"] + SITES["b"]}
+MACHINES |= {f"{site}{at}": [host] for site, hosts in SITES.items() for at, host in enumerate(hosts, 1)}
 
 # The directories that a machine has once the packages are installed.
 DIRECTORIES = [
@@ -54,6 +58,8 @@ def substitutions(ports: dict[int, int], machine: Path) -> dict[str, str]:
         r"(?=/(etc|usr|var)/)(?<![\w/])": str(machine),
         r"(chown|-o) dstore": rf"\1 {os.getuid()}",
         r'"12GiB"': '"64MiB"',
+        # Six nodes with logs of the default size would take too much memory.
+        r'"8GiB"': '"64MiB"\nvalue_bytes_max = "1MiB"\nlog_segment_bytes = "10MiB"',
         # This is how redis-cli prints to a terminal.
         r"redis-cli": "redis-cli --no-raw",
     }
