@@ -34,6 +34,9 @@ fn fill(site: &mut Site) {
         let line = command.replace("KEY", &format!("app:{name}@"));
         site.call(Vec::from_iter(line.split('@').map(str::as_bytes)).join(ODD));
     }
+    for line in ["XGROUP CREATE app:stream@ g@ 0", "XREADGROUP GROUP g@ c@ STREAMS app:stream@ >"] {
+        site.call(Vec::from_iter(line.split('@').map(str::as_bytes)).join(ODD));
+    }
     site.call("HSET app:note text hello,<img>");
     site.call("HSET secret:note text hello,secret");
     site.repeat(120, "'rpush','app:queue','job'..i..'.'");
@@ -89,6 +92,14 @@ fn browse_each_type(browser: &mut Browser) {
     }
 }
 
+fn follow_a_group_to_its_pending_entry(browser: &mut Browser) {
+    click(browser, "#tree", "stream@");
+    for (link, text) in [("Groups", "Lag"), ("g@", "Last seen"), ("c@", "Deliveries"), ("7-1", "v@")] {
+        click(browser, "#detail", link);
+        wait_for_text(browser, "#detail table", text);
+    }
+}
+
 fn turn_pages(browser: &mut Browser) {
     click(browser, "#tree", "queue");
     click(browser, "#detail", "Next");
@@ -125,6 +136,7 @@ fn a_user_of_one_prefix_browses_each_type_and_sees_nothing_else() {
     wait_for_text(browser, "#detail h1", "app:hash@");
 
     browse_each_type(browser);
+    follow_a_group_to_its_pending_entry(browser);
     turn_pages(browser);
     browser.set_width(360);
     browse_each_type(browser);

@@ -222,6 +222,42 @@ fn long_texts_are_cut_or_paged_and_bad_requests_are_refused() {
 }
 
 #[test]
+fn the_groups_consumers_and_pending_entries_of_a_stream_come_in_pages_by_the_users_rights() {
+    let site = &mut Site::start(1);
+    site.repeat(130, "'xadd','jobs',i..'-0','f','v'");
+    site.repeat(120, "'xgroup','create','jobs','g'..(1120-i),0");
+    site.repeat(60, "'xreadgroup','group','g1000','c'..(1060-i),'count',2,'streams','jobs','>'");
+    let list = |list: &str| json!({ "db": 0, "key": "jobs", "list": list, "group": "g1000" });
+    let names = |all: &[Value]| Vec::from_iter(rows(all).map(|row| row[0]["text"].as_str().unwrap().to_owned()));
+    let console = &mut log_in(site, "+@read ~jobs");
+    let groups = pages(console, "data/value", list("groups"));
+    assert_eq!((groups.len(), names(&groups)), (3, Vec::from_iter((1000..1120).map(|it| format!("g{it}")))));
+    let first = &groups[0]["rows"][0];
+    assert_eq!(json!([first[1], first[2], first[3], first[4]["text"]]), json!([60, 120, 10, "120-0"]));
+    let consumers = pages(console, "data/value", list("consumers"));
+    assert_eq!((consumers.len(), names(&consumers)), (2, Vec::from_iter((1000..1060).map(|it| format!("c{it}")))));
+    let pending = pages(console, "data/value", list("pending"));
+    assert_eq!((pending.len(), names(&pending)), (3, Vec::from_iter((1..=120).map(|it| format!("{it}-0")))));
+    let with = |name: &str, field: &str, text: &str| {
+        let mut body = list(name);
+        body[field] = text.into();
+        body
+    };
+    assert_eq!(names(&pages(console, "data/value", with("pending", "consumer", "c1058"))), ["3-0", "4-0"]);
+    assert_eq!(names(&pages(console, "data/value", with("groups", "from", &i64::MAX.to_string()))), [""; 0]);
+    assert_eq!(post(console, "data/value", &list("other")).0, 400);
+    let refusal = |console: &mut Console, body| post(console, "data/value", &body).1["refusal"].to_string();
+    assert!(refusal(console, with("consumers", "group", "missing")).contains("NOGROUP"));
+    assert!(refusal(console, with("pending", "from", "x")).contains("Invalid stream ID"));
+
+    let console = &mut log_in(site, "+@read -xinfo -xpending ~jobs");
+    for name in ["groups", "consumers", "pending"] {
+        assert!(refusal(console, list(name)).contains("NOPERM"), "{name}");
+    }
+    assert_eq!(post(&mut log_in(site, "+@read ~other"), "data/value", &list("groups")).0, 403);
+}
+
+#[test]
 fn only_the_page_of_a_deep_document_is_indented() {
     let site = &mut Site::start(1);
     let document = format!("{}{}1{}", "[".repeat(100), "1,".repeat(10_000), "]".repeat(100));

@@ -17,6 +17,8 @@ const TEXT_BYTES_MIN: usize = 64;
 pub(super) struct Limits {
     /// Bytes to leave out at the beginning of a text.
     pub(super) skipped_bytes: usize,
+    /// Items to leave out at the beginning of the outermost array.
+    pub(super) skipped_items: usize,
     pub(super) text_bytes: usize,
     pub(super) all_bytes: usize,
     /// Items of an array, by its depth. A deeper array makes the reply invalid.
@@ -25,11 +27,17 @@ pub(super) struct Limits {
 
 impl Limits {
     /// For replies whose size the command bounds.
-    pub(super) const NONE: Limits =
-        Limits { skipped_bytes: 0, text_bytes: usize::MAX, all_bytes: usize::MAX, items: [usize::MAX; 3] };
+    pub(super) const NONE: Limits = Limits {
+        skipped_bytes: 0,
+        skipped_items: 0,
+        text_bytes: usize::MAX,
+        all_bytes: usize::MAX,
+        items: [usize::MAX; 3],
+    };
     /// For members of collections.
     pub(super) const PAGE: Limits = Limits {
         skipped_bytes: 0,
+        skipped_items: 0,
         text_bytes: TEXT_BYTES_MAX,
         all_bytes: 1 << 20,
         items: [usize::MAX, usize::MAX, 2 * FIELDS_MAX],
@@ -80,6 +88,12 @@ impl Excerpt {
     pub(super) fn item(&self, at: usize) -> &Excerpt {
         self.items().get(at).unwrap_or(&Excerpt::Null)
     }
+
+    /// Null unless it is an array of names and values with this name.
+    pub(super) fn field(&self, name: &str) -> &Excerpt {
+        let mut pairs = self.items().chunks_exact(2);
+        pairs.find(|pair| pair[0].whole().is_some_and(|text| text == name)).map_or(&Excerpt::Null, |pair| &pair[1])
+    }
 }
 
 /// The rest of an encoded reply.
@@ -115,11 +129,13 @@ impl Pieces {
             }
             [b'*', ..] => {
                 let (len, kept, mut items) = (len()?, *limits.items.get(depth)?, Vec::new());
-                for _ in 0..len.min(kept) {
-                    items.push(self.decode(limits, depth + 1)?);
-                }
-                for _ in kept..len {
-                    self.decode(&mut Limits { text_bytes: 0, ..*limits }, depth + 1)?;
+                let skipped = if depth == 0 { limits.skipped_items } else { 0 };
+                for place in 0..len {
+                    if place >= skipped && items.len() < kept {
+                        items.push(self.decode(limits, depth + 1)?);
+                    } else {
+                        self.decode(&mut Limits { text_bytes: 0, ..*limits }, depth + 1)?;
+                    }
                 }
                 Excerpt::Array(items, len)
             }

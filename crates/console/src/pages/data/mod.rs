@@ -7,7 +7,7 @@
 //! | `start` | the user, its databases, the indexes, and the labels of the types |
 //! | `keys` | a [`listing`] as far as it has come; the browser repeats the request until it is counted |
 //! | `forget` | nothing: the user's listings begin again |
-//! | `value` | a page of a key's [`value`] |
+//! | `value` | a page of a key's [`value`], or of a stream's [`groups`] |
 //! | `search` | a page of a [`search`] |
 //!
 //! A request runs on a thread of its own, which sends commands to the node's loop and waits for them. So the admin thread stays free for
@@ -15,6 +15,7 @@
 
 mod client;
 mod excerpt;
+mod groups;
 mod indent;
 mod largest;
 mod listing;

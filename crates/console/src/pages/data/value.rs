@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Failure, checked, command};
 use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
+use super::groups;
 use super::indent::indent_from;
 use super::table::{Cell, Table, cells, next_offset, offset};
 use super::walk::kind_of;
@@ -34,6 +35,11 @@ pub(super) struct Wanted {
     from: Text,
     /// A field of a hash, an index of a list, a path in a JSON document, or the beginning of suggestions.
     part: Option<Text>,
+    /// What to show of a stream instead of its entries; and for which group and consumer.
+    list: Option<groups::List>,
+    #[serde(default)]
+    group: Text,
+    consumer: Option<Text>,
 }
 
 /// A key with a page of its value.
@@ -79,7 +85,14 @@ pub(super) fn read(client: &Client, wanted: &Wanted) -> Result<Value, Failure> {
     let member_bytes = bytes.zip(len).map_or(0, |(bytes, len)| bytes / len.max(1));
     let count = (PAGE_BYTES / member_bytes.max(1)).clamp(1, MEMBERS_MAX);
     let pager = Pager { client, key, from: &wanted.from, count, len: len.unwrap_or(u64::MAX) };
-    let content = match pager.read(kind, wanted.part.as_deref()) {
+    let content = match wanted.list.filter(|_| kind == Kind::Stream) {
+        Some(list) => {
+            let (group, consumer) = (&wanted.group[..], wanted.consumer.as_deref());
+            groups::Page { client, key, group, consumer, from: &wanted.from }.read(list).map(Content::Table)
+        }
+        None => pager.read(kind, wanted.part.as_deref()),
+    };
+    let content = match content {
         Err(Failure(400 | 403 | 404, refusal)) => Content::Refused { refusal },
         content => content?,
     };

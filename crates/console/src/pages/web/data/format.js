@@ -86,7 +86,7 @@ export const facts = (all) =>
 export function rowsOf(rows, columns, nothing) {
   if (rows.length === 0) return [h("tbody", {}, h("tr", {}, h("td", { class: "empty" }, nothing)))];
   const head = columns.map(([heading, , style = ""]) => h("th", { scope: "col", class: style }, heading));
-  const body = rows.map((row) => h("tr", {}, columns.map(([, cell, style = ""]) => h("td", { class: style }, cell(row)))));
+  const body = rows.map((row) => h("tr", {}, columns.map(([heading, cell, style = ""]) => h("td", { class: style, "data-label": heading }, cell(row)))));
   return [h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)];
 }
 

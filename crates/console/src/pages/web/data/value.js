@@ -31,6 +31,29 @@ function entryId({ text }) {
   return [h("code", {}, text), ms > 1e11 && h("div", {}, h("small", {}, date(ms)))];
 }
 
+/// The address of one of a stream's lists. Without `list`, it is that of the entries.
+const listAddress = ({ db, separator, key }, target) => address({ db, separator, key, ...target });
+
+/// The name of a group or a consumer, as a link. A name that was cut would lead nowhere.
+function named(cell, view, target) {
+  return cell.is_cut ? text(cell) : h("a", { href: listAddress(view, target) }, name(cell.text));
+}
+
+const ago = (ms, otherwise) => (ms < 0 ? soft(otherwise) : `${ms < 1000 ? "< 1 s" : period(ms / 1000)} ago`);
+
+/// The number of pending entries of the group or the consumer in a row, as a link to them.
+function pendingCount(cell, view, [owner]) {
+  if (cell === 0 || owner.is_cut) return count(cell);
+  const target = view.list === "groups" ? { group: owner.text } : { group: view.group, consumer: owner.text };
+  return h("a", { href: listAddress(view, { list: "pending", ...target }) }, count(cell));
+}
+
+/// A released entry has no consumer.
+function consumerName(cell, view, row) {
+  if (view.list === "pending" && row[2] < 0) return soft("none");
+  return named(cell, view, { list: "pending", group: view.group, consumer: cell.text });
+}
+
 /// How the cells of a column are shown, and their class. Other columns are plain text.
 const COLUMNS = {
   Index: [count, "narrow"],
@@ -40,6 +63,17 @@ const COLUMNS = {
   Expires: [(cell) => (cell?.error ? unknown(cell) : cell > 0 && h("span", { title: date(cell) ?? "" }, remaining(cell))), "number soft deadline"],
   Fields: [fields],
   Vector: [vector],
+  Group: [(cell, view) => named(cell, view, { list: "consumers", group: cell.text })],
+  Consumer: [consumerName],
+  Consumers: [count, "number labelled"],
+  Pending: [pendingCount, "number labelled"],
+  Lag: [(cell) => (cell === null ? soft("unknown") : count(cell)), "number labelled"],
+  "Last delivered": [entryId, "number labelled"],
+  "Last seen": [(cell) => ago(cell), "number labelled"],
+  "Last served": [(cell) => ago(cell, "never"), "number labelled"],
+  Entry: [(cell, view) => h("a", { href: listAddress(view, { from: cell.text }) }, h("code", {}, cell.text)), "narrow"],
+  Delivered: [(cell) => ago(cell, "released"), "number labelled"],
+  Deliveries: [count, "number labelled"],
   Key: [(cell, view) => link(view, { db: 0, [cell.is_cut ? "prefix" : "key"]: cell.text }, name(cell.text))],
   Value: [(cell, view, [first]) => text(cell, !first.is_cut && link(view, { key: view.key, part: first.text ?? first }, "Show all"))],
 };
@@ -50,7 +84,7 @@ function table(view, { columns, rows }, nothing) {
     return [heading, (row) => render(row[place], view, row), style];
   });
   const used = all.filter(([heading], place) => heading !== "Expires" || rows.some((row) => row[place] !== -1));
-  const isWide = ["Field", "Fields", "Vector", "Payload"].some((heading) => columns.includes(heading));
+  const isWide = ["Field", "Fields", "Vector", "Payload", "Group", "Consumer"].some((heading) => columns.includes(heading));
   return h("table", { class: isWide ? "stacked" : "" }, rowsOf(rows, used, nothing));
 }
 
@@ -105,20 +139,38 @@ function keyFacts({ type, bytes, len, deadline, range, leader }) {
   ]);
 }
 
+/// Links to a stream's entries and groups, and to the lists of the chosen group.
+function streamLists(view) {
+  const { list, group, consumer } = view;
+  const tab = (title, target) => h("a", { href: listAddress(view, target), ...(target.list === list && { "aria-current": "page" }) }, title);
+  const tabs = (label, ...links) => h("nav", { class: "pages", "aria-label": label }, links);
+  const stream = tabs("Stream", tab("Entries", {}), tab("Groups", { list: "groups" }));
+  if (group === undefined) return [stream];
+  const title = h("h2", {}, "Group ", name(group), consumer !== undefined && [", consumer ", name(consumer)]);
+  return [stream, title, tabs("Group", tab("Consumers", { list: "consumers", group }), tab("Pending entries", { list: "pending", group }))];
+}
+
+/// The order of the rows in each of a stream's lists.
+const LIST_ORDERS = { groups: "by name", consumers: "by name", pending: "oldest first" };
+
 function content(view, value) {
   if (value.refusal) return [problem(value.refusal)];
   if (!value.rows) return textPage(view, value);
+  if (value.type === "stream" && view.list) {
+    return [pager(view, value.next, `${count(value.rows.length)} on this page, ${LIST_ORDERS[view.list]}`), table(view, value, "None.")];
+  }
   const order = typeLabels[value.type]?.order;
   const remark = `${count(value.rows.length)}${value.len === null ? "" : ` of ${count(value.len)}`}${order ? `, ${order}` : ""}`;
   return [pager(view, value.next, remark), table(view, value, "Nothing on this page.")];
 }
 
 export async function showKey(view, signal, show) {
-  const { db, key, from, part } = view;
+  const { db, key, from, part, list, group, consumer } = view;
   try {
-    const value = await ask("value", { db, key, from, part }, signal);
+    const value = await ask("value", { db, key, from, part, list, group, consumer }, signal);
     const hint = typeLabels[value.type]?.part;
-    show(heading(view, key, raw(key), " ", badge(value.type)), keyFacts(value), hint && partForm(view, hint), ...content(view, value));
+    const lists = value.type === "stream" ? streamLists(view) : [];
+    show(heading(view, key, raw(key), " ", badge(value.type)), keyFacts(value), hint && partForm(view, hint), ...lists, ...content(view, value));
   } catch (error) {
     show(heading(view, key, raw(key)), problem(error.message));
   }
