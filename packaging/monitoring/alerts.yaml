@@ -135,7 +135,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the disk of {{ $labels.instance }} keeps standing still"
-          description: "`dstore doctor` measures it."
+          description: "`dstore doctor` measures it. If dstore_log_writer_starved is 1, the node lacks processor time instead."
 
       - alert: DstoreSlowSyncs
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(dstore_sync_seconds_bucket[5m]))) > 0.1
@@ -143,7 +143,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "one in a hundred syncs of {{ $labels.instance }} takes more than 0.1 s"
-          description: "Another program uses the disk, or it is too slow for this load."
+          description: >-
+            Another program uses the disk, or it is too slow for this load. But if dstore_sync_run_delay_seconds_total grows nearly as fast as
+            dstore_sync_seconds_sum, the node lacks processor time.
 
       - alert: DstoreSlowWrites
         expr: histogram_quantile(0.99, sum by (job, le) (rate(dstore_command_seconds_bucket{kind="write"}[5m]))) > 0.25

@@ -12,6 +12,7 @@ pub mod memory;
 pub mod non_member;
 pub mod ports;
 pub mod private;
+pub mod processors;
 pub mod random;
 pub mod realtime;
 mod secret_text;

@@ -157,6 +157,8 @@ fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.times("command", "From a command's arrival to its reply, without the wait of blocked commands", kinds)?;
     let help = "From the proposal of log entries to their commit, while the node led";
     page.time("commit", help, &snapshot.commit_us)?;
+    let help = "The part of the log's syncs for which its writer waited for a processor";
+    page.counter("sync_run_delay", help, Some(Unit::Seconds), snapshot.sync_run_delay_us as f64 / 1e6)?;
     page.time("sync", "Duration of fdatasync of the log", &snapshot.sync_us)
 }
 
@@ -219,6 +221,8 @@ fn raft(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     let space = levels.map(|level| ([("level", level)], u64::from(snapshot.disk_space == level)));
     page.gauges("disk_space", "1 for the level that the room on the disk is at", None, space)?;
     page.gauge("disk_stalled", "1 while writes to the disk stand still", None, u64::from(snapshot.disk_stalled))?;
+    let help = "1 while they stand still for lack of processor time";
+    page.gauge("log_writer_starved", help, None, u64::from(snapshot.log_writer_starved))?;
     let refused = u64::from(snapshot.growth_refused.is_some());
     page.gauge("growth_refused", "1 while the node refuses growth as the leader of user data", None, refused)?;
     let ranges: Vec<(String, _)> = snapshot.ranges.iter().map(|range| (range.range.to_string(), range)).collect();
@@ -269,7 +273,13 @@ impl Page<'_> {
         age_s.map_or(Ok(()), |age_s| ConstGauge::new(age_s).encode(encoder))
     }
 
-    fn counter(&mut self, name: &str, help: &str, unit: Option<Unit>, value: u64) -> Result<(), Error> {
+    fn counter(
+        &mut self,
+        name: &str,
+        help: &str,
+        unit: Option<Unit>,
+        value: impl EncodeCounterValue,
+    ) -> Result<(), Error> {
         let encoder = self.0.encode_descriptor(name, help, unit.as_ref(), MetricType::Counter)?;
         ConstCounter::new(value).encode(encoder)
     }

@@ -86,6 +86,9 @@ pub struct Snapshot {
     /// Microseconds of each sync of the log.
     #[serde(skip)]
     pub sync_us: PowerHistogram,
+    /// The part of their sum for which the log's writer waited for a processor.
+    #[serde(skip)]
+    pub sync_run_delay_us: u64,
     /// Transactions across ranges; none if the key space is not cut.
     #[serde(skip)]
     pub transactions: Option<TransactionStatus>,
@@ -129,6 +132,8 @@ pub struct Snapshot {
     pub disk_free_bytes: Option<u64>,
     /// Whether disk writes are stalled.
     pub disk_stalled: bool,
+    /// Whether they are stalled because the log's writer gets no processor.
+    pub log_writer_starved: bool,
     /// Why the node refuses writes that grow the data, if it leads user data and does so.
     pub growth_refused: Option<String>,
     /// The ranges with a replica on the node. Readiness depends on those with user data.
@@ -272,7 +277,9 @@ impl Snapshot {
     /// Warnings about a node that is ready.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
-        if self.disk_stalled {
+        if self.log_writer_starved {
+            remarks.push("the log's writer lacks processor time".to_owned());
+        } else if self.disk_stalled {
             remarks.push("the disk does not respond".to_owned());
         }
         if !matches!(&*self.disk_space, "" | "ample") {
@@ -328,6 +335,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         command_us: status.command_us,
         commit_us: status.commit_us,
         sync_us: log.sync_us,
+        sync_run_delay_us: log.sync_run_delay_us,
         transactions: status.transactions,
         splits_total: status.stats.splits,
         merges_total: status.stats.merges,
@@ -347,6 +355,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         disk_space: status.disk.space.to_string(),
         disk_free_bytes: status.disk.free_bytes,
         disk_stalled: status.disk.stalled,
+        log_writer_starved: status.disk.is_writer_starved,
         growth_refused: status.disk.refuses.clone(),
         ranges: status.ranges.iter().map(range).collect(),
         ..own
@@ -478,6 +487,8 @@ mod tests {
             "writes that add data are refused: the disk of node 1 is nearly full",
         ];
         assert_eq!((short.remarks(), short.readiness()), (expected.map(str::to_owned).to_vec(), Ok(())));
+        let starved = Snapshot { disk_stalled: true, log_writer_starved: true, ..sample() };
+        assert_eq!(starved.remarks(), ["the log's writer lacks processor time"]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_node::{NodeError, NodeStatus, Overview, PlacementOverview, Sample, Viewer};
+use dstore_node::{ClusterEvent, NodeError, NodeStatus, Overview, PlacementOverview, Sample, Viewer};
 use dstore_rpc::{Identity, NodeId, Status};
 
 /// Time for the others to answer. The page says within two seconds that a node is silent, and it asks once a second.
@@ -60,6 +60,8 @@ pub struct ClusterOverview {
     pub users: BTreeMap<Bytes, Option<Viewer>>,
     /// This node's copy of the samples of all nodes, also of those that have died.
     pub history: Vec<Arc<Sample>>,
+    /// This node's copy of the cluster's events.
+    pub events: Vec<Arc<ClusterEvent>>,
     /// This node's date, in seconds since 1970.
     pub now_s: u64,
 }
@@ -120,6 +122,7 @@ mod tests {
                 nodes: BTreeMap::new(),
                 users: BTreeMap::new(),
                 history: Vec::new(),
+                events: Vec::new(),
                 now_s: 0,
             };
             collector.begin(own, 1, Box::new(move |all| sender.send(Vec::from_iter(all.nodes.into_keys())).unwrap()))

@@ -15,6 +15,11 @@ pub trait Host {
     /// Memory and processor time used by the process so far.
     fn usage(&self) -> Usage;
 
+    /// The processor time that the process may use, in thousandths of a core, if that is known.
+    fn allowed_millicores(&self) -> Option<u64> {
+        None
+    }
+
     /// For how long the calling thread has run or waited for a processor so far, if that is known.
     fn busy_time(&self) -> Option<Duration> {
         None
@@ -54,6 +59,8 @@ pub struct LogUse {
     pub entries: u64,
     /// Duration of each sync in microseconds.
     pub sync_us: PowerHistogram,
+    /// The part of their sum for which the log's writer waited for a processor.
+    pub sync_run_delay_us: u64,
 }
 
 /// Memory and processor time used by a process.

@@ -27,6 +27,7 @@
 //! | `cluster::recovery`, `cluster::inspections` | ranges that have lost their majority for good; what all nodes report of their replicas |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::rollback` | how far each peer's log was seen; whether a disk went back in time |
+//! | `cluster::observer`, `event_history` | the cluster's events, for the web console |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `backup_pieces`, `answers` | frozen data and large answers, until they are fetched |
 //! | `cache_budget` | the sizes of the caches of records and of segments |
@@ -50,6 +51,7 @@ mod cache_budget;
 mod cluster;
 mod console_history;
 mod descriptors;
+mod event_history;
 mod group_commit;
 mod host;
 mod invalidations;
@@ -61,6 +63,7 @@ mod node;
 pub mod offline;
 mod operator_calls;
 mod output;
+mod processor_use;
 mod range_reports;
 mod ranges;
 mod single_range;
@@ -90,6 +93,7 @@ pub use dstore_range::{
 pub use dstore_wire::Planted;
 pub use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
 pub use dstore_wire::dates::{BackupAges, CertificateExpiry};
+pub use dstore_wire::events::{ClusterEvent, ClusterEvents, EventKind};
 pub use dstore_wire::history::Samples;
 pub use dstore_wire::indexes::IndexOverview;
 pub use dstore_wire::messages::{

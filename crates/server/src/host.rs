@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_config::data_dir::DataDir;
 use dstore_config::tls::Certificates;
-use dstore_config::{memory, secrets};
+use dstore_config::{memory, processors, secrets};
 use dstore_node::{CertificateExpiry, Host, LogUse, ScratchStorage, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
@@ -61,6 +61,10 @@ impl Host for Process {
         self.read().unwrap_or_default()
     }
 
+    fn allowed_millicores(&self) -> Option<u64> {
+        processors::allowed_millicores()
+    }
+
     /// The time that a control group has throttled it counts as waiting.
     fn busy_time(&self) -> Option<Duration> {
         let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
@@ -71,7 +75,12 @@ impl Host for Process {
 
     fn log(&self) -> LogUse {
         let stats = self.log.stats();
-        LogUse { bytes: stats.segments * self.segment_bytes, entries: stats.entries, sync_us: stats.sync_us }
+        LogUse {
+            bytes: stats.segments * self.segment_bytes,
+            entries: stats.entries,
+            sync_us: stats.sync_us,
+            sync_run_delay_us: self.log.sync_run_delay_us(),
+        }
     }
 
     fn scratch(&self) -> Arc<dyn ScratchStorage> {

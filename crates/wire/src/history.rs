@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dstore_rpc::service::MessageMethod;
 
+use crate::events::EventReport;
 use crate::overview::{SAMPLE_S, Sample, SlowCommand};
 
 /// A node's latest sample, once a second; or earlier samples of all nodes, on request.
@@ -34,6 +35,9 @@ pub struct HistoryReport {
     /// The sender asks for the samples up to this time.
     #[prost(uint64, optional, tag = "3")]
     pub wanted_until_s: Option<u64>,
+    /// The cluster's events, with the sender's latest sample. Older releases ignore the field.
+    #[prost(message, optional, tag = "4")]
+    pub events: Option<EventReport>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,6 +14,7 @@ pub mod channels;
 mod consensus;
 pub mod databases;
 pub mod dates;
+pub mod events;
 pub mod eviction;
 mod execute;
 pub mod history;

@@ -37,7 +37,7 @@
 //! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //! | 34 | call | [`TESTIFY`](crate::rollback::TESTIFY): a node asks how far a peer has seen its log |
 //! | 35 | message | [`TRAFFIC`](crate::traffic::TRAFFIC): a node tells all others how busy it is, and which of its commands cross ranges |
-//! | 36 | message | [`HISTORY`](crate::history::HISTORY): a node tells all others what its clients have done, for the web console |
+//! | 36 | message | [`HISTORY`](crate::history::HISTORY): a node tells all others what its clients have done and what it has observed, for the web console |
 //! | 37 | message | [`FENCED`](crate::upgrade::FENCED): a node tells the leader of the system range that older programs refuse its directory |
 //! | 39 | message | [`APPOINTMENT`](crate::channels::APPOINTMENT): a node tells all others which node its clients are told as the primary |
 //! | 40 | call | [`INSPECT`](crate::operations::INSPECT): a node asks for another's replicas or transactions in doubt, and directs a recovery |

@@ -113,6 +113,18 @@ pub struct Overview {
     /// The age of the oldest request that waits for a leader, if that is known.
     #[prost(uint64, optional, tag = "33")]
     pub held_ms: Option<u64>,
+    /// The part of `sync_us` for which the log's writer waited for a processor.
+    #[prost(uint64, tag = "34")]
+    pub sync_run_delay_us: u64,
+    /// Whether its writes are stalled because the log's writer gets no processor.
+    #[prost(bool, tag = "35")]
+    pub is_writer_starved: bool,
+    /// The processor time that it has used lately, in thousandths of a core.
+    #[prost(uint64, optional, tag = "36")]
+    pub used_millicores: Option<u64>,
+    /// The processor time that it may use.
+    #[prost(uint64, optional, tag = "37")]
+    pub allowed_millicores: Option<u64>,
 }
 
 /// Where the ranges of a cluster are, as one node knows it.

@@ -45,6 +45,11 @@ fn log_in(browser: &mut Browser, password: &str) {
     ));
 }
 
+/// The event may be within a row that is closed.
+fn wait_for_event(browser: &mut Browser, text: &str) {
+    browser.wait_for(&format!("document.getElementById('events').textContent.includes('{text}')"));
+}
+
 /// Kills a node, and returns how long the page takes to say so.
 fn kill_and_look(cluster: &mut Cluster, browser: &mut Browser, node: usize) -> Duration {
     let killed = Instant::now();
@@ -72,6 +77,7 @@ fn the_page_says_within_two_seconds_that_a_node_is_dead() {
     dstore_testkit::ranges::split(cluster.address(0), HARMFUL_CUT);
     browser.wait_for(&format!("document.getElementById('keyspace').innerText.includes('{HARMFUL_CUT}')"));
     browser.wait_for("document.querySelectorAll('#keyspace .leader, #keyspace .copy').length == 6");
+    wait_for_event(&mut browser, &format!("was split off, at the key \"{HARMFUL_CUT}\""));
     assert_eq!(browser.evaluate("document.images.length"), 0);
 
     // A machine that is busy with something else may delay one look, but not each.
@@ -83,6 +89,8 @@ fn the_page_says_within_two_seconds_that_a_node_is_dead() {
         browser.wait_for("document.getElementById('verdict').innerText.includes('3 of 3 nodes')");
     }
     println!("the page said that a node was dead after {said:?}");
+    cluster.kill(1);
+    wait_for_event(&mut browser, &format!("({}) became unreachable from", cluster.address(1)));
 
     cluster.kill(0);
     browser.wait_for("document.getElementById('lost').innerText.includes('has not answered since')");
@@ -110,10 +118,13 @@ fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
     let browser = &mut Browser::open(cluster.scratch());
     browser.go_to(&address.replace("console.localhost", "127.0.0.1"));
     wait_for_text(browser, "#verdict", "3 of 3 nodes");
+    browser.wait_for("document.getElementById('nodes').innerText.match(/\\d+ % of \\d/g)?.length == 3");
     change_state(
         browser,
-        "Object.assign(state.nodes[0], { sync_us: 80000, is_disk_slow: true, is_disk_awaited: true });
-         Object.assign(state.nodes[1], { sync_us: 0, is_disk_slow: false, address: 'dstore1.dstore.production.example:6379' });
+        "Object.assign(state.nodes[0], { sync_us: 80000, sync_run_delay_us: 0, is_disk_slow: true, is_disk_awaited: true });
+         Object.assign(state.nodes[1], { sync_us: 0, is_disk_slow: false, is_starved: false, address: 'dstore1.dstore.production.example:6379' });
+         Object.assign(state.nodes[2], { sync_us: 62000, sync_run_delay_us: 60000, is_disk_slow: false, is_starved: true });
+         state.nodes[1].used_millicores = null;
          Object.assign(state.slow_summary, { count: 1, waits: [{ cause: 'sync', node: state.nodes[1].node, us: 20000 }] });
          state.warnings = [{ is_urgent: true, what: 'Writes wait.', advice: '' }]",
     );
@@ -121,9 +132,12 @@ fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
     wait_for_text(browser, "#nodes .urgent", "slow disk");
     wait_for_text(browser, "#nodes .urgent strong", "80 ms");
     wait_for_text(browser, "#nodes", "< 1 µs");
+    wait_for_text(browser, "#nodes tr:nth-child(2) [data-label=\"CPU\"]", "–");
+    wait_for_text(browser, "#nodes tr:nth-child(3)", "lacks CPU");
+    wait_for_text(browser, "#nodes tr:nth-child(3) [data-label=\"Disk sync\"]", "2 ms");
     wait_for_text(browser, "#slow-doubt", "lacked processor time");
     // The narrowest window of each layout, and some common ones.
-    for width in [390, 705, 900, 961, 1024, 1217] {
+    for width in [390, 705, 900, 961, 1024, 1217, 1345] {
         browser.set_width(width);
         let overflow = "Math.max(...[...document.querySelectorAll('table')].map((it) => it.offsetWidth - it.parentNode.offsetWidth))";
         assert_eq!(browser.evaluate(overflow), 0, "at {width} px");

@@ -42,6 +42,8 @@ pub struct NodeInfo {
     pub disk_space: String,
     /// Whether the node's disk is stalled.
     pub disk_stalled: bool,
+    /// Whether that stall is due to a lack of processor time.
+    pub is_writer_starved: bool,
     /// The nodes of the cluster.
     pub members: Vec<Member>,
     /// Nodes that were removed.
@@ -186,6 +188,7 @@ impl NodeInfo {
             archive_gaps: ArchiveGaps::parse(&fields),
             disk_space: fields.get("dstore_disk_space").copied().unwrap_or_default().to_owned(),
             disk_stalled: fields.get("dstore_disk_stalled") == Some(&"1"),
+            is_writer_starved: fields.get("dstore_log_writer_starved") == Some(&"1"),
             members: members.map(|line| Member::parse(line)).collect::<Result<_, _>>()?,
             ranges: ranges
                 .map(|line| RangeInfo::parse(line))

@@ -3,7 +3,7 @@
 //! | path | answer |
 //! |---|---|
 //! | `/` | the page; `/console.css`, the scripts and `/icon.svg` belong to it |
-//! | `/console/state?after=S` | everything on it as JSON, with the points of its charts after this second; `slow=slowest`, `minute=S` and `skip=N` choose the slow requests |
+//! | `/console/state?after=S` | everything on it as JSON, with the points of its charts after this second; `slow=slowest`, `minute=S` and `skip=N` choose the slow requests, and `events_skip=N` the events |
 //! | `/data` | the page that shows keys and values; the files below `/data/` belong to it |
 //! | `/console/data/...` | `POST`: what that page asks, see [`data`] |
 //! | `/console/login` | `POST` of `{"name": ..., "password": ...}`: begins a session |
@@ -19,12 +19,13 @@ mod ages;
 mod audience;
 mod data;
 mod databases;
+mod events;
 mod history;
 mod key_names;
 mod page;
 mod sessions;
 mod slow;
-mod slow_disks;
+mod slow_syncs;
 mod text;
 mod warnings;
 
@@ -122,6 +123,7 @@ impl Console {
             (Method::Get, "/console.css") => file("text/css; charset=utf-8", include_str!("web/console.css")),
             (Method::Get, "/console.js") => file("text/javascript; charset=utf-8", include_str!("web/console.js")),
             (Method::Get, "/chart.js") => file("text/javascript; charset=utf-8", include_str!("web/chart.js")),
+            (Method::Get, "/events.js") => file("text/javascript; charset=utf-8", include_str!("web/events.js")),
             (Method::Get, "/slow.js") => file("text/javascript; charset=utf-8", include_str!("web/slow.js")),
             (Method::Get, "/elements.js") => file("text/javascript; charset=utf-8", include_str!("web/elements.js")),
             (Method::Get, "/icon.svg") => file("image/svg+xml", include_str!("web/icon.svg")),

@@ -19,10 +19,11 @@ use serde::Serialize;
 
 use super::ages::{self, Ages};
 use super::databases;
+use super::events::Events;
 use super::history::{History, Point};
 use super::key_names::{HIDDEN, text};
 use super::slow::{Choice, SlowRequests};
-use super::slow_disks::{SlowDisk, slow_disks};
+use super::slow_syncs::{Cause, SlowSyncs, slow_syncs};
 use super::warnings::{Warning, warnings};
 
 /// Rows of the lists of keys.
@@ -46,6 +47,7 @@ pub(super) struct Page {
     clients: u64,
     keys: u64,
     nodes: Vec<Node>,
+    events: Events,
     databases: Vec<databases::Row>,
     indexes: Vec<Index>,
     ages: Vec<ages::Row>,
@@ -87,7 +89,15 @@ struct Figures {
     commands_per_second: u64,
     memory_bytes: u64,
     disk_free_bytes: Option<u64>,
+    /// The processor time that it uses, and that it may use, in thousandths of a core. An older node tells neither.
+    used_millicores: Option<u64>,
+    allowed_millicores: Option<u64>,
     sync_us: Option<u64>,
+    /// The part of `sync_us` that is no fault of the disk.
+    sync_run_delay_us: u64,
+    /// Whether its syncs are slow for lack of processor time, and whether writes then wait for it.
+    is_starved: bool,
+    is_starved_awaited: bool,
     is_disk_slow: bool,
     /// Whether the disk is slow and writes wait for it.
     is_disk_awaited: bool,
@@ -151,7 +161,7 @@ pub(super) struct Observations {
 pub(super) struct Visit<'a> {
     pub(super) viewer: &'a Viewer,
     pub(super) has_session: bool,
-    /// Chooses the points and the slow requests.
+    /// Chooses the points, the events and the slow requests.
     pub(super) query: &'a str,
 }
 
@@ -184,8 +194,8 @@ impl Page {
             skipped: number("skip").unwrap_or(0),
         };
         let ages = Ages::of(&named, dstore_config::clock::now().wall_ms() / 1000);
-        let slow_disks = slow_disks(cluster, history);
-        let mut warnings = warnings(&status, &named, databases, &slow_disks);
+        let slow_syncs = slow_syncs(cluster, history);
+        let mut warnings = warnings(&status, &named, databases, &slow_syncs);
         warnings.extend(ages.warnings());
         warnings.sort_by_key(|warning| !warning.is_urgent);
         lasting.record_poll(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
@@ -201,7 +211,8 @@ impl Page {
             commands_per_second: sum(|overview| overview.commands_per_second),
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
-            nodes: nodes(&status, cluster, lasting, &slow_disks),
+            nodes: nodes(&status, cluster, lasting, &slow_syncs),
+            events: Events::new(&cluster.events, viewer, number("events_skip").unwrap_or(0)),
             databases: databases::rows(databases),
             ages: ages.rows(),
             indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
@@ -281,6 +292,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         archive_gaps: None,
         disk_space: overview.disk_space.clone(),
         disk_stalled: overview.disk_stalled,
+        is_writer_starved: overview.is_writer_starved,
         members: overview.members.iter().map(member).collect(),
         removed: overview.removed.iter().map(|node| node_text(NodeId(*node))).collect(),
     }
@@ -290,12 +302,13 @@ fn nodes(
     status: &ClusterStatus,
     cluster: &ClusterOverview,
     lasting: &ProblemDebouncer,
-    slow_disks: &[SlowDisk<'_>],
+    slow_syncs: &[SlowSyncs<'_>],
 ) -> Vec<Node> {
     let row = |node: &dstore_client::status::NodeStatus| {
         let overview = cluster.nodes.iter().find(|(id, _)| node_text(**id) == node.node);
         let overview = overview.and_then(|(_, answer)| answer.as_ref().ok());
-        let slow_disk = slow_disks.iter().find(|disk| node_text(disk.node) == node.node);
+        let [slow_disk, starved] = [Cause::Disk, Cause::Processor]
+            .map(|cause| slow_syncs.iter().find(|slow| slow.cause == cause && node_text(slow.node) == node.node));
         let leads = |overview: &Overview| overview.ranges.iter().filter(|range| range.role == "leader").count();
         Node {
             node: node.node.clone(),
@@ -313,7 +326,12 @@ fn nodes(
                 commands_per_second: overview.commands_per_second,
                 memory_bytes: overview.resident_bytes,
                 disk_free_bytes: overview.disk_free_bytes,
+                used_millicores: overview.used_millicores,
+                allowed_millicores: overview.allowed_millicores,
                 sync_us: overview.sync_us,
+                sync_run_delay_us: overview.sync_run_delay_us,
+                is_starved: starved.is_some(),
+                is_starved_awaited: starved.is_some_and(|starved| starved.is_awaited),
                 is_disk_slow: slow_disk.is_some(),
                 is_disk_awaited: slow_disk.is_some_and(|disk| disk.is_awaited),
             }),

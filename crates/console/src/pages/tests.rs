@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::*;
 
 mod data;
+mod events;
 mod explanations;
 
 const SOMEBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
@@ -74,6 +75,7 @@ pub(crate) fn cluster() -> ClusterOverview {
         identity,
         nodes,
         history: Vec::new(),
+        events: Vec::new(),
         now_s: 1010,
         users: users([ann(), user("default", &["on", ">other", "+@all", "~*"])]),
     }
@@ -296,6 +298,8 @@ fn each_problem_that_lasts_is_a_warning_with_advice_and_urgent_ones_come_first()
     };
     assert_eq!(change(1, |_| {}), "");
     assert!(change(1, |it| it.disk_stalled = true).contains("does not respond"));
+    let starved = change(1, |it| (it.disk_stalled, it.is_writer_starved) = (true, true));
+    assert_eq!(starved, "Node 0000 lacks processor time: writes to its log stand still.");
     assert!(change(2, |it| it.requests_held = 5).contains("5 requests at node 0000 wait for a leader."));
     assert!(change(2, |it| "0.2.0".clone_into(&mut it.version)).contains("different versions: 0.1.0, 0.2.0"));
     assert!(change(1, |it| it.members.truncate(2)).contains("Only 2 of 3 nodes vote"));

@@ -14,7 +14,7 @@ use dstore_config::identity::node_text;
 use dstore_node::{DatabaseOverview, Overview, QuotaOverview};
 use serde::Serialize;
 
-use super::slow_disks::SlowDisk;
+use super::slow_syncs::{Cause, SlowSyncs};
 
 /// A quota that evicts nothing is nearly full from this percentage on, as for the alert `DstoreQuotaNearlyFull`.
 const NEARLY_FULL_PERCENT: u64 = 90;
@@ -27,6 +27,9 @@ const FIRST_START: Duration = Duration::from_secs(15);
 
 /// While ranges change, each look may find other requests that wait for a moment.
 const HELD_MS_MIN: u64 = 500;
+
+/// A node that uses this percentage of its processor time is short of it by its own work.
+const BUSY_PERCENT: u64 = 80;
 
 /// A warning on the page.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -92,7 +95,7 @@ pub(super) fn warnings(
     status: &ClusterStatus,
     nodes: &[(String, &Overview)],
     databases: &[DatabaseOverview],
-    slow_disks: &[SlowDisk<'_>],
+    slow_syncs: &[SlowSyncs<'_>],
 ) -> Vec<Warning> {
     let mut all = Vec::new();
     if status.verdict == HealthVerdict::NoQuorum {
@@ -107,7 +110,7 @@ pub(super) fn warnings(
     all.extend(of_replicas(nodes));
     all.extend(silent(status));
     all.extend(stuck(status));
-    all.extend(slow_disks.iter().filter_map(|disk| of_slow_disk(disk, status)));
+    all.extend(slow_syncs.iter().filter_map(|slow| of_slow_syncs(slow, status)));
     all.extend(of_databases(databases));
     nodes.iter().for_each(|(name, overview)| all.extend(of_node(name, overview)));
     all.extend(status.placement.iter().flat_map(|placement| of_placement(placement, status)));
@@ -149,22 +152,42 @@ fn stuck(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
     stuck.map(move |node| urgent(format!("Node {} {}.", name_of(node), node.state), advice).at_once())
 }
 
-fn of_slow_disk(disk: &SlowDisk<'_>, status: &ClusterStatus) -> Option<Warning> {
-    let node = status.nodes.iter().find(|node| node.node == node_text(disk.node))?;
-    let others = disk.others_us.map(|us| format!(", and {:.1} ms on the other nodes", us as f64 / 1000.0));
-    let what = format!(
-        "The disk of node {} is slow: a sync in {} takes {} ms{}.",
-        name_of(node),
-        disk.directory,
-        disk.sync_us / 1000,
-        others.unwrap_or_default()
-    );
-    let repair = format!(
-        "Look at what else uses the disk, and run `dstore doctor` on that machine. To replace the node, let a new one \
-         join, and then run `dstore cluster remove {}`.",
-        &node.node[..8]
-    );
-    if !disk.is_awaited {
+/// The cause of a node's slow syncs, and its remedy.
+fn diagnosis(slow: &SlowSyncs<'_>, node: &NodeStatus) -> (String, String) {
+    let (name, ms) = (name_of(node), slow.us / 1000);
+    let others = slow.others_us.map(|us| format!(", and {:.1} ms on the other nodes", us as f64 / 1000.0));
+    let others = others.unwrap_or_default();
+    match slow.cause {
+        Cause::Disk => (
+            format!("The disk of node {name} is slow: a sync in {} takes {ms} ms{others}.", slow.overview.data_dir),
+            format!(
+                "Look at what else uses the disk, and run `dstore doctor` on that machine. To replace the node, let a \
+                 new one join, and then run `dstore cluster remove {}`.",
+                &node.node[..8]
+            ),
+        ),
+        Cause::Processor => (
+            format!("Node {name} lacks processor time: a sync of its log waits {ms} ms for a core{others}."),
+            processor_advice(slow.overview).to_owned(),
+        ),
+    }
+}
+
+/// A node that uses most of its cores needs more. Otherwise other programs take them, or a quota is used up in bursts.
+fn processor_advice(overview: &Overview) -> &'static str {
+    let cores = overview.used_millicores.zip(overview.allowed_millicores);
+    if cores.is_some_and(|(used, allowed)| used.saturating_mul(100) / BUSY_PERCENT >= allowed) {
+        "It uses nearly all the processor time that it may. Give it more cores, raise the CPU limit of its container or \
+         service, or let more nodes join."
+    } else {
+        "Look at what else runs on that machine (`top`), and at the CPU limit of the node's container or service."
+    }
+}
+
+fn of_slow_syncs(slow: &SlowSyncs<'_>, status: &ClusterStatus) -> Option<Warning> {
+    let node = status.nodes.iter().find(|node| node.node == node_text(slow.node))?;
+    let (what, repair) = diagnosis(slow, node);
+    if !slow.is_awaited {
         return Some(mild(what, format!("Writes hardly wait for it at the moment. {repair}")).at_once());
     }
     let copies = status.placement.as_ref().filter(|it| it.ranges > 0).map_or(status.nodes.len() as u64, |it| it.copies);
@@ -174,11 +197,11 @@ fn of_slow_disk(disk: &SlowDisk<'_>, status: &ClusterStatus) -> Option<Warning> 
         _ => "",
     };
     let relief = if status.nodes.iter().any(|node| node.info.is_none()) {
-        "Start the nodes that do not answer: writes then have a majority without this disk."
+        "Start the nodes that do not answer: writes then have a majority without this node."
     } else if status.nodes.len() < 3 {
-        "With three nodes, writes have a majority without this disk: `dstore start --join`."
+        "With three nodes, writes have a majority without this node: `dstore start --join`."
     } else if status.placement.as_ref().is_some_and(|placement| placement.replicas < 3) {
-        "With three copies, writes have a majority without this disk: `dstore cluster placement --replicas 3`."
+        "With three copies, writes have a majority without this node: `dstore cluster placement --replicas 3`."
     } else {
         "They need it while another copy is slow too, far away, or still catching up."
     };
@@ -237,7 +260,10 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
         "critical" => all.push(urgent(format!("The disk of node {name} is full.{free}"), make_room).at_once()),
         _ => {}
     }
-    if overview.disk_stalled {
+    if overview.is_writer_starved {
+        let what = format!("Node {name} lacks processor time: writes to its log stand still.");
+        all.push(urgent(what, processor_advice(overview)));
+    } else if overview.disk_stalled {
         let advice =
             "Look at the machine's kernel log and at what else uses the disk. The other nodes go on meanwhile.";
         all.push(urgent(format!("The disk of node {name} does not respond."), advice));

@@ -435,8 +435,9 @@ impl<P: Platform> Driver<P> {
         let own = self.node.overview(self.platform.now(), after_s).map_err(|error| error.to_string());
         let users = users.iter().map(|name| (name.clone(), self.node.viewer(name))).collect();
         let history = self.node.samples().iter().cloned().collect();
+        let events = self.node.cluster_events().iter().cloned().collect();
         let now_s = self.platform.now().wall_ms() / 1000;
-        let own = ClusterOverview { identity, nodes: [(identity.node, own)].into(), users, history, now_s };
+        let own = ClusterOverview { identity, nodes: [(identity.node, own)].into(), users, history, events, now_s };
         let round = self.overviews.begin(own, peers.len(), done);
         for node in peers {
             let options = CallOptions::deadline(now + OVERVIEW_TIMEOUT);

@@ -25,6 +25,11 @@ pub(super) struct EventLog {
 }
 
 impl EventLog {
+    /// The ranges without a leader, once the loss of a quorum was logged.
+    pub(super) fn ranges_without_quorum(&self) -> Vec<RangeId> {
+        self.leaderless.keys().copied().filter(|_| self.quorum_lost).collect()
+    }
+
     /// Logs a range's leader, if it has changed.
     pub(super) fn log_leader(&mut self, now: Now, range: RangeId, registry: &Registry, ranges: &impl Store) {
         let Some(replica) = ranges.status(range).filter(|_| ranges.is_in_use(range)) else { return };

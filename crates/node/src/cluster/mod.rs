@@ -16,6 +16,7 @@ pub(crate) mod level;
 mod member_changes;
 pub(crate) mod membership;
 mod moves;
+pub(crate) mod observer;
 pub(crate) mod operations;
 mod orphans;
 mod placement;

@@ -1,12 +1,15 @@
-//! What the web console needs to show data: a session, and the range of a key.
+//! What the web console needs of a node: its measurements and events, a session, and the range of a key.
 
 use dstore_gateway::{TurnedAway, Viewer, Visitor};
+use dstore_range::REPLICATED_METRICS_LEVEL;
 use dstore_rpc::NodeId;
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, RangeId};
+use dstore_wire::events::ClusterEvents;
 use dstore_wire::{Now, SessionId};
 
 use super::Node;
+use crate::NodeError;
 
 /// Where a key belongs, as far as this node knows.
 #[derive(Clone, Debug)]
@@ -20,6 +23,23 @@ pub struct KeyLocation {
 }
 
 impl<E: Engine> Node<E> {
+    /// Takes this second's measurements, and shares them with the peers.
+    pub(super) fn tick_console(&mut self, now: Now) -> Result<(), NodeError> {
+        let sample = self.gateway.tick(at!(self, now));
+        let observed = self.observer.observe(now, &self.cluster, &self.ranges)?;
+        let is_shared = self.cluster.level() >= REPLICATED_METRICS_LEVEL;
+        let peers = if is_shared { self.cluster.registry().peers() } else { Vec::new() };
+        self.history.tick(now, sample, observed, &peers, &mut self.outputs);
+        self.sync_times.tick(now.mono, &self.process.host().log());
+        self.processor_use.tick(now.mono, self.process.host().usage());
+        Ok(())
+    }
+
+    /// What has happened to the cluster, as far as this node has seen or heard.
+    pub fn cluster_events(&self) -> &ClusterEvents {
+        self.history.events()
+    }
+
     /// Opens a session for the web console. [`Node::disconnect`] ends it.
     pub fn connect_console(&mut self, now: Now, visitor: Visitor) -> Result<(SessionId, Viewer), TurnedAway> {
         let opened = self.gateway.connect_console(at!(self, now), visitor);

@@ -30,9 +30,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{
-    Event, FORWARDED_REQUESTS_LEVEL, NodeResources, REPLICATED_METRICS_LEVEL, RangeCommand, SYSTEM_RANGE,
-};
+use dstore_range::{Event, FORWARDED_REQUESTS_LEVEL, NodeResources, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -46,6 +44,7 @@ use crate::cache_budget::CacheBudget;
 use crate::cluster::database_reports::own_counts;
 use crate::cluster::event_log::log_members;
 use crate::cluster::membership::{Member, Membership};
+use crate::cluster::observer::Observer;
 use crate::cluster::rollback::{self, History, RollbackGuard};
 use crate::cluster::store::Store;
 use crate::cluster::traffic::Totals;
@@ -57,6 +56,7 @@ use crate::job::ReadDone;
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
+use crate::processor_use::ProcessorUse;
 use crate::ranges::{Ranges, Resources, metadata_replicas, reporting};
 use crate::sync_times::SyncTimes;
 
@@ -118,7 +118,9 @@ pub struct Node<E> {
     answers: Answers,
     operator_calls: OperatorCalls,
     history: ConsoleHistory,
+    observer: Observer,
     sync_times: SyncTimes,
+    processor_use: ProcessorUse,
     process: Process,
     outputs: Outbox,
     /// Events from ranges. They are handled after every range has ended its turn.
@@ -181,7 +183,9 @@ impl<E: Engine> Node<E> {
             backups: Backups::default(),
             operator_calls: OperatorCalls::default(),
             history: ConsoleHistory::default(),
+            observer: Observer::default(),
             sync_times: SyncTimes::default(),
+            processor_use: ProcessorUse::default(),
             process: Process::new(parts.host, now),
             outputs,
             events: Vec::new(),
@@ -489,14 +493,7 @@ impl<E: Engine> Node<E> {
             self.caches.tick(&self.ranges);
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
-            let sample = self.gateway.tick(at!(self, now));
-            let peers = if self.cluster.level() >= REPLICATED_METRICS_LEVEL {
-                self.cluster.registry().peers()
-            } else {
-                Vec::new()
-            };
-            self.history.tick(now, sample, &peers, &mut self.outputs);
-            self.sync_times.tick(now.mono, &self.process.host().log().sync_us);
+            self.tick_console(now)?;
             self.gateway.dispatcher.renew_commit_permits(now, &mut self.ranges);
             let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removed_key_counts());
             let indexes = reporting::led_indexes(&self.ranges);

@@ -244,7 +244,11 @@ impl<E: Engine> Node<E> {
         overview.samples = own.map(|sample| Sample::clone(sample)).collect();
         overview.samples.reverse();
         overview.samples_slow_commands = true;
-        overview.sync_us = self.sync_times.median_us();
+        let sync = self.sync_times.median();
+        overview.sync_us = sync.map(|sync| sync.us);
+        overview.sync_run_delay_us = sync.map_or(0, |sync| sync.run_delay_us);
+        overview.used_millicores = self.processor_use.millicores();
+        overview.allowed_millicores = self.process.host().allowed_millicores();
         // A few nodes are enough to tell of all ranges.
         let system = self.ranges.get(SYSTEM_RANGE).filter(|system| system.leader().is_some());
         if system.is_none_or(|system| system.is_leader() || system.status().members.is_voter(self.ranges.me())) {

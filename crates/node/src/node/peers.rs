@@ -138,7 +138,7 @@ impl<E: Engine> Node<E> {
             number if number == TRAFFIC.number => self.cluster.traffic.hear(now.mono, from, decode(body)),
             // Decoded from a slice, so that the names of keys do not keep the connection's buffer.
             number if number == HISTORY.number => {
-                self.history.hear(now, from, HistoryReport::decode(&body[..]).unwrap_or_default(), out)
+                self.history.hear(now, ranges.me(), from, HistoryReport::decode(&body[..]).unwrap_or_default(), out)
             }
             number if number == INVALIDATION.number => self.handle_invalidation(now, peer, decode(body)),
             _ => {

@@ -397,6 +397,7 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
     lines.push(format!("dstore_disk_space:{}", disk.space));
     lines.extend(disk.free_bytes.map(|bytes| format!("dstore_disk_free_bytes:{bytes}")));
     lines.push(format!("dstore_disk_stalled:{}", u8::from(disk.stalled)));
+    lines.push(format!("dstore_log_writer_starved:{}", u8::from(disk.is_writer_starved)));
     lines.push(format!("dstore_growth_refused:{}", u8::from(disk.refuses.is_some())));
     if let Some(gaps) = &info.status.backup_ages.gaps {
         lines.push(format!("dstore_archive_checked_ms:{}", gaps.checked_ms));

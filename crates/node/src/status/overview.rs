@@ -23,6 +23,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         disk_free_bytes: disk.free_bytes,
         disk_space: disk.space.to_string(),
         disk_stalled: disk.stalled,
+        is_writer_starved: disk.is_writer_starved,
         growth_refused: disk.refuses.unwrap_or_default(),
         backup_ages: Some(status.backup_ages.clone()),
         certificates: Some(status.certificates),

@@ -13,6 +13,7 @@ mod databases;
 mod discovery;
 mod disk;
 mod driver;
+mod events;
 mod eviction;
 mod followers;
 mod gateway;

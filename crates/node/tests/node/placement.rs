@@ -14,7 +14,7 @@ use crate::driver::limits;
 const RANGES: [RangeId; 3] = [USER_RANGE, RangeId(3), RangeId(4)];
 
 /// Three founders have all ranges, and node 4 has none. The planner is paused.
-fn four_nodes() -> Cluster {
+pub(crate) fn four_nodes() -> Cluster {
     let policy = Policy { is_paused: true, repair_after_ms: 10_000, ..Policy::default() };
     let founders = [(1, "one:1"), (2, "two:1"), (3, "three:1")];
     let mut cluster = Cluster::with_limits(NodeLimits { policy, ..limits() }, &["h", "p"], &founders);

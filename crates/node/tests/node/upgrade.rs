@@ -49,7 +49,7 @@ fn run(cluster: &mut Cluster, nodes: &[u64], level: u32) {
     }
 }
 
-fn open_upgrade() -> Cluster {
+pub(crate) fn open_upgrade() -> Cluster {
     let mut cluster = found(&[OLD; 3]);
     run(&mut cluster, &[1, 2, 3], LEVEL_MAX);
     cluster

@@ -30,6 +30,7 @@ mod error;
 mod index;
 pub mod memory;
 mod op;
+pub mod scheduling;
 pub mod segment;
 mod torn;
 
@@ -121,6 +122,16 @@ pub trait Log: Send + Sync {
 
     /// Figures for INFO and metrics.
     fn stats(&self) -> LogStats;
+
+    /// The part of all [`LogStats::sync_us`] for which the writer waited for a processor, not for the disk. 0 if the log cannot tell.
+    fn sync_run_delay_us(&self) -> u64 {
+        0
+    }
+
+    /// Whether the writer runs or waits for a processor now. If so, it does not wait for the disk. False if the log cannot tell.
+    fn is_writer_runnable(&self) -> bool {
+        false
+    }
 
     /// How far the log is durable. The number grows with every write, before its completion is called, and no crash makes it fall.
     /// So a lower number than before proves that the disk was replaced by an older copy. 0 if the log cannot tell.

@@ -490,6 +490,7 @@ fn node_info_for_replica(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -
         applied,
         disk_space: info.disk_space.clone(),
         disk_stalled: info.disk_stalled,
+        is_writer_starved: info.is_writer_starved,
         members: info.members.clone(),
         removed: info.removed.clone(),
         ..NodeInfo::default()
@@ -632,6 +633,7 @@ impl<'a> MembershipView<'a> {
             Ok(info) if leader.is_some_and(|(term, node)| info.leader.as_ref() != Some(node) || info.term != *term) => {
                 "follows another leader".to_owned()
             }
+            Ok(info) if info.is_writer_starved => "lacks processor time".to_owned(),
             Ok(info) if info.disk_stalled => "disk does not respond".to_owned(),
             Ok(info) if info.disk_space == "low" => "disk nearly full".to_owned(),
             Ok(info) if info.disk_space == "critical" => "disk full".to_owned(),

@@ -112,6 +112,10 @@ fn a_node_whose_disk_is_not_well_is_not_well() {
     assert_eq!(with(|info| info.disk_space = "low".to_owned()), degraded("disk nearly full"));
     assert_eq!(with(|info| info.disk_space = "critical".to_owned()), degraded("disk full"));
     assert_eq!(with(|info| info.disk_stalled = true), degraded("disk does not respond"));
+    assert_eq!(
+        with(|info| (info.disk_stalled, info.is_writer_starved) = (true, true)),
+        degraded("lacks processor time")
+    );
 }
 
 /// The status when the leader reports `is` as the role of node 3, and `removed` as removed nodes.

@@ -1,4 +1,4 @@
-//! Slow requests, slow disks, and advice that waits.
+//! Slow requests, slow syncs, and advice that waits.
 
 use dstore_node::{BackupAges, CertificateExpiry, Wait, WaitCause};
 
@@ -66,6 +66,40 @@ fn a_slow_disk_is_named_and_is_urgent_if_writes_wait_for_it() {
         two
     });
     assert!(warned(&page)[0].ends_with("Writes wait for it, because the data has only two copies."), "{page}");
+}
+
+#[test]
+fn a_wait_for_a_processor_is_not_blamed_on_the_disk() {
+    let page_of = |disk_us: u64, run_delay_us: u64, used_millicores| {
+        watch(&[0], "", |_| {
+            changed(|node, overview| {
+                overview.sync_us = Some(if node == 1 { disk_us + run_delay_us } else { 900 });
+                if node == 1 {
+                    overview.sync_run_delay_us = run_delay_us;
+                    overview.used_millicores = Some(used_millicores);
+                    overview.allowed_millicores = Some(500);
+                }
+            })
+        })
+    };
+    for (disk_us, run_delay_us, expected) in [
+        (900, 5000, [false, false]),
+        (900, 80_000, [false, true]),
+        (80_000, 5000, [true, false]),
+        (80_000, 60_000, [true, true]),
+        (4000, 8000, [false, true]),
+    ] {
+        let page = page_of(disk_us, run_delay_us, 100);
+        assert_eq!(["is_disk_slow", "is_starved"].map(|name| page["nodes"][0][name] == true), expected, "{page}");
+        assert_eq!(warned(&page).len(), expected.iter().filter(|is_slow| **is_slow).count());
+    }
+    let expected = "Node 0000 (10.0.0.1:6379) lacks processor time: a sync of its log waits 80 ms for a core, and 0.0 ms on the other nodes.";
+    for (used_millicores, advice) in [(100, "what else runs"), (490, "Give it more cores")] {
+        let page = page_of(900, 80_000, used_millicores);
+        let warning = page["warnings"][0].to_string();
+        assert!(warned(&page) == [expected] && warning.contains(advice) && !warning.contains("disk"), "{warning}");
+        assert_eq!([0, 1].map(|node| page["nodes"][node]["used_millicores"].as_u64()), [Some(used_millicores), None]);
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 import { chart } from "/chart.js";
 import { showLargest } from "/data/largest.js";
 import { $, age, bytes, clock, count, duration, h, plural, short, show, syncTime, table } from "/elements.js";
+import { eventsQuery, onEventsChoice, showEvents } from "/events.js";
 import { onSlowChoice, showSlow, slowQuery } from "/slow.js";
 
 const HOUR = 3600;
@@ -72,6 +73,18 @@ function showFigures({ commands_per_second, clients, keys }, latest) {
   );
 }
 
+const starvedStyle = (node) => (node.is_starved_awaited ? "urgent" : "mild");
+
+/// The share of its cores that a node uses.
+function processor(node) {
+  const { used_millicores: used, allowed_millicores: allowed } = node;
+  if (!Number.isFinite(used) || !allowed) return null;
+  const percent = `${Math.min(100, Math.round((100 * used) / allowed))} %`;
+  const cores = Math.round(allowed / 10) / 100;
+  const all = h("span", { class: "soft", title: `of ${cores} ${cores === 1 ? "core" : "cores"}` }, ` of ${cores}`);
+  return node.is_starved ? h("span", { class: starvedStyle(node) }, h("strong", {}, percent), all) : h("span", {}, percent, all);
+}
+
 function showNodes({ nodes, here, placement }) {
   const all = (figure) => nodes.map((node) => node[figure] ?? 0);
   const [commands, clients] = [all("commands_per_second"), all("clients")];
@@ -86,6 +99,7 @@ function showNodes({ nodes, here, placement }) {
     const { state, is_settled } = node;
     if (!is_settled) return h("span", { class: "soft" }, mark("…"), "changing");
     if (state === "ok" && node.is_disk_slow) return h("span", { class: diskStyle(node) }, mark("!"), "slow disk");
+    if (state === "ok" && node.is_starved) return h("span", { class: starvedStyle(node) }, mark("!"), "lacks CPU");
     return h("span", { class: state === "ok" ? "well" : "urgent" }, mark(state === "ok" ? "✓" : "!"), state === "ok" ? "well" : state);
   };
   show("nodes", nodes, () =>
@@ -96,6 +110,7 @@ function showNodes({ nodes, here, placement }) {
       ["Commands/s", (node) => share(node.commands_per_second, commands), "number"],
       ["Clients", (node) => share(node.clients, clients), "number"],
       ["Entries behind", (node) => (node.lag === null ? null : count(node.lag)), "number"],
+      ["CPU", processor, "number"],
       ["Memory", (node) => (node.memory_bytes ? bytes(node.memory_bytes) : null), "number"],
       ["Disk sync", sync, "number"],
       ["Free disk", (node) => (Number.isFinite(node.disk_free_bytes) ? bytes(node.disk_free_bytes) : null), "number"],
@@ -293,6 +308,7 @@ function showState(state) {
   showVerdict(state);
   showFigures(state, points.at(-1));
   showNodes(state);
+  showEvents(state);
   showSlow(state);
   showDatabases(state);
   showAges(state);
@@ -334,7 +350,7 @@ async function look() {
   const begun = performance.now();
   try {
     const after = points.length < 3 || lacksPoints ? 0 : points.at(-3)[0];
-    const answer = await fetch(`/console/state?after=${after}&${slowQuery()}`, { signal: AbortSignal.timeout(1500) });
+    const answer = await fetch(`/console/state?after=${after}&${slowQuery()}&${eventsQuery()}`, { signal: AbortSignal.timeout(1500) });
     if (answer.status === 401) return showLogin((await answer.json()).error);
     if (!answer.ok) throw new Error(await answer.text());
     showState(await answer.json());
@@ -369,5 +385,6 @@ $("logout").addEventListener("click", async () => {
 });
 
 onSlowChoice(look);
+onEventsChoice(look);
 
 look();

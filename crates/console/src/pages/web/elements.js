@@ -21,7 +21,9 @@ function scaled(value, units) {
   return [digits >= 10 || size === 1 ? number.format(Math.round(digits)) : String(Math.round(digits * 10) / 10), unit];
 }
 export const duration = (us) => scaled(us, [[1e6, "s"], [1e3, "ms"], [1, "µs"]]);
-export const syncTime = ({ sync_us }) => (sync_us === 0 ? "< 1 µs" : duration(sync_us).join(" "));
+/// The disk's part of a node's usual sync.
+export const diskTime = ({ sync_us, sync_run_delay_us }) => Math.max(0, sync_us - sync_run_delay_us);
+export const syncTime = (node) => (diskTime(node) === 0 ? "< 1 µs" : duration(diskTime(node)).join(" "));
 export const bytes = (value) => scaled(value, [[1e12, "TB"], [1e9, "GB"], [1e6, "MB"], [1e3, "KB"], [1, "B"]]).join(" ");
 export const age = (s) => scaled(s, [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]]).join(" ");
 export const clock = (date) => date.toLocaleTimeString("en-GB");

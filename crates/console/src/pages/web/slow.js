@@ -1,6 +1,6 @@
 // The slow requests of the last hour: how many there were in each minute, what they waited for, and a few of them at a time.
 
-import { $, clock, count, duration, h, plural, short, show, syncTime, table } from "/elements.js";
+import { $, clock, count, diskTime, duration, h, plural, short, show, syncTime, table } from "/elements.js";
 
 /// For each cause: its colour, its name, and the words before its node.
 const CAUSES = {
@@ -17,6 +17,8 @@ const CAUSES = {
 const NAMED_SHARE_MIN = 0.05;
 /// The usual speed of a disk does not explain a wait of so many of its syncs.
 const UNEXPLAINED_SYNCS_MIN = 10;
+/// A shorter wait for a processor explains no slow request.
+const NOTABLE_RUN_DELAY_US = 1000;
 
 const choice = { slow: "newest", minute: "", skip: 0 };
 let summary = null;
@@ -77,9 +79,12 @@ function showMinutes({ minutes, first_minute_s }) {
 /// A wait for a sync includes the time until the node notices its end. Says so if the largest part blames a disk that is fast.
 function doubtAboutDisk({ count: requests, waits: [longest] }, nodes) {
   const node = nodes.find(({ node }) => longest?.cause === "sync" && longest.node === node);
-  if (!Number.isFinite(node?.sync_us) || node.is_disk_slow || longest.us / requests < UNEXPLAINED_SYNCS_MIN * node.sync_us) return "";
-  return `The disk of node ${short(node.node)} is fast now: a sync usually takes ${syncTime(node)}. ` +
-    "Either the node lacked processor time and noticed late that its syncs had ended, or the disk was slow only at times.";
+  if (!Number.isFinite(node?.sync_us) || node.is_disk_slow) return "";
+  const fast = `The disk of node ${short(node.node)} is fast now: a sync usually takes ${syncTime(node)}.`;
+  const isStarved = node.is_starved || node.sync_run_delay_us >= Math.max(NOTABLE_RUN_DELAY_US, diskTime(node));
+  if (isStarved) return `${fast} But each sync also waits ${time(node.sync_run_delay_us)} for a processor.`;
+  if (longest.us / requests < UNEXPLAINED_SYNCS_MIN * diskTime(node)) return "";
+  return `${fast} Either the node lacked processor time and noticed late that its syncs had ended, or the disk was slow only at times.`;
 }
 
 export function showSlow({ slow, slow_summary, nodes }) {

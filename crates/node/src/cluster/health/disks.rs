@@ -4,6 +4,7 @@
 //!
 //! 1. A disk is *stalled* when its oldest write has been in progress for longer than a limit, which grows with the largest write.
 //!    It stays stalled until no write has been that old for a while. Otherwise a merely slow disk would make leadership flap.
+//!    A writer that gets no processor stalls the log in the same way. That changes only what operators are told.
 //! 2. A leader refuses writes that grow the data (`DENYOOM`) while its own disk is [`Space::Low`] and no other
 //!    node takes over, or while fewer voters than a quorum have space. Reads, deletes and the removal of expired keys continue.
 //! 3. A follower at [`Space::Critical`] drops entries that grow the data; to consensus this looks like message loss. It
@@ -88,6 +89,8 @@ pub struct DiskStatus {
     pub free_bytes: Option<u64>,
     /// Whether writes are stalled.
     pub stalled: bool,
+    /// Whether they are stalled because the log's writer gets no processor.
+    pub is_writer_starved: bool,
     /// Why this node refuses writes that grow the data, if it leads user data and does so.
     pub refuses: Option<String>,
 }
@@ -103,6 +106,8 @@ pub(crate) struct Disks {
     overdue: Option<Time>,
     /// A stall, current or just over: its start, and when it was last seen.
     stall: Option<(Time, Time)>,
+    /// The checks during this stall that found the log's writer runnable, less those that found it blocked.
+    runnable_lead: i64,
     peers: BTreeMap<NodeId, PeerDisk>,
 }
 
@@ -123,8 +128,18 @@ impl Disks {
         self.stall.is_some()
     }
 
+    pub(super) fn is_writer_starved(&self) -> bool {
+        self.is_stalled() && self.runnable_lead > 0
+    }
+
     pub(crate) fn status(&self, refuses: Option<String>) -> DiskStatus {
-        DiskStatus { space: self.space, free_bytes: self.free_bytes, stalled: self.is_stalled(), refuses }
+        DiskStatus {
+            space: self.space,
+            free_bytes: self.free_bytes,
+            stalled: self.is_stalled(),
+            is_writer_starved: self.is_writer_starved(),
+            refuses,
+        }
     }
 
     /// Takes in the free space on the filesystem of log and data. True if its level has changed.
@@ -148,6 +163,14 @@ impl Disks {
         true
     }
 
+    /// Takes in the state of the log's writer while a write is overdue. To be called before [`Disks::detect_stall`].
+    pub(super) fn sample_writer(&mut self, is_runnable: bool) {
+        if self.overdue.is_none() && !self.is_stalled() {
+            self.runnable_lead = 0;
+        }
+        self.runnable_lead += if is_runnable { 1 } else { -1 };
+    }
+
     /// Takes in the start of the oldest write, if that is overdue. True if the disk has just stalled or recovered.
     pub(super) fn detect_stall(&mut self, now: Time, overdue: Option<Time>) -> bool {
         let was_stalled = self.is_stalled();
@@ -158,11 +181,20 @@ impl Disks {
             (None, Some(since)) => {
                 mark!(DiskStalled);
                 let ms = now.since(since).as_millis();
-                tracing::warn!("the disk does not respond: a write to the log has taken {ms} ms so far");
                 self.stall = Some((since, now));
+                if self.is_writer_starved() {
+                    tracing::warn!("this node lacks processor time: a write to the log has taken {ms} ms so far");
+                } else {
+                    tracing::warn!("the disk does not respond: a write to the log has taken {ms} ms so far");
+                }
             }
             (Some((since, last_seen)), None) if now.since(last_seen) > RECOVERY => {
-                tracing::info!("the disk responds again, after {} ms", last_seen.since(since).as_millis());
+                let ms = last_seen.since(since).as_millis();
+                if self.is_writer_starved() {
+                    tracing::info!("the log's writer runs again, after {ms} ms");
+                } else {
+                    tracing::info!("the disk responds again, after {ms} ms");
+                }
                 self.stall = None;
             }
             _ => {}
@@ -281,6 +313,26 @@ mod tests {
         assert!(disks.detect_stall(NOW, Some(NOW)) && disks.is_stalled());
         assert!(!disks.detect_stall(NOW + RECOVERY, None));
         assert!(disks.detect_stall(NOW + 2 * RECOVERY, None) && !disks.is_stalled());
+    }
+
+    #[test]
+    fn a_stall_is_blamed_on_the_processor_only_if_the_writer_was_mostly_runnable() {
+        let (mut disks, mut now) = (Disks::default(), NOW);
+        let mut is_starved_in = |samples: &[bool]| {
+            for is_runnable in samples {
+                disks.sample_writer(*is_runnable);
+                disks.detect_stall(now, Some(now));
+            }
+            let status = disks.status(None);
+            assert!(status.stalled, "either cause stalls the log");
+            now = now + 2 * RECOVERY;
+            assert!(disks.detect_stall(now, None) && !disks.is_writer_starved());
+            status.is_writer_starved
+        };
+        assert!(is_starved_in(&[true, true, true, true]));
+        assert!(!is_starved_in(&[true, false]));
+        assert!(!is_starved_in(&[true, true, false, false, false]));
+        assert!(is_starved_in(&[true, true]));
     }
 
     #[test]

@@ -119,6 +119,9 @@ impl Health {
         }
         self.next_check = now.mono + CHECK_INTERVAL * (1 + ranges.ids().count() as u32 / 100).min(10);
         let overdue = overdue_write(now.mono, ranges).filter(|_| !is_on_probation);
+        if overdue.is_some() {
+            self.disks.sample_writer(ranges.log().is_writer_runnable());
+        }
         if self.disks.detect_stall(now.mono, overdue) || now.mono >= self.next_report {
             self.report_to_all(now, ranges, out);
         }
@@ -305,7 +308,11 @@ impl Health {
         let Ok(to) = ranges.hand_over(now, range, Some(to)) else { return };
         let why = if for_disk {
             mark!(GivenAwayForDisk);
-            if stalled { "this node's disk does not respond" } else { "this node's disk is nearly full" }
+            match (stalled, self.disks.is_writer_starved()) {
+                (true, true) => "this node lacks processor time",
+                (true, false) => "this node's disk does not respond",
+                (false, _) => "this node's disk is nearly full",
+            }
         } else {
             mark!(GivenAwayForClock);
             "this node's clock differs from the others'"

@@ -45,6 +45,7 @@ use super::entry::Entry;
 use super::error::LogError;
 use super::index::{Found, Place, Slot};
 use super::op::LogOp;
+use super::scheduling::ThreadScheduling;
 use super::{Completion, Log, LogStats, RangeStatus};
 
 /// The settings of the log.
@@ -335,6 +336,14 @@ impl Log for SegmentLog {
 
     fn drop_surplus(&self, unused_for: Duration) {
         self.keeper.drop_surplus(unused_for);
+    }
+
+    fn sync_run_delay_us(&self) -> u64 {
+        self.shared.lock().sync_run_delay_us
+    }
+
+    fn is_writer_runnable(&self) -> bool {
+        self.shared.writer_scheduling.get().is_some_and(ThreadScheduling::is_runnable)
     }
 
     fn stats(&self) -> LogStats {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dstore_ids::LogIndex;
 
@@ -12,6 +12,7 @@ use super::format::Record;
 use crate::log::error::LogError;
 use crate::log::index::RangeLogs;
 use crate::log::op::LogOp;
+use crate::log::scheduling::ThreadScheduling;
 use crate::log::{Completion, LogStats};
 use crate::position::Position;
 
@@ -22,6 +23,8 @@ pub(crate) struct Shared {
     pub(crate) wake: Condvar,
     /// The number of the newest segment in the high half, and the end of its last synced frame in the low half.
     durable_offset: AtomicU64,
+    /// The scheduler's figures of the writer, if that has a thread of its own.
+    pub(crate) writer_scheduling: OnceLock<ThreadScheduling>,
 }
 
 pub(crate) struct State {
@@ -33,6 +36,7 @@ pub(crate) struct State {
     pub(crate) closed: bool,
     pub(crate) failed: Option<LogError>,
     pub(crate) stats: LogStats,
+    pub(crate) sync_run_delay_us: u64,
 }
 
 /// Operations to write together.
@@ -55,8 +59,14 @@ impl Shared {
             closed: false,
             failed: None,
             stats: LogStats::default(),
+            sync_run_delay_us: 0,
         };
-        Shared { state: Mutex::new(state), wake: Condvar::new(), durable_offset: AtomicU64::new(0) }
+        Shared {
+            state: Mutex::new(state),
+            wake: Condvar::new(),
+            durable_offset: AtomicU64::new(0),
+            writer_scheduling: OnceLock::new(),
+        }
     }
 
     pub(crate) fn durable_offset(&self) -> u64 {

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dstore_ids::{LogIndex, RangeId};
 use dstore_numbers::SplitMix64;
@@ -20,6 +20,7 @@ use super::shared::{Numbered, Shared, Submission};
 use crate::log::Completion;
 use crate::log::disk::Disk;
 use crate::log::error::LogError;
+use crate::log::scheduling::{ThreadScheduling, Timing};
 
 /// Maximum size of a frame, so that a sync is short and its buffer small. Several values of a megabyte can share it.
 /// A single larger record gets its own frame.
@@ -80,6 +81,9 @@ impl Writer {
     /// thread.
     pub(crate) fn run(mut self) {
         let _told = TellPanic(Arc::clone(&self.shared));
+        if let Some(scheduling) = ThreadScheduling::of_this_thread() {
+            self.shared.writer_scheduling.get_or_init(|| scheduling);
+        }
         while let Some(batch) = self.shared.wait_for_submissions(FRAME_BYTES_MAX as u64) {
             if !self.write(batch) {
                 return;
@@ -179,7 +183,7 @@ impl Writer {
     /// Writes and syncs the frame, and calls all completions that this finishes.
     fn commit(&mut self) -> Result<(), LogError> {
         let mut frame = std::mem::take(&mut self.frame);
-        let sync_us = if frame.records > 0 { Some(self.write_frame(&mut frame)?) } else { None };
+        let sync = if frame.records > 0 { Some(self.write_frame(&mut frame)?) } else { None };
         let finished = std::mem::take(&mut self.finished);
         let bytes = std::mem::take(&mut self.finished_bytes);
         {
@@ -189,11 +193,12 @@ impl Writer {
             }
             state.logs.evict();
             state.backlog_bytes -= bytes;
-            if let Some(sync_us) = sync_us {
+            if let Some(sync) = sync {
+                state.sync_run_delay_us += micros(sync.run_delay);
                 let stats = &mut state.stats;
                 stats.records_total += u64::from(frame.records);
                 stats.bytes_total += frame.bytes.len() as u64;
-                stats.sync_us.record(sync_us);
+                stats.sync_us.record(micros(sync.elapsed));
                 stats.bytes_per_sync.record(frame.bytes.len() as u64);
                 stats.submissions_per_sync.record(finished.len() as u64);
             }
@@ -206,8 +211,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the duration of the sync in microseconds.
-    fn write_frame(&mut self, frame: &mut Frame) -> Result<u64, LogError> {
+    /// Returns the duration of the sync.
+    fn write_frame(&mut self, frame: &mut Frame) -> Result<Timing, LogError> {
         seal_frame(&mut frame.bytes, self.segment.life, self.end, frame.records);
         let segment = &self.segment;
         let (start, length) = (self.end as usize, frame.bytes.len());
@@ -216,11 +221,11 @@ impl Writer {
         let written = segment.file.write_at(&frame.bytes, self.end.into());
         frame.bytes.truncate(length);
         written.map_err(|error| LogError::io("write", &segment.path, error))?;
-        let begun = Instant::now();
-        segment.file.sync_data().map_err(|error| LogError::io("fdatasync", &segment.path, error))?;
+        let (synced, timing) = ThreadScheduling::time(self.shared.writer_scheduling.get(), || segment.file.sync_data());
+        synced.map_err(|error| LogError::io("fdatasync", &segment.path, error))?;
         self.end += frame.bytes.len() as u32;
         self.shared.set_durable_offset(segment.life.segment, self.end);
-        Ok(micros(begun.elapsed()))
+        Ok(timing)
     }
 
     /// Keeps the frame's buffers for the next one, unless they have become too large.

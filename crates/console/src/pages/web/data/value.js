@@ -142,7 +142,8 @@ function keyFacts({ type, bytes, len, deadline, range, leader }) {
 /// Links to a stream's entries and groups, and to the lists of the chosen group.
 function streamLists(view) {
   const { list, group, consumer } = view;
-  const tab = (title, target) => h("a", { href: listAddress(view, target), ...(target.list === list && { "aria-current": "page" }) }, title);
+  const isCurrent = (target) => target.list === list || (target.list === "groups" && group !== undefined);
+  const tab = (title, target) => h("a", { href: listAddress(view, target), ...(isCurrent(target) && { "aria-current": "page" }) }, title);
   const tabs = (label, ...links) => h("nav", { class: "pages", "aria-label": label }, links);
   const stream = tabs("Stream", tab("Entries", {}), tab("Groups", { list: "groups" }));
   if (group === undefined) return [stream];
