@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use dstore_config::{Config, space};
 use dstore_load::Histogram;
+use dstore_storage::log::scheduling::{ThreadScheduling, Timing};
 use indicatif::{HumanBytes, HumanCount};
 
 use super::CheckResult;
@@ -37,10 +38,25 @@ fn nearest_existing_dir(dir: &Path) -> PathBuf {
     found.map_or_else(|| "/".into(), Path::to_path_buf)
 }
 
+/// The durations of the measured fsyncs.
+#[derive(Default)]
+struct Syncs {
+    /// Without the waits for a processor, which a better disk would not shorten.
+    disk: Histogram,
+    run_delays: Histogram,
+}
+
+impl Syncs {
+    fn add(&mut self, Timing { elapsed, run_delay }: Timing) {
+        self.disk.add(elapsed - run_delay, 1);
+        self.run_delays.add(run_delay, 1);
+    }
+}
+
 /// A measurement of fsync latency that runs on a background thread.
 pub(super) struct FsyncProbe {
     dir: PathBuf,
-    result: Receiver<io::Result<Histogram>>,
+    result: Receiver<io::Result<Syncs>>,
 }
 
 impl FsyncProbe {
@@ -49,8 +65,9 @@ impl FsyncProbe {
         let (done, result) = channel();
         let at = dir.clone();
         // Never join the thread: it blocks forever if the disk hangs.
-        let _ =
-            std::thread::Builder::new().name("syncs".to_owned()).spawn(move || done.send(measure_fsync_latency(&at)));
+        let _ = std::thread::Builder::new()
+            .name("syncs".to_owned())
+            .spawn(move || _ = done.send(measure_fsync_latency(&at)));
         FsyncProbe { dir, result }
     }
 
@@ -73,7 +90,7 @@ impl FsyncProbe {
 }
 
 /// Measures fsync latency by overwriting small blocks of a preallocated file, as the Raft log does.
-fn measure_fsync_latency(dir: &Path) -> io::Result<Histogram> {
+fn measure_fsync_latency(dir: &Path) -> io::Result<Syncs> {
     let path = dir.join(format!(".dstore-doctor-{}", std::process::id()));
     let mut file: File = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
     // Unlink the open file now, so that it disappears even if this process is killed.
@@ -81,19 +98,22 @@ fn measure_fsync_latency(dir: &Path) -> io::Result<Histogram> {
     let block = [0x5a; FSYNC_PROBE_WRITE_BYTES];
     (0..FSYNC_PROBE_FILE_BLOCKS).try_for_each(|_| file.write_all(&block))?;
     file.sync_all()?;
-    let mut syncs = Histogram::default();
+    let mut syncs = Syncs::default();
+    let scheduling = ThreadScheduling::of_this_thread();
     let begun = Instant::now();
-    while begun.elapsed() < FSYNC_MEASUREMENT_DURATION && syncs.sample_count() < FSYNC_SAMPLES_MAX {
-        file.write_all_at(&block, syncs.sample_count() % FSYNC_PROBE_FILE_BLOCKS * FSYNC_PROBE_WRITE_BYTES as u64)?;
-        let before = Instant::now();
-        file.sync_data()?;
-        syncs.add(before.elapsed(), 1);
+    while begun.elapsed() < FSYNC_MEASUREMENT_DURATION && syncs.disk.sample_count() < FSYNC_SAMPLES_MAX {
+        let block_number = syncs.disk.sample_count() % FSYNC_PROBE_FILE_BLOCKS;
+        file.write_all_at(&block, block_number * FSYNC_PROBE_WRITE_BYTES as u64)?;
+        let (synced, timing) = ThreadScheduling::time(scheduling.as_ref(), || file.sync_data());
+        synced?;
+        syncs.add(timing);
     }
     Ok(syncs)
 }
 
-fn check_fsync_latency(syncs: &Histogram, stall: Duration) -> CheckResult {
-    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|part| syncs.quantile_ms(part));
+fn check_fsync_latency(syncs: &Syncs, stall: Duration) -> CheckResult {
+    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|part| syncs.disk.quantile_ms(part));
+    let run_delay_p99 = syncs.run_delays.quantile_ms(0.99);
     let rate = HumanCount((1000.0 / p50.max(0.001)) as u64);
     let found = format!(
         "a synced write takes {p50:.2} ms, 99 of 100 at most {p99:.2}, the longest {max:.2}: up to {rate} writes a second for one client"
@@ -110,6 +130,10 @@ fn check_fsync_latency(syncs: &Histogram, stall: Duration) -> CheckResult {
         CheckResult::critical("disk speed", found, advice)
     } else if p99 > FSYNC_P99_WARNING_MS {
         let advice = "every write waits for a sync: use an SSD, best one with power-loss protection, that nothing else writes to";
+        CheckResult::warning("disk speed", found, advice)
+    } else if run_delay_p99 > FSYNC_P99_WARNING_MS {
+        let found = format!("{found}; but 1 of 100 also waits {run_delay_p99:.0} ms for a processor");
+        let advice = "the disk is fast, but processor time is short: stop other programs, or raise the limit of the control group";
         CheckResult::warning("disk speed", found, advice)
     } else {
         CheckResult::good("disk speed", found)
@@ -225,9 +249,22 @@ mod tests {
     use super::*;
 
     fn syncs(ms: &[f64]) -> CheckResult {
-        let mut histogram = Histogram::default();
-        ms.iter().for_each(|ms| histogram.add(Duration::from_secs_f64(ms / 1000.0), 1));
-        check_fsync_latency(&histogram, Duration::from_millis(300))
+        delayed_syncs(ms, Duration::ZERO)
+    }
+
+    fn delayed_syncs(disk_ms: &[f64], run_delay: Duration) -> CheckResult {
+        let mut syncs = Syncs::default();
+        for ms in disk_ms {
+            syncs.add(Timing { elapsed: Duration::from_secs_f64(ms / 1000.0) + run_delay, run_delay });
+        }
+        check_fsync_latency(&syncs, Duration::from_millis(300))
+    }
+
+    #[test]
+    fn a_wait_for_a_processor_is_not_blamed_on_the_disk() {
+        let starved = delayed_syncs(&[0.5; 100], Duration::from_millis(400));
+        assert!(starved.verdict == Severity::Warning && starved.advice.contains("processor time"), "{starved:?}");
+        assert!(delayed_syncs(&[25.0; 100], Duration::from_millis(400)).advice.contains("use an SSD"));
     }
 
     #[test]
@@ -244,7 +281,7 @@ mod tests {
     #[test]
     fn a_measurement_leaves_nothing_behind() {
         let scratch = tempfile::tempdir().unwrap();
-        assert!(measure_fsync_latency(scratch.path()).unwrap().sample_count() > 0);
+        assert!(measure_fsync_latency(scratch.path()).unwrap().disk.sample_count() > 0);
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
         assert_eq!(nearest_existing_dir(&scratch.path().join("a/b")), scratch.path());
     }
