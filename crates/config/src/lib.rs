@@ -15,7 +15,7 @@ pub mod private;
 pub mod processors;
 pub mod random;
 pub mod realtime;
-mod secret_text;
+pub mod secret_text;
 pub mod secrets;
 pub mod shell;
 pub mod socket_file;

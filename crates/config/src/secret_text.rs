@@ -6,7 +6,7 @@ pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
 }
 
 /// A line that counts.
-pub(crate) struct Line {
+pub struct Line {
     /// Its number in the file, from 1.
     pub number: usize,
     /// Its text, without surrounding white space.
@@ -15,14 +15,14 @@ pub(crate) struct Line {
 
 impl Line {
     /// The text before a comment at the end of the line: a `#` with white space before it.
-    pub(crate) fn before_comment(&self) -> &str {
+    pub fn before_comment(&self) -> &str {
         let mut before = self.text.match_indices('#').map(|(at, _)| &self.text[..at]);
         before.find(|before| before.ends_with(char::is_whitespace)).map_or(&self.text, str::trim_end)
     }
 }
 
 /// The lines that count. None if the file is no text, but random bytes.
-pub(crate) fn lines(bytes: &[u8]) -> Option<Vec<Line>> {
+pub fn lines(bytes: &[u8]) -> Option<Vec<Line>> {
     let text = from_utf16(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
     let trimmed = text.split('\n').map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
     let mut lines: Vec<(&str, usize)> = trimmed.zip(1..).filter(|(line, _)| !line.is_empty()).collect();

@@ -5,12 +5,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::encryption::BackupKey;
 use crate::hash::{from_hex, sha256, to_hex};
 
 /// The directory with all chunks.
 pub(crate) const CHUNKS_DIR: &str = "chunks";
 
-/// The SHA-256 of a chunk's records.
+/// The SHA-256 of a chunk's records, or in an encrypted store their HMAC-SHA256.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ChunkId([u8; 32]);
@@ -19,6 +20,11 @@ impl ChunkId {
     /// Computes a chunk's id: the SHA-256 hash of its encoded records.
     pub fn from_records(records: &[u8]) -> ChunkId {
         ChunkId(sha256(records))
+    }
+
+    /// Computes a chunk's id in a store with this key, if it has one.
+    pub(crate) fn with_key(key: Option<&BackupKey>, records: &[u8]) -> ChunkId {
+        key.map_or_else(|| ChunkId::from_records(records), |key| ChunkId(key.hash_chunk(records)))
     }
 
     /// The chunk's subdirectory: the first byte of its hash, in hexadecimal.

@@ -13,6 +13,7 @@ use dstore_storage::{EngineError, RangeId, WriteOp};
 use siphasher::sip::SipHasher13;
 
 use crate::chunk::ChunkId;
+use crate::encryption::BackupKey;
 use crate::error::StoreError;
 use crate::files::lock;
 use crate::manifest::encode_chunk_first_key;
@@ -45,6 +46,8 @@ pub(crate) struct ChunkProgress {
 pub(crate) struct Chunker {
     range: RangeId,
     store: Arc<Store>,
+    /// The initial state of the hash that places the boundaries.
+    hasher: SipHasher13,
     /// The encoded key-value records of the chunk that is being filled.
     records: Vec<u8>,
     progress: Arc<Mutex<ChunkProgress>>,
@@ -52,15 +55,15 @@ pub(crate) struct Chunker {
 
 /// Whether the chunk should end after a record with this key and size. The key's hash decides, so that a boundary has the probability
 /// `bytes / AVERAGE_CHUNK_BYTES`.
-fn is_chunk_boundary(key: &[u8], bytes: usize) -> bool {
-    let mut hasher = SipHasher13::new_with_keys(0, 0);
+fn is_chunk_boundary(mut hasher: SipHasher13, key: &[u8], bytes: usize) -> bool {
     hasher.write(key);
     hasher.finish() < (u64::MAX / AVERAGE_CHUNK_BYTES).saturating_mul(bytes as u64)
 }
 
 impl Chunker {
     pub(crate) fn new(range: RangeId, store: Arc<Store>, progress: Arc<Mutex<ChunkProgress>>) -> Chunker {
-        Chunker { range, store, records: Vec::new(), progress }
+        let hasher = SipHasher13::new_with_key(&store.location().key().map_or([0; 16], BackupKey::chunk_boundary_key));
+        Chunker { range, store, hasher, records: Vec::new(), progress }
     }
 
     fn store_chunk(&mut self) -> Result<(), EngineError> {
@@ -101,7 +104,7 @@ impl Stage for Chunker {
             lock(&self.progress).starts.push(encode_chunk_first_key(key));
         }
         Records::push(&mut self.records, key, value);
-        if self.records.len() >= CHUNK_BYTES_MAX || is_chunk_boundary(key, self.records.len() - before) {
+        if self.records.len() >= CHUNK_BYTES_MAX || is_chunk_boundary(self.hasher, key, self.records.len() - before) {
             return self.store_chunk();
         }
         Ok(())
@@ -133,8 +136,7 @@ mod tests {
     #[test]
     fn a_change_is_stored_with_few_of_its_neighbours() {
         let scratch = tempfile::tempdir().unwrap();
-        let store =
-            Arc::new(Store::open(&StoreLocation::Directory(scratch.path().to_owned()), AccessMode::Adds).unwrap());
+        let store = Arc::new(Store::open(&StoreLocation::directory(scratch.path()), AccessMode::Adds).unwrap());
         let records = 0..20_000_u32;
         let (first, written) = chunk_records(&store, records.clone().map(|number| (number, 0)));
         assert!((10..40).contains(&first.len()), "{} chunks of 20 MB", first.len());

@@ -88,6 +88,15 @@ impl StorageBackend for Directory {
         if is_new { directory.ancestors().take(name.split('/').count()).try_for_each(sync_directory) } else { Ok(()) }
     }
 
+    fn append_offset(&self, name: &str) -> Result<u64, StoreError> {
+        let path = self.display_path(name);
+        match path.metadata() {
+            Ok(file) => Ok(file.len()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(io_error_context("write", &path)(error)),
+        }
+    }
+
     fn supports_append(&self) -> bool {
         true
     }

@@ -42,6 +42,28 @@ pub enum StoreError {
         /// The text of the `FORMAT` file.
         found: String,
     },
+    /// The store is encrypted, and no key is given.
+    #[error("the backups in {path} are encrypted: name their key with --key-file, or in a node's backup_key_file", path = .path.display())]
+    KeyMissing {
+        /// The location of the backup store.
+        path: PathBuf,
+    },
+    /// The store is encrypted with another key.
+    #[error("wrong key: the backups in {path} are encrypted with another key than the one in {key_file}", path = .path.display(), key_file = .key_file.display())]
+    WrongKey {
+        /// The location of the backup store.
+        path: PathBuf,
+        /// The file of the key that was given.
+        key_file: PathBuf,
+    },
+    /// A key is given, but the store is not encrypted.
+    #[error("the backups in {path} are not encrypted, but the key {key_file} is given: leave the key out, or use a new place for encrypted backups", path = .path.display(), key_file = .key_file.display())]
+    NotEncrypted {
+        /// The location of the backup store.
+        path: PathBuf,
+        /// The file of the key that was given.
+        key_file: PathBuf,
+    },
     /// Another process holds a conflicting lock or lease on the store.
     #[error("another process uses the backups in {path}{}", if *.may_be_dead { ", or was killed within the last 10 minutes" } else { "" }, path = .path.display())]
     InUse {

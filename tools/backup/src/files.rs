@@ -73,6 +73,13 @@ impl DirEntry {
     }
 }
 
+/// A file as it was read.
+pub(crate) struct FileContent {
+    pub(crate) bytes: Vec<u8>,
+    /// The size that a listing gives for these bytes. It is larger than theirs if the file is encrypted.
+    pub(crate) stored_bytes: u64,
+}
+
 /// The storage backend of a store: a directory or a bucket. Can be used from several threads.
 pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// The full path or URL of a file, for messages.
@@ -81,6 +88,11 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// Reads a file, or returns `None` if it does not exist. Fails if the file is larger than `bytes_max`; [`StoreError::is_too_large`]
     /// identifies that error.
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Like [`StorageBackend::read`], but also returns the stored size.
+    fn read_with_stored_size(&self, name: &str, bytes_max: u64) -> Result<Option<FileContent>, StoreError> {
+        Ok(self.read(name, bytes_max)?.map(|bytes| FileContent { stored_bytes: bytes.len() as u64, bytes }))
+    }
 
     /// Whether a file exists, is not empty, and can be read. The result may be cached, and so may miss changes by other processes since the
     /// last [`StorageBackend::sync`].
@@ -95,6 +107,11 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
 
     /// Appends to a file durably, and creates the file if needed. `warn` receives the reason for each retry.
     fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError>;
+
+    /// The offset at which the next append to a file begins. Always 0 if files cannot grow.
+    fn append_offset(&self, _name: &str) -> Result<u64, StoreError> {
+        Ok(0)
+    }
 
     /// Whether files can grow. If not, [`StorageBackend::append`] writes the whole file.
     fn supports_append(&self) -> bool;

@@ -12,6 +12,8 @@
 //! | `files` | the interface of the storage backends |
 //! | `directory` | files in a directory |
 //! | `bucket` | files in Amazon S3, or a service like it |
+//! | `format_file` | marks a store, and checks its key |
+//! | `encryption` | [`BackupKey`]: encrypts the files of a store |
 //! | `chunk` | [`ChunkId`]: the name of a chunk |
 //! | `compression` | compresses chunks and log entries, and bounds their decompressed size |
 //! | `read_ahead` | reads several files at the same time |
@@ -52,11 +54,13 @@ mod compression;
 mod connection;
 mod directory;
 mod download;
+mod encryption;
 mod error;
 mod exact;
 mod files;
 mod follow;
 mod follow_ranges;
+mod format_file;
 mod gaps;
 mod hash;
 mod location;
@@ -80,6 +84,7 @@ mod transactions;
 pub use self::archive::ReplayPlan;
 pub use self::changed_keys::ChangedKeysReader;
 pub use self::chunk::ChunkId;
+pub use self::encryption::BackupKey;
 pub use self::error::StoreError;
 pub use self::exact::{ReplayEndPosition, WritesAroundCutoff};
 pub use self::files::AccessMode;

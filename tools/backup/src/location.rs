@@ -8,14 +8,21 @@ use std::sync::Arc;
 
 use crate::bucket::Bucket;
 use crate::directory::Directory;
+use crate::encryption::{BackupKey, EncryptedBackend};
 use crate::error::{StoreError, io_error_context};
 use crate::files::StorageBackend;
 
 const BUCKET_SCHEME: &str = "s3://";
 
-/// Where backups are kept.
+/// Where backups are kept, and the key that encrypts them. Its text form has no key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StoreLocation {
+pub struct StoreLocation {
+    place: Place,
+    key: Option<BackupKey>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Place {
     /// A directory in the local file system.
     Directory(PathBuf),
     /// `s3://BUCKET/PREFIX`: a bucket of Amazon S3, or of a service that speaks its protocol.
@@ -37,34 +44,76 @@ impl FromStr for StoreLocation {
             return if is_elsewhere {
                 Err("backups are kept in a directory, or in s3://BUCKET/PREFIX".to_owned())
             } else {
-                Ok(StoreLocation::Directory(PathBuf::from(text)))
+                Ok(StoreLocation::directory(text))
             };
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/');
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Ok(StoreLocation::Bucket { name: name.to_owned(), prefix })
+        Ok(StoreLocation { place: Place::Bucket { name: name.to_owned(), prefix }, key: None })
     }
 }
 
 impl fmt::Display for StoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StoreLocation::Directory(path) => path.display().fmt(f),
-            StoreLocation::Bucket { name, prefix } => write!(f, "{BUCKET_SCHEME}{name}/{prefix}"),
+        match &self.place {
+            Place::Directory(path) => path.display().fmt(f),
+            Place::Bucket { name, prefix } => write!(f, "{BUCKET_SCHEME}{name}/{prefix}"),
         }
     }
 }
 
 impl StoreLocation {
-    /// Opens the storage backend. With `creates`, makes a directory that does not exist.
+    /// A directory in the local file system, without a key.
+    pub fn directory(path: impl Into<PathBuf>) -> StoreLocation {
+        StoreLocation { place: Place::Directory(path.into()), key: None }
+    }
+
+    /// Sets the key. A new store is encrypted if it has one, and an existing store opens only with the key that it was made with.
+    #[must_use]
+    pub fn with_key(self, key: Option<BackupKey>) -> StoreLocation {
+        StoreLocation { key, ..self }
+    }
+
+    /// The key that encrypts the backups.
+    pub fn key(&self) -> Option<&BackupKey> {
+        self.key.as_ref()
+    }
+
+    /// The path of the directory, or `None` for a bucket.
+    pub fn as_directory(&self) -> Option<&Path> {
+        match &self.place {
+            Place::Directory(path) => Some(path),
+            Place::Bucket { .. } => None,
+        }
+    }
+
+    /// Whether the backups are in a bucket.
+    pub fn is_bucket(&self) -> bool {
+        self.as_directory().is_none()
+    }
+
+    /// Opens the storage backend, which encrypts if there is a key. It does not check the key: [`Store::open`](crate::Store::open) does.
     pub(crate) fn open(&self, creates: bool) -> Result<Arc<dyn StorageBackend>, StoreError> {
-        match self {
-            StoreLocation::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),
-            StoreLocation::Bucket { name, prefix } => {
+        Ok(self.encrypt(self.open_raw(creates)?))
+    }
+
+    /// Opens the storage backend without encryption. With `creates`, makes a directory that does not exist.
+    pub(crate) fn open_raw(&self, creates: bool) -> Result<Arc<dyn StorageBackend>, StoreError> {
+        match &self.place {
+            Place::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),
+            Place::Bucket { name, prefix } => {
                 let bucket = Bucket::new(name, prefix);
                 Ok(Arc::new(bucket.map_err(io_error_context("use", Path::new(&self.to_string())))?))
             }
+        }
+    }
+
+    /// Wraps a backend from [`StoreLocation::open_raw`] so that it encrypts, if there is a key.
+    pub(crate) fn encrypt(&self, files: Arc<dyn StorageBackend>) -> Arc<dyn StorageBackend> {
+        match &self.key {
+            Some(key) => Arc::new(EncryptedBackend::new(files, key.clone())),
+            None => files,
         }
     }
 }
@@ -82,10 +131,12 @@ mod tests {
 
     #[test]
     fn a_place_is_a_directory_or_a_bucket() {
-        let bucket =
-            |name: &str, prefix: &str| StoreLocation::Bucket { name: name.to_owned(), prefix: prefix.to_owned() };
+        let bucket = |name: &str, prefix: &str| StoreLocation {
+            place: Place::Bucket { name: name.to_owned(), prefix: prefix.to_owned() },
+            key: None,
+        };
         for (text, place) in [
-            ("/backup", StoreLocation::Directory(PathBuf::from("/backup"))),
+            ("/backup", StoreLocation::directory("/backup")),
             ("s3://b", bucket("b", "")),
             ("s3://b/", bucket("b", "")),
             ("s3://b/a/c/", bucket("b", "a/c/")),

@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_huge_chunk_is_read_only_if_the_backup_is_as_large() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = Store::open(&StoreLocation::Directory(scratch.path().to_owned()), AccessMode::Adds).unwrap();
+        let store = Store::open(&StoreLocation::directory(scratch.path()), AccessMode::Adds).unwrap();
         let (value, mut chunk, mut sum) = (vec![7; READ_AHEAD_BYTES_MAX as usize], Vec::new(), SpanSum::default());
         Records::push(&mut chunk, b"key", &value);
         sum.add(b"key", &value);

@@ -56,7 +56,7 @@ mod tests {
     }
 
     fn open(path: &Path, purpose: AccessMode) -> Result<Store, StoreError> {
-        Store::open(&StoreLocation::Directory(path.to_owned()), purpose)
+        Store::open(&StoreLocation::directory(path), purpose)
     }
 
     fn remove(path: &Path, name: &str) -> Result<u64, StoreError> {

@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn a_span_is_found_with_whole_first_keys_with_cut_ones_and_without_any() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = Store::open(&StoreLocation::Directory(scratch.path().to_owned()), AccessMode::Adds).unwrap();
+        let store = Store::open(&StoreLocation::directory(scratch.path()), AccessMode::Adds).unwrap();
         for (prefix_bytes, has_starts, extra_chunks_max) in
             [(1, true, 2), (CHUNK_FIRST_KEY_BYTES_MAX, true, 13), (1, false, 13)]
         {

@@ -2,7 +2,7 @@
 //! records that backups share, and a *manifest* that lists them.
 //!
 //! ```text
-//! DIR/FORMAT              "dstore backup 1"
+//! DIR/FORMAT              "dstore backup 1", or the mark of an encrypted store: see [`crate::format_file`]
 //! DIR/LOCK                locked by each process that uses the directory; exclusively while backups are removed
 //! DIR/claims/...          the same in a bucket: a file for each process
 //! DIR/backups/NAME        a manifest
@@ -18,16 +18,15 @@ use std::sync::Arc;
 
 use crate::chunk::{CHUNKS_DIR, ChunkId};
 use crate::compression::{COMPRESSED_FILE_BYTES_MAX, check_file_size_limit, compress, decompress};
+use crate::encryption::BLOCK_OVERHEAD_BYTES;
 use crate::error::{StoreError, io_error_context};
-use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock};
+use crate::files::{AccessMode, FileContent, StorageBackend, StoreLock};
+use crate::format_file::check_format;
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
-const FORMAT_FILE: &str = "FORMAT";
-const FORMAT_FILE_CONTENTS: &str = "dstore backup 1\n";
 pub(crate) const MANIFESTS_DIR: &str = "backups";
-const FORMAT_FILE_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a manifest: about four million chunks.
 const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 
@@ -36,6 +35,8 @@ const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 pub struct Store {
     place: StoreLocation,
     files: Arc<dyn StorageBackend>,
+    /// The same files without encryption, for `FORMAT` only.
+    raw_files: Arc<dyn StorageBackend>,
     claim: Box<dyn StoreLock>,
 }
 
@@ -44,28 +45,13 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// The location is not a backup store, cannot be read, or another process holds a conflicting lock.
+    /// The location is not a backup store, cannot be read, has another key or none, or another process holds a conflicting lock.
     pub fn open(place: &StoreLocation, purpose: AccessMode) -> Result<Store, StoreError> {
         let adds = purpose == AccessMode::Adds;
-        let files = place.open(adds)?;
-        match files.read(FORMAT_FILE, FORMAT_FILE_BYTES_MAX)? {
-            Some(text) if text == FORMAT_FILE_CONTENTS.as_bytes() => {}
-            Some(text) => {
-                let found = String::from_utf8_lossy(&text).trim().chars().take(80).collect();
-                return Err(StoreError::Format { path: files.display_path(""), found });
-            }
-            None => {
-                // An empty store may hold a dedicated disk's `lost+found`, or a `FORMAT` that another process has just written.
-                let may_be = |listed: &DirEntry| [FORMAT_FILE, "lost+found"].contains(&&listed.name[..]);
-                if !adds || !files.list("")?.iter().all(may_be) {
-                    return Err(StoreError::NotAStore { path: files.display_path("") });
-                }
-                files.write(FORMAT_FILE, FORMAT_FILE_CONTENTS.into())?;
-                files.sync(&directory_name_set([""]))?;
-            }
-        }
-        let claim = files.acquire_lock(purpose)?;
-        Ok(Store { place: place.clone(), files, claim })
+        let raw_files = place.open_raw(adds)?;
+        check_format(&*raw_files, place.key(), adds)?;
+        let claim = raw_files.acquire_lock(purpose)?;
+        Ok(Store { place: place.clone(), files: place.encrypt(raw_files.clone()), raw_files, claim })
     }
 
     /// Fails if this process's lease on the backup store has expired. Without the lease, another process may have removed files that this
@@ -138,14 +124,14 @@ impl Store {
     }
 
     /// The content of a file that must exist.
-    pub(crate) fn read_file(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn read_file(&self, name: &str, bytes_max: u64) -> Result<FileContent, StoreError> {
         let missing = || {
             io_error_context("read", &self.files.display_path(name))(io::Error::new(
                 ErrorKind::NotFound,
                 "No such file",
             ))
         };
-        self.files.read(name, bytes_max)?.ok_or_else(missing)
+        self.files.read_with_stored_size(name, bytes_max)?.ok_or_else(missing)
     }
 
     /// Commits a backup by writing its manifest. Its chunks must be stored already.
@@ -179,6 +165,8 @@ impl Store {
         check_file_size_limit(text.len() as u64, MANIFEST_BYTES_MAX)
             .map_err(io_error_context("write", &self.files.display_path(&file)))?;
         self.check_lock()?;
+        // Two processes with different keys may both have found the place empty. Only the one whose `FORMAT` stayed may commit.
+        check_format(&*self.raw_files, self.place.key(), false)?;
         self.files.write(&file, text)?;
         self.files.sync(&directory_name_set([MANIFESTS_DIR, ""]))?;
         self.check_lock()?;
@@ -191,13 +179,13 @@ impl Store {
     ///
     /// The chunk cannot be written, or an earlier background write has failed.
     pub fn put_chunk(&self, records: &[u8]) -> Result<(ChunkId, u64), StoreError> {
-        let id = ChunkId::from_records(records);
+        let id = ChunkId::with_key(self.place.key(), records);
         let name = id.file_path();
         if self.files.has(&name)? {
             return Ok((id, 0));
         }
         let compressed = compress(records).map_err(io_error_context("write", &self.files.display_path(&name)))?;
-        let bytes = compressed.len() as u64;
+        let bytes = compressed.len() as u64 + self.place.key().map_or(0, |_| BLOCK_OVERHEAD_BYTES);
         self.files.write(&name, compressed)?;
         Ok((id, bytes))
     }
@@ -214,8 +202,8 @@ impl Store {
     /// Reads, decompresses and verifies a chunk. Fails if the file or the decompressed records exceed `bytes_max`.
     pub(crate) fn get_chunk_with_limit(&self, id: &ChunkId, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let name = id.file_path();
-        match decompress(&self.read_file(&name, bytes_max)?, bytes_max) {
-            Ok(records) if ChunkId::from_records(&records) == *id => Ok(records),
+        match decompress(&self.read_file(&name, bytes_max)?.bytes, bytes_max) {
+            Ok(records) if ChunkId::with_key(self.place.key(), &records) == *id => Ok(records),
             Ok(_) => Err(self.damaged_file_error(&name, "its content does not match its name")),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                 Err(io_error_context("read", &self.files.display_path(&name))(error))
@@ -240,9 +228,10 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::format_file::FORMAT_FILE;
 
     fn open(path: &Path, purpose: AccessMode) -> Result<Store, StoreError> {
-        Store::open(&StoreLocation::Directory(path.to_owned()), purpose)
+        Store::open(&StoreLocation::directory(path), purpose)
     }
 
     #[test]

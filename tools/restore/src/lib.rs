@@ -7,8 +7,10 @@ mod backup;
 mod cluster_id;
 mod debug;
 mod export;
+mod key_file;
 mod progress;
 mod restore;
+mod shell;
 mod undo;
 
 pub use self::backup::Backup;

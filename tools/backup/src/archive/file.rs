@@ -31,6 +31,12 @@ pub(super) fn log_file_name(directory: &str, after: u64, writer: u64, end: Optio
     format!("{directory}/{after:020}-{writer:016x}{end}")
 }
 
+/// Whether `name` is the path of a log file that is written by appending, so that a crash can tear its end.
+pub(crate) fn is_appendable(name: &str) -> bool {
+    let is_log = name.split_once('/').is_some_and(|(top, _)| [LOG_DIR, RESTORE_POINTS_DIR].contains(&top));
+    is_log && name.rsplit('/').next().is_some_and(|file| file.matches('-').count() == 1)
+}
+
 /// A listed file of the archived log, with the positions parsed from its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogFile {

@@ -20,6 +20,7 @@ mod read;
 mod upload;
 mod write;
 
+pub(crate) use self::file::is_appendable;
 pub(crate) use self::points::MultiRangeArchiveWriter;
 pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;
@@ -43,7 +44,7 @@ mod tests {
     use crate::store::Store;
 
     fn open(path: &Path) -> (Store, Arc<dyn StorageBackend>) {
-        let place = StoreLocation::Directory(path.to_owned());
+        let place = StoreLocation::directory(path);
         (Store::open(&place, AccessMode::Adds).unwrap(), place.open(false).unwrap())
     }
 

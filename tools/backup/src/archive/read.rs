@@ -257,10 +257,11 @@ impl Store {
     pub(super) fn read_log_file(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let (name, bytes) = (&file.listed.name, file.listed.bytes);
         let content = self.read_file(name, if file.end.is_some() { bytes.min(bytes_max) } else { bytes_max })?;
-        if (content.len() as u64) < bytes {
-            return Err(self.damaged_file_error(name, format!("only {} of its {bytes} bytes were read", content.len())));
+        if content.stored_bytes < bytes {
+            let why = format!("only {} of its {bytes} bytes were read", content.stored_bytes);
+            return Err(self.damaged_file_error(name, why));
         }
-        Ok(content)
+        Ok(content.bytes)
     }
 
     pub(super) fn for_each_log_file<E: From<StoreError>>(

@@ -1,6 +1,7 @@
 //! `dstore backup`: parses the command line, runs [`dstore_backup`], and shows its progress. With `--follow`, it then archives the Raft
 //! logs for point-in-time recovery, and takes a new backup whenever the archive cannot continue.
 
+mod history;
 mod inspect;
 mod retention;
 mod timeline;
@@ -28,9 +29,11 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use self::history::ListKeyHistory;
 use self::inspect::{describe_lagging_ranges, print_backups, verify_backups_and_logs};
 use self::retention::Retention;
-use self::timeline::{ListEvents, ListKeyHistory};
+use self::timeline::ListEvents;
+use crate::key_file::KeyFileArg;
 use crate::progress::ProgressLine;
 
 /// The `nice` increment that lowers the CPU priority of the backup process.
@@ -60,6 +63,9 @@ struct TakeBackupArgs {
     place: Option<StoreLocation>,
 
     #[command(flatten)]
+    key: KeyFileArg,
+
+    #[command(flatten)]
     connect: ConnectArgs,
 
     /// Bytes of data to read per second, so that clients do not notice; 0 for no limit
@@ -81,6 +87,8 @@ enum BackupSubcommand {
     List {
         /// Directory or s3://BUCKET/PREFIX with backups
         place: StoreLocation,
+        #[command(flatten)]
+        key: KeyFileArg,
     },
     /// List the flushes and the bursts of deletions in the archive, each with the command that undoes it
     Events(ListEvents),
@@ -90,11 +98,15 @@ enum BackupSubcommand {
     Verify {
         /// Directory or s3://BUCKET/PREFIX with backups
         place: StoreLocation,
+        #[command(flatten)]
+        key: KeyFileArg,
     },
     /// Remove a backup, and free the space that no other one needs
     Remove {
         /// Directory or s3://BUCKET/PREFIX with backups
         place: StoreLocation,
+        #[command(flatten)]
+        key: KeyFileArg,
         /// Its name, as `dstore backup list` shows it
         name: String,
     },
@@ -108,13 +120,16 @@ impl Backup {
     /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Some(BackupSubcommand::List { place }) => print_backups(&Store::open(&place, AccessMode::Reads)?)?,
+            Some(BackupSubcommand::List { place, key }) => {
+                print_backups(&Store::open(&key.attach_to(&place)?, AccessMode::Reads)?)?
+            }
             Some(BackupSubcommand::Events(events)) => events.run()?,
             Some(BackupSubcommand::History(history)) => history.run()?,
-            Some(BackupSubcommand::Verify { place }) => {
-                verify_backups_and_logs(&Store::open(&place, AccessMode::Reads)?)?
+            Some(BackupSubcommand::Verify { place, key }) => {
+                verify_backups_and_logs(&Store::open(&key.attach_to(&place)?, AccessMode::Reads)?)?
             }
-            Some(BackupSubcommand::Remove { place, name }) => {
+            Some(BackupSubcommand::Remove { place, key, name }) => {
+                let place = key.attach_to(&place)?;
                 let freed = Store::open(&place, AccessMode::Removes)?.remove_backups(std::slice::from_ref(&name))?;
                 say(&format!("{name} is removed, {} are free\n", HumanBytes(freed)));
             }
@@ -126,7 +141,7 @@ impl Backup {
 
 impl TakeBackupArgs {
     fn run(self) -> anyhow::Result<()> {
-        let place = self.place.context("a place for the backup is needed")?;
+        let place = self.key.attach_to(&self.place.context("a place for the backup is needed")?)?;
         let mut cluster = lower_priority_and_throttle(self.connect.target()?, self.rate);
         if self.follow {
             cluster.spool = Spool::new(create_spool_file);
@@ -298,7 +313,7 @@ fn is_retryable_backup_error(error: &anyhow::Error, place: &StoreLocation, is_fi
     match error.downcast_ref() {
         Some(StoreError::Unavailable { .. } | StoreError::LeaseExpired { .. }) => true,
         Some(StoreError::InUse { .. }) => !is_first,
-        Some(StoreError::Io { .. }) => !is_first && matches!(place, StoreLocation::Bucket { .. }),
+        Some(StoreError::Io { .. }) => !is_first && place.is_bucket(),
         _ => false,
     }
 }

@@ -29,6 +29,7 @@ use indicatif::HumanCount;
 use self::live::{LiveExportArgs, ServerUrl};
 use self::write::{ExportSummary, RdbFormat, write_rdb_file};
 use crate::backup::{back_up, lower_priority_and_throttle};
+use crate::key_file::KeyFileArg;
 use crate::progress::ProgressLine;
 use crate::restore::{BackupSelection, RestoreSummary};
 
@@ -67,6 +68,9 @@ pub struct Export {
 
     #[command(flatten)]
     source: BackupSelection,
+
+    #[command(flatten)]
+    key: KeyFileArg,
 
     #[command(flatten)]
     live: LiveExportArgs,
@@ -136,10 +140,10 @@ impl Export {
     }
 
     fn export_file(&self, first: &StoreLocation) -> anyhow::Result<ExitCode> {
-        let (backups, file) = match (first, &self.file) {
-            (place, Some(file)) => (Some(place), file),
-            (StoreLocation::Directory(file), None) if !file.is_dir() => (None, file),
-            (place, None) => bail!("name the file to write: dstore export {place} FILE.rdb"),
+        let (backups, file) = match (first.as_directory(), self.file.as_deref()) {
+            (_, Some(file)) => (Some(self.key.attach_to(first)?), file),
+            (Some(file), None) if !file.is_dir() => (None, file),
+            (_, None) => bail!("name the file to write: dstore export {first} FILE.rdb"),
         };
         ensure!(file != Path::new("-"), "an export cannot go to standard output: name a file");
         ensure!(!file.exists(), "{} exists already", file.display());
@@ -151,13 +155,13 @@ impl Export {
             }
             created => created.with_context(shown)?,
         }
-        let exported = self.export(backups, &scratch, file);
+        let exported = self.export(backups.as_ref(), &scratch, file);
         let removed = fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()));
         exported.and_then(|code| removed.map(|()| code))
     }
 
     fn export(&self, backups: Option<&StoreLocation>, scratch: &Path, file: &Path) -> anyhow::Result<ExitCode> {
-        let own = StoreLocation::Directory(scratch.join("backup"));
+        let own = StoreLocation::directory(scratch.join("backup"));
         if backups.is_none() {
             let target = self.connect.target()?;
             // Fail fast on a wrong address; `back_up` would keep retrying for a minute.

@@ -43,6 +43,7 @@ use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;
 use self::part::NodeRestorePart;
 use crate::debug::recover::write_batch_with_retries;
+use crate::key_file::{KeyFileArg, place_arguments};
 use crate::progress::ProgressLine;
 
 /// The arguments of `dstore restore`.
@@ -51,6 +52,9 @@ pub struct Restore {
     /// Directory or s3://BUCKET/PREFIX with backups
     #[arg(value_name = "PLACE")]
     place: StoreLocation,
+
+    #[command(flatten)]
+    key: KeyFileArg,
 
     #[command(flatten)]
     source: BackupSelection,
@@ -251,7 +255,8 @@ impl Restore {
     /// # Errors
     ///
     /// The backup is damaged, or the directory is in use or cannot be written.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(mut self) -> anyhow::Result<ExitCode> {
+        self.place = self.key.attach_to(&self.place)?;
         match (&self.data_dir, &self.part) {
             (Some(path), None) => self.restore_onto_single_node(path)?,
             (Some(path), Some(part)) => self.restore_one_node_of_cluster(path, part)?,
@@ -294,7 +299,7 @@ impl Restore {
             time(choice.restore_point_time_ms())
         ));
         for part in parts {
-            say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
+            say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", place_arguments(&self.place)));
         }
         if let Some(settlement) = choice.inconsistency_at_restore_point() {
             complain(&format!("note: {}", partial::describe_restore_inconsistency(settlement, |_| None)));

@@ -45,6 +45,7 @@ use self::old_state::KeyspaceAtCutoff;
 use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
+use crate::key_file::KeyFileArg;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
 
 /// The arguments of `dstore undo`.
@@ -53,6 +54,9 @@ pub struct Undo {
     /// Directory or s3://BUCKET/PREFIX with backups
     #[arg(value_name = "PLACE")]
     place: StoreLocation,
+
+    #[command(flatten)]
+    key: KeyFileArg,
 
     /// Bring keys back as they were at this time, in UTC unless it has an offset. `dstore backup events` prints exact values
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", required_unless_present = "at")]
@@ -201,7 +205,7 @@ impl Undo {
     }
 
     fn choose_backup_and_cutoff(&self, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
-        let store = Store::open(&self.place, AccessMode::Reads)?;
+        let store = Store::open(&self.key.attach_to(&self.place)?, AccessMode::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier =

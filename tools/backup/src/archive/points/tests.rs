@@ -150,7 +150,7 @@ struct TestStore {
 impl TestStore {
     fn new() -> TestStore {
         let scratch = tempfile::tempdir().unwrap();
-        let place = StoreLocation::Directory(scratch.path().to_owned());
+        let place = StoreLocation::directory(scratch.path());
         TestStore {
             store: Store::open(&place, AccessMode::Adds).unwrap(),
             files: place.open(false).unwrap(),

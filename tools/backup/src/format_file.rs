@@ -1,0 +1,71 @@
+//! The file `FORMAT` marks a backup store, and says whether it is encrypted, and with which key.
+//!
+//! ```text
+//! dstore backup 1          dstore encrypted backup 1
+//!                          key FINGERPRINT
+//!                          SHA-256 of the lines above
+//! ```
+//!
+//! The file itself is never encrypted. It is checked before all others, so a file that fails to decrypt is damaged, and the key is right.
+//! Releases without encryption refuse the second form as an unknown format.
+
+use crate::encryption::BackupKey;
+use crate::error::StoreError;
+use crate::files::{DirEntry, StorageBackend};
+use crate::hash::{sha256, to_hex};
+use crate::store::directory_name_set;
+
+pub(crate) const FORMAT_FILE: &str = "FORMAT";
+const FORMAT_FILE_BYTES_MAX: u64 = 64 << 10;
+const UNENCRYPTED_CONTENTS: &str = "dstore backup 1\n";
+const ENCRYPTED_FIRST_LINE: &str = "dstore encrypted backup 1\n";
+
+/// Checks that `files` is a store that is encrypted with `key`, or unencrypted if there is none. With `creates`, an empty directory or
+/// bucket becomes such a store. `files` must not decrypt.
+pub(crate) fn check_format(
+    files: &dyn StorageBackend,
+    key: Option<&BackupKey>,
+    creates: bool,
+) -> Result<(), StoreError> {
+    let path = files.display_path("");
+    let Some(text) = files.read(FORMAT_FILE, FORMAT_FILE_BYTES_MAX)? else {
+        // An empty store may hold a dedicated disk's `lost+found`, or a `FORMAT` that another process has just written.
+        let may_be = |listed: &DirEntry| [FORMAT_FILE, "lost+found"].contains(&&listed.name[..]);
+        if !creates || !files.list("")?.iter().all(may_be) {
+            return Err(StoreError::NotAStore { path });
+        }
+        let text = key.map_or_else(|| UNENCRYPTED_CONTENTS.to_owned(), |key| encrypted_contents(key.fingerprint()));
+        files.write(FORMAT_FILE, text.into())?;
+        return files.sync(&directory_name_set([""]));
+    };
+    match (parse_fingerprint(files, &String::from_utf8_lossy(&text))?, key) {
+        (None, None) => Ok(()),
+        (Some(fingerprint), Some(key)) if fingerprint == key.fingerprint() => Ok(()),
+        (Some(_), Some(key)) => Err(StoreError::WrongKey { path, key_file: key.file().to_owned() }),
+        (Some(_), None) => Err(StoreError::KeyMissing { path }),
+        (None, Some(key)) => Err(StoreError::NotEncrypted { path, key_file: key.file().to_owned() }),
+    }
+}
+
+fn encrypted_contents(fingerprint: &str) -> String {
+    let lines = format!("{ENCRYPTED_FIRST_LINE}key {fingerprint}\n");
+    format!("{lines}{}\n", to_hex(&sha256(lines.as_bytes())))
+}
+
+/// Returns the fingerprint of the store's key, or `None` if the store is not encrypted.
+fn parse_fingerprint<'a>(files: &dyn StorageBackend, text: &'a str) -> Result<Option<&'a str>, StoreError> {
+    if text == UNENCRYPTED_CONTENTS {
+        return Ok(None);
+    }
+    let Some(rest) = text.strip_prefix(ENCRYPTED_FIRST_LINE) else {
+        let found = text.trim().lines().next().unwrap_or_default().chars().take(80).collect();
+        return Err(StoreError::Format { path: files.display_path(""), found });
+    };
+    match rest.strip_prefix("key ").and_then(|rest| rest.lines().next()) {
+        Some(fingerprint) if text == encrypted_contents(fingerprint) => Ok(Some(fingerprint)),
+        _ => Err(StoreError::Damaged {
+            path: files.display_path(FORMAT_FILE),
+            why: "its checksum does not match".to_owned(),
+        }),
+    }
+}

@@ -1,0 +1,126 @@
+//! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` command that reverts the last one. It
+//! does not contact the cluster.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::Args;
+use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, RemovalCause};
+use dstore_config::terminal::say;
+use dstore_node::DATABASES;
+use dstore_storage::date::time;
+use dstore_storage::layout::head::Kind;
+use indicatif::HumanCount;
+
+use super::timeline::{
+    ArchiveSelection, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
+};
+use crate::debug::describe::quote_truncated;
+use crate::progress::ProgressLine;
+use crate::restore::TimestampCutoff;
+
+/// Maximum bytes of a string or JSON document that a key's history shows.
+const VALUE_BYTES_SHOWN: usize = 40;
+
+#[derive(Args)]
+pub(super) struct ListKeyHistory {
+    #[command(flatten)]
+    archive: ArchiveSelection,
+
+    /// The name of the key
+    key: OsString,
+
+    /// Its database
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    db: u8,
+}
+
+impl ListKeyHistory {
+    pub(super) fn run(mut self) -> anyhow::Result<()> {
+        let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
+        let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
+        let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
+            KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
+            KeyHistoryItem::Gap(gap) => line.print_message(&describe_gap(gap)),
+            KeyHistoryItem::Backup(ms, state) => {
+                let state = state.map(|state| describe_value(&state) + &describe_expiry_changes(None, &state));
+                line.print_message(&format!(
+                    "{}  in the backup: {}",
+                    time(ms),
+                    state.as_deref().unwrap_or("no such key")
+                ));
+            }
+            KeyHistoryItem::Change(change) => {
+                let (at, before) = (time(change.stamp.ms()), TimestampCutoff::before(change.stamp));
+                line.print_message(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
+                changes += 1;
+                last = Some(change);
+            }
+        })?;
+        drop(line);
+        say(&format!(
+            "{}; {} changes in database {}\n",
+            describe_searched_period(searched),
+            HumanCount(changes),
+            self.db
+        ));
+        // Suggest no undo for an expired key: its restored expiry time would be in the past.
+        if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(RemovalCause::Expired)) {
+            let undo = self.archive.undo_command_line(last.stamp, Some(self.db), Some(&escape_glob(name)));
+            say(&format!(
+                "to undo the last one:\n  {undo}{}\n",
+                if last.after.is_some() { " --overwrite" } else { "" }
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn describe_change(change: &KeyChange) -> String {
+    let removal = change.removal.map(|cause| match cause {
+        RemovalCause::Deleted => "deleted",
+        RemovalCause::Expired => "expired",
+        RemovalCause::Evicted => "evicted",
+        RemovalCause::Flushed => "flushed",
+    });
+    let Some(after) = &change.after else { return removal.unwrap_or_default().to_owned() };
+    let before = change.before.as_ref().filter(|_| removal.is_none());
+    let verb = match (removal, before) {
+        (Some(removal), _) => &format!("{removal}, and created"),
+        (None, None) => "created",
+        (None, Some(_)) => "changed",
+    };
+    let records = match (change.records_written, change.records_removed) {
+        (0, 0) => String::new(),
+        (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
+    };
+    // Show the member count too: several members share a storage record, so removing a member may remove no record.
+    let members = match [before, Some(after)].map(|state| dstore_kv::member_count(&state?.head, &state?.value)) {
+        [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
+        _ => String::new(),
+    };
+    format!("{verb}: {}{records}{members}{}", describe_value(after), describe_expiry_changes(before, after))
+}
+
+fn describe_value(KeyState { head, value }: &KeyState) -> String {
+    let kind = head.kind.name();
+    match (head.kind, head.chunked, head.generation) {
+        (_, Some(chunked), _) => format!("{kind} of {} bytes", HumanCount(chunked.len)),
+        (_, None, Some(_)) => kind.to_owned(),
+        (Kind::String, None, None) => format!("{kind} {}", quote_truncated(value, VALUE_BYTES_SHOWN)),
+        (Kind::Json, None, None) => {
+            format!("{kind} {}", quote_truncated(value.get(1..).unwrap_or_default(), VALUE_BYTES_SHOWN))
+        }
+        (_, None, None) => format!("{kind} of {} bytes", HumanCount(value.len() as u64)),
+    }
+}
+
+/// Describes any change to a key's expiry time, and to the time at which the first of its hash fields expires.
+fn describe_expiry_changes(before: Option<&KeyState>, after: &KeyState) -> String {
+    let deadlines = |state: &KeyState| [state.head.expires_at_ms, state.head.members_expire_from_ms];
+    let pairs = before.map_or([None; 2], deadlines).into_iter().zip(deadlines(after));
+    let describe = |((old, new), name): ((Option<u64>, Option<u64>), &str)| {
+        (old != new).then(|| format!("; {name} {}", new.map_or("removed".to_owned(), time)))
+    };
+    pairs.zip(["deadline", "next deadline of a field"]).filter_map(describe).collect()
+}
