@@ -12,6 +12,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::StoreError;
 
+/// The directories of the archived logs, of a single range and of several.
+pub(crate) const LOG_DIR: &str = "log";
+pub(crate) const RESTORE_POINTS_DIR: &str = "points";
+
+/// Whether `name` is the path of a log file that is written by appending, so that a crash can tear its end. The name of any other
+/// log file also says where it ends.
+pub(crate) fn is_appendable(name: &str) -> bool {
+    let is_log = name.split_once('/').is_some_and(|(top, _)| [LOG_DIR, RESTORE_POINTS_DIR].contains(&top));
+    is_log && name.rsplit('/').next().is_some_and(|file| file.matches('-').count() == 1)
+}
+
 /// The access mode of a store, which decides the lock or lease that a process takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessMode {

@@ -13,7 +13,6 @@ use crate::encryption::BackupKey;
 use crate::error::StoreError;
 use crate::files::{DirEntry, StorageBackend};
 use crate::hash::{sha256, to_hex};
-use crate::store::directory_name_set;
 
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -36,7 +35,7 @@ pub(crate) fn check_format(
         }
         let text = key.map_or_else(|| UNENCRYPTED_CONTENTS.to_owned(), |key| encrypted_contents(key.fingerprint()));
         files.write(FORMAT_FILE, text.into())?;
-        return files.sync(&directory_name_set([""]));
+        return files.sync(&[String::new()].into());
     };
     match (parse_fingerprint(files, &String::from_utf8_lossy(&text))?, key) {
         (None, None) => Ok(()),

@@ -19,6 +19,7 @@ use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
 use crate::connection::dial;
+use crate::encryption::Cipher;
 use crate::files::lock;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position, fetch_log_entries, is_error_reply};
 use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
@@ -73,7 +74,7 @@ impl Spool {
         let Some(create_file) = self.create_file else { return Ok(()) };
         self.file.take();
         let (file, bytes_max) = create_file()?;
-        let file = Arc::new(Mutex::new(SpoolFile::new(file, bytes_max)));
+        let file = Arc::new(Mutex::new(SpoolFile::new(file, bytes_max)?));
         let (filled, cluster_id) = (Arc::downgrade(&file), cluster_id.to_owned());
         std::thread::spawn(move || {
             for address in target.addresses.iter().cycle().take_while(|_| spool_file_has_room(&filled)) {
@@ -194,6 +195,8 @@ impl LastSpooledPositions {
 #[derive(Debug)]
 struct SpoolFile {
     file: File,
+    /// The backups may be encrypted, and then no entry may reach a disk in the clear. Decrypting also detects damage.
+    cipher: Cipher,
     /// Where each batch of log entries lies in the file, by range id and the index of the batch's last entry.
     batches: BTreeMap<(u64, u64), EntryBatch>,
     bytes: u64,
@@ -212,49 +215,49 @@ struct EntryBatch {
     term: u64,
     offset: u64,
     bytes: usize,
-    checksum: u32,
 }
 
 impl SpoolFile {
-    fn new(file: File, bytes_max: u64) -> SpoolFile {
-        SpoolFile {
+    fn new(file: File, bytes_max: u64) -> std::io::Result<SpoolFile> {
+        Ok(SpoolFile {
             file,
+            cipher: Cipher::ephemeral()?,
             batches: BTreeMap::new(),
             bytes: 0,
             bytes_max,
             is_full: false,
             failure: None,
             was_read: false,
-        }
+        })
     }
 
     /// Appends to the file a range's log entries that follow the position `end`. Returns the position of the last appended entry.
     fn append(&mut self, end: ArchivedLogEnd, term: u64, entries: &[u8]) -> anyhow::Result<ArchivedLogEnd> {
         let count = Records::parse(entries).map_err(anyhow::Error::msg)?.count() as u64;
         ensure!(count > 0, "it sent no entry");
-        let fits = self.bytes + entries.len() as u64 <= self.bytes_max && self.batches.len() < SPOOLED_BATCHES_MAX;
+        let mut stored = Vec::new();
+        self.cipher.encrypt(&self.bytes.to_le_bytes(), entries, &mut stored)?;
+        let fits = self.bytes + stored.len() as u64 <= self.bytes_max && self.batches.len() < SPOOLED_BATCHES_MAX;
         self.failure = if fits {
-            self.file.write_all_at(entries, self.bytes).err()
+            self.file.write_all_at(&stored, self.bytes).err()
         } else {
             Some(std::io::ErrorKind::FileTooLarge.into())
         };
         self.is_full |= self.failure.is_some();
         ensure!(!self.is_full, "the spool is full");
-        let (index, checksum) = (end.index + count, crc32c::crc32c(entries));
-        let piece = EntryBatch { after: end.index, term, offset: self.bytes, bytes: entries.len(), checksum };
+        let index = end.index + count;
+        let piece = EntryBatch { after: end.index, term, offset: self.bytes, bytes: stored.len() };
         self.batches.insert((end.range, index), piece);
-        self.bytes += entries.len() as u64;
+        self.bytes += stored.len() as u64;
         Ok(ArchivedLogEnd { index, term, ..end })
     }
 
     fn read(&mut self, ArchivedLogEnd { range, index, .. }: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         let (&(_, last), piece) = self.batches.range((range, index + 1)..=(range, u64::MAX)).next()?;
         let (skipped, mut stored, mut entries) = (index.checked_sub(piece.after)?, vec![0; piece.bytes], Vec::new());
-        self.file
-            .read_exact_at(&mut stored, piece.offset)
-            .ok()
-            .filter(|()| crc32c::crc32c(&stored) == piece.checksum)?;
-        for (index, payload) in Records::parse(&stored).ok()?.skip(skipped as usize) {
+        self.file.read_exact_at(&mut stored, piece.offset).ok()?;
+        let batch = self.cipher.decrypt(&piece.offset.to_le_bytes(), &mut stored)?;
+        for (index, payload) in Records::parse(batch).ok()?.skip(skipped as usize) {
             Records::push(&mut entries, index, payload);
         }
         self.was_read = true;
@@ -274,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_file_gives_only_the_undamaged_entries_that_continue_a_log() {
-        let mut file = SpoolFile::new(tempfile::tempfile().unwrap(), u64::MAX);
+        let mut file = SpoolFile::new(tempfile::tempfile().unwrap(), u64::MAX).unwrap();
         let end = |range, index| ArchivedLogEnd { range, index, term: 0 };
         let saved = file.append(end(1, 4), 7, &piece(5..=8)).unwrap();
         file.append(end(2, 1), 3, &piece(2..=20)).unwrap();

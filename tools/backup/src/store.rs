@@ -228,6 +228,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::encryption::BackupKey;
     use crate::format_file::FORMAT_FILE;
 
     fn open(path: &Path, purpose: AccessMode) -> Result<Store, StoreError> {
@@ -264,6 +265,28 @@ mod tests {
         fs::remove_file(&path).unwrap();
         let error = store.get_chunk(&id).unwrap_err().to_string();
         assert!(error.starts_with("cannot read") && error.contains("No such file"), "{error}");
+    }
+
+    #[test]
+    fn encrypted_chunks_are_shared_but_their_names_depend_on_the_key() {
+        let (scratch, records) = (tempfile::tempdir().unwrap(), b"record ".repeat(1000));
+        let [store, other] = [1, 2].map(|byte| {
+            let place = StoreLocation::directory(scratch.path().join(byte.to_string()));
+            let key = BackupKey::derive(&[byte; 32], Path::new("key"));
+            Store::open(&place.with_key(Some(key)), AccessMode::Adds).unwrap()
+        });
+        let (id, written) = store.put_chunk(&records).unwrap();
+        let path = store.files.display_path(&id.file_path());
+        assert_eq!(written, fs::metadata(&path).unwrap().len());
+        assert_eq!((store.put_chunk(&records).unwrap(), store.get_chunk(&id).unwrap()), ((id, 0), records.clone()));
+        assert!(id != ChunkId::from_records(&records) && id != other.put_chunk(&records).unwrap().0);
+        // A manifest has no hash in its name, so only its encryption binds it to that name.
+        store.commit_backup("1", &Manifest { format: 1, cluster: "c".to_owned(), ..Manifest::default() }).unwrap();
+        fs::copy(store.files.display_path("backups/1"), store.files.display_path("backups/2")).unwrap();
+        assert!(store.read_manifest("2").unwrap_err().to_string().contains("belongs to another file"));
+        // Another process has made the same place with another key at the same time.
+        fs::copy(other.files.display_path(FORMAT_FILE), store.files.display_path(FORMAT_FILE)).unwrap();
+        assert!(matches!(store.commit_backup("3", &Manifest::default()), Err(StoreError::WrongKey { .. })));
     }
 
     #[test]

@@ -34,6 +34,22 @@ fn write(server: &Server, keys: std::ops::Range<usize>) {
 }
 
 #[test]
+fn a_bucket_can_be_encrypted() {
+    let (scratch, service) = (Scratch::new("bucket-encrypted"), Service::shared());
+    let (server, place) = (program::node(&scratch, "node"), "s3://backups/encrypted");
+    let key = super::encrypted::key_file(&scratch, "key", super::encrypted::KEY);
+    write(&server, 0..10);
+    let mut backup = service.dstore(&["backup", place, "--key-file", &key]);
+    let following = Following::start(&scratch, &mut backup, server.address());
+    write(&server, 10..20);
+    following.stop().unwrap();
+    refused(&run_to_end(&mut service.dstore(&["backup", "list", place]), b""), "are encrypted");
+    let data = scratch.path().join("restored");
+    run(&mut service.dstore(&["restore", place, "--key-file", &key, "--data-dir", data.to_str().unwrap()]), b"");
+    assert_eq!(keys(&program::node(&scratch, "restored")), 20);
+}
+
+#[test]
 fn a_cluster_is_restored_from_a_bucket() {
     let scratch = Scratch::new("bucket");
     let service = Service::shared();

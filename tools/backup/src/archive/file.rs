@@ -4,9 +4,7 @@ use std::collections::HashMap;
 
 use crate::error::StoreError;
 use crate::files::{DirEntry, StorageBackend};
-
-pub(super) const LOG_DIR: &str = "log";
-pub(super) const RESTORE_POINTS_DIR: &str = "points";
+pub(super) use crate::files::{LOG_DIR, RESTORE_POINTS_DIR};
 
 pub(super) fn range_log_directory(cluster: &str, range: u64) -> String {
     format!("{LOG_DIR}/{cluster}/{range}")
@@ -29,12 +27,6 @@ pub(super) struct LogFileEnd {
 pub(super) fn log_file_name(directory: &str, after: u64, writer: u64, end: Option<LogFileEnd>) -> String {
     let end = end.map(|LogFileEnd { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
     format!("{directory}/{after:020}-{writer:016x}{end}")
-}
-
-/// Whether `name` is the path of a log file that is written by appending, so that a crash can tear its end.
-pub(crate) fn is_appendable(name: &str) -> bool {
-    let is_log = name.split_once('/').is_some_and(|(top, _)| [LOG_DIR, RESTORE_POINTS_DIR].contains(&top));
-    is_log && name.rsplit('/').next().is_some_and(|file| file.matches('-').count() == 1)
 }
 
 /// A listed file of the archived log, with the positions parsed from its name.

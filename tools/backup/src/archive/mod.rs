@@ -20,7 +20,6 @@ mod read;
 mod upload;
 mod write;
 
-pub(crate) use self::file::is_appendable;
 pub(crate) use self::points::MultiRangeArchiveWriter;
 pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;

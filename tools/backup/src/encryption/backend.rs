@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use super::block::{BLOCK_OVERHEAD_BYTES, decrypt_file, encrypt_block};
 use super::key::BackupKey;
-use crate::archive::is_appendable;
 use crate::error::{StoreError, io_error_context};
-use crate::files::{AccessMode, DirEntry, FileContent, StorageBackend, StoreLock};
+use crate::files::{AccessMode, DirEntry, FileContent, StorageBackend, StoreLock, is_appendable};
 
 /// Stores each write and append as one encrypted block. Listings have the stored sizes.
 #[derive(Debug)]
