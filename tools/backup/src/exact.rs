@@ -3,9 +3,8 @@
 //! The archive records consistent log positions of all ranges (*complete restore points*) only at intervals. To stop between two of them,
 //! the replay must decide which writes precede the target, without tearing a transaction apart.
 //!
-//! An ordinary log entry counts at its highest timestamp, since none of its writes was acknowledged earlier. A cross-range transaction
-//! counts as a whole, at the timestamp at which it was evaluated. That timestamp is above every version that the transaction read, and
-//! preparing it advances each participant's clock further. So the writes before any timestamp form a consistent state.
+//! An ordinary log entry counts at its [effective timestamp](crate::stamps), and a cross-range transaction as a whole at its commit
+//! timestamp. Both are above those of everything that they depend on, so the writes before any timestamp form a consistent state.
 //!
 //! Only the second phase of two-phase commit shows that a transaction committed, and it may be logged long after the client got its reply.
 //! So the replay reads past the target, to the next complete restore point.
@@ -17,14 +16,15 @@ use bytes::Bytes;
 use dstore_range::{Entry, LocalDescriptor};
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transaction::messages::{Part, Record, WireChange};
+use dstore_transaction::messages::{Id, Part, Record, WireChange};
 use prost::Message as _;
 
 use crate::archive::ReplayPlan;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
+use crate::stamps::StampedEntry;
 use crate::store::Store;
-use crate::transactions::TransactionResolution;
+use crate::transactions::{TransactionResolution, transaction_id_of_record_op};
 
 /// A replay to an exact time must read on to a later restore point at which all ranges are consistent. The search for one first looks this
 /// far past the target time, and then further.
@@ -34,7 +34,7 @@ const RESTORE_POINT_LOOK_AHEAD_MS: u64 = 1000;
 /// cluster's data format version are included.
 #[derive(Debug, Default)]
 pub struct WritesAroundCutoff {
-    /// The highest timestamp in the log entry.
+    /// The log entry's effective timestamp.
     pub stamp: Stamp,
     /// The writes that belong to the state before the target timestamp.
     pub earlier: Vec<WriteOp>,
@@ -57,14 +57,15 @@ pub struct ReplayEndPosition {
 struct CutoffWriteSplitter {
     end: Stamp,
     spans: BTreeMap<RangeId, Range<Bytes>>,
-    /// The prepared writes of the transactions with timestamps before `end`, by the key of their transaction record.
-    prepared: BTreeMap<Bytes, Part>,
+    /// The prepared parts whose Prepare precedes `end`, by range and transaction.
+    prepared: BTreeMap<(RangeId, Id), Part>,
 }
 
 impl CutoffWriteSplitter {
-    fn split_entry_at_cutoff(&mut self, range: RangeId, entry: Entry) -> Result<WritesAroundCutoff, String> {
-        let finished = self.track_transaction_commits(&entry)?;
-        let (Entry { last_stamp: stamp, mut ops, .. }, span) = (entry, self.range_key_span(range)?);
+    fn split_entry_at_cutoff(&mut self, range: RangeId, stamped: StampedEntry) -> Result<WritesAroundCutoff, String> {
+        let finished = self.track_transaction_commits(range, &stamped)?;
+        let StampedEntry { entry: Entry { mut ops, .. }, effective: stamp, .. } = stamped;
+        let span = self.range_key_span(range)?;
         if let Some(shape) = ops.last().and_then(LocalDescriptor::from_write_op) {
             self.spans.extend(shape.split_child().map(|(child, shape)| (child, shape.span)));
             self.spans.insert(range, shape.span);
@@ -86,24 +87,26 @@ impl CutoffWriteSplitter {
         self.spans.get(&range).cloned().ok_or_else(|| format!("it has no range {range}"))
     }
 
-    /// Tracks the transactions that a log entry prepares or ends. Returns the writes of the transactions that it commits with a timestamp
-    /// before `self.end`, oldest first.
-    fn track_transaction_commits(&mut self, entry: &Entry) -> Result<Vec<Part>, String> {
+    /// Tracks the transactions that a log entry prepares or ends. Returns the parts that it finishes with a commit timestamp before
+    /// `self.end`. They write different keys, since they were all prepared at that time.
+    fn track_transaction_commits(&mut self, range: RangeId, stamped: &StampedEntry) -> Result<Vec<Part>, String> {
         let mut finished = Vec::new();
-        for op in &entry.ops {
-            let Some(key) = op.key().filter(|key| local::decode_transaction(key).is_some()) else { continue };
-            let prepared = self.prepared.remove(&key[..]);
-            let WriteOp::Put { value, .. } = op else { continue };
+        for op in &stamped.entry.ops {
+            let Some(id) = transaction_id_of_record_op(op) else { continue };
+            let WriteOp::Put { value, .. } = op else {
+                self.prepared.remove(&(range, id));
+                continue;
+            };
             // Copy the value: a `Bytes` slice would keep the whole decompressed frame in memory.
             let record = Record::decode(Bytes::copy_from_slice(value))
                 .map_err(|error| format!("a transaction is malformed: {error}"))?;
             if record.is_committed {
-                finished.extend(prepared);
-            } else if record.part.assumptions.stamp < self.end.as_u64() {
-                self.prepared.insert(Bytes::copy_from_slice(key), record.part);
+                let is_earlier = stamped.commits.get(&id).is_some_and(|commit| *commit < self.end);
+                finished.extend(self.prepared.remove(&(range, id)).filter(|_| is_earlier));
+            } else if stamped.effective < self.end {
+                self.prepared.insert((range, id), record.part);
             }
         }
-        finished.sort_by_key(|part| part.assumptions.stamp);
         Ok(finished)
     }
 }
@@ -146,18 +149,17 @@ impl Store {
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
         let mut divider = CutoffWriteSplitter { end, spans, prepared: BTreeMap::new() };
         let route = self.plan_replay_beyond(backup, end.ms())?;
-        self.replay::<E>((backup, &route), |range, entry| {
-            take(divider.split_entry_at_cutoff(range, entry).map_err(damaged)?)
+        let commits = self.replay_stamped::<E>((backup, &route), |range, stamped| {
+            take(divider.split_entry_at_cutoff(range, stamped).map_err(damaged)?)
         })?;
         let settlement = self.plan_transaction_resolution((backup, &route))?;
-        for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
-            let stamp = Stamp::from_u64(part.assumptions.stamp);
-            if stamp < end {
-                take(WritesAroundCutoff {
-                    stamp,
-                    earlier: commit_ops_in_span(part, &divider.range_key_span(*range).map_err(damaged)?),
-                    later: Vec::new(),
-                })?;
+        let unfinished = settlement.as_ref().map_or(&[][..], |settlement| &settlement.unfinished);
+        for ((range, id), part) in &divider.prepared {
+            if let Some(&stamp) = commits.get(id).filter(|commit| **commit < end)
+                && unfinished.iter().any(|(own, committed)| own == range && committed == part)
+            {
+                let earlier = commit_ops_in_span(part, &divider.range_key_span(*range).map_err(damaged)?);
+                take(WritesAroundCutoff { stamp, earlier, later: Vec::new() })?;
             }
         }
         let settlement = settlement.filter(|settlement| settlement.complete_ms.saturating_add(1) < end.ms());
@@ -226,37 +228,36 @@ mod tests {
         WriteOp::Delete { key: name(key) }
     }
 
-    /// Builds a transaction record: a prepared one that deletes the key `removed`, or a committed one if `removed` is
+    /// Builds the record of the transaction with the commit timestamp `stamp`: a prepared one that deletes the key `removed`, or a committed one if `removed` is
     /// none.
     fn record(stamp: u64, removed: Option<Bytes>) -> WriteOp {
         let mut record = Record { is_committed: removed.is_none(), ..Record::default() };
-        record.part.assumptions.stamp = stamp;
         record.part.changes.extend(removed.map(|key| WireChange { key, ..WireChange::default() }));
         WriteOp::Put { key: local::transaction_key(RANGE, [1, 1, stamp]), value: record.encode_to_vec().into() }
     }
 
     #[test]
-    fn a_transaction_counts_by_its_evaluation_and_only_if_it_commits() {
+    fn a_transaction_counts_by_its_commit_timestamp_and_only_if_it_commits() {
         let spans = [(RANGE, name("a")..name("m"))].into();
         let mut divider = CutoffWriteSplitter { end: Stamp::from_u64(10), spans, prepared: BTreeMap::new() };
         let flush = WriteOp::DeleteRange { start: name("a"), end: name("m") };
         let abort = WriteOp::Delete { key: local::transaction_key(RANGE, [1, 1, 3]) };
         for (stamp, ops, expected) in [
-            (5, vec![record(1, Some(name("a"))), record(2, Some(name("b"))), record(3, Some(name("c")))], vec![]),
-            (9, vec![delete("a"), record(1, None), delete("x")], vec![delete("a")]),
-            (10, vec![delete("d"), record(9, Some(name("e"))), record(10, Some(name("f"))), abort], vec![]),
-            (20, vec![delete("f"), record(10, None), record(9, None), record(2, None)], vec![delete("b"), delete("e")]),
-            (21, vec![record(8, Some(key::db_span(0).start.into()))], vec![]),
+            (1, vec![record(1, Some(name("a"))), record(2, Some(name("b"))), record(3, Some(name("c")))], vec![]),
+            (5, vec![delete("a"), record(1, None), delete("x")], vec![delete("a")]),
+            (8, vec![record(8, Some(key::db_span(0).start.into()))], vec![]),
+            (9, vec![record(9, Some(name("e"))), record(10, Some(name("f")))], vec![]),
+            (10, vec![delete("d"), record(11, Some(name("g"))), record(9, Some(name("e"))), abort], vec![]),
+            (20, vec![delete("f"), record(10, None), record(2, None), record(9, None)], vec![delete("b"), delete("e")]),
+            (21, vec![delete("g"), record(11, None)], vec![]),
             (22, vec![flush.clone(), record(8, None)], vec![flush]),
         ] {
-            let stamp = Stamp::from_u64(stamp);
-            assert_eq!(
-                divider
-                    .split_entry_at_cutoff(RANGE, Entry { stamp: Stamp::ZERO, last_stamp: stamp, ops })
-                    .unwrap()
-                    .earlier,
-                expected
-            );
+            let effective = Stamp::from_u64(stamp);
+            let ids = ops.iter().filter_map(transaction_id_of_record_op);
+            let commits = ids.map(|id| (id, Stamp::from_u64(id.number))).collect();
+            let entry = Entry { stamp: Stamp::ZERO, last_stamp: Stamp::ZERO, ops };
+            let split = divider.split_entry_at_cutoff(RANGE, StampedEntry { entry, effective, commits });
+            assert_eq!(split.unwrap().earlier, expected);
         }
         assert!(divider.prepared.is_empty());
     }

@@ -35,6 +35,7 @@
 //! | `gaps` | [`Gaps`]: the times between backups that are not archived |
 //! | `read` | reads the records of a backup, and checks them |
 //! | `spans` | reads only the chunks of some keys |
+//! | `stamps` | orders the archived entries of all ranges by effective timestamps |
 //! | `exact` | replays the archive up to an exact timestamp between two restore points |
 //! | `prefixes` | [`ConsistentLogPrefixes`]: where a restore ends each log, for a time between two restore points |
 //! | `remove` | removes backups, and the files that only they need |
@@ -75,6 +76,7 @@ mod remove;
 mod reporter;
 mod spans;
 mod spool;
+mod stamps;
 mod standby;
 mod store;
 mod take;
@@ -102,7 +104,7 @@ pub use self::spool::Spool;
 pub use self::store::Store;
 pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, take_backup};
 pub use self::timeline::{
-    ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, EventsInPeriod, KeyChange, KeyHistoryItem, KeyState,
-    Period, RemovalCause,
+    ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, EventsInPeriod, KeyChange, KeyHistoryItem,
+    KeyState, Period, RemovalCause,
 };
 pub use self::transactions::{OpenTransaction, TransactionResolution};

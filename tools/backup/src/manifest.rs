@@ -156,6 +156,18 @@ impl Manifest {
         self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).max().unwrap_or(0)
     }
 
+    /// Whether a replay to the cutoff `end` can begin with this backup.
+    ///
+    /// With several ranges, the backup's last write must be in an earlier millisecond. Within that millisecond, effective timestamps depend
+    /// on entries before the backup, so the replay could place an entry earlier than `dstore backup events` did.
+    pub fn precedes(&self, end: Stamp) -> bool {
+        if self.uses_restore_points() {
+            self.last_write_ms() < end.ms()
+        } else {
+            self.ranges.iter().all(|range| range.stamp < end.as_u64())
+        }
+    }
+
     /// Returns the backup's log positions as a restore point at which all ranges are consistent. Its time is that of the backup's newest
     /// write.
     pub(crate) fn restore_point(&self) -> RestorePoint {

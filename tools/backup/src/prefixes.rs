@@ -9,22 +9,22 @@
 //! - it merges in another range whose writes include a late entry; or
 //! - it commits a cross-range transaction whose Prepare, the first phase of two-phase commit, is late in any range.
 //!
-//! A committed transaction without a late Prepare is restored in full, even if its commit is logged after the target time.
+//! A committed transaction without a late Prepare is restored in full, even if its commit is logged after the target time. So an entry
+//! is late exactly if its [effective timestamp](crate::stamps) is after the target time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_range::Entry;
+use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
-use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Record};
-use prost::Message as _;
 
 use crate::archive::ReplayPlan;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::point::{INITIAL_LOG_INDEX, LastLogIndexByRange, RestorePoint, range_absorbed_by, range_created_by};
 use crate::store::Store;
-use crate::transactions::{TransactionResolution, TransactionTracker, transaction_id_of_record_op};
+use crate::transactions::{TransactionResolution, TransactionTracker, transaction_records};
 
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]
@@ -54,19 +54,6 @@ struct LateEntryScan {
     committed: BTreeSet<Id>,
 }
 
-/// Decodes the transaction records that a log entry writes, each with its transaction's id.
-fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
-    let mut records = Vec::new();
-    for op in &entry.ops {
-        if let (Some(id), WriteOp::Put { value, .. }) = (transaction_id_of_record_op(op), op) {
-            let record =
-                Record::decode(value.clone()).map_err(|error| format!("transaction {id} is malformed: {error}"))?;
-            records.push((id, record));
-        }
-    }
-    Ok(records)
-}
-
 impl LateEntryScan {
     fn include_or_exclude_entry(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
         let records = transaction_records(entry)?;
@@ -90,20 +77,12 @@ impl LateEntryScan {
 
     fn is_after_cutoff(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
         let lacks_seal = |(right, seal)| self.first_late.get(&right).is_some_and(|first| *first <= seal);
-        // An entry that aborts a transaction may also hold other writes to the same keys. Do not mistake them for a commit.
-        let is_aborted = |id| {
-            entry
-                .ops
-                .iter()
-                .any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_id_of_record_op(op) == Some(id))
-        };
-        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.find_commit_starting_with(range, op));
         let mut finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
         entry.last_stamp.ms() > self.end.at_ms
             || self.first_late.contains_key(&range)
             || range_absorbed_by(entry).is_some_and(lacks_seal)
             || finished.any(|id| self.late_transactions.contains(id))
-            || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
+            || self.transactions.commits_begun_by(range, entry).any(|id| self.late_transactions.contains(&id))
     }
 
     /// Decides whether each transaction that is still open at the target time commits. `whole` holds the same decisions for the later point

@@ -84,6 +84,24 @@ pub(crate) fn transaction_id_of_record_op(op: &WriteOp) -> Option<Id> {
     Some(Id { node: NodeId(node), incarnation: Incarnation(incarnation), number })
 }
 
+/// Decodes the transaction records that a log entry writes, each with its transaction's id.
+pub(crate) fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
+    let mut records = Vec::new();
+    for op in &entry.ops {
+        if let (Some(id), WriteOp::Put { value, .. }) = (transaction_id_of_record_op(op), op) {
+            let record =
+                Record::decode(value.clone()).map_err(|error| format!("transaction {id} is malformed: {error}"))?;
+            records.push((id, record));
+        }
+    }
+    Ok(records)
+}
+
+/// The transactions whose records a log entry deletes: it aborts them, or forgets them after their Finish.
+pub(crate) fn deleted_transaction_records(entry: &Entry) -> impl Iterator<Item = Id> {
+    entry.ops.iter().filter(|op| matches!(op, WriteOp::Delete { .. })).filter_map(transaction_id_of_record_op)
+}
+
 impl TransactionTracker {
     /// Updates the unfinished transactions from the next log entry of `range`. Fails on a malformed transaction record.
     pub(crate) fn track_entry(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
@@ -115,8 +133,15 @@ impl TransactionTracker {
         self.open.get(&id)?.prepared.get(&range)
     }
 
+    /// The prepared transactions whose commit in `range` begins with `entry`, the range's next entry.
+    pub(crate) fn commits_begun_by(&self, range: u64, entry: &Entry) -> impl Iterator<Item = Id> {
+        let written = entry.ops.iter().filter_map(move |op| self.find_commit_starting_with(range, op));
+        // An entry that aborts a transaction may also hold other writes to the same keys. Do not mistake them for a commit.
+        written.filter(move |id| deleted_transaction_records(entry).all(|deleted| deleted != *id))
+    }
+
     /// If `op` is the first write of a prepared transaction's commit in `range`, returns that transaction's id.
-    pub(crate) fn find_commit_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
+    fn find_commit_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),

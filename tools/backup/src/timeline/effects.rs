@@ -14,6 +14,8 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::Record;
 use prost::Message as _;
 
+use crate::stamps::StampedEntry;
+
 /// Why a key is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemovalCause {
@@ -66,12 +68,37 @@ pub(super) struct KeyEffectDecoder {
 }
 
 impl KeyEffectDecoder {
+    /// Like [`KeyEffectDecoder::decode_entry_effects`], but with the timestamps by which an undo divides the history: a transaction's commit
+    /// timestamp, and otherwise the entry's effective one.
+    pub(super) fn decode_stamped_effects<'a>(
+        &mut self,
+        range: RangeId,
+        stamped: &'a StampedEntry,
+    ) -> anyhow::Result<Vec<(Stamp, KeyEffect<'a>)>> {
+        let prepared = self.prepared.entry(range).or_default();
+        for (id, commit) in &stamped.commits {
+            if let Some(part) = prepared.get_mut(&[id.node.0, id.incarnation.0, id.number]) {
+                part.stamp = *commit;
+            }
+        }
+        self.decode_effects_at(range, &stamped.entry, stamped.effective)
+    }
+
     /// Decodes a range's next log entry into its effects on keys, each with a timestamp. An effect of a cross-range transaction gets the
     /// transaction's timestamp; any other effect gets the entry's last timestamp.
     pub(super) fn decode_entry_effects<'a>(
         &mut self,
         range: RangeId,
         entry: &'a Entry,
+    ) -> anyhow::Result<Vec<(Stamp, KeyEffect<'a>)>> {
+        self.decode_effects_at(range, entry, entry.last_stamp)
+    }
+
+    fn decode_effects_at<'a>(
+        &mut self,
+        range: RangeId,
+        entry: &'a Entry,
+        entry_stamp: Stamp,
     ) -> anyhow::Result<Vec<(Stamp, KeyEffect<'a>)>> {
         let prepared = self.prepared.entry(range).or_default();
         let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
@@ -92,7 +119,7 @@ impl KeyEffectDecoder {
             };
             // Match the value as well as the key: a later command in this log entry may have overwritten the transaction's write.
             let part = prepared.values().find(|part| part.changes.get(key).map(Option::as_ref) == Some(record));
-            effects.push((part.map_or(entry.last_stamp, |part| part.stamp), effect));
+            effects.push((part.map_or(entry_stamp, |part| part.stamp), effect));
         }
         for (id, op) in records {
             let WriteOp::Put { value, .. } = op else { continue };

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use dstore_range::Entry;
 use dstore_resp::glob_matches;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
@@ -13,6 +12,7 @@ use super::bursts::{BurstDetector, DeletionBurst};
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::key_counts::KeyCounts;
 use super::walk::{ArchiveItem, Period, walk_archive};
+use crate::stamps::StampedEntry;
 use crate::store::Store;
 
 /// The maximum number of listed events, applied separately to flushes and to deletion bursts. Beyond this limit, the oldest events are
@@ -102,7 +102,7 @@ impl Store {
                     search.key_counts = KeyCounts::new(backup);
                 }
                 ArchiveItem::Entry(range, entry) => {
-                    show(entry.stamp.ms());
+                    show(entry.effective.ms());
                     search.scan_log_entry(self, (range, &entry), filter, &mut detector)?;
                 }
                 ArchiveItem::Gap(gap) => match search.gaps.last_mut().filter(|last| last.to_ms == gap.from_ms) {
@@ -129,13 +129,13 @@ impl EventSearch {
     fn scan_log_entry(
         &mut self,
         store: &Store,
-        (range, entry): (RangeId, &Entry),
+        (range, stamped): (RangeId, &StampedEntry),
         filter: &EventFilter,
         detector: &mut BurstDetector,
     ) -> anyhow::Result<()> {
         let is_wanted = |db: u8| filter.db.is_none_or(|wanted| wanted == db);
         let mut flushed = Vec::new();
-        for (stamp, effect) in self.effects.decode_entry_effects(range, entry)? {
+        for (stamp, effect) in self.effects.decode_stamped_effects(range, stamped)? {
             match effect {
                 KeyEffect::Removed { key, cause: RemovalCause::Deleted } => {
                     let name = key::decode(key)?;
@@ -158,7 +158,7 @@ impl EventSearch {
                 | KeyEffect::SubRecord { .. } => {}
             }
         }
-        self.key_counts.apply_entry(range, entry);
+        self.key_counts.apply_entry(range, &stamped.entry);
         Ok(())
     }
 

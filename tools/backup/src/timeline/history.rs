@@ -82,11 +82,11 @@ impl Store {
                     }
                 }
                 ArchiveItem::Entry(range, entry) => {
-                    take(KeyHistoryItem::Progress(entry.stamp.ms()));
+                    take(KeyHistoryItem::Progress(entry.effective.ms()));
                     if let Some(change) = key_change_from_effects(
                         &data_key,
                         state.as_ref(),
-                        &effects.decode_entry_effects(range, &entry)?,
+                        &effects.decode_stamped_effects(range, &entry)?,
                     )? {
                         state.clone_from(&change.after);
                         if period.contains(change.stamp.ms()) {

@@ -10,6 +10,7 @@ use dstore_storage::date::time;
 
 use crate::error::StoreError;
 use crate::manifest::Manifest;
+use crate::stamps::StampedEntry;
 use crate::store::Store;
 
 /// The archive is read this far past the end of the requested period, because a transaction with a timestamp in the period may log its
@@ -35,7 +36,7 @@ impl Period {
 pub(super) enum ArchiveItem<'a> {
     /// A backup. The log entries that follow apply on top of its snapshot.
     Backup(&'a Manifest),
-    Entry(RangeId, Entry),
+    Entry(RangeId, StampedEntry),
     /// The writes of this period are not archived.
     Gap(Period),
 }
@@ -89,7 +90,7 @@ fn replay_after_backup(
 ) -> anyhow::Result<u64> {
     if backup.uses_restore_points() {
         let route = store.plan_replay_beyond(backup, until_ms)?;
-        store.replay((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
+        store.replay_stamped((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
         return Ok(route.last_complete_restore_point_ms().unwrap_or(0));
     }
     let range = backup.ranges.first().context("the backup has no range")?;
@@ -98,7 +99,7 @@ fn replay_after_backup(
         if !payload.is_empty() {
             let entry = Entry::decode(&Bytes::copy_from_slice(payload))?;
             last_ms = entry.last_stamp.ms();
-            take(ArchiveItem::Entry(RangeId(range.range), entry))?;
+            take(ArchiveItem::Entry(RangeId(range.range), StampedEntry::of_single_range(entry)))?;
         }
         Ok(ControlFlow::Continue(()))
     });

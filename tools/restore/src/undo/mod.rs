@@ -208,8 +208,7 @@ impl Undo {
         let store = Store::open(&self.key.attach_to(&self.place)?, AccessMode::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
-                let is_earlier =
-                    |backup: &Manifest| backup.ranges.iter().all(|range| range.stamp < moment.end.as_u64());
+                let is_earlier = |backup: &Manifest| backup.precedes(moment.end);
                 // Several clusters may share the backup store, so prefer a backup of this cluster.
                 newest_backup_at_or_before(&store, moment.physical_ms(), |backup| {
                     is_earlier(backup) && backup.cluster_id() == cluster
