@@ -94,7 +94,7 @@ pub use search::indexer::{
     check_indexes,
 };
 pub use search::queries::answer_shard_request;
-pub use types::collection::members::{NamedMember, member_count};
+pub use types::collection::members::{NamedMember, member_count, members_in_record};
 pub use types::string::commands::get_plain;
 
 pub use dstore_storage::Direction;

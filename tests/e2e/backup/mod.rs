@@ -8,6 +8,7 @@
 mod bucket;
 mod encrypted;
 mod every_type;
+mod history;
 mod import;
 pub(crate) mod indexes;
 mod mistakes;

@@ -105,6 +105,6 @@ pub use self::store::Store;
 pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, take_backup};
 pub use self::timeline::{
     ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, EventsInPeriod, KeyChange, KeyHistoryItem,
-    KeyState, Period, RemovalCause,
+    KeyRecords, KeyState, Period, RemovalCause,
 };
 pub use self::transactions::{OpenTransaction, TransactionResolution};

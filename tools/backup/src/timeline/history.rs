@@ -6,6 +6,7 @@ use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, key};
 
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
+use super::key_records::KeyRecords;
 use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::manifest::Manifest;
 use crate::store::Store;
@@ -37,13 +38,13 @@ pub struct KeyChange {
 }
 
 /// One item of a key's history.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyHistoryItem {
+#[derive(Debug)]
+pub enum KeyHistoryItem<'a> {
     /// The time of a backup, and the key's state in that backup. This item appears at the start of the history and after a gap in the
     /// archive.
     Backup(u64, Option<KeyState>),
-    /// A log entry has changed the key.
-    Change(Box<KeyChange>),
+    /// A log entry has changed the key. The records have its values before and after.
+    Change(Box<KeyChange>, &'a KeyRecords),
     /// The writes of this period are not archived.
     Gap(Period),
     /// A progress report: the scan of the archive has reached this time.
@@ -69,20 +70,23 @@ impl Store {
         db: u8,
         name: &[u8],
         period: Period,
-        take: &mut dyn FnMut(KeyHistoryItem),
+        take: &mut dyn FnMut(KeyHistoryItem<'_>),
     ) -> anyhow::Result<Period> {
         let (data_key, mut effects, mut state) = (key::encode(db, name), KeyEffectDecoder::default(), None);
+        let mut records = KeyRecords::new(data_key.clone());
         walk_archive(self, period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
                     effects = KeyEffectDecoder::default();
-                    state = self.key_state_in_backup(backup, &data_key)?;
+                    records = self.key_records_in_backup(backup, &data_key)?;
+                    state = records.current().get(&data_key).map(|head| KeyState::decode(head)).transpose()?;
                     if period.contains(backup.snapshot_time_ms()) {
                         take(KeyHistoryItem::Backup(backup.snapshot_time_ms(), state.clone()));
                     }
                 }
                 ArchiveItem::Entry(range, entry) => {
                     take(KeyHistoryItem::Progress(entry.effective.ms()));
+                    records.apply(&entry.entry.ops);
                     if let Some(change) = key_change_from_effects(
                         &data_key,
                         state.as_ref(),
@@ -90,7 +94,7 @@ impl Store {
                     )? {
                         state.clone_from(&change.after);
                         if period.contains(change.stamp.ms()) {
-                            take(KeyHistoryItem::Change(Box::new(change)));
+                            take(KeyHistoryItem::Change(Box::new(change), &records));
                         }
                     }
                 }
@@ -100,17 +104,18 @@ impl Store {
         })
     }
 
-    fn key_state_in_backup(&self, backup: &Manifest, data_key: &Bytes) -> anyhow::Result<Option<KeyState>> {
-        let (span, mut state) = (data_key.clone()..Bytes::from([&data_key[..], &[0]].concat()), None);
+    fn key_records_in_backup(&self, backup: &Manifest, data_key: &Bytes) -> anyhow::Result<KeyRecords> {
+        let end = key::prefix_successor(data_key).expect("a user key begins with tag 0x03");
+        let (span, mut records) = (data_key.clone()..Bytes::from(end), KeyRecords::new(data_key.clone()));
         for range in &backup.ranges {
             if range.spans().map_err(anyhow::Error::msg)?.contain(data_key) {
-                self.read_spans::<anyhow::Error>(range, std::slice::from_ref(&span), |_, record| {
-                    state = Some(KeyState::decode(record)?);
+                self.read_spans::<anyhow::Error>(range, std::slice::from_ref(&span), |key, record| {
+                    records.load(key, record);
                     Ok(())
                 })?;
             }
         }
-        Ok(state)
+        Ok(records)
     }
 }
 

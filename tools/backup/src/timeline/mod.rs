@@ -14,6 +14,7 @@ mod effects;
 mod events;
 mod history;
 mod key_counts;
+mod key_records;
 mod tail;
 mod walk;
 
@@ -21,5 +22,6 @@ pub use self::bursts::DeletionBurst;
 pub use self::effects::RemovalCause;
 pub use self::events::{Event, EventFilter, EventsInPeriod};
 pub use self::history::{KeyChange, KeyHistoryItem, KeyState};
+pub use self::key_records::KeyRecords;
 pub use self::tail::{ChangeReader, ClientChange};
 pub use self::walk::Period;

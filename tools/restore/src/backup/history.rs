@@ -1,6 +1,10 @@
 //! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` command that reverts the last one. It
 //! does not contact the cluster.
 
+mod compare;
+mod differences;
+mod value;
+
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
@@ -12,6 +16,7 @@ use dstore_storage::date::time;
 use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
 
+use self::compare::ValueComparer;
 use super::timeline::{
     ArchiveSelection, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
 };
@@ -39,6 +44,7 @@ impl ListKeyHistory {
     pub(super) fn run(mut self) -> anyhow::Result<()> {
         let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
+        let mut comparer = ValueComparer::new(self.db, name);
         let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
             KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
             KeyHistoryItem::Gap(gap) => line.print_message(&describe_gap(gap)),
@@ -50,9 +56,15 @@ impl ListKeyHistory {
                     state.as_deref().unwrap_or("no such key")
                 ));
             }
-            KeyHistoryItem::Change(change) => {
+            KeyHistoryItem::Change(change, records) => {
                 let (at, before) = (time(change.stamp.ms()), TimestampCutoff::before(change.stamp));
-                line.print_message(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
+                let details = comparer.describe(&change, records);
+                let (what, details) =
+                    (describe_change(&change), details.iter().map(|detail| format!("\n    {detail}")));
+                line.print_message(&format!(
+                    "{at}  {what}  (before it: --to '{before}'){}",
+                    String::from_iter(details)
+                ));
                 changes += 1;
                 last = Some(change);
             }

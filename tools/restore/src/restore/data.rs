@@ -14,20 +14,27 @@ impl OfflineView<'_> {
     /// Calls `read` with the context needed to run read-only commands on database `db`. The commands see `at` as the current time, and have
     /// no limit on reply size or CPU time.
     pub(crate) fn with_read_context<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
-        thread_local! {
-            /// The state that commands need in order to run: a cache and the ACL users. Each thread keeps one instance, so that it is not
-            /// rebuilt for every key.
-            static STATE: RangeState = RangeState::default();
-        }
-        let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
-        let (mode, cursors, meter) = (Mode::Read { applied: at }, &mut Cursors::new(0), &Meter::new(u64::MAX));
-        STATE.with(|state| {
-            read(
-                self,
-                Context { db, mode, now_ms: at.ms(), limits, state, cursors, meter, user: None, spare: Vec::new() },
-            )
-        })
+        with_read_context(self, db, at, read)
     }
+}
+
+/// Like [`OfflineView::with_read_context`], for any view.
+pub(crate) fn with_read_context<T>(
+    view: &dyn View,
+    db: u8,
+    at: Stamp,
+    read: impl FnOnce(&dyn View, Context<'_>) -> T,
+) -> T {
+    thread_local! {
+        /// The state that commands need in order to run: a cache and the ACL users. Each thread keeps one instance, so that it is not
+        /// rebuilt for every key.
+        static STATE: RangeState = RangeState::default();
+    }
+    let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
+    let (mode, cursors, meter) = (Mode::Read { applied: at }, &mut Cursors::new(0), &Meter::new(u64::MAX));
+    STATE.with(|state| {
+        read(view, Context { db, mode, now_ms: at.ms(), limits, state, cursors, meter, user: None, spare: Vec::new() })
+    })
 }
 
 fn to_view_error(error: dstore_storage::EngineError) -> ViewError {

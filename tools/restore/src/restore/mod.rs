@@ -37,7 +37,7 @@ use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
-pub(crate) use self::data::OfflineView;
+pub(crate) use self::data::{OfflineView, with_read_context};
 pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;

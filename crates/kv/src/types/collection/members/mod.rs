@@ -23,6 +23,7 @@ mod build;
 mod draw;
 mod layout;
 mod loaded;
+mod offline;
 mod page;
 mod store;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub(crate) use self::layout::has_layout;
 pub use self::layout::member_count;
 use self::loaded::Loaded;
 pub(crate) use self::loaded::Lookups;
+pub use self::offline::members_in_record;
 use self::page::{HEADER_BYTES, Page, Prefix, SHORT_BYTES_MAX};
 use super::records::{Records, Table};
 use crate::eval::error::ViewError;
