@@ -15,6 +15,8 @@
 //! `prefixes.rs` applies the same dependencies to whole milliseconds, so a restore and an undo to the same time agree.
 
 mod backlog;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
