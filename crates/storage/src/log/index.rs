@@ -15,6 +15,9 @@ use super::error::LogError;
 use super::op::LogOp;
 use crate::position::Position;
 
+/// A range's buffer of slots does not shrink below twice this number.
+const SLOTS_KEPT: usize = 1024;
+
 /// The location of an entry's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
@@ -253,6 +256,10 @@ impl RangeLogs {
                 let (_, payload) = log.cached.pop_front().expect("longer than the slots, so not empty");
                 self.cache_bytes -= payload.len();
             }
+        }
+        // A log that was kept for an archive must return its memory.
+        if log.slots.capacity() > 4 * log.slots.len().max(SLOTS_KEPT) {
+            log.slots.shrink_to(2 * log.slots.len().max(SLOTS_KEPT));
         }
     }
 
