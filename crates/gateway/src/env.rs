@@ -85,6 +85,11 @@ pub trait LocalNode {
         self.lacks_level(CommandSpec::of(CommandId::DelEx).level())
     }
 
+    /// The time of the last stored backup in milliseconds since the Unix epoch, or 0. None unless the nodes take backups by themselves.
+    fn last_backup_ms(&self) -> Option<u64> {
+        None
+    }
+
     /// The processor time that this process has used, in microseconds: in user mode, and in the kernel.
     fn processor_us(&self) -> [u64; 2];
 }

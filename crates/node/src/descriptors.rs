@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_storage::layout::{key, system};
 use dstore_storage::{LogIndex, RangeId, Reader};
+use dstore_wire::archive::ArchiveRecord;
 use dstore_wire::messages::{Descriptor, NodeRecord};
 use dstore_wire::operations::DrainRecord;
 use dstore_wire::overview::Cut;
@@ -29,6 +30,8 @@ pub(crate) struct Descriptors {
     pub(crate) policy: Option<Policy>,
     /// The date at which each node's drain began, unless it was cancelled. A node stays here after its removal.
     pub(crate) drains: BTreeMap<NodeId, u64>,
+    /// The records of archives, by slot.
+    pub(crate) archives: BTreeMap<u64, ArchiveRecord>,
 }
 
 impl Descriptors {
@@ -42,7 +45,8 @@ impl Descriptors {
             let drain = DrainRecord::decode(value).ok()?;
             Some((NodeId(drain.node), drain.since_ms?))
         })?);
-        Ok(Descriptors { index, ranges, policy, drains, plan: metadata::decode(data.get(&system::plan_key())?) })
+        let plan = metadata::decode(data.get(&system::plan_key())?);
+        Ok(Descriptors { index, ranges, policy, drains, plan, archives: metadata::archives(data)? })
     }
 
     /// A range's first data key; empty for the first range.

@@ -30,6 +30,7 @@
 //! | `cluster::observer`, `event_history` | the cluster's events, for the web console |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `backup_pieces`, `answers` | frozen data and large answers, until they are fetched |
+//! | `cluster::archives`, `ranges::archive_retention` | the leases and positions of archives; the log that is kept for them |
 //! | `cache_budget` | the sizes of the caches of records and of segments |
 //! | `operator_calls` | operators' requests about ranges and nodes, while another node answers them |
 //! | `status` | nothing: it reads the others, for INFO, metrics and the console |
@@ -119,6 +120,9 @@ pub use node::console::KeyLocation;
 pub use node::threads::{SampledRead, ThreadReader};
 pub use node::{Node, NodeParts};
 pub use output::{Output, RolledBack};
+pub use ranges::archive_quota::ArchiveLogUse;
+pub use ranges::archive_retention::GivenUp;
+pub use status::backups::{ArchiveStatus, BackupStatus};
 pub use status::databases::Databases;
 pub use status::placement_text::{parse_placement, reason_name};
 pub use status::ranges::RangeState;

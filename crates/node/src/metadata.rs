@@ -10,6 +10,7 @@ use dstore_range::{
 };
 use dstore_storage::layout::{local, system, tag};
 use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
+use dstore_wire::archive::ArchiveRecord;
 use dstore_wire::kind_of;
 use dstore_wire::messages::NodeRecord;
 use prost::Message;
@@ -175,6 +176,30 @@ pub(crate) fn logged_nodes(log: &dyn Log, applied: LogIndex) -> Result<Vec<NodeR
 pub(crate) fn node_written_by(op: &WriteOp) -> Option<NodeRecord> {
     let WriteOp::Put { key, value } = op else { return None };
     system::decode_node(key).and_then(|_| NodeRecord::decode(value.clone()).ok())
+}
+
+/// The records of archives, by slot.
+pub(crate) fn archives(data: &dyn Reader) -> Result<BTreeMap<u64, ArchiveRecord>, EngineError> {
+    scan(data, system::archives_span(), usize::MAX, decode_archive).map(BTreeMap::from_iter)
+}
+
+/// The first record with a position of each archive in the entries of the system range after `applied`, with its entry.
+pub(crate) fn logged_archives(log: &dyn Log, applied: LogIndex) -> Result<Vec<(LogIndex, ArchiveRecord)>, NodeError> {
+    let mut first = BTreeMap::new();
+    visit_logged(log, SYSTEM_RANGE, applied, |at, entry| {
+        for op in &entry.ops {
+            if let WriteOp::Put { key, value } = op
+                && let Some((_, record)) = decode_archive(key, value).filter(|(_, record)| record.position.is_some())
+            {
+                first.entry(record.target.clone()).or_insert((at.index, record));
+            }
+        }
+    })?;
+    Ok(first.into_values().collect())
+}
+
+fn decode_archive(key: &[u8], value: &[u8]) -> Option<(u64, ArchiveRecord)> {
+    Some((system::decode_archive(key)?, ArchiveRecord::decode(value).ok()?))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! A gateway sends a [`Request`] to a range and gets an [`Outcome`]; a [`Batch`] is the work in it. [`messages`] lists
 //! all messages between nodes with their numbers. All parts of a node share one [`ReplyBudget`].
 
+pub mod archive;
 mod batch;
 pub mod channels;
 mod consensus;

@@ -84,6 +84,10 @@ pub struct NodeLimits {
     pub policy: Policy,
     /// The free space on its disk that is not offered to replicas.
     pub free_bytes_floor: u64,
+    /// Where this node stores backups and the archive while it holds the lease: the place as text, without credentials.
+    pub backup_to: Option<String>,
+    /// The size up to which the log may grow for an archive that lags.
+    pub archive_log_bytes_max: u64,
 }
 
 impl Default for NodeLimits {
@@ -123,6 +127,8 @@ impl Default for NodeLimits {
             moved_records_max: 1_000,
             place: Vec::new(),
             free_bytes_floor: 0,
+            backup_to: None,
+            archive_log_bytes_max: 10 << 30,
             policy: Policy { replicas: 0, ..Policy::default() },
         }
     }

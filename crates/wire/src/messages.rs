@@ -156,6 +156,9 @@ pub struct Administer {
     /// Note what `dstore backup` has stored.
     #[prost(message, optional, tag = "12")]
     pub backed_up: Option<crate::dates::BackupTimes>,
+    /// Change the lease, the position or the state of an archive.
+    #[prost(message, optional, tag = "30")]
+    pub archive: Option<crate::archive::ArchiveRequest>,
     /// Finalize an upgrade, or set the time for that.
     #[prost(message, optional, tag = "13")]
     pub finalize: Option<crate::upgrade::Finalize>,
@@ -384,6 +387,9 @@ pub struct Administered {
     /// The size of the replicas that a removal, a move or a merge has yet to move.
     #[prost(uint64, tag = "15")]
     pub bytes_left: u64,
+    /// For a request about an archive that is done: its lease.
+    #[prost(message, optional, tag = "30")]
+    pub lease: Option<crate::archive::ArchiveLease>,
     /// A warning about the result, for people; empty if there is none.
     #[prost(string, tag = "16")]
     pub note: String,

@@ -336,4 +336,10 @@ KeepWholeSections,
     FetchPastSpan,
     /// When two pages of members merge, the second one is not deleted.
     KeepMergedPage,
+    /// A range that the archive's position does not name cuts its log as usual.
+    CutLogOfNewRange,
+    /// The log of a removed replica is deleted although the archive needs it.
+    DeleteUnarchivedLog,
+    /// The lease on the backups never ends.
+    KeepExpiredLease,
 }

@@ -115,6 +115,12 @@ settings! {
     log_bytes_max: ByteSize => usize, default mib(256), within mib(4)..=tib(64),
         limit write_buffer_written_bytes_max = config.node.log_bytes_max / 4;
 
+    /// Size up to which the log may grow while the archive lags; never more than half of the free disk space. [default: 10GiB, or four times
+    /// `log_bytes_max` if that is more]
+    #[arg(long, value_name = "SIZE")]
+    archive_log_bytes_max: ByteSize => usize, default ByteSize((4 * given.log_bytes_max()?.0).max(10 << 30)), within mib(1)..=tib(256),
+        limit archive_log_bytes_max = config.node.archive_log_bytes_max as u64;
+
     /// Free disk space below which writes that grow the data are refused; 0 for none. [default: 256MiB, or 5 % of a smaller disk]
     #[arg(long, value_name = "SIZE")]
     free_bytes_floor: ByteSize;

@@ -1,6 +1,7 @@
 //! Commands that the gateway answers itself, as functions over the parts that they need. A command that concerns one
 //! part alone is a method of that part.
 
+pub(crate) mod archive;
 pub(crate) mod client;
 mod client_filter;
 pub(crate) mod client_query;

@@ -87,6 +87,7 @@ const SEVERAL_RANGES: &str =
 /// ```
 ///
 /// The last two fail with `DIVERGED` if the log has replaced the entry with this index and term. Term 0 stands for an unknown term.
+/// The module [`archive`](super::archive) has the subcommands for leases and retention.
 pub(crate) fn back_up(
     session: &Session,
     command: &Command,
@@ -134,6 +135,10 @@ pub(crate) fn back_up(
             }
             let request = Box::new(Administer { backed_up, ..Administer::default() });
             out.push(Output::Operator(session.id(), OperatorRequest::Administer(request)));
+            return Ok(BackupAnswer::System);
+        }
+        (b"LEASE" | b"RELEASE" | b"KEEP" | b"STATE", _) => {
+            out.push(Output::Operator(session.id(), super::archive::parse(session, &command.args)?));
             return Ok(BackupAnswer::System);
         }
         (b"NEXT", []) => BackupStep::Next,

@@ -109,6 +109,7 @@ impl Gateway {
                 BackupAnswer::System => self.sessions.block(id, Blocked::Operator(None), Time::FAR_FUTURE),
                 BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
             },
+            CommandId::BgSave => self.request_backup(env, id, args)?,
             CommandId::KvSharding => {
                 out.push(Output::Operator(id, sharding::parse(session, command)?));
                 self.sessions.block(id, Blocked::Operator(Some(text_of(args).into())), Time::FAR_FUTURE);
@@ -243,8 +244,11 @@ impl Gateway {
             CommandId::ReplConf => server::replica_handshake(args)?,
             CommandId::Module if spec.id == CommandId::ModuleList => connection::module_list(env),
             CommandId::Module => help(CommandId::Module),
-            // Every acknowledged write is on disk, and the log is truncated all the time.
-            CommandId::LastSave => Reply::Integer((env.now.wall_us / 1_000_000).cast_signed()),
+            // Without backups, the last save is now: every acknowledged write is on disk.
+            CommandId::LastSave => {
+                Reply::Integer((env.node.last_backup_ms().unwrap_or(env.now.wall_ms()) / 1000).cast_signed())
+            }
+            // The log is truncated all the time.
             CommandId::BgRewriteAof => Reply::Simple("Background append only file rewriting started"),
             // Every node accepts all commands anyway.
             CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking => Reply::OK,

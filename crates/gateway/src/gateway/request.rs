@@ -187,6 +187,10 @@ impl Gateway {
         if in_multi && spec.id == CommandId::ClientReply {
             return fail("ERR CLIENT REPLY is not allowed inside a transaction");
         }
+        // Its reply waits for the system range, which a command inside EXEC cannot do.
+        if in_multi && spec.id == CommandId::BgSave {
+            return fail("ERR BGSAVE is not allowed inside a transaction");
+        }
         // An older leader would refuse the whole batch, with the connection's other commands.
         let level = spec.needed_level(args);
         if level > 0 && env.node.lacks_level(level) {

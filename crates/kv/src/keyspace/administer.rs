@@ -19,9 +19,19 @@ use crate::eval::stop::Stop;
 /// The longest record of a user.
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// Commands that came with feature level 8, but that earlier versions accept in rules.
-const KNOWN_BY_NAME: [&str; 9] =
-    ["bgrewriteaof", "lastsave", "module", "replconf", "replicaof", "restore-asking", "slaveof", "swapdb", "waitaof"];
+/// Commands that came with feature level 8 or later, but that earlier versions accept in rules.
+const KNOWN_BY_NAME: [&str; 10] = [
+    "bgrewriteaof",
+    "bgsave",
+    "lastsave",
+    "module",
+    "replconf",
+    "replicaof",
+    "restore-asking",
+    "slaveof",
+    "swapdb",
+    "waitaof",
+];
 
 /// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET, while a node lacks KV.USER CONFIG.
 pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {

@@ -1,6 +1,6 @@
 //! What this node's log of a range adds to a client's archive.
 
-use dstore_range::{SYSTEM_RANGE, read_moved_away_entry, to_storage_position};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
 
 use crate::backup_pieces::PieceSource;
@@ -42,7 +42,7 @@ pub(super) fn look_up<E: Engine>(wanted: &Wanted, ranges: &Ranges<E>, piece: &mu
         return None;
     }
     piece.is_behind = ranges.local(range).is_some_and(|replica| replica.has_data());
-    let last = committed_in_log(range, ranges)?;
+    let last = ranges.committed_in_log(range)?;
     match relation(archived, last, |index| log.term(range, index)) {
         Relation::Diverged => piece.has_diverged = true,
         Relation::Outdated => piece.is_behind = false,
@@ -55,22 +55,6 @@ pub(super) fn look_up<E: Engine>(wanted: &Wanted, ranges: &Ranges<E>, piece: &mu
         }
     }
     None
-}
-
-/// The last entry of this node's log that is known to be committed, also if the replica is removed.
-fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<LogIndex> {
-    let log = &ranges.resources().log;
-    let known = match ranges.get(range).filter(|replica| replica.has_data()) {
-        Some(replica) => replica.applied_state().position,
-        None => match read_moved_away_entry(ranges.engine(), range).ok()? {
-            Some(entry) => to_storage_position(entry),
-            None => return ranges.retired_log_end(range),
-        },
-    };
-    // A log that a snapshot or a move has left behind may end with entries that were never committed. Those are of another term.
-    let status = log.status(range)?;
-    let last = known.index.min(status.last.index);
-    Some(if log.term(range, last) == Some(known.term) { last } else { last.min(status.hard_state.commit) })
 }
 
 #[cfg(test)]

@@ -14,8 +14,7 @@ use bytes::Bytes;
 use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
 use dstore_range::{
-    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY,
-    backup_spans_of, decode_level,
+    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE, backup_spans_of, decode_level,
 };
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
@@ -28,12 +27,14 @@ use prost::Message as _;
 pub(crate) use self::frozen::FrozenRange;
 use self::frozen::FrozenRanges;
 use self::open::OpenBackups;
-use self::searches::{GONE, Searches, numbers};
+pub(crate) use self::searches::numbers;
+use self::searches::{GONE, Searches};
 use crate::backup_pieces::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
 use crate::backup_pieces::{Asker, BackupDone, BackupRead, PieceSource};
 use crate::cluster::store::Store;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::Ranges;
+use crate::ranges::archive_retention::epoch;
 use crate::{NodeError, metadata};
 
 /// Time after which the logs are no longer kept for a client that has archived them.
@@ -368,11 +369,6 @@ fn only_log<E: Engine>(
     } else {
         Ok(PieceSource::Log(ranges.resources().log.clone(), range, after..applied.index))
     }
-}
-
-/// The number of recoveries before a term. Within one epoch, a committed entry is never replaced.
-fn epoch(term: Term) -> u64 {
-    term.0 / TERMS_SKIPPED_ON_RECOVERY
 }
 
 fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wanted {

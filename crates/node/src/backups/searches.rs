@@ -112,6 +112,6 @@ impl Searches {
 }
 
 /// As texts: integers of the protocol are signed.
-pub(super) fn numbers(numbers: &[u64]) -> Reply {
+pub(crate) fn numbers(numbers: &[u64]) -> Reply {
     Reply::Array(numbers.iter().map(|number| Reply::Bulk(number.to_string().into())).collect())
 }

@@ -92,6 +92,10 @@ impl Controller {
             Administer { cancel: Some(wanted), .. } => self.cancel(now, wanted, ranges),
             Administer { recover: Some(wanted), .. } => self.recover(now, wanted, ranges, out),
             Administer { backed_up: Some(times), .. } => super::backup_times::report(now, times, self.level(), ranges),
+            Administer { archive: Some(wanted), .. } => {
+                let level = self.level();
+                self.archives.administer(now, from, wanted, level, ranges)
+            }
             Administer { finalize: Some(wanted), .. } => self.finalize(now, *wanted, ranges),
             _ => refuse("this version does not know what is asked"),
         };

@@ -3,6 +3,7 @@
 //! The controller reaches the ranges only through [`Store`].
 
 pub(crate) mod admin;
+mod archives;
 pub(crate) mod backup_times;
 mod copies;
 pub(crate) mod database_reports;
@@ -45,6 +46,7 @@ use dstore_wire::Now;
 use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::{NodeReport, RESERVE_REPLICA, ReplicaReservation};
 
+use self::archives::Archives;
 use self::database_reports::DatabaseReports;
 use self::event_log::EventLog;
 use self::gossip::Gossip;
@@ -89,6 +91,7 @@ pub(crate) struct Controller {
     rebalancer: Rebalancer,
     placement: Placement,
     invitations: Invitations,
+    archives: Archives,
     event_log: EventLog,
     fences: Fences,
     /// The peers that this node has a connection to.
@@ -295,6 +298,7 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         self.enforce_deadlines(now, ranges);
+        self.archives.tick(now, ranges)?;
         self.finish_drains(now, ranges)?;
         self.promote_last_site(now, ranges);
 

@@ -160,13 +160,14 @@ impl Controller {
         Ok(pending(""))
     }
 
-    /// Marks the drained nodes as removed, if this node leads the system range.
-    pub(super) fn finish_drains(&self, now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
+    /// Marks the drained nodes as removed, if this node leads the system range. They first wait for archives that need their logs.
+    pub(super) fn finish_drains(&mut self, now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
         if !ranges.serves(SYSTEM_RANGE) {
             return Ok(());
         }
         let draining = ranges.descriptors().drains.keys().copied().filter(|node| !self.registry().is_removed(*node));
-        for node in Vec::from_iter(draining.filter(|node| held_by(*node, ranges).next().is_none())) {
+        let drained = Vec::from_iter(draining.filter(|node| held_by(*node, ranges).next().is_none()));
+        for node in self.archives.release_drained(now.mono, drained, ranges) {
             if logged_drain(node, ranges)?.since_ms.is_some() && !is_removal_logged(node, ranges)? {
                 self.mark_removed(now, node, ranges)?;
             }

@@ -14,6 +14,7 @@ macro_rules! at {
     };
 }
 
+mod archives;
 mod clients;
 pub(crate) mod console;
 mod operator;
@@ -117,6 +118,7 @@ pub struct Node<E> {
     caches: CacheBudget,
     answers: Answers,
     operator_calls: OperatorCalls,
+    pending_saves: Vec<archives::PendingSave>,
     history: ConsoleHistory,
     observer: Observer,
     sync_times: SyncTimes,
@@ -182,6 +184,7 @@ impl<E: Engine> Node<E> {
             streams: Streams::default(),
             backups: Backups::default(),
             operator_calls: OperatorCalls::default(),
+            pending_saves: Vec::new(),
             history: ConsoleHistory::default(),
             observer: Observer::default(),
             sync_times: SyncTimes::default(),
@@ -487,6 +490,12 @@ impl<E: Engine> Node<E> {
             self.ranges.open_given_up(now)?;
             self.cluster.tick(now, self.process.host(), &mut self.ranges, &mut self.outputs)?;
             self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
+            self.ranges.tick_retention(
+                now,
+                self.process.host().log().bytes,
+                &self.cluster.health.disks().status(None),
+            )?;
+            self.repeat_saves(now);
             self.ranges.collect_garbage()?;
             self.backups.end_forbidden(&self.gateway);
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);

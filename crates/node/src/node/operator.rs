@@ -19,7 +19,7 @@ use crate::NodeError;
 use crate::cluster::membership::Announced;
 use crate::cluster::store::Store;
 use crate::descriptors::cut;
-use crate::operator_calls::{NO_LEADER, progress, relayed, row};
+use crate::operator_calls::{NO_LEADER, progress, row};
 use crate::single_range::estimate_bytes;
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
@@ -136,7 +136,10 @@ impl<E: Engine> Node<E> {
     }
 
     /// Carries out a client's KV.CLUSTER, or passes it on to the node that is responsible.
-    fn relay(&mut self, now: Now, session: SessionId, request: Box<Administer>) {
+    pub(super) fn relay(&mut self, now: Now, session: SessionId, mut request: Box<Administer>) {
+        if let Some(archive) = &mut request.archive {
+            self.complete_archive_request(archive);
+        }
         let me = self.ranges.me();
         let answer = match self.administer(now, me, &request) {
             Ok(answer) => answer,
@@ -149,7 +152,7 @@ impl<E: Engine> Node<E> {
             Some(leader) => {
                 self.outputs.push_back(self.operator_calls.begin(session, OperatorRequest::Administer(request), leader))
             }
-            None => self.answer_operator(now, session, Ok(relayed(Some(answer)))),
+            None => self.answer_relayed(now, session, request, Some(answer)),
         }
     }
 
@@ -162,7 +165,9 @@ impl<E: Engine> Node<E> {
                 self.list_ranges(told.map(|placement| placement.ranges).unwrap_or_default())
             }
             OperatorRequest::Crossings => Ok(self.list_crossings()),
-            OperatorRequest::Administer(_) => Ok(relayed(ADMINISTER.decode_reply(result).ok())),
+            OperatorRequest::Administer(request) => {
+                return self.answer_relayed(now, session, request, ADMINISTER.decode_reply(result).ok());
+            }
             OperatorRequest::Reshape(asked) => {
                 let answer = ADMINISTER.decode_reply(result);
                 Ok(answer.map_or_else(|_| Reply::error(NO_LEADER), |answer| progress(answer, asked.plan)))

@@ -108,6 +108,8 @@ impl<E: Engine> Node<E> {
     #[inline]
     pub(super) fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
         if self.ranges.refresh_descriptors()? {
+            self.ranges.follow_archives(now);
+            self.repeat_saves(now);
             self.cluster.handle_descriptors(now, &mut self.ranges, &mut self.outputs)?;
             for (range, Descriptor { start, end, generation, .. }) in &self.ranges.descriptors().ranges {
                 self.gateway.dispatcher.sender.ranges_mut().update_span(*range, (start, end), *generation);

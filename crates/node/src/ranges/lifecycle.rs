@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
     LocalDescriptor, METADATA_RANGE, NodeError, Output, Range, RangeCommand, SYSTEM_RANGE, SplitMergePhase, Tombstone,
-    read_moved_away_entry, stored_descriptor, tombstone_ops,
+    read_moved_away_entry, stored_descriptor, to_storage_position, tombstone_ops,
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
@@ -252,8 +252,24 @@ impl<E: Engine> Ranges<E> {
         (self.lifecycle.splits, self.lifecycle.merges)
     }
 
+    /// The last entry of this node's log that is known to be committed, also if the replica is removed.
+    pub(crate) fn committed_in_log(&self, range: RangeId) -> Option<LogIndex> {
+        let log = &self.resources().log;
+        let known = match self.get(range).filter(|replica| replica.has_data()) {
+            Some(replica) => replica.applied_state().position,
+            None => match read_moved_away_entry(self.engine(), range).ok()? {
+                Some(entry) => to_storage_position(entry),
+                None => return self.retired_log_end(range),
+            },
+        };
+        // A log that a snapshot or a move has left behind may end with entries that were never committed. Those are of another term.
+        let status = log.status(range)?;
+        let last = known.index.min(status.last.index);
+        Some(if log.term(range, last) == Some(known.term) { last } else { last.min(status.hard_state.commit) })
+    }
+
     /// The last entry that matters of a range that was merged away, if this node still has its log.
-    pub(crate) fn retired_log_end(&self, id: RangeId) -> Option<LogIndex> {
+    fn retired_log_end(&self, id: RangeId) -> Option<LogIndex> {
         let Tombstone::Absorbed(seal) = Tombstone::read(self.engine(), id).ok()?? else { return None };
         seal.filter(|_| self.is_retired(id))
     }
@@ -448,17 +464,19 @@ impl<E: Engine> Ranges<E> {
         }
     }
 
-    /// The engine was flushed: deletes the logs of replicas whose tombstones have been durable for long enough. Returns their ranges.
+    /// The engine was flushed: deletes the logs of replicas whose tombstones have been durable for long enough, unless an archive needs them.
+    /// Returns their ranges.
     pub(crate) fn delete_retired_logs(&mut self, is_regular: bool) -> Result<Vec<RangeId>, NodeError> {
         let mut deleted = Vec::new();
-        for (&range, flushes) in &mut self.lifecycle.retired {
-            let counts = *flushes == RETIRED_FLUSHES || (is_regular && *flushes < RETIRED_FLUSHES);
+        for (range, flushes) in self.lifecycle.retired.clone() {
+            let counts = flushes == RETIRED_FLUSHES || (is_regular && flushes < RETIRED_FLUSHES);
             if counts
                 && !self.lifecycle.lingering.contains_key(&range)
                 && self.resources.engine.get_persisted(&local::retired_key(range))?.is_some()
+                && !(flushes == RETIRED_FLUSHES && self.keeps_retired_log(range))
             {
-                *flushes += 1;
-                deleted.extend((*flushes > RETIRED_FLUSHES).then_some(range));
+                self.lifecycle.retired.insert(range, flushes + 1);
+                deleted.extend((flushes == RETIRED_FLUSHES).then_some(range));
             }
         }
         self.lifecycle.outputs.extend(deleted.iter().copied().map(delete_log));

@@ -1,5 +1,7 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
+pub(crate) mod archive_quota;
+pub(crate) mod archive_retention;
 mod in_doubt;
 mod lifecycle;
 mod local_replicas;
@@ -31,6 +33,7 @@ use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::{NodeLimits, Now, PerRange};
 
+use self::archive_retention::ArchiveRetention;
 use self::lifecycle::Lifecycle;
 use self::metadata_replicas::MetadataReplicas;
 use self::quotas::Quotas;
@@ -74,6 +77,7 @@ pub(crate) struct Ranges<E> {
     /// The first error of a command. It stops the node at the end of the turn.
     failure: Option<NodeError>,
     lifecycle: Lifecycle,
+    retention: ArchiveRetention,
     /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
     jobs: BTreeMap<RangeId, usize>,
     sizes: RangeSizes,
@@ -194,6 +198,7 @@ impl<E: Engine> Ranges<E> {
             reports: RangeReports::default(),
             failure: None,
             lifecycle: Lifecycle::default(),
+            retention: ArchiveRetention::default(),
             jobs: BTreeMap::new(),
             sizes: RangeSizes::default(),
             gc: ReplicaGc::default(),
@@ -210,6 +215,7 @@ impl<E: Engine> Ranges<E> {
             planted: None,
         };
         ranges.open_all(now, founders, split_keys)?;
+        ranges.open_retention(now)?;
         ranges.replay_splits(now);
         Ok(ranges)
     }
@@ -229,6 +235,7 @@ impl<E: Engine> Ranges<E> {
         let mut range = Range::open(parts, now)?;
         self.key_space.note_shape(range.descriptor());
         range.handle_command(now, RangeCommand::ReportChanges(self.reports_changes))?;
+        range.handle_command(now, RangeCommand::KeepLogAfter(self.archived_index(id)))?;
         if let Some(leases) = &self.leases {
             range.handle_command(now, RangeCommand::PublishLease(leases.clone()))?;
         }

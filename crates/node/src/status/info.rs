@@ -376,8 +376,6 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
         "async_loading:0",
         "current_cow_size:0",
         "rdb_changes_since_last_save:0",
-        "rdb_bgsave_in_progress:0",
-        "rdb_last_bgsave_status:ok",
         "rdb_last_bgsave_time_sec:-1",
         "rdb_current_bgsave_time_sec:-1",
         "aof_enabled:1",
@@ -389,8 +387,7 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
         "aof_last_write_status:ok",
     ];
     let mut lines: Vec<String> = constant.map(str::to_owned).into();
-    // An acknowledged write is on disk, so nothing is newer than the last save.
-    lines.push(format!("rdb_last_save_time:{}", info.now.wall_us / 1_000_000));
+    lines.extend(info.status.backups.lines(info.now.wall_ms()));
     lines.push(format!("aof_current_size:{}", info.status.log.bytes));
     lines.push(format!("dstore_log_bytes:{}", info.status.log.bytes));
     let disk = &info.status.disk;

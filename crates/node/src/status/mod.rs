@@ -1,5 +1,6 @@
 //! [`NodeStatus`]: the status of a node, for operators.
 
+pub(crate) mod backups;
 pub(crate) mod databases;
 mod expires;
 mod info;
@@ -22,6 +23,7 @@ use dstore_wire::indexes::IndexOverview;
 use dstore_wire::overview::Share;
 use dstore_wire::upgrade::UpgradeStatus;
 
+use self::backups::BackupStatus;
 use self::databases::Databases;
 use self::ranges::RangeState;
 use self::transactions::TransactionStatus;
@@ -77,6 +79,8 @@ pub struct NodeStatus {
     pub log: LogUse,
     /// The ages of the last backup and of the archive.
     pub backup_ages: BackupAges,
+    /// The archives, and the log that this node keeps for them.
+    pub backups: BackupStatus,
     /// When its certificates expire.
     pub certificates: CertificateExpiry,
     /// The cluster's feature level, and its upgrade.

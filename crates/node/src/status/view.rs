@@ -15,13 +15,14 @@ use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::{Awaited, NodeRecord};
 use dstore_wire::placement::Reason;
 
+use super::backups::{BackupStatus, backup_to};
 use super::databases::Databases;
 use super::ranges::{RangeState, share};
 use super::totals::Totals;
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, expires, info, transactions};
-use crate::cluster::Controller;
 use crate::cluster::membership::reachable;
 use crate::cluster::store::Store;
+use crate::cluster::{Controller, backup_times};
 use crate::host::Process;
 use crate::metadata::USER_RANGE;
 use crate::ranges::{Ranges, reporting};
@@ -158,6 +159,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         (1..level).contains(&self.cluster.level())
     }
 
+    fn last_backup_ms(&self) -> Option<u64> {
+        backup_to(self.ranges)?;
+        backup_times::read(self.ranges).map(|times| times.backup_ms).map_err(|error| self.process.fail(error)).ok()
+    }
+
     fn processor_us(&self) -> [u64; 2] {
         let usage = self.process.host().usage();
         [usage.user_us, usage.system_us]
@@ -200,6 +206,7 @@ impl<E: Engine> NodeView<'_, E> {
         let removals = *self.ranges.resources().pool.removed_key_counts();
         (stats.expired_keys, stats.evicted_keys) = (removals.expired.iter().sum(), removals.evicted.iter().sum());
         (stats.splits, stats.merges) = self.ranges.splits_and_merges();
+        let backup_times = backup_times::read(self.ranges)?;
         Ok(NodeStatus {
             cluster: self.ranges.resources().identity.cluster,
             node: self.ranges.me().0,
@@ -222,7 +229,8 @@ impl<E: Engine> NodeView<'_, E> {
             cache: self.ranges.engine().cache_status(),
             segment_cache_bytes: self.ranges.resources().pool.segments.used_bytes() as u64,
             disk: self.cluster.health.disk_status(),
-            backup_ages: crate::cluster::backup_times::read(self.ranges)?.ages(now.wall_ms()),
+            backups: BackupStatus::of(self.ranges, &backup_times),
+            backup_ages: backup_times.ages(now.wall_ms()),
             certificates: self.process.host().certificates(),
             log: self.process.host().log(),
             upgrade: self.cluster.level.status(now, self.ranges.limits()),

@@ -91,6 +91,9 @@ pub(crate) const VECTOR_SETS_LEVEL: u32 = 14;
 /// The feature level from which log entries mark which deletions are evictions, and the cluster stores the time of its last backup.
 pub const BACKUP_RECORDS_LEVEL: u32 = 14;
 
+/// Once a cluster is upgraded to this feature level, it stores the leases and positions of archives, and nodes keep their logs for them.
+pub const ARCHIVE_RETENTION_LEVEL: u32 = 18;
+
 /// Once a cluster is upgraded to this feature level, it replicates all nodes' metric samples for the web console.
 pub const REPLICATED_METRICS_LEVEL: u32 = 14;
 

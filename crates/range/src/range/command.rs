@@ -86,6 +86,8 @@ pub enum RangeCommand {
     UseMetadataChange(Id, Box<Part>),
     /// The leader reports that no member needs the log up to this entry.
     ReleaseLog(LogIndex),
+    /// Keep the log after this entry for archives; with none, keep nothing for them.
+    KeepLogAfter(Option<LogIndex>),
     /// The engine was flushed.
     Flushed {
         /// The index of the log entry up to which the engine's data is on disk.
@@ -112,6 +114,23 @@ pub enum RangeCommand {
     ResetCounts,
 }
 
+impl RangeCommand {
+    /// False for the commands that go to all replicas or come often, and must not wake idle ranges.
+    fn wakes_range(&self) -> bool {
+        use RangeCommand as C;
+        !matches!(
+            self,
+            C::AvoidElections { .. }
+                | C::DropLease
+                | C::SetLimits(_)
+                | C::ReportChanges(_)
+                | C::MergeAccessStats(_)
+                | C::PublishLease(_)
+                | C::ResetCounts
+        )
+    }
+}
+
 const _: () = {
     const fn assert_send<T: Send + 'static>() {}
     assert_send::<RangeCommand>();
@@ -125,17 +144,7 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn handle_command(&mut self, now: Now, command: RangeCommand) -> Result<bool, NodeError> {
         use RangeCommand as C;
-        // These commands go to all replicas or come often, and must not wake idle ranges.
-        let mut needs_turn = !matches!(
-            command,
-            C::AvoidElections { .. }
-                | C::DropLease
-                | C::SetLimits(_)
-                | C::ReportChanges(_)
-                | C::MergeAccessStats(_)
-                | C::PublishLease(_)
-                | C::ResetCounts
-        );
+        let mut needs_turn = command.wakes_range();
         match command {
             C::Put(op) => self.put_local_record(now, op),
             C::RecordRemoval(node) => self.record_node_removal(now, node)?,
@@ -173,6 +182,7 @@ impl<E: Engine> Range<E> {
                 self.executor.load_metadata(version, &self.replica)?;
             }
             C::ReleaseLog(index) => needs_turn = self.replica.set_truncatable_index(now.mono, index),
+            C::KeepLogAfter(index) => needs_turn = self.replica.keep_log_after(now.mono, index),
             C::Flushed { persisted, is_archived } => {
                 self.replica.handle_engine_flushed(now.mono, persisted, is_archived)
             }

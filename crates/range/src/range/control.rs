@@ -179,6 +179,11 @@ impl<E: Engine> Range<E> {
         self.replica.log_retention().truncatable_index(now, &self.raft_status(), has_room)
     }
 
+    /// Returns the index up to which this replica would truncate its log without the position of an archive.
+    pub fn last_unneeded_log_index(&self) -> LogIndex {
+        self.replica.last_unneeded_log_index()
+    }
+
     /// Returns the position and timestamp of the last log entry that this replica has applied.
     pub fn applied_state(&self) -> AppliedState {
         self.replica.state().applied()

@@ -471,11 +471,22 @@ impl<E: Engine> Replica<E> {
         self.trim_log(now)
     }
 
-    /// Truncates the prefix of the log that is no longer needed. False if there is none.
-    fn trim_log(&mut self, now: Time) -> bool {
+    /// Keeps the log after `index` for archives, or no longer does. Returns true if there was anything to truncate.
+    pub(crate) fn keep_log_after(&mut self, now: Time, index: Option<LogIndex>) -> bool {
+        self.retention.set_archived_index(index);
+        self.trim_log(now)
+    }
+
+    /// The index up to which the log would be truncated without the position of an archive.
+    pub(crate) fn last_unneeded_log_index(&self) -> LogIndex {
         let durable = self.raft.durable_index();
         let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted_index() };
-        let index = persisted.min(durable).min(self.retention.last_unneeded_log_index());
+        persisted.min(durable).min(self.retention.last_unneeded_log_index())
+    }
+
+    /// Truncates the prefix of the log that is no longer needed. False if there is none.
+    fn trim_log(&mut self, now: Time) -> bool {
+        let index = self.retention.limit_to_archived(self.last_unneeded_log_index());
         let is_due = index > LogIndex::ZERO && index > self.raft.status().base.index;
         if is_due {
             mark!(LogCut);

@@ -7,6 +7,8 @@
 //! The age of an entry is counted in engine flushes, which the node starts whenever the log has grown by a certain size or disk space is
 //! low. Each flush ages the entries of every range, even an idle one. The reason is that all ranges share the log's files, which are
 //! deleted oldest first: one old entry would keep every later file on disk.
+//!
+//! An archive's position does not age. The node decides how long it holds, by the size of the whole log.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -44,6 +46,8 @@ pub(crate) struct LogRetention {
     flushed: VecDeque<LogIndex>,
     /// Whether a backup was reading this node's logs at the last flush.
     is_archived: bool,
+    /// The last entry that all archives have; none if the node keeps its log for no archive.
+    archived: Option<LogIndex>,
 }
 
 impl LogRetention {
@@ -56,6 +60,15 @@ impl LogRetention {
 
     pub(crate) fn set_log_archiving_active(&mut self, is_archived: bool) {
         self.is_archived = is_archived;
+    }
+
+    pub(crate) fn set_archived_index(&mut self, index: Option<LogIndex>) {
+        self.archived = index;
+    }
+
+    /// Lowers the index of a truncation to the last entry that all archives have.
+    pub(crate) fn limit_to_archived(&self, index: LogIndex) -> LogIndex {
+        self.archived.map_or(index, |archived| index.min(archived))
     }
 
     /// On the leader, returns the index up to which the Raft log may be truncated. The leader keeps the entries that a member still lacks,

@@ -11,6 +11,7 @@
 //! table 0x08 | node id (u64)                        the drain of a node (the node's format)
 //! table 0x09 | 0 (u64)                              the times of the last backup and of the archive (the node's format)
 //! table 0x0a | 0 (u64)                              an upgrade that is not final (the node's format)
+//! table 0x0b | slot (u64)                           an archive: its lease and position (the node's format)
 //! ```
 
 use std::ops::Range;
@@ -30,6 +31,7 @@ const TABLE_POLICY: u8 = 0x07;
 const TABLE_DRAIN: u8 = 0x08;
 const TABLE_BACKUP_TIMES: u8 = 0x09;
 const TABLE_UPGRADE: u8 = 0x0a;
+const TABLE_ARCHIVE: u8 = 0x0b;
 
 fn key(table: u8, id: u64) -> Bytes {
     let mut out = Vec::with_capacity(10);
@@ -98,6 +100,21 @@ pub fn plan_key() -> Bytes {
 /// The key of the times of the last backup and of the archive.
 pub fn backup_times_key() -> Bytes {
     key(TABLE_BACKUP_TIMES, 0)
+}
+
+/// The key of the record of an archive.
+pub fn archive_key(slot: u64) -> Bytes {
+    key(TABLE_ARCHIVE, slot)
+}
+
+/// The key span of all records of archives.
+pub fn archives_span() -> Range<[u8; 2]> {
+    [tag::SYSTEM, TABLE_ARCHIVE]..[tag::SYSTEM, TABLE_ARCHIVE + 1]
+}
+
+/// The slot of the archive whose record has this key; none for other records.
+pub fn decode_archive(key: &[u8]) -> Option<u64> {
+    decode(TABLE_ARCHIVE, key)
 }
 
 /// The key of the policy of placement.

@@ -18,7 +18,8 @@ use dstore_storage::{Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, 
 
 use dstore_testkit::babble::{Babble, Way};
 
-use super::{Nowhere, limits, text_of};
+use super::log_host::LogHost;
+use super::{limits, text_of};
 
 /// How far the clocks move between two looks at them.
 const STEP: Duration = Duration::from_millis(10);
@@ -171,7 +172,7 @@ impl Cluster {
             cuts: self.cuts.clone(),
             limits: NodeLimits { write_buffer_records_max: 5, moved_records_max: 3, ..self.limits.clone() },
             facts: ServerInfo { client_address: format!("client{id}:1"), ..ServerInfo::default() },
-            host: Box::new(Nowhere),
+            host: Box::new(LogHost(log.clone())),
             seed: 100 * id + incarnation,
             cache_seed: 1,
         };
@@ -447,6 +448,7 @@ impl Cluster {
                 };
                 self.machine(id).node.handle_checksum(range, Ok(sum)).unwrap();
             }
+            Output::BackUp(read) => self.machine(id).node.handle_backed_up(now, read.run()).unwrap(),
             other => panic!("node {id} wants {other:?}"),
         }
     }

@@ -1,6 +1,7 @@
 //! A node driven by hand: what the tests of the core share.
 
 pub(crate) mod cluster;
+pub(crate) mod log_host;
 mod operator;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -56,7 +57,7 @@ pub(crate) fn limits() -> NodeLimits {
 pub(crate) fn text_of(reply: &Reply, version: ProtocolVersion) -> String {
     let mut text = Vec::new();
     encode(reply, version, &mut text);
-    String::from_utf8(text).unwrap().replace("\r\n", " ").trim_end().to_owned()
+    String::from_utf8_lossy(&text).replace("\r\n", " ").trim_end().to_owned()
 }
 
 /// A node that is a cluster by itself, with an engine and a log in memory. Writes are durable when the test says so.

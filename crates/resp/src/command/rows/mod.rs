@@ -35,4 +35,5 @@ groups! {
     vector_sets,
     hybrid,
     sizes,
+    backups,
 }

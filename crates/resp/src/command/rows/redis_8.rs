@@ -96,7 +96,7 @@ rows! {
         in Server("4.0.0", "O(1)", "Lists the modules: there are none")
         tips("nondeterministic_output_order");
     LastSave "lastsave" 1 [LOADING STALE FAST] @[ADMIN DANGEROUS]
-        in Server("1.0.0", "O(1)", "Tells the present time: every answered write is on disk")
+        in Server("1.0.0", "O(1)", "Tells the time of the last backup; without backup_to, the present time")
         tips("nondeterministic_output");
     BgRewriteAof "bgrewriteaof" 1 [ADMIN NOSCRIPT NO_ASYNC_LOADING] @[]
         in Server("1.0.0", "O(1)", "Does nothing: the log is truncated automatically");
