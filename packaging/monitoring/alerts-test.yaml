@@ -213,14 +213,61 @@ tests:
           - exp_labels: { severity: critical, job: dstore }
             exp_annotations:
               summary: "the writes of the last 15m 0s may not be archived"
-              description: "They could be neither restored nor undone. Look at the output of dstore backup --follow."
+              description: "They could be neither restored nor undone. Look at dstore cluster status, or at the output of dstore backup --follow."
       - eval_time: 25m
         alertname: DstoreBackupOld
         exp_alerts:
           - exp_labels: { severity: warning, job: dstore }
             exp_annotations:
               summary: "the last complete backup is 1d 12h 15m 0s old"
-              description: "Look at the job that runs dstore backup every day."
+              description: "Look at dstore cluster status, or at the job that runs dstore backup."
+
+  - name: the bucket is away until a node gives its log up
+    interval: 1m
+    input_series:
+      - { series: 'dstore_archive_failures{job="dstore", instance="a"}', values: "0x2 1x12" }
+      - { series: 'dstore_archive_age_seconds{job="dstore", instance="a"}', values: "20x2 80+60x12" }
+      - { series: 'dstore_archive_log_left_seconds{job="dstore", instance="a"}', values: "540x2 480-60x8" }
+      - { series: 'dstore_archive_log_given_up_timestamp_seconds{job="dstore", instance="a"}', values: "_x12 1798761600x3" }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: DstoreArchiveLogRunsOut, exp_alerts: [] }
+      - { eval_time: 4m, alertname: DstoreArchiveFails, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: DstoreArchiveFails
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "backups or the archive cannot be stored"
+              description: "dstore cluster status shows the failure, and for how long the nodes can keep their logs."
+      - eval_time: 6m
+        alertname: DstoreArchiveLogRunsOut
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dstore }
+            exp_annotations:
+              summary: "a node can keep its log for the archive for only 5m 0s"
+              description: "After that the archive may have a gap. Bring it back, or raise archive_log_bytes_max."
+      - { eval_time: 10m, alertname: DstoreArchiveLogGivenUp, exp_alerts: [] }
+      - eval_time: 13m
+        alertname: DstoreArchiveLogGivenUp
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dstore, instance: a }
+            exp_annotations:
+              summary: "a no longer keeps its log: the archive may lack the writes since 2027-01-01 00:00:00 +0000 UTC"
+              description: "Unless another node has them, the gap lasts until the next backup. dstore cluster status gives the reason."
+
+  - name: the lease on the backups moves, and later no node takes it
+    interval: 1m
+    input_series:
+      - { series: 'dstore_archive_lease_held{job="dstore", instance="a"}', values: "1 0 1 1 0x5" }
+    alert_rule_test:
+      - { eval_time: 3m, alertname: DstoreNobodyArchives, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: DstoreNobodyArchives
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "backup_to is set, but no node runs the backups"
+              description: "Is a node with this setting up, and is the cluster's upgrade final? See dstore cluster status."
 
   - name: a gap in the archive is a warning for one day
     interval: 1m
@@ -258,4 +305,4 @@ tests:
           - exp_labels: { severity: info, job: dstore }
             exp_annotations:
               summary: "the cluster knows of no backup"
-              description: "Replicas do not protect against mistakes. Run dstore backup --follow."
+              description: "Replicas do not protect against mistakes. Set backup_to on the nodes."

@@ -190,7 +190,38 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the writes of the last {{ $value | humanizeDuration }} may not be archived"
-          description: "They could be neither restored nor undone. Look at the output of dstore backup --follow."
+          description: "They could be neither restored nor undone. Look at dstore cluster status, or at the output of dstore backup --follow."
+
+      - alert: DstoreArchiveFails
+        expr: min by (job) (dstore_archive_failures) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "backups or the archive cannot be stored"
+          description: "dstore cluster status shows the failure, and for how long the nodes can keep their logs."
+
+      - alert: DstoreNobodyArchives
+        expr: max by (job) (dstore_archive_lease_held) == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "backup_to is set, but no node runs the backups"
+          description: "Is a node with this setting up, and is the cluster's upgrade final? See dstore cluster status."
+
+      # Under heavy writes the log always lasts only minutes, which matters once the archive is behind.
+      - alert: DstoreArchiveLogRunsOut
+        expr: min by (job) (dstore_archive_log_left_seconds) < 900 and min by (job) (dstore_archive_age_seconds) > 90
+        labels: { severity: critical }
+        annotations:
+          summary: "a node can keep its log for the archive for only {{ $value | humanizeDuration }}"
+          description: "After that the archive may have a gap. Bring it back, or raise archive_log_bytes_max."
+
+      - alert: DstoreArchiveLogGivenUp
+        expr: dstore_archive_log_given_up_timestamp_seconds
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} no longer keeps its log: the archive may lack the writes since {{ $value | humanizeTimestamp }}"
+          description: "Unless another node has them, the gap lasts until the next backup. dstore cluster status gives the reason."
 
       - alert: DstoreArchiveGap
         expr: min by (job) (dstore_archive_gap_age_seconds) < 24 * 3600
@@ -205,7 +236,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the last complete backup is {{ $value | humanizeDuration }} old"
-          description: "Look at the job that runs dstore backup every day."
+          description: "Look at dstore cluster status, or at the job that runs dstore backup."
 
       - alert: DstoreNoBackup
         expr: count by (job) (dstore_node_info) unless count by (job) (dstore_backup_age_seconds)
@@ -213,7 +244,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "the cluster knows of no backup"
-          description: "Replicas do not protect against mistakes. Run dstore backup --follow."
+          description: "Replicas do not protect against mistakes. Set backup_to on the nodes."
 
       - alert: DstoreVersionsDiffer
         expr: count by (job) (count by (job, version) (dstore_node_info)) > 1

@@ -41,6 +41,7 @@ impl Collector for Metrics {
         databases(&mut page, &snapshot.databases)?;
         indexes(&mut page, snapshot)?;
         backups(&mut page, snapshot)?;
+        archives(&mut page, &snapshot.backups)?;
         times(&mut page, snapshot)?;
         transactions(&mut page, snapshot)?;
         placement(&mut page, snapshot)?;
@@ -150,6 +151,34 @@ fn backups(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.gauge("archive_gaps", "Reported gaps in the archive", None, snapshot.archive_gaps)?;
     page.age("archive_gap_age", "Time since the last gap in the archive has ended", snapshot.archive_gap_age_s)?;
     page.age("archive_age", "Time since the reported end of the archive", snapshot.archive_age_s)
+}
+
+fn archives(page: &mut Page<'_>, backups: &dstore_node::BackupStatus) -> Result<(), Error> {
+    let (bytes, seconds) = (|| Some(Unit::Bytes), || Some(Unit::Seconds));
+    let failures = backups.archives.iter().filter(|archive| !archive.state.failure.is_empty()).count();
+    page.gauge("archive_failures", "Archives whose archiver reports a failure", None, failures as u64)?;
+    if backups.backup_to.is_some() {
+        let is_run = backups.own_archive().is_some_and(|own| own.node.is_some());
+        page.gauge("archive_lease_held", "1 while some node runs the backups of backup_to", None, u64::from(is_run))?;
+    }
+    if let Some(ms) = backups.earliest_ms() {
+        page.gauge("archive_earliest_timestamp", "The earliest restorable time, since 1970", seconds(), ms / 1000)?;
+    }
+    page.counter(
+        "archive_log_given_up",
+        "Times that the node stopped keeping its log for an archive",
+        None,
+        backups.given_up_total,
+    )?;
+    if let Some(ms) = backups.archives.iter().filter_map(|archive| Some(archive.given_up?.since_ms)).min() {
+        let help =
+            "While the node does not keep its log for an archive: the time from which that may lack writes, since 1970";
+        page.gauge("archive_log_given_up_timestamp", help, seconds(), ms / 1000)?;
+    }
+    let Some(log) = backups.log else { return Ok(()) };
+    page.gauge("archive_log_entries", "Log entries that are kept only for an archive", None, log.entries)?;
+    page.gauge("archive_log_limit", "Size up to which the log may grow for an archive", bytes(), log.bytes_max)?;
+    page.age("archive_log_left", "Time until the node stops keeping its log, if no archive advances", log.left_s)
 }
 
 fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {

@@ -63,6 +63,9 @@ pub struct Snapshot {
     pub archive_gap_age_s: Option<u64>,
     /// The time since the last reported end of the archive; none if the cluster knows of none.
     pub archive_age_s: Option<u64>,
+    /// The archives, and the log that the node keeps for them.
+    #[serde(skip)]
+    pub backups: dstore_node::BackupStatus,
     /// Clients accepted since the start.
     pub connections_total: u64,
     /// Commands executed since the start, including those inside EXEC.
@@ -323,6 +326,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         archive_gaps: status.backup_ages.gaps.as_ref().map_or(0, |gaps| gaps.count),
         archive_gap_age_s: status.backup_ages.gap_s,
         archive_age_s: status.backup_ages.archive_s,
+        backups: status.backups.clone(),
         clients: status.clients as u64,
         requests_held: status.requests_held as u64,
         connections_total: stats.connections,
@@ -458,6 +462,7 @@ pub fn sample() -> Snapshot {
         archive_gaps: 1,
         archive_gap_age_s: Some(7200),
         archive_age_s: Some(12),
+        backups: sample_backups(),
         cpu_user_us: 1_500_000,
         disk_space: "ample".to_owned(),
         disk_free_bytes: Some(5 << 30),
@@ -465,6 +470,19 @@ pub fn sample() -> Snapshot {
         members: vec![member(1), member(2), member(3)],
         placement: Some(PlacementSummary::default()),
         ..Snapshot::default()
+    }
+}
+
+/// An archive that fails, and whose position the node has given up.
+fn sample_backups() -> dstore_node::BackupStatus {
+    let given_up = Some(dstore_node::GivenUp { since_ms: 1_798_761_000_000, why: "it is full", position_ms: 1 });
+    let mut archive = dstore_node::ArchiveStatus { target: "/b".to_owned(), given_up, ..Default::default() };
+    (archive.state.earliest_ms, archive.state.failure) = (1_798_000_000_000, "it is away".to_owned());
+    dstore_node::BackupStatus {
+        backup_to: Some("/b".to_owned()),
+        archives: vec![archive],
+        log: Some(dstore_node::ArchiveLogUse { left_s: Some(60), ..Default::default() }),
+        ..Default::default()
     }
 }
 

@@ -10,6 +10,7 @@ use dstore_node::{PlacementOverview, UpgradeState, UpgradeStatus, parse_placemen
 use serde::Serialize;
 
 use crate::access::{Credentials, ignore_loading_error};
+use crate::backups::BackupSummary;
 use crate::gaps::ArchiveGaps;
 
 /// One node's parsed reply to INFO.
@@ -38,6 +39,9 @@ pub struct NodeInfo {
     /// The gaps in the backup log archive; none if the node knows of no archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_gaps: Option<ArchiveGaps>,
+    /// What the node knows of backups; none for an older release.
+    #[serde(skip)]
+    pub backups: Option<BackupSummary>,
     /// Free disk space: `ample`, `low` or `critical`; empty if not reported.
     pub disk_space: String,
     /// Whether the node's disk is stalled.
@@ -186,6 +190,7 @@ impl NodeInfo {
             log_entries: number("raft_log_entries")?,
             // Older releases report neither archive gaps nor the disk's state.
             archive_gaps: ArchiveGaps::parse(&fields),
+            backups: BackupSummary::parse(&fields),
             disk_space: fields.get("dstore_disk_space").copied().unwrap_or_default().to_owned(),
             disk_stalled: fields.get("dstore_disk_stalled") == Some(&"1"),
             is_writer_starved: fields.get("dstore_log_writer_starved") == Some(&"1"),

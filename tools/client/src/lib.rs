@@ -5,6 +5,7 @@
 //! same rules as `dstore cluster status`.
 
 pub mod access;
+pub mod backups;
 pub mod crossings;
 pub mod debounce;
 mod discovery;

@@ -290,6 +290,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         log_bytes: 0,
         log_entries: 0,
         archive_gaps: None,
+        backups: None,
         disk_space: overview.disk_space.clone(),
         disk_stalled: overview.disk_stalled,
         is_writer_starved: overview.is_writer_starved,

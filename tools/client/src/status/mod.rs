@@ -18,6 +18,7 @@ use serde::Serialize;
 
 pub use self::outage::RecoveryAdvice;
 use crate::access::Credentials;
+use crate::backups::BackupSummary;
 use crate::debounce::ProblemDebouncer;
 use crate::discovery;
 use crate::gaps::ArchiveGaps;
@@ -57,6 +58,8 @@ pub struct ClusterStatus {
     pub upgrade: Option<UpgradeProgress>,
     /// How to go on if the nodes that do not answer are lost; none unless some range has no quorum. Only [`Self::query_nodes`] sets it.
     pub recovery: Option<RecoveryAdvice>,
+    /// How far back the cluster can go. `None` if no node tells.
+    pub backups: Option<BackupSummary>,
     /// Whether the verdict on some range is inferred, because its leader or a majority of its voters could not be
     /// queried.
     #[serde(skip)]
@@ -326,6 +329,7 @@ impl ClusterStatus {
                 writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
             text += "a voter votes in at least one range; a learner only holds copies\n";
         }
+        text.extend(self.backups.as_ref().map(BackupSummary::format_report));
         let gaps = self.nodes.iter().filter_map(|node| node.info.as_ref()?.archive_gaps.as_ref()).max();
         text.extend(gaps.map(ArchiveGaps::format_report));
         text.extend(self.placement.as_ref().map(PlacementSummary::format_tables));
@@ -362,6 +366,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     for node in &mut status.nodes {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }
+    status.backups = BackupSummary::combine(asked.iter().filter_map(|it| it.answer.as_ref().ok()?.backups.as_ref()));
     if status.verdict == HealthVerdict::NoQuorum {
         status.mark_metadata_range_down(replicas.of_range(METADATA_RANGE.0).next().is_some());
     }
@@ -560,6 +565,7 @@ fn evaluate_range_health(
         placement: None,
         upgrade: None,
         recovery: None,
+        backups: None,
         is_inferred,
         laggards,
         down: BTreeSet::new(),
