@@ -61,7 +61,7 @@ impl Bug {
     /// the course of the seeds that are known to catch it.
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
-        if self != Bug::Core(CoreBug::KeepMergedPage) {
+        if self != Bug::Core(CoreBug::KeepMergedPage) && !self.needs_archiver() {
             limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
         }
     }
@@ -107,6 +107,11 @@ impl Bug {
     /// Whether it shows only if clients pause their reading.
     pub(crate) fn needs_pausers(self) -> bool {
         self == Bug::Core(CoreBug::CountClientPause)
+    }
+
+    /// Whether it shows only if a client archives the logs.
+    pub(crate) fn needs_archiver(self) -> bool {
+        matches!(self, Bug::Core(CoreBug::CutLogOfNewRange | CoreBug::DeleteUnarchivedLog | CoreBug::KeepExpiredLease))
     }
 
     /// Whether it shows only if rights are revoked.
@@ -174,6 +179,7 @@ impl Bug {
             Bug::Core(CoreBug::DropOnStaleNews | CoreBug::IgnoreInvalidationGap) => &[Kind::Flush],
             Bug::Core(CoreBug::NoRemoteInvalidations | CoreBug::MixFetchedStates) => &[],
             Bug::Core(CoreBug::DeleteLogBeforeMarker | CoreBug::RefoundDroppedRange) => &[Kind::Crash, Kind::Blackout],
+            _ if self.needs_archiver() => &[Kind::Flush],
             _ => return,
         };
         temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());

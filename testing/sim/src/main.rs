@@ -82,6 +82,9 @@ struct Arguments {
     /// The same for clients that search for near vectors.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     seekers: Option<String>,
+    /// Whether a client archives the logs, so that the nodes keep them. By default the seed decides.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    archiver: Option<String>,
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
@@ -110,6 +113,7 @@ impl Arguments {
         narrow.outage = self.outage.as_deref().map(|when| when == "always");
         narrow.searchers = self.searchers.as_deref().map(|when| when == "always");
         narrow.seekers = self.seekers.as_deref().map(|when| when == "always");
+        narrow.archiver = self.archiver.as_deref().map(|when| when == "always");
         narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }

@@ -30,6 +30,8 @@ pub struct Narrow {
     pub searchers: Option<bool>,
     /// The same for clients that search for near vectors.
     pub seekers: Option<bool>,
+    /// The same for an archiver.
+    pub archiver: Option<bool>,
     /// Number of I/O threads of each node; the seed decides if not set.
     pub io_threads: Option<usize>,
 }
@@ -48,6 +50,7 @@ impl Default for Narrow {
             outage: None,
             searchers: None,
             seekers: None,
+            archiver: None,
             io_threads: None,
         }
     }
@@ -86,6 +89,7 @@ impl Narrow {
             ("outage", self.outage),
             ("searchers", self.searchers),
             ("seekers", self.seekers),
+            ("archiver", self.archiver),
         ] {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }

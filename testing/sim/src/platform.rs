@@ -46,6 +46,8 @@ pub struct SimPlatform {
     pub shapes_logged: Option<bool>,
     /// The last table of its peers' disks that the node has stored.
     pub witnessed: Option<Witnessed>,
+    /// The operations that have deleted log entries since this was reset.
+    pub log_cuts: Vec<LogOp>,
     /// The range whose consensus messages are lost.
     pub muted: Option<RangeId>,
     /// The only node that these messages do not reach; all nodes if none.
@@ -75,6 +77,7 @@ impl SimPlatform {
             newer,
             shapes_logged: None,
             witnessed: None,
+            log_cuts: Vec::new(),
             muted: None,
             muted_for: None,
             loses_appointments: false,
@@ -210,6 +213,8 @@ impl Platform for SimPlatform {
             Output::Checksum { range, .. } => format!("sums up range {range}"),
             Output::Write { range, ticket, ops } => {
                 self.see_shapes(ops);
+                let is_cut = |op: &&LogOp| !matches!(op, LogOp::Append { .. } | LogOp::SetHardState { .. });
+                self.log_cuts.extend(ops.iter().filter(is_cut).cloned());
                 format!("writes {ticket} of range {range}: {}", Ops(ops))
             }
             Output::Send { to, method, .. } if self.loses_appointments && *method == APPOINTMENT.number => {

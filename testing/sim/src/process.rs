@@ -222,6 +222,11 @@ impl Process {
         self.event_loop.app().platform_mut().witnessed.take()
     }
 
+    /// The operations that have deleted log entries since the last call.
+    pub fn take_log_cuts(&mut self) -> Vec<dstore_storage::LogOp> {
+        std::mem::take(&mut self.event_loop.app().platform_mut().log_cuts)
+    }
+
     /// From now on, it loses the consensus messages that it sends for this range: all of them, or those to one node.
     pub fn mute(&mut self, range: Option<RangeId>, to: Option<dstore_rpc::NodeId>) {
         let platform = self.event_loop.app().platform_mut();

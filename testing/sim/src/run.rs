@@ -124,6 +124,8 @@ pub struct Outcome {
     pub timed: usize,
     /// Numbers of searches for vectors that went through lists.
     pub list_searches: ListSearches,
+    /// Numbers of log entries that the archiver has read, and of cuts of logs that were checked against its position.
+    pub archived: (u64, u64),
     /// The history of the registers, for another checker.
     pub registers: String,
     /// Number of faults drawn.
@@ -211,7 +213,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     if let Some(outage) = &outage {
         outage.adjust_cluster(&mut settings, &mut habits);
     } else {
-        habits.pausers = draw_pausers(&options, &temper, &settings.limits);
+        add_slow_readers(&options, &mut habits, &mut settings.limits, &mut temper);
     }
     let faults_until = temper.faults_until;
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
@@ -248,6 +250,31 @@ fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -
         limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX + 1;
     }
     has_upgrade
+}
+
+/// Adds the clients that no outage has: those that read their replies late, and the archiver.
+fn add_slow_readers(options: &Options, habits: &mut Habits, limits: &mut NodeLimits, temper: &mut Temper) {
+    habits.pausers = draw_pausers(options, temper, limits);
+    if has_archiver(options) && limits.level_max >= dstore_node::LEVEL_MAX {
+        add_archiver(habits, limits, temper);
+    }
+}
+
+/// Whether a client archives the logs.
+fn has_archiver(options: &Options) -> bool {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return bug.needs_archiver();
+    }
+    // No other choice depends on the remainder by 43. The seeds that tests name have other remainders.
+    options.narrow.archiver.unwrap_or(options.seed >= CUTS_SEED_MIN && matches!(options.seed % 43, 12..16 | 32..37))
+}
+
+/// Adds the archiver and a rival for its lease, and flushes so often that the logs would be cut during its stalls.
+fn add_archiver(habits: &mut Habits, limits: &mut NodeLimits, temper: &mut Temper) {
+    habits.archivers = 2;
+    limits.backup_to = Some(crate::workload::archiver::TARGET.to_owned());
+    temper.flush_every = Some(temper.flush_every.map_or(200 * MILLI, |every| every.min(200 * MILLI)));
 }
 
 /// The faults and clocks of a seed, and whether the error of its dates is bounded.
@@ -626,6 +653,7 @@ fn judge(mut world: World) -> Outcome {
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
         timed,
         list_searches: world.recorder.list_searches,
+        archived: world.archived(),
         registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]

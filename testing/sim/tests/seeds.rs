@@ -188,6 +188,20 @@ fn searches_through_lists_return_no_stale_vector_while_ranges_split_and_move() {
     assert!(searches.of_indexes.min(searches.of_sets) >= 10, "only {searches:?}");
 }
 
+#[test]
+fn nodes_keep_the_logs_that_an_archiver_lacks_and_it_gets_the_lease() {
+    for moves in [false, true] {
+        let narrow = Narrow { archiver: Some(true), moves: Some(moves), io_threads: Some(0), ..Narrow::default() };
+        let (options, mut read, mut judged) = (Options { narrow, ..options(1, epoch()) }, 0, 0);
+        fleet::run(&options, 4, 2, |seed, outcome| {
+            assert_good(seed, options.narrow.arguments().trim(), &outcome);
+            (read, judged) = (read + outcome.archived.0, judged + outcome.archived.1);
+            true
+        });
+        assert!(read >= 100 && judged >= 20, "only {read} entries were read, and {judged} cuts were judged");
+    }
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -82,6 +82,8 @@ pub struct Habits {
     pub tenant: Option<super::Tenancy>,
     /// The clients that read their replies late.
     pub pausers: Vec<super::Pause>,
+    /// Number of clients that ask for the lease on the backups. The first one also archives.
+    pub archivers: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// The clients that time their requests during an outage.
@@ -91,9 +93,13 @@ pub struct Habits {
 }
 
 impl Habits {
-    /// The number of pollers, probers, pausers and tenants.
+    /// The number of pollers, probers, pausers, archivers and tenants.
     pub(crate) fn clients_with_tasks(&self) -> usize {
-        self.pollers.len() + self.probes.len() + self.pausers.len() + usize::from(self.tenant.is_some())
+        self.pollers.len()
+            + self.probes.len()
+            + self.pausers.len()
+            + self.archivers
+            + usize::from(self.tenant.is_some())
     }
 
     /// Draws habits from a seed.
@@ -161,6 +167,7 @@ impl Habits {
             flooders: 0,
             tenant: None,
             pausers: Vec::new(),
+            archivers: 0,
             pollers: Vec::new(),
             probes: Vec::new(),
             transactions_max: usize::MAX,

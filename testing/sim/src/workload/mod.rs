@@ -10,12 +10,13 @@
 //! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
-//! [`Pauser`]s read their replies late. Their results are checked separately.
+//! [`Pauser`]s read their replies late. An [`Archiver`] follows the logs. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
 
 mod answers;
+pub(crate) mod archiver;
 mod banker;
 mod cacher;
 mod caller;
@@ -45,6 +46,7 @@ mod warden;
 mod watcher;
 mod worker;
 
+pub use archiver::{Archiver, Archiving};
 pub use banker::{Bank, Banker};
 pub use cacher::{Cache, Cacher};
 pub use client::Client;

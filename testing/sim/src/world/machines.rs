@@ -89,6 +89,7 @@ impl World {
             return;
         }
         self.watch_for_cue(number);
+        self.check_retention(number);
         let machine = &self.machines[number];
         if matches!(machine.crash_at, Some((CrashAt::Lead, _))) && machine.leads_anew() {
             self.bereave(number);
@@ -215,6 +216,7 @@ impl World {
             Ok(flushed) => {
                 if let Some(process) = &mut machine.process {
                     process.note_flushed(flushed);
+                    self.note_durable_position(number);
                     self.turn_soon(number);
                 }
             }

@@ -12,6 +12,7 @@ mod moves;
 mod non_member;
 mod outage;
 mod reshapes;
+mod retention;
 mod rollback;
 mod upgrade;
 
@@ -37,14 +38,15 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Pause, Pauser, Poll,
-    Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Seek, Seeker, Tenant,
-    Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
+    Archiver, Archiving, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits,
+    Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher,
+    Seek, Seeker, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
 use moves::Moves;
 use reshapes::Reshapes;
+use retention::RetentionCheck;
 use rollback::Rollbacks;
 
 /// With several ranges, a condition is costly to check. It is checked so often, and not after each event.
@@ -113,6 +115,7 @@ pub struct World {
     samples: Samples,
     operator: Operator,
     rollbacks: Rollbacks,
+    retention: RetentionCheck,
     reshapes: Option<Reshapes>,
     moves: Option<Moves>,
     /// FLUSHDB and merges leave stale records in the expiry index.
@@ -224,6 +227,8 @@ fn clients_with_tasks(habits: &Habits, founders: &[MachineId], random: &mut Rand
     clients.extend(habits.tenant.clone().map(tenant));
     let pauser = |it: &Pause| Connected::new(Pauser::new(random.fork(), founders.to_vec(), it.clone()));
     clients.extend(habits.pausers.iter().map(pauser));
+    let archiver = |number| Archiver::new(random.fork(), founders.to_vec(), Archiving::new(number > 0));
+    clients.extend((0..habits.archivers).map(archiver).map(Connected::new));
     clients
 }
 
@@ -291,6 +296,7 @@ impl World {
             samples: Samples::new(),
             operator: Operator::default(),
             rollbacks: Rollbacks::default(),
+            retention: RetentionCheck::default(),
         };
         world.schedule_first_events();
         world
