@@ -93,6 +93,31 @@ impl ConnectArgs {
             .then(|| addresses_or_local_node(endpoints.into_iter().map(|it| it.address).collect())))
     }
 
+    /// Returns the flags, with their values, that make another command in the same shell connect as this one does. They are meant to be
+    /// printed, so the passwords in URLs are left out.
+    pub fn flags_without_passwords(&self) -> Vec<(&'static str, Vec<u8>)> {
+        self.flags_with_env(&env_var)
+    }
+
+    fn flags_with_env(&self, environment: EnvLookup<'_>) -> Vec<(&'static str, Vec<u8>)> {
+        let addresses = if self.connect.is_empty() {
+            // A flag would override the variable, and so drop the login in it.
+            environment("DSTORE_CONNECT").filter(|list| !list.to_string_lossy().contains('@'))
+        } else {
+            Some(Vec::from_iter(self.connect.join(",").split(',').map(without_password)).join(",").into())
+        };
+        let path = |path: &Option<PathBuf>| path.clone().map(PathBuf::into_os_string);
+        let flags = [
+            ("--connect", addresses),
+            ("--user", self.user.clone().map(OsString::from)),
+            ("--password-file", path(&self.password_file)),
+            ("--tls-ca-cert-file", path(&self.tls.tls_ca_cert_file)),
+            ("--tls-cert-file", path(&self.tls.tls_cert_file)),
+            ("--tls-key-file", path(&self.tls.tls_key_file)),
+        ];
+        flags.into_iter().filter_map(|(flag, value)| Some((flag, value?.into_vec()))).collect()
+    }
+
     fn endpoints(&self, environment: EnvLookup<'_>) -> anyhow::Result<Vec<Endpoint>> {
         let (origin, list) = match environment("DSTORE_CONNECT") {
             _ if !self.connect.is_empty() => ("--connect", self.connect.join(",")),
@@ -143,6 +168,16 @@ impl ConnectArgs {
         );
         let credentials = Credentials { login: Login { user, password }, password_file, tls };
         Ok((endpoints.into_iter().map(|it| it.address).collect(), credentials))
+    }
+}
+
+/// Removes the password from an address that is a URL.
+fn without_password(address: &str) -> String {
+    let Some((start, host)) = address.rsplit_once('@') else { return address.to_owned() };
+    let (scheme, login) = start.split_at(start.find("://").map_or(0, |at| at + "://".len()));
+    match login.split(':').next().unwrap_or_default() {
+        "" => format!("{scheme}{host}"),
+        user => format!("{scheme}{user}@{host}"),
     }
 }
 
@@ -262,6 +297,23 @@ mod tests {
         assert_eq!(resolved("--connect redis://u:up@a/0,b", variables), "u:up@a:6379,b:6379");
         assert_eq!(resolved("--connect redis://u:up@a --user f", "DSTORE_PASSWORD_FILE=/absent"), "f:up@a:6379");
         assert_eq!(resolved("--connect a", "DSTORE_CONNECT=redis://u:up@e"), ":@a:6379");
+    }
+
+    #[test]
+    fn printed_flags_connect_in_the_same_way_and_have_no_password() {
+        for (flags, variable, expected) in [
+            ("", None, ""),
+            ("", Some("a:1,b:2"), "--connect a:1,b:2"),
+            ("--password-file p", Some("redis://u:secret@a"), "--password-file p"),
+            ("--connect redis://u:secret@a,rediss://:secret@b", Some("c"), "--connect redis://u@a,rediss://b"),
+            ("--node a --user u --tls-ca-cert-file ca", None, "--connect a --user u --tls-ca-cert-file ca"),
+        ] {
+            let command = ConnectArgs::augment_args(clap::Command::new("tool")).no_binary_name(true);
+            let args = ConnectArgs::from_arg_matches(&command.get_matches_from(flags.split_whitespace())).unwrap();
+            let printed = args.flags_with_env(&|_| variable.map(OsString::from));
+            let printed = printed.iter().map(|(flag, value)| format!("{flag} {}", value.escape_ascii()));
+            assert_eq!(Vec::from_iter(printed).join(" "), expected);
+        }
     }
 
     #[test]

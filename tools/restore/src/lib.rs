@@ -3,6 +3,7 @@
 //! These are the tools that open RocksDB themselves. [`dstore_backup`] defines the format of backups. The `dstore` binary
 //! parses the arguments of a subcommand, and calls its `run`.
 
+mod archive_access;
 mod backup;
 mod cluster_id;
 mod debug;

@@ -1,11 +1,9 @@
-//! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` command that reverts the last one. It
-//! does not contact the cluster.
+//! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` command that reverts the last one.
 
 mod compare;
 mod differences;
 mod value;
 
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
@@ -18,7 +16,7 @@ use indicatif::HumanCount;
 
 use self::compare::ValueComparer;
 use super::timeline::{
-    ArchiveSelection, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
+    ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
 };
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
@@ -28,12 +26,13 @@ use crate::restore::TimestampCutoff;
 const VALUE_BYTES_SHOWN: usize = 40;
 
 #[derive(Args)]
+#[command(override_usage = "dstore backup history [OPTIONS] [PLACE] <KEY>")]
 pub(super) struct ListKeyHistory {
     #[command(flatten)]
     archive: ArchiveSelection,
 
-    /// The name of the key
-    key: OsString,
+    #[command(flatten)]
+    names: PlaceAndKey,
 
     /// Its database
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
@@ -42,8 +41,8 @@ pub(super) struct ListKeyHistory {
 
 impl ListKeyHistory {
     pub(super) fn run(mut self) -> anyhow::Result<()> {
-        let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
-        let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
+        let ((store, period), mut line) = (self.archive.open(self.names.place()?.as_ref())?, ProgressLine::new());
+        let (name, mut changes, mut last) = (self.names.key().as_bytes(), 0, None);
         let mut comparer = ValueComparer::new(self.db, name);
         let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
             KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),

@@ -1,20 +1,20 @@
-//! `dstore backup events`: searches the log archive for mass deletions, and prints the `dstore undo` commands that revert them. It does not
-//! contact the cluster.
+//! `dstore backup events`: searches the log archive for mass deletions, and prints the `dstore undo` commands that revert them. It asks the
+//! cluster only for the place of its archive, and only if the user names none.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use clap::Args;
-use dstore_backup::{AccessMode, DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
+use dstore_backup::{DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
 use dstore_config::terminal::say;
 use dstore_node::DATABASES;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use indicatif::HumanCount;
 
+use crate::archive_access::ArchiveAccess;
 use crate::debug::describe::quote_truncated;
-use crate::key_file::{KeyFileArg, place_arguments};
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;
 use crate::shell::shell_quote;
@@ -22,12 +22,6 @@ use crate::shell::shell_quote;
 /// Which part of which archive to read.
 #[derive(Args)]
 pub(super) struct ArchiveSelection {
-    /// Directory or s3://BUCKET/PREFIX with backups
-    place: StoreLocation,
-
-    #[command(flatten)]
-    key: KeyFileArg,
-
     /// Begin at this time, in UTC unless it has an offset [default: at the oldest backup]
     #[arg(long, value_name = "TIME")]
     since: Option<TimestampCutoff>,
@@ -36,13 +30,42 @@ pub(super) struct ArchiveSelection {
     #[arg(long, value_name = "TIME")]
     until: Option<TimestampCutoff>,
 
-    /// The address to put into the commands that are printed; no node is contacted
-    #[arg(long, value_name = "HOST:PORT", default_value = "ADDRESS", hide_default_value = true)]
-    connect: String,
+    #[command(flatten)]
+    access: ArchiveAccess,
+
+    /// The start of each printed command. It is set when the archive is opened.
+    #[arg(skip)]
+    undo_command: String,
+}
+
+// The arguments `[PLACE] KEY`. If clap knew that the first is optional, it would take it for the key when a flag follows it.
+#[derive(Args)]
+pub(super) struct PlaceAndKey {
+    /// Directory or s3://BUCKET/PREFIX with backups [default: the cluster's backup_to]. If no KEY follows, this is the key
+    #[arg(value_name = "PLACE")]
+    first: OsString,
+
+    /// The name of the key
+    #[arg(value_name = "KEY")]
+    second: Option<OsString>,
+}
+
+impl PlaceAndKey {
+    pub(super) fn place(&self) -> anyhow::Result<Option<StoreLocation>> {
+        let place = self.second.as_ref().map(|_| self.first.to_string_lossy().parse());
+        place.transpose().map_err(|why: String| anyhow!(why))
+    }
+
+    pub(super) fn key(&self) -> &OsStr {
+        self.second.as_ref().unwrap_or(&self.first)
+    }
 }
 
 #[derive(Args)]
 pub(super) struct ListEvents {
+    /// Directory or s3://BUCKET/PREFIX with backups [default: the cluster's backup_to]
+    place: Option<StoreLocation>,
+
     #[command(flatten)]
     archive: ArchiveSelection,
 
@@ -60,28 +83,28 @@ pub(super) struct ListEvents {
 }
 
 impl ArchiveSelection {
-    pub(super) fn open(&mut self) -> anyhow::Result<(Store, Period)> {
+    pub(super) fn open(&mut self, place: Option<&StoreLocation>) -> anyhow::Result<(Store, Period)> {
         let period = Period {
             from_ms: self.since.map_or(0, TimestampCutoff::physical_ms),
             to_ms: self.until.map_or(u64::MAX, TimestampCutoff::physical_ms),
         };
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
-        self.place = self.key.attach_to(&self.place)?;
-        Ok((Store::open(&self.place, AccessMode::Reads)?, period))
+        let store = self.access.open(place)?;
+        self.undo_command = self.access.undo_command(&store);
+        Ok((store, period))
     }
 
     /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
     pub(super) fn undo_command_line(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
-        let (place, address) = (place_arguments(&self.place), shell_quote(self.connect.as_bytes()));
         let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
         let pattern = pattern.map(|pattern| format!(" --match {}", shell_quote(pattern))).unwrap_or_default();
-        format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", TimestampCutoff::before(stamp))
+        format!("{} --to '{}'{db}{pattern}", self.undo_command, TimestampCutoff::before(stamp))
     }
 }
 
 impl ListEvents {
     pub(super) fn run(mut self) -> anyhow::Result<()> {
-        let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
+        let ((store, period), mut line) = (self.archive.open(self.place.as_ref())?, ProgressLine::new());
         let pattern = self.pattern.map(OsString::into_vec);
         let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
         let events = store.find_timeline_events(&filter, &mut |ms| show_archive_read_progress(&mut line, ms))?;

@@ -26,8 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use dstore_backup::{AccessMode, ChangeReader, Manifest, Store, StoreLocation, sha256};
-use dstore_client::access::ConnectArgs;
+use dstore_backup::{ChangeReader, Manifest, Store, StoreLocation, sha256};
 use dstore_client::link::ClusterConnection;
 use dstore_config::terminal::say;
 use dstore_import::Target;
@@ -45,18 +44,15 @@ use self::old_state::KeyspaceAtCutoff;
 use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
-use crate::key_file::KeyFileArg;
+use crate::archive_access::ArchiveAccess;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
 pub struct Undo {
-    /// Directory or s3://BUCKET/PREFIX with backups
+    /// Directory or s3://BUCKET/PREFIX with backups [default: the cluster's backup_to]
     #[arg(value_name = "PLACE")]
-    place: StoreLocation,
-
-    #[command(flatten)]
-    key: KeyFileArg,
+    place: Option<StoreLocation>,
 
     /// Bring keys back as they were at this time, in UTC unless it has an offset. `dstore backup events` prints exact values
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", required_unless_present = "at")]
@@ -95,7 +91,7 @@ pub struct Undo {
     list: bool,
 
     #[command(flatten)]
-    connect: ConnectArgs,
+    access: ArchiveAccess,
 
     /// Connections that write keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -147,7 +143,7 @@ impl Undo {
     ///
     /// The time is not archived, the backup is damaged, or the cluster refuses.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        let target = self.connect.target()?;
+        let target = self.access.connect.target()?;
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
@@ -205,7 +201,7 @@ impl Undo {
     }
 
     fn choose_backup_and_cutoff(&self, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
-        let store = Store::open(&self.key.attach_to(&self.place)?, AccessMode::Reads)?;
+        let store = self.access.open(self.place.as_ref())?;
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier = |backup: &Manifest| backup.precedes(moment.end);

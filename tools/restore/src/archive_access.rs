@@ -1,0 +1,68 @@
+//! [`ArchiveAccess`]: how `dstore undo`, `backup events` and `backup history` reach the archive and the cluster. If the user names no place,
+//! it asks a node for its setting `backup_to`.
+
+use anyhow::{Context as _, anyhow, bail};
+use clap::Args;
+use dstore_backup::{AccessMode, Store, StoreLocation};
+use dstore_client::access::ConnectArgs;
+use dstore_client::link::ClusterConnection;
+use dstore_config::terminal::printable;
+use dstore_resp::Reply;
+
+use crate::key_file::{KeyFileArg, place_arguments};
+use crate::shell::shell_quote;
+
+/// The line of `INFO persistence` that has the setting `backup_to`.
+const BACKUP_TO_PREFIX: &str = "dstore_backup_to:";
+
+#[derive(Args)]
+pub(crate) struct ArchiveAccess {
+    #[command(flatten)]
+    key: KeyFileArg,
+
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+}
+
+impl ArchiveAccess {
+    /// Opens `place` for reading, or else the place where the cluster keeps its backups.
+    pub(crate) fn open(&self, place: Option<&StoreLocation>) -> anyhow::Result<Store> {
+        if let Some(place) = place {
+            return Ok(Store::open(&self.key.attach_to(place)?, AccessMode::Reads)?);
+        }
+        let place = self.key.attach_to(&self.fetch_cluster_place()?)?;
+        Store::open(&place, AccessMode::Reads).with_context(|| {
+            let advice = match place.as_directory() {
+                Some(path) if std::fs::read_dir(path).is_err() => {
+                    ", which this machine cannot read. Run this command on a node that has the directory, or name the \
+                     path at which it is mounted here"
+                }
+                _ => "",
+            };
+            format!("the cluster keeps its backups in {}{advice}", printable(&place.to_string()))
+        })
+    }
+
+    fn fetch_cluster_place(&self) -> anyhow::Result<StoreLocation> {
+        let info = ClusterConnection::connect(self.connect.target()?)
+            .and_then(|mut cluster| cluster.call_with_retries(&[b"INFO", b"persistence"], false))
+            .context("no PLACE is named, and the cluster does not say where it keeps its backups")?;
+        let (Reply::Bulk(info) | Reply::Text(info)) = info else { bail!("the reply to INFO is no text") };
+        let info = String::from_utf8_lossy(&info);
+        let place = info.lines().find_map(|line| line.strip_prefix(BACKUP_TO_PREFIX)).filter(|it| !it.is_empty());
+        let place = place.context(
+            "the cluster keeps no backups by itself: it has no setting backup_to. If `dstore backup` has taken some, \
+             name their directory or bucket",
+        )?;
+        place.parse().map_err(|why| anyhow!("the cluster's backup_to is invalid: {why}"))
+    }
+
+    /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does.
+    pub(crate) fn undo_command(&self, store: &Store) -> String {
+        let mut command = format!("dstore undo {}", place_arguments(store.location()));
+        for (flag, value) in self.connect.flags_without_passwords() {
+            command += &format!(" {flag} {}", shell_quote(&value));
+        }
+        command
+    }
+}
