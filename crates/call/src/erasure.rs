@@ -15,7 +15,8 @@ const FLUSHES_MAX: usize = 20;
 pub struct Erasure<Text = Vec<u8>> {
     /// The selected database.
     pub db: u8,
-    /// The number of deleted keys. None for a *flush*: FLUSHDB, FLUSHALL, SWAPDB, or the drop of an index with its documents.
+    /// The number of deleted keys. None for a *flush*: FLUSHDB, FLUSHALL, SWAPDB, the drop of an index with its documents, or the
+    /// removal of function libraries.
     pub keys: Option<u64>,
     /// The common prefix of the keys, or the words of the flush.
     pub text: Text,
@@ -27,6 +28,7 @@ impl Erasure {
     pub fn is_possible(id: CommandId) -> bool {
         use CommandId::{Del, DelEx, DelIfEq, FlushAll, FlushDb, FtDrop, FtDropIndex, GetDel, SwapDb, Unlink};
         matches!(id, Del | Unlink | DelEx | DelIfEq | GetDel | FlushDb | FlushAll | SwapDb | FtDrop | FtDropIndex)
+            || matches!(id, CommandId::FunctionFlush | CommandId::FunctionDelete | CommandId::FunctionRestore)
     }
 
     /// What a command with this reply has erased. Without a reply: what it may have erased.
@@ -40,6 +42,7 @@ impl Erasure {
         let erases = match spec.id {
             CommandId::FtDropIndex => has_option(b"DD"),
             CommandId::FtDrop => !has_option(b"KEEPDOCS"),
+            CommandId::FunctionRestore => args.get(3).is_some_and(|policy| policy.eq_ignore_ascii_case(b"FLUSH")),
             id => Erasure::is_possible(id),
         };
         let count = reply.map(count_in);
@@ -50,9 +53,14 @@ impl Erasure {
         let names = match spec.id {
             CommandId::Del | CommandId::Unlink => args.get(1..)?,
             CommandId::DelEx | CommandId::DelIfEq | CommandId::GetDel => args.get(1..2)?,
+            CommandId::FunctionRestore => {
+                return Some(Erasure { db, keys: None, text: Cow::Borrowed(b"FUNCTION RESTORE ... FLUSH") });
+            }
             _ => {
                 let mut words = Vec::from_iter(args.iter().take(3).map(|word| cut(word).to_vec()));
-                words[0].make_ascii_uppercase();
+                for name in words.iter_mut().take(1 + usize::from(spec.parent.is_some())) {
+                    name.make_ascii_uppercase();
+                }
                 return Some(Erasure { db, keys: None, text: words.join(&b' ').into() });
             }
         };

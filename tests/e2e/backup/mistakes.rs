@@ -185,6 +185,7 @@ fn flushes_and_bursts_are_logged_with_their_client() {
     );
     send(node, "FT.CREATE i SCHEMA t TEXT; FT.DROPINDEX i; FT.CREATE i SCHEMA t TEXT; FT.DROPINDEX i DD");
     send(node, "AUTH ann pw; FCALL f 0; SWAPDB 1 2; MULTI; SELECT 4; flushdb ASYNC; EXEC");
+    send(node, "FUNCTION DELETE l; function flush");
     assert_eq!(cluster.stop(follower), Some(0));
 
     let mut found = Vec::new();
@@ -202,6 +203,8 @@ fn flushes_and_bursts_are_logged_with_their_client() {
         "flushed ann 4 FLUSHDB ASYNC",
         "flushed ann 5 FLUSHDB (in a script)",
         "flushed default 0 FT.DROPINDEX i DD",
+        "flushed default 0 FUNCTION DELETE l",
+        "flushed default 0 FUNCTION FLUSH",
     ];
     assert_eq!(found, expected);
 }
