@@ -95,6 +95,7 @@ pub use search::indexer::{
 };
 pub use search::queries::answer_shard_request;
 pub use types::collection::members::{NamedMember, member_count, members_in_record};
+pub use types::removals::{ChangedRecords, Removal, each_removed_element};
 pub use types::string::commands::get_plain;
 
 pub use dstore_storage::Direction;

@@ -22,6 +22,7 @@
 mod codec;
 mod crc64;
 mod downgrade;
+mod element_id;
 mod error;
 mod file;
 mod functions;
@@ -39,6 +40,7 @@ mod value;
 mod vector_set;
 
 pub use downgrade::downgrade_for_redis_7_0;
+pub use element_id::ElementId;
 pub use error::{ModuleName, RdbError};
 pub use file::{Event, FileReader, FileWriter};
 pub use functions::{dump_functions, functions_in};

@@ -139,6 +139,8 @@ pub struct Features {
     pub has_vector_centres: bool,
     /// One chunk for all fields of a hash that is written whole.
     pub has_hash_chunks: bool,
+    /// KV.XMERGE.
+    pub has_stream_merges: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -159,6 +161,7 @@ impl Features {
             12 => self.has_documents,
             13 => self.has_sections,
             14 => self.has_vector_sets,
+            18 => self.has_stream_merges,
             // A group of commands with another level needs its arm here.
             _ => false,
         }
@@ -183,6 +186,7 @@ impl Default for Features {
             has_attribute_indexes: true,
             has_vector_centres: true,
             has_hash_chunks: true,
+            has_stream_merges: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

@@ -12,6 +12,7 @@ pub(crate) mod hyperloglog;
 pub(crate) mod json;
 pub(crate) mod list;
 pub(crate) mod payload;
+pub(crate) mod removals;
 pub(crate) mod set;
 pub(crate) mod stream;
 pub(crate) mod string;

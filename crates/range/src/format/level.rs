@@ -106,6 +106,9 @@ pub const SITE_SWITCH_LEVEL: u32 = 18;
 /// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
 const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
 
+/// A cluster must be upgraded to this feature level before it can use KV.XMERGE.
+const STREAM_MERGES_LEVEL: u32 = 18;
+
 /// Once a cluster is upgraded to this feature level, the index of a dense vector set may have a centre.
 const VECTOR_CENTRES_LEVEL: u32 = 18;
 
@@ -133,6 +136,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_attribute_indexes: level >= ATTRIBUTE_INDEXES_LEVEL,
         has_vector_centres: level >= VECTOR_CENTRES_LEVEL,
         has_hash_chunks: level >= HASH_CHUNKS_LEVEL,
+        has_stream_merges: level >= STREAM_MERGES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }

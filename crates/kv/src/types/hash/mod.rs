@@ -38,7 +38,7 @@ use crate::types::collection::strings::Strings;
 use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, Small, parts};
 
 /// The listpack of a small hash contains deadlines.
-const FLAG_DEADLINES: u8 = 0x01;
+pub(super) const FLAG_DEADLINES: u8 = 0x01;
 
 const TAG_DEADLINE: u8 = 0x01;
 const TAG_RANK: u8 = 0x02;

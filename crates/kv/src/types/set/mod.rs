@@ -26,7 +26,7 @@ use crate::types::collection::strings::Strings;
 use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, Small, parts};
 
 /// All members are integers, and few enough for Redis's intset.
-const FLAG_INTEGERS: u8 = 0x01;
+pub(super) const FLAG_INTEGERS: u8 = 0x01;
 
 /// Maximum number of integers stored behind the head.
 const INTEGERS_MAX: usize = SMALL_BYTES_MAX / size_of::<i64>();

@@ -2,7 +2,7 @@
 
 use dstore_resp::CommandId;
 
-use super::{add, claims, commands, delete, group_commands, idempotence, info, read, release};
+use super::{add, claims, commands, delete, group_commands, idempotence, info, merge, read, release};
 use crate::eval::evaluation::Handler;
 
 /// The implementation of a command on streams.
@@ -23,6 +23,7 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::XRead => read::xread,
         CommandId::XReadGroup => read::xreadgroup,
         CommandId::KvLastId => read::lastid,
+        CommandId::KvXMerge => merge::xmerge,
         CommandId::XGroupCreate => group_commands::xgroup_create,
         CommandId::XGroupSetId => group_commands::xgroup_setid,
         CommandId::XGroupDestroy => group_commands::xgroup_destroy,

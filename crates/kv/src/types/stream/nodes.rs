@@ -71,7 +71,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Moves the tail into the record of the last node.
-    fn flush(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+    pub(super) fn flush(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         let Some(Last { stored, tail }) = &self.last else { return Ok(()) };
         let first_id = tail.as_node().first_id();
         if tail.as_node().counts() == (0, 0) {
@@ -91,7 +91,7 @@ impl<'a> Stream<'a> {
     }
 
     /// The record of a stored node.
-    fn node(&self, first_id: StreamId) -> Result<Bytes, Stop> {
+    pub(super) fn node(&self, first_id: StreamId) -> Result<Bytes, Stop> {
         let records = self.records.as_ref().map(|records| records.get(Table::Nodes, &first_id.to_bytes()));
         records.transpose()?.flatten().ok_or_else(|| Record::corrupt(self.slot.data_key()))
     }
@@ -148,7 +148,7 @@ impl<'a> Stream<'a> {
     }
 
     /// The node that contains an id, if any.
-    fn node_of(&self, id: StreamId) -> Result<Option<StreamId>, Stop> {
+    pub(super) fn node_of(&self, id: StreamId) -> Result<Option<StreamId>, Stop> {
         if let Some(last) = self.last.as_ref().filter(|last| last.first_id() <= id) {
             return Ok(Some(last.first_id()));
         }

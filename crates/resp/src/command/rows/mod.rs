@@ -36,4 +36,5 @@ groups! {
     hybrid,
     sizes,
     backups,
+    stream_merge,
 }

@@ -56,9 +56,8 @@ mod tests {
     use super::*;
     use crate::commands::table::Row;
 
-    /// Transfers of vector sets; administration and debugging; and the change feed, to which Redis has no counterpart.
-    const EXEMPT_COMMANDS: &str =
-        "kv.vdump kv.vrestore script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
+    /// Transfers of vector sets and streams; administration and debugging; and the change feed, to which Redis has no counterpart.
+    const EXEMPT_COMMANDS: &str = "kv.vdump kv.vrestore kv.xmerge script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
 
     fn rows() -> Vec<Row> {
         [Suite::core(), Suite::modules()]

@@ -75,6 +75,11 @@ pub(crate) fn split_place(place: &[u8]) -> (u32, &[u8]) {
     place.split_first_chunk::<HASH_BYTES>().map_or((0, &[]), |(hash, name)| (u32::from_be_bytes(*hash), name))
 }
 
+/// The names of the members in the record of a page.
+pub(crate) fn names_in_page(record: &[u8]) -> impl Iterator<Item = &[u8]> {
+    page::entries(record.get(1..).unwrap_or_default()).map(|entry| entry.name)
+}
+
 /// See the [module](self).
 pub(crate) struct MemberTable<'a> {
     /// All records of the collection. Its type may keep further tables there.

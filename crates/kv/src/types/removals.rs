@@ -1,0 +1,110 @@
+//! [`each_removed_element`]: finds the elements that a write has removed from a collection, by comparing its records before and after.
+//! The log has records and no commands, so this is how `dstore undo --merge` learns what applications have removed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_rdb::{Decimal, ElementId, Intset, Listpack};
+use dstore_storage::layout::collection;
+use dstore_storage::layout::head::{Head, Kind};
+
+use super::collection::members::{names_in_page, split_place};
+use super::collection::records::Table;
+use super::stream::stored_ids::{self, GroupNames};
+use super::{hash, set};
+
+/// The records of one key that a write has changed, by what follows the key's name in their storage keys. That is empty for the head.
+/// `None` stands for a deleted record.
+pub type ChangedRecords<'a> = BTreeMap<&'a [u8], Option<Bytes>>;
+
+/// An element that a write has removed.
+#[derive(Clone, Copy, Debug)]
+pub struct Removal<'a> {
+    /// Which element it is.
+    pub element: ElementId<'a>,
+    /// Whether it is a pending entry that was acknowledged, and not dropped with its consumer or group.
+    pub is_acknowledgement: bool,
+}
+
+fn is_in(sub: &[u8], table: Table) -> bool {
+    collection::decode(sub).is_some_and(|(_, number, _)| number == table as u8)
+}
+
+/// Visits the elements in a head record. Only a small collection and a stream have any.
+fn each_in_head(record: &Bytes, visit: &mut dyn FnMut(ElementId<'_>)) {
+    let Ok(head) = Head::decode(record) else { return };
+    let value = head.into_value(record.clone());
+    let Some((&flags, packed)) = value.split_first() else { return };
+    let step = match head.kind {
+        Kind::Stream => return stored_ids::each_in_head(packed, visit),
+        _ if head.generation.is_some() => return,
+        Kind::Set if flags == set::FLAG_INTEGERS => {
+            return Intset::trusted(packed).iter().for_each(|number| visit(ElementId::Member(&Decimal::new(number))));
+        }
+        Kind::Set => 1,
+        Kind::Hash if flags & hash::FLAG_DEADLINES != 0 => 3,
+        Kind::Hash | Kind::SortedSet => 2,
+        Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet => return,
+    };
+    Listpack::trusted(packed).iter().step_by(step).for_each(|name| visit(ElementId::Member(&name.text())));
+}
+
+/// Visits the elements in a record. Those of a tombstone are the ones that it hides.
+fn each_in_record(kind: Kind, sub: &[u8], record: &Bytes, groups: &GroupNames, visit: &mut dyn FnMut(ElementId<'_>)) {
+    let Some((_, table, place)) = collection::decode(sub) else { return each_in_head(record, visit) };
+    if kind == Kind::Stream {
+        stored_ids::each_in_record((table, place), record, groups, visit);
+    } else if is_in(sub, Table::MemberPages) {
+        names_in_page(record).for_each(|name| visit(ElementId::Member(name)));
+    } else if is_in(sub, Table::Members) || is_in(sub, Table::Tombstones) {
+        visit(ElementId::Member(split_place(place).1));
+    }
+}
+
+/// Visits the elements that a write has removed from a hash, set, sorted set or stream. `changed` must be of the key's current generation,
+/// and `read_before` returns one of these records as it was before the write.
+///
+/// Members that a sorted set only [detaches](super::zset::detached) count as removed when the sweep deletes them.
+///
+/// # Errors
+/// The first error of `read_before` or `visit`.
+pub fn each_removed_element<E>(
+    kind: Kind,
+    changed: &ChangedRecords<'_>,
+    read_before: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
+    visit: &mut dyn FnMut(Removal<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    // Each change of a consumer or a pending entry also writes or deletes the record of its group.
+    let mut groups = GroupNames::new();
+    for (sub, after) in changed.iter().filter(|(sub, _)| is_in(sub, Table::Groups)) {
+        let name = collection::decode(sub).map_or(&[][..], |(.., name)| name);
+        for record in after.iter().chain(&read_before(sub)?) {
+            groups.extend(stored_ids::group_number(record).map(|number| (number, name.to_vec())));
+        }
+    }
+    let is_owner = |sub: &[u8]| is_in(sub, Table::Groups) || is_in(sub, Table::Consumers);
+    let drops_owner = changed.iter().any(|(sub, after)| after.is_none() && is_owner(sub));
+
+    // Elements move between records, so first count those that the write stores. A tombstone counts in the opposite direction.
+    let mut stored = BTreeMap::<Vec<u8>, u32>::new();
+    for (sub, after) in changed {
+        if let Some(record) = if is_in(sub, Table::Tombstones) { read_before(sub)? } else { after.clone() } {
+            each_in_record(kind, sub, &record, &groups, &mut |id| *stored.entry(id.to_bytes()).or_default() += 1);
+        }
+    }
+    // The earlier records are read one at a time, since a trim may delete gigabytes of them.
+    let mut visited = Ok(());
+    for (sub, after) in changed {
+        if let Some(record) = if is_in(sub, Table::Tombstones) { after.clone() } else { read_before(sub)? } {
+            each_in_record(kind, sub, &record, &groups, &mut |element| match stored.get_mut(&element.to_bytes()) {
+                Some(count) if *count > 0 => *count -= 1,
+                _ if visited.is_ok() => {
+                    let is_acknowledgement = matches!(element, ElementId::Pending(..)) && !drops_owner;
+                    visited = visit(Removal { element, is_acknowledgement });
+                }
+                _ => {}
+            });
+        }
+    }
+    visited
+}
