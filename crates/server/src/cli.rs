@@ -127,10 +127,11 @@ enum Command {
     /// Bring deleted or changed keys back into a running cluster
     #[command(
         long_about = "Bring keys back into a running cluster, as they were at an earlier time.\n\n\
-            By default it only adds the keys that are missing. A write that arrives meanwhile always wins. Each key comes back whole or \
-            not at all. After an interruption, run the same command again. `dstore backup events` finds the time of a mistake.",
+            By default it only adds the keys that are missing. --merge also completes the collections that are in use, and --into-db puts \
+            old values beside newer ones. A write that arrives meanwhile always wins. After an interruption, run the same command again. `dstore backup events` finds the time of a mistake.",
         after_help = "Exit codes:\n  0  it is complete; the counts say which keys were left alone\n  1  it is not: the last lines say why\n\n\
             Examples:\n  dstore undo /backup --connect 10.0.0.1:6379 --to '2026-12-23 16:29:04' --match 'tenant:42:*' --dry-run\n  \
+            dstore undo --to '2026-12-23 16:29:04' --db 0 --merge --into-db 15\n  \
             dstore undo s3://company-backups/orders --to '2026-12-23 16:29:04.123#57' --db 0\n\n\
             docs/manual/undo.md has the steps."
     )]

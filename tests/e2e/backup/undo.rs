@@ -20,24 +20,45 @@ fn check(scratch: &Scratch, script: &str, addresses: &str, flags: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }
 
-fn check_cases(split_keys: &[&str]) {
+/// Runs a script against a new node.
+fn check_on_node(script: &str, split_keys: &[&str]) {
     let scratch = Scratch::in_memory("undo");
     let node = Dstore::on(&scratch.directory("node")).flags(&["--value-bytes-max", "1MiB"]).start(&scratch).unwrap();
     let address = node.address().to_string();
     for key in split_keys {
         run(Command::new(dstore_program()).args(["cluster", "split", key, "--connect", &address]), b"");
     }
-    check(&scratch, "cases.py", &address, "");
+    check(&scratch, script, &address, "");
 }
 
 #[test]
 fn keys_come_back_whole_and_newer_writes_win_in_one_range() {
-    check_cases(&[]);
+    check_on_node("cases.py", &[]);
 }
 
 #[test]
 fn keys_come_back_whole_and_newer_writes_win_across_ranges() {
-    check_cases(&["c:2", "dz", "large:m"]);
+    check_on_node("cases.py", &["c:2", "dz", "large:m"]);
+}
+
+#[test]
+fn keys_in_use_are_merged_or_copied_in_one_range() {
+    check_on_node("merging.py", &[]);
+}
+
+#[test]
+fn keys_in_use_are_merged_or_copied_across_ranges() {
+    check_on_node("merging.py", &["i", "r:k", "t"]);
+}
+
+#[test]
+fn definitions_are_listed_and_come_back() {
+    check_on_node("definitions.py", &["doc:2"]);
+}
+
+#[test]
+fn values_that_cannot_be_renamed_come_back() {
+    check_on_node("sizes.py", &["e"]);
 }
 
 #[test]

@@ -20,6 +20,7 @@ use dstore_transaction::messages::{Id, Part, Record, WireChange};
 use prost::Message as _;
 
 use crate::archive::ReplayPlan;
+use crate::before_flush::writes_before_flush;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::stamps::StampedEntry;
@@ -70,6 +71,7 @@ impl CutoffWriteSplitter {
             self.spans.extend(shape.split_child().map(|(child, shape)| (child, shape.span)));
             self.spans.insert(range, shape.span);
         }
+        let before_flush = writes_before_flush(&ops, stamp, self.end);
         ops.retain(|(WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. })| {
             span.contains(key) || local::is_level(key)
         });
@@ -78,7 +80,7 @@ impl CutoffWriteSplitter {
         }
         Ok(WritesAroundCutoff {
             stamp,
-            earlier: finished.iter().flat_map(|part| commit_ops_in_span(part, &span)).collect(),
+            earlier: finished.iter().flat_map(|part| commit_ops_in_span(part, &span)).chain(before_flush).collect(),
             later: ops,
         })
     }
@@ -199,7 +201,8 @@ impl Store {
             let entry = Entry::decode(&Bytes::copy_from_slice(payload));
             let Entry { last_stamp: stamp, ops, .. } =
                 entry.map_err(|error| self.damaged_file_error("", error.to_string()))?;
-            let (earlier, later) = if stamp < end { (ops, Vec::new()) } else { (Vec::new(), ops) };
+            let (earlier, later) =
+                if stamp < end { (ops, Vec::new()) } else { (writes_before_flush(&ops, stamp, end), ops) };
             seen_ms = seen_ms.max(stamp.ms());
             taken = take(WritesAroundCutoff { stamp, earlier, later });
             Ok(if taken.is_ok() && stamp < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })

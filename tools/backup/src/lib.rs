@@ -37,6 +37,7 @@
 //! | `spans` | reads only the chunks of some keys |
 //! | `stamps` | orders the archived entries of all ranges by effective timestamps |
 //! | `exact` | replays the archive up to an exact timestamp between two restore points |
+//! | `before_flush` | the writes that precede a flush within its log entry |
 //! | `prefixes` | [`ConsistentLogPrefixes`]: where a restore ends each log, for a time between two restore points |
 //! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
@@ -47,6 +48,7 @@
 //! last, which makes the backup atomic. `docs/manual/backup.md` describes the files.
 
 mod archive;
+mod before_flush;
 mod bucket;
 mod changed_keys;
 mod chunk;
@@ -104,7 +106,7 @@ pub use self::spool::Spool;
 pub use self::store::Store;
 pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, take_backup};
 pub use self::timeline::{
-    ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, EventsInPeriod, KeyChange, KeyHistoryItem,
-    KeyRecords, KeyState, Period, RemovalCause,
+    ChangeReader, ClientChange, DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, EventsInPeriod,
+    KeyChange, KeyHistoryItem, KeyRecords, KeyState, Period, RemovalCause, TailItem,
 };
 pub use self::transactions::{OpenTransaction, TransactionResolution};

@@ -7,6 +7,7 @@ mod archive_access;
 mod backup;
 mod cluster_id;
 mod debug;
+mod definition_name;
 mod export;
 mod key_file;
 mod progress;

@@ -34,10 +34,16 @@ fn is_in(sub: &[u8], table: Table) -> bool {
 fn each_in_head(record: &Bytes, visit: &mut dyn FnMut(ElementId<'_>)) {
     let Ok(head) = Head::decode(record) else { return };
     let value = head.into_value(record.clone());
+    if head.kind == Kind::Stream || head.generation.is_none() {
+        each_packed(head.kind, &value, visit);
+    }
+}
+
+/// Visits the elements in the value behind a head, or in the chunk of a hash.
+fn each_packed(kind: Kind, value: &[u8], visit: &mut dyn FnMut(ElementId<'_>)) {
     let Some((&flags, packed)) = value.split_first() else { return };
-    let step = match head.kind {
+    let step = match kind {
         Kind::Stream => return stored_ids::each_in_head(packed, visit),
-        _ if head.generation.is_some() => return,
         Kind::Set if flags == set::FLAG_INTEGERS => {
             return Intset::trusted(packed).iter().for_each(|number| visit(ElementId::Member(&Decimal::new(number))));
         }
@@ -51,7 +57,9 @@ fn each_in_head(record: &Bytes, visit: &mut dyn FnMut(ElementId<'_>)) {
 
 /// Visits the elements in a record. Those of a tombstone are the ones that it hides.
 fn each_in_record(kind: Kind, sub: &[u8], record: &Bytes, groups: &GroupNames, visit: &mut dyn FnMut(ElementId<'_>)) {
-    let Some((_, table, place)) = collection::decode(sub) else { return each_in_head(record, visit) };
+    let Some((_, table, place)) = collection::decode(sub) else {
+        return if sub.is_empty() { each_in_head(record, visit) } else { each_packed(kind, record, visit) };
+    };
     if kind == Kind::Stream {
         stored_ids::each_in_record((table, place), record, groups, visit);
     } else if is_in(sub, Table::MemberPages) {

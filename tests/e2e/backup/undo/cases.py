@@ -1,17 +1,14 @@
 """Checks `dstore undo` case by case, against an empty node with `--value-bytes-max 1MiB`: cases.py PROGRAM ADDRESS."""
 
-import socket
 import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 
 from data import FAR_MS, Command, Program, assert_equal, connect, counts, every_type, now, run, state, until
 
 program = Program(*sys.argv[1:3])
-client = connect(program.address)
+client, proxy = connect(program.address), program.proxy
 
 
 def do(*lines: str) -> None:
@@ -34,32 +31,6 @@ def mistake(*lines: str) -> str:
     do(*lines)
     program.wait_for_archive()
     return before
-
-
-def proxy(trigger: bytes, action: Callable[[], object] | None, skipped: int = 0) -> str:
-    """An address of the node. Once, `action` runs before the node gets `trigger`. Without one, the reply is lost."""
-    listener, triggers = socket.create_server(("127.0.0.1", 0)), iter([False] * skipped + [True])
-
-    def pump(source: socket.socket, sink: socket.socket, is_lost: threading.Event, has_requests: bool) -> None:
-        tail = b""
-        with suppress(OSError):
-            while (piece := source.recv(1 << 20)) and (has_requests or not is_lost.is_set()):
-                if has_requests and trigger in tail + piece and next(triggers, False):
-                    (action or is_lost.set)()
-                tail = piece[1 - len(trigger) :]
-                sink.sendall(piece)
-            sink.shutdown(socket.SHUT_RDWR)
-
-    def accept() -> None:
-        while True:
-            near, is_lost = listener.accept()[0], threading.Event()
-            far = socket.create_connection(tuple(program.address.split(":")))
-            for source, sink in (near, far), (far, near):
-                sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                threading.Thread(target=pump, args=(source, sink, is_lost, source is near), daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
-    return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
 def large(key: str) -> list[Command]:

@@ -1,11 +1,13 @@
 """Makes keys of every type, and reads them with ordinary commands. It shares no code with `dstore undo`, and uses no DUMP."""
 
 import re
+import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
@@ -116,7 +118,7 @@ def now() -> str:
 
 
 def counts(output: str) -> dict[str, int]:
-    words = "brought|set back|removed|already|deadlines|another value|meanwhile|FAILED"
+    words = "brought|merged|copied|set back|removed|already|deadlines|another value|meanwhile|FAILED"
     rows = re.findall(rf"^ +([\d,]+) (?:.*?: .*?)??({words})", output, re.MULTILINE)
     return {word: int(count.replace(",", "")) for count, word in rows if count != "0"}
 
@@ -155,3 +157,28 @@ class Program:
             return max(re.findall(r" to (\S+ \S+) UTC", self.run("backup", "list", "backup")), default="") > wanted
 
         until("the archive is current", is_archived)
+
+    def proxy(self, trigger: bytes, action: Callable[[], object] | None, skipped: int = 0) -> str:
+        """An address of the node. Once, `action` runs before the node gets `trigger`. Without one, the reply is lost."""
+        listener, triggers = socket.create_server(("127.0.0.1", 0)), iter([False] * skipped + [True])
+
+        def pump(source: socket.socket, sink: socket.socket, is_lost: threading.Event, has_requests: bool) -> None:
+            tail = b""
+            with suppress(OSError):
+                while (piece := source.recv(1 << 20)) and (has_requests or not is_lost.is_set()):
+                    if has_requests and trigger in tail + piece and next(triggers, False):
+                        (action or is_lost.set)()
+                    tail = piece[1 - len(trigger) :]
+                    sink.sendall(piece)
+                sink.shutdown(socket.SHUT_RDWR)
+
+        def accept() -> None:
+            while True:
+                near, is_lost = listener.accept()[0], threading.Event()
+                far = socket.create_connection(tuple(self.address.split(":")))
+                for source, sink in (near, far), (far, near):
+                    sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    threading.Thread(target=pump, args=(source, sink, is_lost, source is near), daemon=True).start()
+
+        threading.Thread(target=accept, daemon=True).start()
+        return f"127.0.0.1:{listener.getsockname()[1]}"

@@ -9,7 +9,7 @@ use std::ops::Range;
 use anyhow::Context;
 use bytes::Bytes;
 use dstore_range::Entry;
-use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::layout::{Stamp, key, local, tag};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::Record;
 use prost::Message as _;
@@ -49,6 +49,11 @@ pub(super) enum KeyEffect<'a> {
     Flushed {
         span: Range<&'a [u8]>,
         db: Option<u8>,
+    },
+    /// A record that belongs to no key was written or deleted, such as that of an index or a user.
+    Metadata {
+        key: &'a [u8],
+        is_removed: bool,
     },
 }
 
@@ -166,7 +171,7 @@ impl<'a> RemovalCauses<'a> {
         causes
     }
 
-    /// The effect of the entry's operation number `at`; none if it changes no user key.
+    /// The effect of the entry's operation number `at`; none if it changes neither a user key nor metadata.
     fn effect_of_op(&self, at: u64, op: &'a WriteOp) -> Option<KeyEffect<'a>> {
         let (data_key, record) = match op {
             WriteOp::Put { key, value } => (key, Some(value)),
@@ -176,6 +181,9 @@ impl<'a> RemovalCauses<'a> {
                 return key::is_users(start).then_some(KeyEffect::Flushed { span: &start[..]..&end[..], db });
             }
         };
+        if data_key.starts_with(&[tag::LIBRARY]) {
+            return Some(KeyEffect::Metadata { key: data_key, is_removed: record.is_none() });
+        }
         let (key, sub) = data_key.split_at(key::head(data_key).ok().filter(|head| key::is_users(head))?.len());
         let eviction = self.evictions.get(self.evictions.partition_point(|ops| ops.end <= at));
         Some(match record {

@@ -1,4 +1,4 @@
-//! [`Store::find_timeline_events`] searches the archive for mass deletions, so that an operator can find the time of a mistake.
+//! [`Store::find_timeline_events`] searches the archive for mass deletions and removed definitions, so that an operator can find the time of a mistake.
 //!
 //! Gaps in the archive are listed too, since they may hide such a deletion.
 
@@ -9,6 +9,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 
 use super::bursts::{BurstDetector, DeletionBurst};
+use super::definitions::{DefinitionRemoval, DefinitionRemovals, is_of_search};
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::key_counts::KeyCounts;
 use super::walk::{ArchiveItem, Period, walk_archive};
@@ -26,7 +27,8 @@ pub struct EventFilter {
     pub period: Period,
     /// The database to search; none for all.
     pub db: Option<u8>,
-    /// A glob pattern that restricts which deleted keys are counted. FLUSHDB and FLUSHALL are listed regardless.
+    /// A glob pattern that restricts which deleted keys are counted. FLUSHDB and FLUSHALL are listed regardless, and removed definitions
+    /// are not.
     pub pattern: Option<Vec<u8>>,
     /// A burst of deletions is listed only if it has at least this many deletions.
     pub keys_min: usize,
@@ -46,6 +48,8 @@ pub enum Event {
     },
     /// An unusually high rate of deletions under one key prefix.
     Burst(DeletionBurst),
+    /// The removal of indexes, aliases, dictionaries, function libraries or users.
+    Removal(DefinitionRemoval),
     /// The writes of this period are not archived.
     Gap(Period),
 }
@@ -72,6 +76,7 @@ struct EventSearch {
     /// ranges.
     flushes: BTreeMap<(Stamp, Option<u8>), u64>,
     bursts: Vec<DeletionBurst>,
+    definitions: DefinitionRemovals,
     gaps: Vec<Period>,
     omitted: u64,
     deletions: u64,
@@ -113,12 +118,16 @@ impl Store {
             Ok(())
         })?;
         search.add_bursts(detector.finish(), filter.period);
-        let EventSearch { flushes, bursts, gaps, omitted, deletions, .. } = search;
-        let mut listed =
-            Vec::from_iter(flushes.into_iter().map(|((stamp, db), keys)| Event::Flush { stamp, db, keys }));
+        let EventSearch { flushes, bursts, definitions, gaps, omitted, deletions, .. } = search;
+        let omitted = omitted + definitions.omitted;
+        let mut listed = Vec::from_iter(flushes.iter().map(|(&(stamp, db), &keys)| Event::Flush { stamp, db, keys }));
+        let flushes_of_indexes = flushes.into_keys().filter(|(_, db)| db.unwrap_or(0) == 0).map(|(stamp, _)| stamp);
+        listed.extend(definitions.finish(flushes_of_indexes).map(Event::Removal));
         listed.extend(bursts.into_iter().map(Event::Burst).chain(gaps.into_iter().map(Event::Gap)));
         listed.sort_by_key(|event| match event {
-            Event::Flush { stamp, .. } | Event::Burst(DeletionBurst { stamp, .. }) => (stamp.ms(), stamp.as_u64()),
+            Event::Flush { stamp, .. }
+            | Event::Burst(DeletionBurst { stamp, .. })
+            | Event::Removal(DefinitionRemoval { stamp, .. }) => (stamp.ms(), stamp.as_u64()),
             Event::Gap(gap) => (gap.from_ms, u64::MAX),
         });
         Ok(EventsInPeriod { listed, omitted, deletions, searched })
@@ -142,7 +151,17 @@ impl EventSearch {
                     if is_wanted(name.db) && filter.pattern.as_ref().is_none_or(|it| glob_matches(it, &name.key)) {
                         self.deletions += u64::from(filter.period.contains(stamp.ms()));
                         self.add_bursts(detector.add_deletion(stamp, name.db, &name.key), filter.period);
+                        if name.db == 0 {
+                            self.definitions.add_deleted_key(stamp, &name.key);
+                        }
                     }
+                }
+                KeyEffect::Metadata { key, is_removed }
+                    if filter.pattern.is_none()
+                        && filter.db.is_none_or(|db| db == 0 && is_of_search(key))
+                        && filter.period.contains(stamp.ms()) =>
+                {
+                    self.definitions.add_change(stamp, key, is_removed)
                 }
                 // Count only a database's first flush in this log entry: a second one would count the same keys again.
                 KeyEffect::Flushed { db, .. }
@@ -154,6 +173,7 @@ impl EventSearch {
                 }
                 KeyEffect::Removed { .. }
                 | KeyEffect::Flushed { .. }
+                | KeyEffect::Metadata { .. }
                 | KeyEffect::Written { .. }
                 | KeyEffect::SubRecord { .. } => {}
             }

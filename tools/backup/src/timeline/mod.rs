@@ -1,7 +1,7 @@
 //! Reconstructs what happened to keys from the archived log, for `dstore backup events` and `dstore backup history`.
 //!
 //! ```text
-//!  walk ──entries──> effects ──┬──> events (with key_counts and bursts)
+//!  walk ──entries──> effects ──┬──> events (with key_counts, bursts and definitions)
 //!                              ├──> history
 //!                              └──> tail (which reads the archive itself, for `dstore undo`)
 //! ```
@@ -10,6 +10,7 @@
 //! just before the change.
 
 mod bursts;
+mod definitions;
 mod effects;
 mod events;
 mod history;
@@ -19,9 +20,10 @@ mod tail;
 mod walk;
 
 pub use self::bursts::DeletionBurst;
+pub use self::definitions::{DefinitionRemoval, DeletedKeys};
 pub use self::effects::RemovalCause;
 pub use self::events::{Event, EventFilter, EventsInPeriod};
 pub use self::history::{KeyChange, KeyHistoryItem, KeyState};
 pub use self::key_records::KeyRecords;
-pub use self::tail::{ChangeReader, ClientChange};
+pub use self::tail::{ChangeReader, ClientChange, TailItem};
 pub use self::walk::Period;

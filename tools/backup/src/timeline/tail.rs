@@ -2,11 +2,12 @@
 //!
 //! A change may be delivered twice. Periods that the archive lacks are reported as gaps.
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_range::Entry;
-use dstore_storage::layout::{Stamp, tag};
+use dstore_storage::layout::Stamp;
 use dstore_storage::{RangeId, WriteOp};
 
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
@@ -26,13 +27,28 @@ pub enum ClientChange<'a> {
     Flushed(Range<&'a [u8]>),
 }
 
-type ChangeSink<'a> = dyn FnMut(ClientChange<'_>) -> anyhow::Result<()> + 'a;
+/// What a [`ChangeReader`] finds in the archive.
+#[derive(Debug)]
+pub enum TailItem<'a> {
+    /// A change of one key or span.
+    Change(ClientChange<'a>),
+    /// A whole log entry, with its last timestamp. Each comes once, and those of one key come in order.
+    Entry(Stamp, &'a [WriteOp]),
+    /// The archive lacks the entries between the previous item and the next.
+    Gap,
+}
+
+type ChangeSink<'a> = dyn FnMut(TailItem<'_>) -> anyhow::Result<()> + 'a;
 
 /// Follows a growing log archive, and reports the keys that clients have changed from a given timestamp on.
 #[derive(Debug)]
 pub struct ChangeReader {
     cluster: String,
+    /// The timestamp from which the archive is read. `start <= changes_start`.
     start: Stamp,
+    changes_start: Stamp,
+    /// The timestamp of each range's last entry that was delivered whole; none if no entries are wanted.
+    delivered: Option<BTreeMap<RangeId, Stamp>>,
     /// The name of the newest backup whose manifest was read.
     last_name: String,
     /// How far each range's archived log has been read. This is a copy of a backup's manifest, whose log positions advance with each read.
@@ -49,11 +65,19 @@ impl ChangeReader {
         ChangeReader {
             cluster: cluster.to_owned(),
             start,
+            changes_start: start,
+            delivered: None,
             last_name: String::new(),
             position: None,
             end_ms: 0,
             gaps: Vec::new(),
         }
+    }
+
+    /// Makes it also deliver whole entries, from the earlier timestamp `start` on.
+    #[must_use]
+    pub fn with_entries_from(self, start: Stamp) -> ChangeReader {
+        ChangeReader { start: start.min(self.start), delivered: Some(BTreeMap::new()), ..self }
     }
 
     /// Calls `take` with each change that was archived since the last call. Some changes may be delivered more than once.
@@ -77,7 +101,10 @@ impl ChangeReader {
             } else if backup.snapshot_time_ms() >= self.start.ms() {
                 self.read_changes_from_archive(store, take)?;
                 let gap = Period { from_ms: self.end_ms.max(self.start.ms()), to_ms: backup.snapshot_time_ms() };
-                self.gaps.extend((gap.from_ms < gap.to_ms).then_some(gap));
+                if gap.from_ms < gap.to_ms {
+                    self.gaps.push(gap);
+                    take(TailItem::Gap)?;
+                }
             }
             self.end_ms = self.end_ms.max(backup.snapshot_time_ms());
             self.position = Some(backup);
@@ -87,9 +114,16 @@ impl ChangeReader {
 
     fn read_changes_from_archive(&mut self, store: &Store, take: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let Some(position) = &mut self.position else { return Ok(()) };
-        let (start, mut effects) = (self.start, KeyEffectDecoder::default());
+        let (start, changes_start, mut effects) = (self.start, self.changes_start, KeyEffectDecoder::default());
         let mut take = |range, entry: Entry| {
-            emit_client_changes(&effects.decode_entry_effects(range, &entry)?, &entry, start, take)
+            if let Some(delivered) = self.delivered.as_mut().filter(|_| entry.last_stamp >= start)
+                && delivered.get(&range).is_none_or(|last| *last < entry.last_stamp)
+            {
+                delivered.insert(range, entry.last_stamp);
+                take(TailItem::Entry(entry.last_stamp, &entry.ops))?;
+            }
+            let effects = effects.decode_entry_effects(range, &entry)?;
+            emit_client_changes(&effects, changes_start, &mut |change| take(TailItem::Change(change)))
         };
         if position.uses_restore_points() {
             if position.snapshot_time_ms() < start.ms() {
@@ -121,9 +155,8 @@ impl ChangeReader {
 /// Calls `take` with each change that clients made in a log entry, if its timestamp is at least `start`. Skips expirations and evictions.
 fn emit_client_changes(
     effects: &[(Stamp, KeyEffect<'_>)],
-    entry: &Entry,
     start: Stamp,
-    take: &mut ChangeSink<'_>,
+    take: &mut dyn FnMut(ClientChange<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     for (_, effect) in effects.iter().filter(|(stamp, _)| *stamp >= start) {
         match effect {
@@ -132,14 +165,8 @@ fn emit_client_changes(
             }
             KeyEffect::Removed { key, cause: RemovalCause::Deleted } => take(ClientChange::Deleted(key))?,
             KeyEffect::Flushed { span, .. } => take(ClientChange::Flushed(span.clone()))?,
-            KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } => {}
-        }
-    }
-    for op in entry.ops.iter().filter(|_| entry.last_stamp >= start) {
-        if let WriteOp::Delete { key } = op
-            && key.starts_with(&[tag::LIBRARY])
-        {
-            take(ClientChange::Deleted(key))?;
+            KeyEffect::Metadata { key, is_removed: true } => take(ClientChange::Deleted(key))?,
+            KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } | KeyEffect::Metadata { .. } => {}
         }
     }
     Ok(())

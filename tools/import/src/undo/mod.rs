@@ -3,28 +3,97 @@
 //! To avoid overwriting a client's write, each key is updated by compare-and-set: read it, decide, and write only if its version is
 //! unchanged. After a conflict or a lost reply, the key is read again. An interrupted undo therefore needs no record of the keys it has
 //! finished.
+//!
+//! A key that is in use would never pass that check. It is merged instead, by commands that only add what is missing.
 
+mod definitions;
+mod in_place;
+mod json_pieces;
+mod merge;
+mod merge_commands;
 mod writer;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
+use dstore_rdb::ElementId;
+use dstore_resp::Reply;
+use dstore_storage::layout::head::Kind;
+pub use dstore_transfer::command::Key;
+use dstore_transfer::old_value::BackedUpValue;
 pub use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
+use dstore_transfer::pieces::CommandSink;
+use dstore_transfer::reply::parse_string;
 
+pub use self::definitions::{Definition, DefinitionContent, DefinitionState, DefinitionWriter};
+pub use self::merge::{MergeCounts, is_mergeable};
 pub use self::writer::KeyReverter;
-use crate::connection::{Connection, info_field};
+use crate::connection::{Connection, info_field, is_permanent_error};
 use crate::preflight::cluster_time_ms;
 use crate::target::Target;
 
 /// The prefix of the temporary keys that an undo creates in the cluster.
 pub const TEMPORARY_KEY_PREFIX: &str = "dstore:undo:";
 
+/// The old values of an undo, and what the archive shows of their keys since the target time.
+pub trait UndoSource: BackupReader {
+    /// The undo's target time, in milliseconds since the Unix epoch.
+    fn cutoff_ms(&self) -> u64;
+
+    /// The time that commands on the old values take for the present.
+    fn now_ms(&self) -> u64;
+
+    /// The number of records in which an old value is stored.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read.
+    fn count_records(&self, key: &Key) -> anyhow::Result<u64>;
+
+    /// What has happened to a key since the target time.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read.
+    fn later_changes(&self, key: &Key) -> anyhow::Result<LaterChanges>;
+
+    /// Whether an application has removed this element from a key after the mistake, so that it must not come back.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read.
+    fn was_removed(&self, key: &Key, element: ElementId<'_>) -> anyhow::Result<bool>;
+}
+
+/// What the archive shows of one key since the undo's target time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LaterChanges {
+    /// Whether the old value was deleted or replaced as a whole.
+    pub is_replaced: bool,
+    /// Whether the key was deleted so late that the undo must keep that deletion.
+    pub is_deleted: bool,
+    /// Whether [`UndoSource::was_removed`] is true for any of its elements.
+    pub has_removals: bool,
+}
+
+/// The keys that an undo merges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MergeScope {
+    /// Every key that differs from its old value.
+    All,
+    /// Only the keys that were deleted or replaced as a whole.
+    Recreated,
+}
+
 /// The options of an undo, which decide the keys that it may change.
+#[derive(Clone)]
 pub struct UndoOptions {
     /// Whether the undo may overwrite an existing key with its old value.
     pub overwrites: bool,
+    /// The keys that get their missing old elements, if any.
+    pub merges: Option<MergeScope>,
     /// Whether this is a dry run, which writes nothing.
     pub is_dry: bool,
     /// The undo never changes a key whose current version is at least this value, so that newer writes are kept.
@@ -51,6 +120,10 @@ pub enum KeyOutcome {
     Added,
     /// The key had changed, and has its old value again.
     Replaced,
+    /// The key is in use, and has got the old elements that it lacked.
+    Merged(MergeCounts),
+    /// The old value is in another database, and the key itself is left alone.
+    Beside,
     /// The undo deletes the key, because it did not exist at the undo's target time.
     Removed,
     /// The key already matches the earlier state.
@@ -63,6 +136,35 @@ pub enum KeyOutcome {
     Protected,
     /// The key could not be written, for the given reason.
     Failed(String),
+}
+
+/// Sends `sink` the commands that create a large value as the new key `to`.
+fn emit_create_commands(
+    value: &BackedUpValue<'_>,
+    to: &Key,
+    directory: &Path,
+    sink: &mut CommandSink<'_>,
+) -> anyhow::Result<()> {
+    if value.old.kind != Kind::Json {
+        return value.emit_create_commands(to, directory, sink);
+    }
+    let text = match value.past.call(value.key.database, &value.key.build_command("JSON.GET", &[]).args)? {
+        Reply::Parts(parts) => parts.concat().into(),
+        reply => parse_string(&reply)?,
+    };
+    json_pieces::emit_json_commands(to, "$", &text, sink)
+}
+
+/// Whether a database has no keys. False if the user may not look.
+///
+/// # Errors
+///
+/// The cluster cannot be reached for minutes.
+pub fn is_database_empty(target: &Target, database: u8) -> anyhow::Result<bool> {
+    match Connection::to_cluster(target).run_with_retries(database.into(), |client| client.call(&["DBSIZE"])) {
+        Err(error) if is_permanent_error(&error) => Ok(false),
+        reply => Ok(reply? == Reply::Integer(0)),
+    }
 }
 
 /// Reads the cluster's id, and its time in milliseconds since the Unix epoch.

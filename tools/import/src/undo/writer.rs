@@ -5,12 +5,17 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_resp::Reply;
+use dstore_storage::layout::head::Kind;
 use dstore_transfer::command::{Command, Key, parse_number};
 use dstore_transfer::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
-use dstore_transfer::reply::{parse_array, parse_strings};
+use dstore_transfer::pages::PageSource as _;
+use dstore_transfer::reply::{parse_string, parse_strings};
 
-use super::{BackedUpKeyMetadata, BackupReader, KeyOutcome, TEMPORARY_KEY_PREFIX, UndoOptions};
+use super::in_place::{InPlaceWrite, is_unfinished};
+use super::merge::{KeyMerger, MergeCounts, MergeFailure, is_mergeable};
+use super::{
+    BackedUpKeyMetadata, KeyOutcome, MergeScope, TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands,
+};
 use crate::compare::{KeyDigest, read_cluster_digests};
 use crate::conditional::{self, ConditionalWriteOutcome};
 use crate::connection::Connection;
@@ -21,10 +26,20 @@ use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_re
 /// A value above this size is written by several commands, so that it does not block other clients.
 const RESTORE_PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
+/// The most that RENAME may read, and what a node counts for each record besides its bytes.
+const RENAME_READ_BYTES_MAX: u64 = 2 << 30;
+const RENAME_RECORD_BYTES: u64 = 512;
+/// Parts of the errors with which a node refuses to rename a value because of its size.
+const TOO_LARGE_TO_RENAME_ERRORS: [&str; 3] =
+    ["may not read so much", "too large for one log entry", "cannot keep in a temporary file"];
+
+/// Receives the name of a key, its metadata if it existed at the target time, and its outcome.
+type OutcomeSink<'a> = dyn FnMut(&Bytes, Option<BackedUpKeyMetadata>, KeyOutcome) + 'a;
+
 /// Restores keys to their earlier state over one connection.
 pub struct KeyReverter<'a> {
     cluster: Connection,
-    past: &'a dyn BackupReader,
+    past: &'a dyn UndoSource,
     rules: &'a UndoOptions,
     /// The longest argument that the cluster accepts; none if CONFIG GET does not return it.
     value_bytes_max: Option<usize>,
@@ -40,6 +55,12 @@ struct KeyUndoTask {
     has_moved: bool,
     /// Whether the key already matched the state to restore when the undo last read it.
     is_same: bool,
+    /// Whether the key is to be merged, as of the last read.
+    is_merged: bool,
+    /// Whether the cluster has refused to merge the key.
+    is_unmergeable: bool,
+    /// Whether this undo has begun to write the key in place, perhaps in an earlier run.
+    is_unfinished: bool,
     /// Set if the reply to the undo's write of this key was lost. Holds the outcome to report if a later read shows that the write was
     /// executed.
     unconfirmed: Option<KeyOutcome>,
@@ -56,8 +77,12 @@ impl KeyUndoTask {
         let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
             Some(KeyOutcome::Expired)
+        } else if self.is_unfinished {
+            None
         } else if self.is_same {
             Some(self.unconfirmed.clone().unwrap_or(KeyOutcome::Same))
+        } else if self.is_merged {
+            None
         } else if self.has_moved || self.version >= rules.protected_version || is_protected {
             Some(KeyOutcome::Protected)
         } else {
@@ -68,7 +93,7 @@ impl KeyUndoTask {
     fn record_write_outcome(&mut self, written: ConditionalWriteOutcome) {
         let fate = match (self.old, self.version) {
             (None, _) => KeyOutcome::Removed,
-            (Some(_), 0) => KeyOutcome::Added,
+            (Some(_), version) if version == 0 || self.is_unfinished => KeyOutcome::Added,
             (Some(_), _) => KeyOutcome::Replaced,
         };
         match written {
@@ -80,6 +105,13 @@ impl KeyUndoTask {
     }
 }
 
+/// Whether writing in place gets around this refusal of a staged write.
+fn needs_write_in_place(kind: Kind, refusal: &str) -> bool {
+    // A staged stream gets all its groups as one argument.
+    let has_large_groups = kind == Kind::Stream && refusal.ends_with("--value-bytes-max");
+    has_large_groups || TOO_LARGE_TO_RENAME_ERRORS.iter().any(|part| refusal.contains(part))
+}
+
 impl<'a> KeyReverter<'a> {
     /// The number of names in a full page of [`KeyReverter::read_key_name_page`].
     pub const KEY_NAMES_PER_PAGE: usize = 512;
@@ -89,7 +121,7 @@ impl<'a> KeyReverter<'a> {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a UndoOptions) -> anyhow::Result<KeyReverter<'a>> {
+    pub fn new(target: &Target, past: &'a dyn UndoSource, rules: &'a UndoOptions) -> anyhow::Result<KeyReverter<'a>> {
         let mut cluster = Connection::to_cluster(target);
         let value_bytes_max = cluster.config_get("proto-max-bulk-len")?.and_then(|limit| parse_number(&limit));
         Ok(KeyReverter { cluster, past, rules, value_bytes_max })
@@ -105,7 +137,7 @@ impl<'a> KeyReverter<'a> {
         &mut self,
         database: u64,
         keys: Vec<(Bytes, Option<BackedUpKeyMetadata>)>,
-        report: &mut dyn FnMut(&[u8], KeyOutcome),
+        report: &mut OutcomeSink<'_>,
     ) -> anyhow::Result<()> {
         let task = |(name, old)| KeyUndoTask {
             key: Key { database, name },
@@ -113,6 +145,9 @@ impl<'a> KeyReverter<'a> {
             version: 0,
             has_moved: false,
             is_same: false,
+            is_merged: false,
+            is_unmergeable: false,
+            is_unfinished: false,
             unconfirmed: None,
             fate: None,
         };
@@ -126,7 +161,7 @@ impl<'a> KeyReverter<'a> {
             let result = self
                 .compare_keys(database, &mut tasks, failed_at.is_none())
                 .and_then(|()| self.write_pending_keys(&mut tasks));
-            tasks.retain_mut(|task| task.fate.take().map(|fate| report(&task.key.name, fate)).is_none());
+            tasks.retain_mut(|task| task.fate.take().map(|fate| report(&task.key.name, task.old, fate)).is_none());
             result?;
             failed_at = failed_at.or(Some(Instant::now()));
         }
@@ -149,8 +184,13 @@ impl<'a> KeyReverter<'a> {
             task.has_moved |= !is_first && task.version != version;
             task.version = version;
             task.is_same = task.old.map_or(Some(0), |old| old.version) == Some(version);
-            if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
-                let value = BackedUpValue { past: self.past, key: &task.key, old };
+            let Some(old) = task.old.filter(|_| !task.is_same && !task.has_expired(now_ms)) else { continue };
+            let value = BackedUpValue { past: self.past, key: &task.key, old };
+            let is_large = value.is_large(self.payload_bytes_max());
+            task.is_unfinished = is_large && is_unfinished(&mut self.cluster, &task.key, self.rules)?;
+            task.is_merged = !task.is_unmergeable && !task.is_unfinished && self.should_merge(&value, version)?;
+            // Comparing a large key would cost as much as merging it.
+            if version != 0 && !(is_large && (task.is_merged || task.is_unfinished)) {
                 asked.push((
                     task.key.name.clone(),
                     !value.supports_paged_reads() || !value.is_large(RESTORE_PAYLOAD_BYTES_MAX),
@@ -172,10 +212,40 @@ impl<'a> KeyReverter<'a> {
         Ok(())
     }
 
+    /// Whether a key that differs from its old value, and has this version now, is to be merged.
+    fn should_merge(&self, value: &BackedUpValue<'_>, version: u64) -> anyhow::Result<bool> {
+        let Some(scope) = self.rules.merges.filter(|_| is_mergeable(value.old.kind)) else { return Ok(false) };
+        let later = self.past.later_changes(value.key)?;
+        // A missing key comes back whole, in one step, unless some of its elements must stay away.
+        let is_wanted = if version == 0 { later.has_removals } else { scope == MergeScope::All || later.is_replaced };
+        Ok(is_wanted && !later.is_deleted)
+    }
+
+    /// Merges a key. If the cluster cannot do that, the task stays open, and the key is then treated like one of any other type.
+    fn merge_key(&mut self, task: &mut KeyUndoTask, old: BackedUpKeyMetadata) -> anyhow::Result<()> {
+        let merged = if self.rules.is_dry {
+            let kind = parse_string(&self.cluster.call(&task.key.build_command("TYPE", &[]))?)?;
+            let fits = kind == old.kind.name() || kind == "none";
+            if fits { Ok(MergeCounts::default()) } else { Err(MergeFailure::Unmergeable(String::new())) }
+        } else {
+            KeyMerger::new(&mut self.cluster, (self.past, self.rules), &task.key, old)
+                .run(self.value_bytes_max.unwrap_or(STRING_BYTES_MAX))?
+        };
+        match merged {
+            Ok(counts) => task.fate = Some(KeyOutcome::Merged(counts)),
+            Err(MergeFailure::Unmergeable(_)) => task.is_unmergeable = true,
+            Err(MergeFailure::Deleted) => task.fate = Some(KeyOutcome::Protected),
+            Err(MergeFailure::Refused(why)) => task.fate = Some(KeyOutcome::Failed(why)),
+        }
+        Ok(())
+    }
+
     fn write_pending_keys(&mut self, tasks: &mut [KeyUndoTask]) -> anyhow::Result<()> {
         let (mut additions, mut changes) = (Vec::new(), Vec::new());
         for task in tasks.iter_mut().filter(|task| task.fate.is_none()) {
-            if let Some(command) = self.prepare_key_revert(task)? {
+            if let Some(old) = task.old.filter(|_| task.is_merged) {
+                self.merge_key(task, old)?;
+            } else if let Some(command) = self.prepare_key_revert(task)? {
                 if task.version == 0 { &mut additions } else { &mut changes }.push((task, command));
             }
         }
@@ -204,17 +274,7 @@ impl<'a> KeyReverter<'a> {
         let written = match task.old.map(|old| BackedUpValue { past: self.past, key: &task.key, old }) {
             _ if self.rules.is_dry => Some(ConditionalWriteOutcome::Executed),
             None => return Ok(Some(task.key.build_command("DEL", &[]))),
-            Some(value) if value.is_large(self.payload_bytes_max()) => {
-                let rules = self.rules;
-                let to = RenameDestination { key: &task.key, deadline_ms: value.old.deadline_ms, seen: task.version };
-                StagedWrite::new(&mut self.cluster, &format!("{TEMPORARY_KEY_PREFIX}{}:", rules.id), to, &|| {
-                    rules.check_interrupt()
-                })
-                .write_temp_key_and_rename(
-                    |temporary, sink| value.emit_create_commands(temporary, &rules.directory, sink),
-                    limit,
-                )?
-            }
+            Some(value) if value.is_large(self.payload_bytes_max()) => self.write_large_value(&value, task)?,
             Some(value) => match value.dump_payload()? {
                 Some(payload) => {
                     let mut command =
@@ -232,6 +292,40 @@ impl<'a> KeyReverter<'a> {
             None => task.fate = Some(KeyOutcome::Expired),
         }
         Ok(None)
+    }
+
+    /// Builds a large value under a temporary name and renames it. If it is too large for that, writes it in place. Returns `None` if
+    /// the value is empty by now.
+    fn write_large_value(
+        &mut self,
+        value: &BackedUpValue<'_>,
+        task: &KeyUndoTask,
+    ) -> anyhow::Result<Option<ConditionalWriteOutcome>> {
+        let (rules, limit) = (self.rules, self.value_bytes_max.unwrap_or(STRING_BYTES_MAX));
+        let read_bytes = value.old.bytes + self.past.count_records(value.key)? * RENAME_RECORD_BYTES;
+        if !task.is_unfinished && read_bytes <= RENAME_READ_BYTES_MAX {
+            let to = RenameDestination { key: value.key, deadline_ms: value.old.deadline_ms, seen: task.version };
+            let (prefix, check_interrupt) =
+                (format!("{TEMPORARY_KEY_PREFIX}{}:", rules.id), || rules.check_interrupt());
+            let written = StagedWrite::new(&mut self.cluster, &prefix, to, &check_interrupt)
+                .write_temp_key_and_rename(
+                    |temporary, sink| emit_create_commands(value, temporary, &rules.directory, sink),
+                    limit,
+                )?;
+            if !matches!(&written, Some(ConditionalWriteOutcome::Refused(why)) if needs_write_in_place(value.old.kind, why))
+            {
+                return Ok(written);
+            }
+        }
+        let mut write = InPlaceWrite::new(&mut self.cluster, (self.past, rules), value);
+        // An unfinished value that is gone begins again.
+        if !task.is_unfinished || task.version == 0 {
+            match write.begin(task.version)? {
+                ConditionalWriteOutcome::Executed => {}
+                outcome => return Ok(Some(outcome)),
+            }
+        }
+        write.finish(limit).map(Some)
     }
 
     /// Returns up to `KEY_NAMES_PER_PAGE` key names of a database, from `start` (inclusive) to `end` (exclusive). An empty `end` means no upper
@@ -262,57 +356,6 @@ impl<'a> KeyReverter<'a> {
                 names => names?,
             };
             self.cluster.run_with_retries(database, |client| client.call(&[&["DEL".into()], &names[..]].concat()))?;
-        }
-    }
-
-    /// Runs `commands` to create a search index, alias or dictionary, unless the command `probe` shows that it already exists. If the
-    /// definition is missing and `is_wanted` is false, creates nothing and returns `None`.
-    ///
-    /// # Errors
-    ///
-    /// The cluster is full, or cannot be reached for minutes.
-    pub fn ensure_search_definition(
-        &mut self,
-        probe: &[Bytes],
-        commands: &[Vec<Bytes>],
-        is_wanted: bool,
-    ) -> anyhow::Result<Option<KeyOutcome>> {
-        let commands =
-            Vec::from_iter(commands.iter().map(|args| Command { database: 0, args: args.clone(), change: None }));
-        let (began, mut if_found) = (Instant::now(), KeyOutcome::Same);
-        loop {
-            let found = self.cluster.run_with_retries(0, |client| {
-                client.queue_command(probe);
-                match client.read_reply()? {
-                    Reply::Error(text) if text.starts_with(b"NOPERM ") => {
-                        Ok(Err(String::from_utf8_lossy(&text).into_owned()))
-                    }
-                    // Search commands share no "not found" error, so treat any other error as one.
-                    Reply::Error(text) if !text.starts_with(b"NOQUORUM") && !text.starts_with(b"LOADING") => {
-                        Ok(Ok(false))
-                    }
-                    reply => Ok(Ok(!parse_array(&reply)?.is_empty())),
-                }
-            })?;
-            match found {
-                Ok(true) => return Ok(Some(if_found)),
-                Err(why) => return Ok(Some(if is_wanted { KeyOutcome::Failed(why) } else { KeyOutcome::Same })),
-                Ok(false) if self.rules.is_dry || !is_wanted => return Ok(is_wanted.then_some(KeyOutcome::Added)),
-                Ok(false) => {}
-            }
-            match conditional::run_watched_transaction(&mut self.cluster, (&[], &[]), &commands)? {
-                Ok(replies) => {
-                    let error =
-                        replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
-                    return Ok(Some(error.map_or(KeyOutcome::Added, |text| {
-                        KeyOutcome::Failed(String::from_utf8_lossy(text).into_owned())
-                    })));
-                }
-                Err(ConditionalWriteOutcome::Refused(why)) => return Ok(Some(KeyOutcome::Failed(why))),
-                Err(_) => if_found = KeyOutcome::Added,
-            }
-            ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take {}", commands[0]);
-            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 }

@@ -90,7 +90,7 @@ enum BackupSubcommand {
         #[command(flatten)]
         key: KeyFileArg,
     },
-    /// List the flushes and the bursts of deletions in the archive, each with the command that undoes it
+    /// List the flushes, bursts of deletions and removed definitions in the archive, each with the command that undoes it
     Events(ListEvents),
     /// List the changes of one key in the archive
     History(ListKeyHistory),

@@ -1,4 +1,4 @@
-//! `dstore backup events`: searches the log archive for mass deletions, and prints the `dstore undo` commands that revert them. It asks the
+//! `dstore backup events`: searches the log archive for mass deletions and removed definitions, and prints the `dstore undo` commands that revert them. It asks the
 //! cluster only for the place of its archive, and only if the user names none.
 
 use std::ffi::{OsStr, OsString};
@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use dstore_backup::{DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
+use dstore_backup::{DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
 use dstore_config::terminal::say;
 use dstore_node::DATABASES;
 use dstore_storage::date::time;
@@ -15,9 +15,17 @@ use indicatif::HumanCount;
 
 use crate::archive_access::ArchiveAccess;
 use crate::debug::describe::quote_truncated;
+use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;
 use crate::shell::shell_quote;
+
+/// The description of an event names at most this many definitions. Its command names all.
+const NAMES_SHOWN_MAX: usize = 5;
+/// A large FT.DROPINDEX DD removes its index after its documents. An index that goes within this time after a burst is restored with it.
+const INDEX_DROP_DELAY_MS_MAX: u64 = 1000;
+/// Other keys may match the pattern of a burst. Merging them would bring back the elements that applications have removed since.
+const MERGE_RECREATED: &str = " --merge=recreated";
 
 /// Which part of which archive to read.
 #[derive(Args)]
@@ -112,11 +120,19 @@ impl ListEvents {
         if events.omitted > 0 {
             say(&format!("{} earlier events are left out: list them with --until\n", HumanCount(events.omitted)));
         }
+        let removals = events.listed.iter().filter_map(|event| match event {
+            Event::Removal(removal) => Some(removal),
+            Event::Flush { .. } | Event::Burst(_) | Event::Gap(_) => None,
+        });
+        let removals = Vec::from_iter(removals);
         for event in &events.listed {
-            say(&format!("{}\n", describe_event(event, &filter, &self.archive)));
+            say(&format!("{}\n", describe_event(event, &removals, &filter, &self.archive)));
         }
         if events.listed.iter().all(|event| matches!(event, Event::Gap(_))) {
-            say(&format!("no flush, and no burst of {} or more deletions (--min-keys)\n", self.min_keys));
+            say(&format!(
+                "no flush, no removed definition, and no burst of {} or more deletions (--min-keys)\n",
+                self.min_keys
+            ));
             say("if the archive ends too early, start `dstore backup --follow` to catch up, and search again\n");
         } else {
             say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
@@ -143,38 +159,72 @@ pub(super) fn describe_gap(Period { from_ms, to_ms }: Period) -> String {
     format!("{}  GAP: the archive lacks writes until {}", time(from_ms), time(to_ms))
 }
 
-fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelection) -> String {
+/// Describes an event, with the command that undoes it. `removals` are all that were found.
+fn describe_event(
+    event: &Event,
+    removals: &[&DefinitionRemoval],
+    filter: &EventFilter,
+    archive: &ArchiveSelection,
+) -> String {
     let (stamp, what, undo) = match event {
         Event::Gap(gap) => return describe_gap(*gap),
         Event::Flush { stamp, db, keys } => {
             let (command, db) = (if db.is_some() { "FLUSHDB" } else { "FLUSHALL" }, db.or(filter.db));
             let place = db.map_or("all databases".to_owned(), |db| format!("database {db}"));
             let what = format!("{command} removed {} keys from {place}", HumanCount(*keys));
-            (stamp, what, archive.undo_command_line(*stamp, db, filter.pattern.as_deref()))
+            (stamp, what, archive.undo_command_line(*stamp, db, filter.pattern.as_deref()) + " --merge")
         }
-        Event::Burst(DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on }) => {
-            let names = match &prefix[..] {
-                [] => "without a common prefix".to_owned(),
-                prefix => format!("with the prefix {}", quote_truncated(prefix, usize::MAX)),
+        Event::Burst(burst @ DeletionBurst { stamp, db, prefix, .. }) => {
+            let pattern = build_undo_key_glob(prefix, filter.pattern.as_deref());
+            let mut undo = archive.undo_command_line(*stamp, Some(*db), Some(&pattern)) + MERGE_RECREATED;
+            let is_of_burst = |removal: &&&DefinitionRemoval| {
+                *db == 0 && *stamp <= removal.stamp && removal.stamp.ms() <= burst.last_ms + INDEX_DROP_DELAY_MS_MAX
             };
-            let (seconds, more) =
-                ((last_ms - stamp.ms()) as f64 / 1000.0, if *may_go_on { ", and perhaps more later" } else { "" });
-            let what = format!(
-                "{} keys {names} were deleted from database {db} within {seconds:.1} s{more}",
-                HumanCount(*keys)
-            );
-            (
-                stamp,
-                what,
-                archive.undo_command_line(
-                    *stamp,
-                    Some(*db),
-                    Some(&build_undo_key_glob(prefix, filter.pattern.as_deref())),
-                ),
-            )
+            let indexes = removals.iter().filter(is_of_burst).flat_map(|removal| removed_definitions(removal));
+            undo.extend(indexes.filter(|it| it.kind == DefinitionKind::Index).map(|it| format!(" {}", it.flag())));
+            (stamp, describe_burst(burst), undo)
+        }
+        Event::Removal(removal @ DefinitionRemoval { stamp, documents, .. }) => {
+            let mut undo = match documents {
+                Some(keys) => {
+                    let pattern = build_undo_key_glob(&keys.prefix, None);
+                    archive.undo_command_line(*stamp, Some(0), Some(&pattern)) + MERGE_RECREATED
+                }
+                None => archive.undo_command_line(*stamp, None, None),
+            };
+            undo.extend(removed_definitions(removal).map(|it| format!(" {}", it.flag())));
+            (stamp, describe_removal(removal), undo)
         }
     };
     format!("{}  {what}\n  {undo}", time(stamp.ms()))
+}
+
+fn describe_prefix(prefix: &[u8]) -> String {
+    match prefix {
+        [] => "without a common prefix".to_owned(),
+        prefix => format!("with the prefix {}", quote_truncated(prefix, usize::MAX)),
+    }
+}
+
+fn describe_burst(DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on }: &DeletionBurst) -> String {
+    let (keys, names, seconds) = (HumanCount(*keys), describe_prefix(prefix), (last_ms - stamp.ms()) as f64 / 1000.0);
+    let more = if *may_go_on { ", and perhaps more later" } else { "" };
+    format!("{keys} keys {names} were deleted from database {db} within {seconds:.1} s{more}")
+}
+
+fn removed_definitions(removal: &DefinitionRemoval) -> impl Iterator<Item = DefinitionName> {
+    removal.records.iter().filter_map(|key| DefinitionName::of_storage_key(key))
+}
+
+fn describe_removal(removal: &DefinitionRemoval) -> String {
+    let mut parts = Vec::from_iter(removed_definitions(removal).take(NAMES_SHOWN_MAX).map(|it| it.to_string()));
+    if removal.records.len() > NAMES_SHOWN_MAX {
+        parts.push(format!("{} more", HumanCount((removal.records.len() - NAMES_SHOWN_MAX) as u64)));
+    }
+    if let Some(DeletedKeys { count, prefix }) = &removal.documents {
+        parts.push(format!("{} keys {}", HumanCount(*count), describe_prefix(prefix)));
+    }
+    format!("removed: {}", parts.join(", "))
 }
 
 /// Builds the `--match` pattern for undoing a burst of deletions of keys that start with `prefix`. If the user has passed a pattern,

@@ -9,17 +9,15 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{BackedUpKeyMetadata, KeyOutcome, KeyReverter, UndoOptions};
-use dstore_storage::layout::library::catalog;
-use indicatif::HumanCount;
+use dstore_import::undo::{
+    BackedUpKeyMetadata, Key, KeyOutcome, KeyReverter, UndoOptions, UndoSource as _, is_mergeable,
+};
 
+use super::beside::{BesideWriter, RelocatedKeys};
 use super::old_state::KeyspaceAtCutoff;
 use super::scope::UndoKeyFilter;
 use super::tally::OutcomeCounts;
-use crate::debug::describe::quote_truncated;
-use crate::restore::SearchDefinitions;
 
 /// The undo hands keys to its worker threads in batches. A batch is full at `UNDO_BATCH_KEYS_MAX` keys or `UNDO_BATCH_BYTES_MAX` bytes.
 const UNDO_BATCH_KEYS_MAX: usize = 512;
@@ -30,10 +28,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Appended to the key prefix to form the upper bound of the scan for newly created keys.
 const SCAN_UPPER_BOUND_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
 
-/// A database number, and keys to revert in that database. Each key comes with its metadata at the undo's target time, or `None` if the key
-/// did not exist then.
-type UndoKeyBatch = (u8, Vec<(Bytes, Option<BackedUpKeyMetadata>)>);
+/// Keys to revert. Each comes with its metadata at the undo's target time, or `None` if it did not exist then.
+type UndoKeys = Vec<(Bytes, Option<BackedUpKeyMetadata>)>;
+/// A database number, and keys of that database.
+type UndoKeyBatch = (u8, UndoKeys);
 type BatchSink<'a> = dyn FnMut(UndoKeyBatch) -> anyhow::Result<()> + 'a;
+
+/// The databases of `--into-db`: the only one that has old keys, and the one that gets them.
+#[derive(Clone, Copy)]
+pub(super) struct Relocation {
+    pub(super) from_db: u8,
+    pub(super) into_db: u8,
+}
 
 /// The write phase of an undo: distributes batches of keys to worker threads, each with its own connection.
 pub(super) struct UndoWritePhase<'a> {
@@ -41,6 +47,7 @@ pub(super) struct UndoWritePhase<'a> {
     pub(super) state: &'a KeyspaceAtCutoff,
     pub(super) scope: &'a UndoKeyFilter,
     pub(super) rules: &'a UndoOptions,
+    pub(super) relocation: Option<Relocation>,
     pub(super) connections: usize,
     pub(super) tally: &'a Mutex<OutcomeCounts>,
 }
@@ -59,19 +66,12 @@ impl UndoWritePhase<'_> {
             self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }
         self.remove_temporary_keys(&mut writer)?;
-        let (are_defined, failures) =
-            (self.restore_search_definitions(&mut writer)?, lock(self.tally).failed_key_count());
-        ensure!(failures == 0, "the cluster has refused {} of the keys", HumanCount(failures));
-        ensure!(are_defined, "the cluster has refused an index, an alias or a dictionary");
         Ok(())
     }
 
     fn remove_temporary_keys(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<()> {
-        self.scope
-            .databases
-            .clone()
-            .filter(|_| !self.rules.is_dry)
-            .try_for_each(|db| writer.remove_temporary_keys(db.into()))
+        let databases = self.scope.databases.clone().chain(self.relocation.map(|it| it.into_db));
+        databases.filter(|_| !self.rules.is_dry).try_for_each(|db| writer.remove_temporary_keys(db.into()))
     }
 
     fn send_keys_to_restore(&self, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
@@ -159,51 +159,42 @@ impl UndoWritePhase<'_> {
         let mut target = self.target.clone();
         target.addresses.rotate_left(number % self.target.addresses.len());
         let mut writer = KeyReverter::new(&target, self.state, self.rules)?;
+        let relocated =
+            self.relocation.map(|it| (RelocatedKeys { state: self.state, from_db: it.from_db }, it.into_db));
+        let (beside_rules, mut beside) = (UndoOptions { merges: None, ..self.rules.clone() }, None);
+        if let Some((keys, into_db)) = &relocated {
+            beside = Some(BesideWriter { writer: KeyReverter::new(&target, keys, &beside_rules)?, into_db: *into_db });
+        }
         loop {
-            let Ok((db, keys)) = lock(batches).recv() else { return Ok(()) };
-            writer.revert_keys(db.into(), keys, &mut |name, fate| lock(self.tally).add(db, name, &fate))?;
+            let Ok((db, mut keys)) = lock(batches).recv() else { return Ok(()) };
+            if self.rules.merges.is_some() || beside.is_none() {
+                keys = self.revert_batch(&mut writer, db, keys)?;
+            }
+            if let Some(beside) = &mut beside {
+                beside.write_keys(keys, &mut |name, fate| lock(self.tally).add(db, name, &fate))?;
+            }
         }
     }
 
-    /// Recreates the search indexes, aliases and dictionaries that the cluster lacks. With `--match`, it only reports them as missing.
-    /// Returns false if the cluster refuses to create any of them.
-    fn restore_search_definitions(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<bool> {
-        let (SearchDefinitions { indexes, dictionaries }, mut all) =
-            (SearchDefinitions::read(&self.state.engine)?, Vec::new());
-        for (index, aliases) in indexes {
-            let name = Bytes::copy_from_slice(index.name());
-            all.push(("index", ["FT.INFO".into(), name.clone()], index.to_create_commands()));
-            for alias in aliases {
-                all.push((
-                    "alias",
-                    ["FT.INFO".into(), alias.clone()],
-                    vec![vec!["FT.ALIASADD".into(), alias, name.clone()]],
-                ));
+    /// Reverts keys in their own database. With `--into-db`, returns those that are not set back, and leaves their outcome open.
+    fn revert_batch(&self, writer: &mut KeyReverter<'_>, db: u8, keys: UndoKeys) -> anyhow::Result<UndoKeys> {
+        let mut left = Vec::new();
+        writer.revert_keys(db.into(), keys, &mut |name, old, fate| {
+            let is_left = old.is_some() && matches!(fate, KeyOutcome::Differs | KeyOutcome::Protected);
+            if is_left {
+                left.push((name.clone(), old));
             }
-        }
-        for (name, dictionary) in dictionaries {
-            let add =
-                ["FT.DICTADD".into(), name.clone()].into_iter().chain(dictionary.terms().map(Bytes::copy_from_slice));
-            all.push(("dictionary", ["FT.DICTDUMP".into(), name], vec![add.collect()]));
-        }
-        let mut are_defined = true;
-        for (what, probe, commands) in all {
-            let table = if probe[0] == "FT.INFO" { catalog::SPAN } else { catalog::DICTIONARY_SPAN };
-            if self.state.has_change_to_preserve(&[&table.start[..], &probe[1]].concat())? {
-                continue;
+            if !is_left || self.relocation.is_none() {
+                lock(self.tally).add(db, name, &fate);
             }
-            let outcome = match writer.ensure_search_definition(&probe, &commands, self.scope.pattern.is_none())? {
-                None => "is missing too. Only an undo without --match creates it".to_owned(),
-                Some(KeyOutcome::Added) if self.rules.is_dry => "would be created again".to_owned(),
-                Some(KeyOutcome::Added) => "is created again".to_owned(),
-                Some(KeyOutcome::Failed(why)) => {
-                    are_defined = false;
-                    format!("FAILED: {why}")
-                }
-                Some(_) => continue,
-            };
-            say(&format!("The {what} {} {outcome}.\n", quote_truncated(&probe[1], usize::MAX)));
+        })?;
+        for (name, old) in left.iter().filter(|_| self.relocation.is_none()) {
+            let later = self.state.later_changes(&Key { database: db.into(), name: name.clone() })?;
+            let may_merge =
+                self.rules.merges.is_none() && !later.is_deleted && old.is_some_and(|old| is_mergeable(old.kind));
+            let leftovers = &mut lock(self.tally).leftovers;
+            if may_merge { &mut leftovers.mergeable } else { &mut leftovers.unmergeable }.insert(db);
         }
-        Ok(are_defined)
+        Ok(left)
     }
 }

@@ -11,7 +11,7 @@ use dstore_node::{LEVEL_MAX, decode_level};
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::catalog::{DICTIONARY_SPAN, SPAN};
-use dstore_storage::layout::{key, local};
+use dstore_storage::layout::{key, local, tag};
 use dstore_storage::{RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanBytes;
@@ -27,7 +27,7 @@ const ENGINE_WRITE_BATCH_BYTES: usize = 1 << 20;
 /// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
 pub(super) struct OldStateLoader<'a> {
     store: &'a Store,
-    /// The storage key spans to load: the selected user keys, and the search definitions.
+    /// The storage key spans to load: the selected user keys, and the definitions.
     spans: Vec<Range<Bytes>>,
     is_stopped: &'a AtomicBool,
     line: ProgressLine,
@@ -53,9 +53,17 @@ fn may_write_uncommitted_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::R
 }
 
 impl<'a> OldStateLoader<'a> {
-    pub(super) fn new(store: &'a Store, scope: &UndoKeyFilter, is_stopped: &'a AtomicBool) -> OldStateLoader<'a> {
+    /// Without `needs_all_definitions`, it loads only those of search, and only for database 0.
+    pub(super) fn new(
+        store: &'a Store,
+        scope: &UndoKeyFilter,
+        needs_all_definitions: bool,
+        is_stopped: &'a AtomicBool,
+    ) -> OldStateLoader<'a> {
         let mut spans = Vec::from_iter(scope.databases.clone().map(|db| scope.storage_key_span(db)));
-        if scope.databases.contains(&0) {
+        if needs_all_definitions {
+            spans.push(Bytes::from_static(&[tag::LIBRARY])..Bytes::from_static(&[tag::LIBRARY + 1]));
+        } else if scope.databases.contains(&0) {
             spans.extend(
                 [SPAN, DICTIONARY_SPAN]
                     .map(|span| Bytes::copy_from_slice(&span.start)..Bytes::copy_from_slice(&span.end)),

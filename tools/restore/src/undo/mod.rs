@@ -6,19 +6,25 @@
 //!
 //! That earlier time is the *target time*, or *cutoff*. The undo first rebuilds the selected keys locally as of the cutoff, and writes
 //! nothing to the cluster until this is complete. It then writes them back as an ordinary client, and skips keys that clients have changed
-//! since the undo began.
+//! since the undo began. With `--merge` it adds the missing elements to such keys instead, and with `--into-db` it puts the old values
+//! beside them.
 
 mod apply;
+mod beside;
+mod definitions;
 mod later;
 mod load;
+mod marks;
+mod next_step;
 mod old_state;
+mod removals;
 mod scope;
 mod tally;
 mod work_dir;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
@@ -26,26 +32,32 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser as _};
 use dstore_backup::{ChangeReader, Manifest, Store, StoreLocation, sha256};
 use dstore_client::link::ClusterConnection;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{UndoOptions, has_eviction_enabled, read_cluster_id_and_time};
+use dstore_import::undo::{MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time};
 use dstore_node::DATABASES;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::apply::UndoWritePhase;
+use self::apply::{Relocation, UndoWritePhase};
+use self::definitions::DefinitionPlan;
 use self::later::ArchiveWatcher;
 use self::load::OldStateLoader;
+use self::next_step::UndoCommand;
 use self::old_state::KeyspaceAtCutoff;
+use self::removals::RemovalTracker;
 use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
+use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
+use crate::shell::shell_quote;
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
@@ -70,7 +82,21 @@ pub struct Undo {
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<OsString>,
 
-    /// Also set back the keys that have changed since
+    /// Add the missing members, fields, entries and groups to the hashes, sets, sorted sets and streams that have changed since. Newer ones win. With =recreated, only to those that were deleted and created again
+    #[arg(long, value_name = "KEYS", num_args = 0..=1, require_equals = true, default_missing_value = "all",
+        value_parser = PossibleValuesParser::new(["all", "recreated"]).map(parse_merge_scope))]
+    merge: Option<MergeScope>,
+
+    /// Put the old keys into this database, and leave their own one alone. With --merge, only those that are not set back or merged
+    #[arg(long, value_name = "N", conflicts_with_all = ["overwrite", "remove_newer"],
+        value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    into_db: Option<u8>,
+
+    /// Bring back index:NAME (also an alias), dictionary:NAME, library:NAME, user:NAME or setting:NAME. Without --db or --match, no key is changed. May be repeated
+    #[arg(long = "definition", value_name = "KIND:NAME", value_parser = OsStringValueParser::new().try_map(DefinitionName::parse))]
+    definitions: Vec<DefinitionName>,
+
+    /// Also set back the keys and the named definitions that have changed since
     #[arg(long)]
     overwrite: bool,
 
@@ -122,6 +148,10 @@ struct UndoBackupAndCutoff {
     moment: TimestampCutoff,
 }
 
+fn parse_merge_scope(word: String) -> MergeScope {
+    if word == "recreated" { MergeScope::Recreated } else { MergeScope::All }
+}
+
 fn end_of_millisecond(ms: u64) -> TimestampCutoff {
     TimestampCutoff::before(Stamp::from_ms(ms.saturating_add(1).min(Stamp::MS_MAX)))
 }
@@ -148,7 +178,7 @@ impl Undo {
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
         let origin = self.choose_backup_and_cutoff(&cluster)?;
-        let scope = UndoKeyFilter::new(self.db, self.pattern.clone().map(OsString::into_vec));
+        let scope = self.key_filter();
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
         let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), register_stop_signals()?);
@@ -159,6 +189,7 @@ impl Undo {
         let keep_after = self.init_keep_after_time(&work, now)?;
         let rules = UndoOptions {
             overwrites: self.overwrite,
+            merges: self.merge,
             is_dry: self.dry_run,
             protected_version: keep_after.end.as_u64(),
             id,
@@ -168,22 +199,46 @@ impl Undo {
         let is_same_cluster = origin.backup.cluster_id() == cluster;
         let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
         let state = KeyspaceAtCutoff::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
-        self.load_keyspace_at_cutoff(&origin, OldStateLoader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
-        let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
-        let tails = clusters.into_iter().map(|cluster| ChangeReader::new(cluster, keep_after.end)).collect();
-        self.revert_cluster_keys(
-            &target,
-            &scope,
-            ArchiveWatcher { store: &origin.store, state: &state, tails },
-            &rules,
-        )
-        .inspect_err(|_| {
-            say(&format!("If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"));
-        })?;
+        let needs_all_definitions = scope.is_everything() || !self.definitions.is_empty();
+        let loader = OldStateLoader::new(&origin.store, &scope, needs_all_definitions, &rules.is_stopped);
+        self.load_keyspace_at_cutoff(&origin, loader, &state)?;
+        let later = self.watch_archive(&origin, &cluster, &state, keep_after)?;
+        self.revert_cluster(&target, &scope, later, (&rules, &self.next_command(&origin, keep_after))).inspect_err(
+            |_| {
+                say(&format!(
+                    "If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"
+                ));
+            },
+        )?;
         if !self.dry_run {
             work.remove_undo_start_time();
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn key_filter(&self) -> UndoKeyFilter {
+        if !self.definitions.is_empty() && self.db.is_none() && self.pattern.is_none() {
+            return UndoKeyFilter::none();
+        }
+        UndoKeyFilter::new(self.db, self.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec()))
+    }
+
+    /// Prepares to follow the archive of the running cluster, and that of the backup's cluster if it is another one.
+    fn watch_archive<'a>(
+        &self,
+        origin: &'a UndoBackupAndCutoff,
+        cluster: &str,
+        state: &'a KeyspaceAtCutoff,
+        keep_after: TimestampCutoff,
+    ) -> anyhow::Result<ArchiveWatcher<'a>> {
+        let mut removals = self.merge.map(|_| RemovalTracker::new(state, keep_after.end));
+        let own = ChangeReader::new(cluster, keep_after.end);
+        let mut tails = vec![if removals.is_some() { own.with_entries_from(origin.moment.end) } else { own }];
+        if origin.backup.cluster_id() != cluster {
+            tails.push(ChangeReader::new(origin.backup.cluster_id(), keep_after.end));
+            removals.as_mut().map_or(Ok(()), RemovalTracker::forget_records)?;
+        }
+        Ok(ArchiveWatcher { store: &origin.store, state, tails, removals })
     }
 
     /// Returns the time after which the undo must keep all client writes: `--keep-after`, or else the time when this undo was first
@@ -253,45 +308,116 @@ impl Undo {
         Ok(())
     }
 
-    fn revert_cluster_keys(
+    /// Counts the old keys of each database that has any. Also returns whether any has a type that can be merged.
+    fn count_old_keys(state: &KeyspaceAtCutoff, scope: &UndoKeyFilter) -> anyhow::Result<(BTreeMap<u8, u64>, bool)> {
+        let (mut counts, mut has_mergeable) = (BTreeMap::new(), false);
+        for db in scope.databases.clone() {
+            state.for_each_key(scope, db, |_, old| {
+                has_mergeable |= is_mergeable(old.kind);
+                *counts.entry(db).or_default() += 1;
+                Ok(())
+            })?;
+        }
+        Ok((counts, has_mergeable))
+    }
+
+    /// Checks `--into-db` against the databases that have old keys.
+    fn choose_relocation(&self, used: &BTreeSet<u8>) -> anyhow::Result<Option<Relocation>> {
+        let Some((into_db, &from_db)) = self.into_db.zip(used.first()) else { return Ok(None) };
+        ensure!(
+            used.len() == 1,
+            "--into-db takes the keys of one database, but {used:?} had keys: choose one with --db"
+        );
+        ensure!(from_db != into_db, "--into-db names database {into_db}, which the keys are from: choose another one");
+        Ok(Some(Relocation { from_db, into_db }))
+    }
+
+    fn check_eviction(&self, target: &Target, db: u8) -> anyhow::Result<()> {
+        if has_eviction_enabled(target, db)? {
+            let danger = format!("database {db} evicts keys when it is full, so the old keys may push newer ones out");
+            ensure!(
+                self.allow_eviction || self.dry_run,
+                "{danger}. Check its room in INFO databases, and add --allow-eviction"
+            );
+            say(&format!("Warning: {danger}. INFO databases counts the evictions.\n"));
+        }
+        Ok(())
+    }
+
+    /// Writes the old keys and definitions to the cluster, and prints the summary. `command` is used to suggest the next undo.
+    fn revert_cluster(
         &self,
         target: &Target,
         scope: &UndoKeyFilter,
-        later: ArchiveWatcher<'_>,
-        rules: &UndoOptions,
+        mut later: ArchiveWatcher<'_>,
+        (rules, command): (&UndoOptions, &UndoCommand),
     ) -> anyhow::Result<()> {
-        let (state, mut old_keys) = (later.state, 0);
-        for db in scope.databases.clone() {
-            let before = old_keys;
-            state.for_each_key(scope, db, |_, _| {
-                old_keys += 1;
-                Ok(())
-            })?;
-            if old_keys > before && has_eviction_enabled(target, db)? {
-                let danger =
-                    format!("database {db} evicts keys when it is full, so the old keys may push newer ones out");
-                ensure!(
-                    self.allow_eviction || self.dry_run,
-                    "{danger}. Check its room in INFO databases, and add --allow-eviction"
-                );
-                say(&format!("Warning: {danger}. INFO databases counts the evictions.\n"));
-            }
+        let (state, only_copies) = (later.state, self.into_db.is_some() && self.merge.is_none());
+        let definitions = DefinitionPlan::new(state, &self.definitions, Some(scope).filter(|_| !only_copies))?;
+        let (counts, has_mergeable) = Undo::count_old_keys(state, scope)?;
+        later.removals = later.removals.filter(|_| has_mergeable);
+        let (used, old_keys) = (BTreeSet::from_iter(counts.keys().copied()), counts.values().sum());
+        let relocation = self.choose_relocation(&used)?;
+        for db in used.iter().copied().filter(|_| !only_copies).chain(relocation.map(|it| it.into_db)) {
+            self.check_eviction(target, db)?;
         }
-        say(&match old_keys {
-            0 => format!("No such key existed at {} UTC: check the time, --db and --match.\n", state.moment),
-            _ => format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys)),
-        });
+        match old_keys {
+            _ if scope.databases.is_empty() => {}
+            0 => say(&format!("No such key existed at {} UTC: check the time, --db and --match.\n", state.moment)),
+            _ => say(&format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys))),
+        }
         let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
-        let apply = UndoWritePhase { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
-        let result = later.poll_archive_while_running(&rules.is_stopped, || apply.run(self.remove_newer));
-        tally.into_inner().unwrap_or_else(PoisonError::into_inner).print(match result {
+        let connections = self.connections.into();
+        let apply = UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally };
+        let result = later.poll_archive_while_running(&rules.is_stopped, || {
+            apply.run(self.remove_newer)?;
+            definitions.run(target, state, rules)
+        });
+        let tally = tally.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let result = result.and_then(|report| {
+            let failures = tally.failed_key_count();
+            ensure!(failures == 0, "the cluster has refused {} of the keys", HumanCount(failures));
+            ensure!(!report.has_failure, "the cluster has refused a definition, which is marked FAILED above");
+            Ok(report)
+        });
+        if scope.databases.is_empty() {
+            return result.map(drop);
+        }
+        let mut leftovers = tally.print(match result {
             Err(_) if self.dry_run => {
                 "Nothing was changed, and the dry run is NOT complete. So far, these keys would be:"
             }
-            Ok(()) if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
-            Ok(()) => "Done:",
+            Ok(_) if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
+            Ok(_) => "Done:",
             Err(_) => "NOT complete; the same command goes on. Confirmed so far:",
         });
-        result
+        leftovers.mergeable.extend(result?.needs_merge.then_some(0));
+        say(&leftovers.describe_next_step(command, target, &used)?);
+        Ok(())
+    }
+
+    /// The command line of an undo that goes on where this one stops, and keeps the same writes.
+    fn next_command(&self, origin: &UndoBackupAndCutoff, keep_after: TimestampCutoff) -> UndoCommand {
+        let mut words = vec![self.access.undo_command(&origin.store)];
+        words.push(match self.to {
+            Some(moment) => format!("--to '{moment}'"),
+            None => format!("--at {}", shell_quote(origin.name.as_bytes())),
+        });
+        // With `=`, the pattern may begin with a dash.
+        words.extend(self.pattern.iter().map(|pattern| format!("--match={}", shell_quote(pattern.as_bytes()))));
+        words.extend(
+            self.work_dir.iter().map(|path| format!("--work-dir {}", shell_quote(path.as_os_str().as_bytes()))),
+        );
+        let switches = [
+            (self.allow_eviction, "--allow-eviction"),
+            (self.other_cluster, "--other-cluster"),
+            (self.i_know_that_transactions_are_torn, "--i-know-that-transactions-are-torn"),
+        ];
+        words.extend(switches.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.to_owned()));
+        if !self.dry_run || self.keep_after.is_some() {
+            words.push(format!("--keep-after '{keep_after}'"));
+        }
+        let merge_flag = if self.merge == Some(MergeScope::Recreated) { "--merge=recreated" } else { "--merge" };
+        UndoCommand { shared: words.join(" "), db: self.db, merge_flag }
     }
 }

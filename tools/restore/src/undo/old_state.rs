@@ -8,22 +8,34 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_backup::ClientChange;
-use dstore_import::undo::{BackedUpKeyMetadata, BackupReader, ElementSink};
+use dstore_import::undo::{BackedUpKeyMetadata, BackupReader, ElementSink, Key, LaterChanges, UndoSource};
 use dstore_kv::Traversal;
-use dstore_rdb::StreamExtras;
+use dstore_rdb::{ElementId, StreamExtras};
 use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Direction, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
+use super::marks::Mark;
 use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
 use crate::restore::{OfflineView, TimestampCutoff};
 
-/// The prefix of the records that tell the undo to leave a key alone, because a client has recently changed the key. These records cannot
-/// collide with restored data, since no storage key begins with this byte.
-const KEEP_MARKER_PREFIX: &[u8] = &[0xfe];
+/// Spans of storage keys, each as its start and its end.
+#[derive(Default)]
+struct SpanSet(Mutex<BTreeSet<[Vec<u8>; 2]>>);
+
+impl SpanSet {
+    fn insert(&self, start: &[u8], end: &[u8]) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert([start, end].map(<[u8]>::to_vec));
+    }
+
+    fn contains(&self, key: &[u8]) -> bool {
+        let spans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        spans.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&key))
+    }
+}
 
 /// The earlier values that `dstore undo` writes back to the cluster. Also records which keys the undo must leave alone, because clients
 /// have recently changed them.
@@ -37,7 +49,9 @@ pub(super) struct KeyspaceAtCutoff {
     is_same_cluster: bool,
     /// The key spans that FLUSHDB or FLUSHALL has emptied after the `--keep-after` time, which defaults to the undo's start. The undo must
     /// not restore keys in these spans.
-    flushed: Mutex<BTreeSet<[Vec<u8>; 2]>>,
+    flushed: SpanSet,
+    /// Those that were emptied at any time after the target time. Only a merge records them.
+    flushed_since_cutoff: SpanSet,
 }
 
 impl KeyspaceAtCutoff {
@@ -47,37 +61,61 @@ impl KeyspaceAtCutoff {
         now: Stamp,
         is_same_cluster: bool,
     ) -> KeyspaceAtCutoff {
-        KeyspaceAtCutoff { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
+        KeyspaceAtCutoff {
+            engine,
+            moment,
+            now,
+            is_same_cluster,
+            flushed: SpanSet::default(),
+            flushed_since_cutoff: SpanSet::default(),
+        }
+    }
+
+    pub(super) fn set_mark(&self, mark: Mark, parts: &[&[u8]]) -> anyhow::Result<()> {
+        Ok(write_batch_with_retries(&self.engine, &[WriteOp::Put { key: mark.key(parts), value: Bytes::new() }])?)
+    }
+
+    fn has_mark(&self, mark: Mark, parts: &[&[u8]]) -> anyhow::Result<bool> {
+        Ok(self.engine.get(&mark.key(parts))?.is_some())
     }
 
     /// Protects a client's recent change from being reverted by the undo. Only deletions, database flushes and stream writes need to be
     /// recorded, because the undo detects other writes by the key's higher version.
     pub(super) fn record_change_to_preserve(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
-        let data_key = match change {
-            ClientChange::Deleted(key) => key,
-            ClientChange::Written(key) if self.engine.get(key)?.is_some_and(is_stream) => key,
-            ClientChange::Written(_) => return Ok(()),
-            ClientChange::Flushed(span) => {
-                self.flushed
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .insert([span.start, span.end].map(<[u8]>::to_vec));
-                return Ok(());
+        match change {
+            ClientChange::Deleted(key) => self.set_mark(Mark::Deleted, &[key])?,
+            ClientChange::Written(key) if self.engine.get(key)?.is_some_and(is_stream) => {
+                self.set_mark(Mark::Written, &[key])?
             }
-        };
-        Ok(write_batch_with_retries(
-            &self.engine,
-            &[WriteOp::Put { key: [KEEP_MARKER_PREFIX, data_key].concat().into(), value: Bytes::new() }],
-        )?)
+            ClientChange::Written(_) => {}
+            ClientChange::Flushed(span) => self.flushed.insert(span.start, span.end),
+        }
+        Ok(())
     }
 
-    /// Whether the undo must leave this key or search definition alone, because the archived log shows that a client has recently changed
-    /// it.
+    fn has_deletion_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+        Ok(self.flushed.contains(data_key) || self.has_mark(Mark::Deleted, &[data_key])?)
+    }
+
+    /// Whether the undo must not overwrite this key or definition, because the archived log shows that a client has recently changed it.
     pub(super) fn has_change_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
-        let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
-            || self.engine.get(&[KEEP_MARKER_PREFIX, data_key].concat())?.is_some())
+        Ok(self.has_deletion_to_preserve(data_key)? || self.has_mark(Mark::Written, &[data_key])?)
+    }
+
+    pub(super) fn record_flush_since_cutoff(&self, start: &[u8], end: &[u8]) {
+        self.flushed_since_cutoff.insert(start, end);
+    }
+
+    /// Whether a key's old value is known to have been deleted or replaced as a whole.
+    pub(super) fn is_replaced(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+        Ok(self.flushed_since_cutoff.contains(data_key) || self.has_mark(Mark::Replaced, &[data_key])?)
+    }
+
+    /// Keeps a merge from adding the element with this encoded id.
+    pub(super) fn mark_removed(&self, data_key: &[u8], element: &[u8]) -> anyhow::Result<()> {
+        self.set_mark(Mark::Removed, &[data_key, element])?;
+        self.set_mark(Mark::Removed, &[data_key])
     }
 
     fn was_unexpired_at_cutoff(&self, head: &Head) -> bool {
@@ -149,6 +187,46 @@ impl KeyspaceAtCutoff {
             bytes,
             is_protected: self.has_change_to_preserve(data_key)?,
         })
+    }
+}
+
+fn storage_key(key: &Key) -> anyhow::Result<Bytes> {
+    Ok(key::encode(key.database.try_into()?, &key.name))
+}
+
+impl UndoSource for KeyspaceAtCutoff {
+    fn cutoff_ms(&self) -> u64 {
+        self.moment.physical_ms()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now.ms()
+    }
+
+    fn count_records(&self, key: &Key) -> anyhow::Result<u64> {
+        let (data_key, mut count) = (storage_key(key)?, 1);
+        let head = Head::decode(&self.engine.get(&data_key)?.context("an old key is missing")?)?;
+        if let Some(span) = head.sub_records().map(|generation| generation.span(&data_key)) {
+            let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
+            while cursor.entry().is_some() {
+                count += 1;
+                cursor.advance()?;
+            }
+        }
+        Ok(count)
+    }
+
+    fn later_changes(&self, key: &Key) -> anyhow::Result<LaterChanges> {
+        let data_key = storage_key(key)?;
+        Ok(LaterChanges {
+            is_replaced: self.is_replaced(&data_key)?,
+            is_deleted: self.has_deletion_to_preserve(&data_key)?,
+            has_removals: self.has_mark(Mark::Removed, &[&data_key])?,
+        })
+    }
+
+    fn was_removed(&self, key: &Key, element: ElementId<'_>) -> anyhow::Result<bool> {
+        self.has_mark(Mark::Removed, &[&storage_key(key)?, &element.to_bytes()])
     }
 }
 

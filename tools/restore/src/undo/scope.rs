@@ -26,6 +26,16 @@ impl UndoKeyFilter {
         }
     }
 
+    /// A filter that selects no key.
+    pub(super) fn none() -> UndoKeyFilter {
+        UndoKeyFilter { databases: 0..0, pattern: None }
+    }
+
+    /// Whether it selects all keys of all databases.
+    pub(super) fn is_everything(&self) -> bool {
+        self.databases == (0..DATABASES) && self.pattern.is_none()
+    }
+
     /// The pattern's literal prefix, with which every selected key begins.
     pub(super) fn literal_key_prefix(&self) -> &[u8] {
         self.pattern.as_deref().map_or(&[], literal_prefix)

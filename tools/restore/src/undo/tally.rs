@@ -3,9 +3,10 @@
 
 use dstore_config::terminal::say;
 use dstore_import::CappedListing;
-use dstore_import::undo::KeyOutcome;
+use dstore_import::undo::{KeyOutcome, MergeCounts};
 use indicatif::HumanCount;
 
+use super::next_step::Leftovers;
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 
@@ -15,9 +16,11 @@ const LISTED_KEYS_MAX: usize = 10;
 const SHOWN_KEY_BYTES_MAX: usize = 200;
 
 /// For each outcome of a key: its label in the output of `--list`, and its line in the summary.
-const OUTCOME_LABELS: [(&str, &str); 8] = [
+const OUTCOME_LABELS: [(&str, &str); 10] = [
     ("add", "brought back"),
     ("overwrite", "set back"),
+    ("merge", "merged: they have their old elements beside the newer ones"),
+    ("beside", "copied: their old values are in the database of --into-db"),
     ("remove", "removed"),
     ("same", "already as they were"),
     ("expired", "left alone: their old deadlines have passed"),
@@ -26,18 +29,20 @@ const OUTCOME_LABELS: [(&str, &str); 8] = [
     ("failed", "FAILED"),
 ];
 /// From this index in `OUTCOME_LABELS` on, the summary also lists key names.
-const FIRST_OUTCOME_WITH_KEY_NAMES: usize = 5;
+const FIRST_OUTCOME_WITH_KEY_NAMES: usize = 7;
 
 fn outcome_index(fate: &KeyOutcome) -> usize {
     match fate {
         KeyOutcome::Added => 0,
         KeyOutcome::Replaced => 1,
-        KeyOutcome::Removed => 2,
-        KeyOutcome::Same => 3,
-        KeyOutcome::Expired => 4,
-        KeyOutcome::Differs => 5,
-        KeyOutcome::Protected => 6,
-        KeyOutcome::Failed(_) => 7,
+        KeyOutcome::Merged(_) => 2,
+        KeyOutcome::Beside => 3,
+        KeyOutcome::Removed => 4,
+        KeyOutcome::Same => 5,
+        KeyOutcome::Expired => 6,
+        KeyOutcome::Differs => 7,
+        KeyOutcome::Protected => 8,
+        KeyOutcome::Failed(_) => 9,
     }
 }
 
@@ -48,11 +53,20 @@ pub(super) struct OutcomeCounts {
     old_keys: u64,
     lists_all: bool,
     line: ProgressLine,
+    merged: MergeCounts,
+    pub(super) leftovers: Leftovers,
 }
 
 impl OutcomeCounts {
     pub(super) fn new(old_keys: u64, lists_all: bool) -> OutcomeCounts {
-        OutcomeCounts { rows: Default::default(), old_keys, lists_all, line: ProgressLine::new() }
+        OutcomeCounts {
+            rows: Default::default(),
+            old_keys,
+            lists_all,
+            line: ProgressLine::new(),
+            merged: MergeCounts::default(),
+            leftovers: Leftovers::default(),
+        }
     }
 
     pub(super) fn add(&mut self, db: u8, name: &[u8], fate: &KeyOutcome) {
@@ -60,6 +74,9 @@ impl OutcomeCounts {
             let why = if let KeyOutcome::Failed(why) = fate { format!(": {why}") } else { String::new() };
             format!("db{db} {}{why}", quote_truncated(name, bytes_max))
         };
+        if let KeyOutcome::Merged(counts) = fate {
+            self.merged += *counts;
+        }
         let listing = &mut self.rows[outcome_index(fate)];
         listing.count += 1;
         if self.lists_all && *fate != KeyOutcome::Same {
@@ -84,7 +101,8 @@ impl OutcomeCounts {
         self.rows[outcome_index(&KeyOutcome::Failed(String::new()))].count
     }
 
-    pub(super) fn print(self, heading: &str) {
+    /// Prints the summary, and returns what is left to do.
+    pub(super) fn print(self, heading: &str) -> Leftovers {
         drop(self.line);
         say(&format!("{heading}\n"));
         for (at, CappedListing { count, lines }) in
@@ -96,11 +114,27 @@ impl OutcomeCounts {
                 say(&format!("{:14}{line}\n", ""));
             }
         }
+        print_merge_counts(self.merged);
         let has = |fate| self.rows[outcome_index(&fate)].count > 0;
         if has(KeyOutcome::Removed) && (has(KeyOutcome::Differs) || has(KeyOutcome::Protected)) {
             say(
                 "Warning: if a key that is not set back was renamed to a removed key, its old value is only in the backup.\n",
             );
         }
+        self.leftovers
+    }
+}
+
+fn print_merge_counts(MergeCounts { added, withheld, made_pending }: MergeCounts) {
+    let lines = [
+        (added, "Elements added by merging"),
+        (withheld, "Elements left out, because an application has removed them since"),
+        (
+            made_pending,
+            "Unread stream entries that are now pending, because their group is past them (XAUTOCLAIM gets them)",
+        ),
+    ];
+    for (count, what) in lines.into_iter().filter(|(count, _)| *count > 0) {
+        say(&format!("{what}: {}\n", HumanCount(count)));
     }
 }

@@ -1,0 +1,130 @@
+"""Checks `dstore undo --merge` and `--into-db`."""
+
+import re
+import threading
+from itertools import count
+
+import redis
+from data import FAR_MS, assert_equal, connect, counts, every_type, now, run, state, until
+from scenario import client, do, events, kill_undo, mistake, paste, program, run_cases, undo, undo_counts
+
+
+def the_last_line_returns_what_an_application_has_written_over() -> None:
+    run(client, (each for n in range(1000) for each in [("XADD", "jobs", "*", "n", n), ("HSET", "hash", n, "old")]))
+    do("XGROUP CREATE jobs workers 0", "XREADGROUP GROUP workers ann COUNT 3 STREAMS jobs >")
+    do(f"HPEXPIREAT hash {FAR_MS} FIELDS 1 7", "ZADD zset 1 a 2 b", "SET counter 50", "RPUSH list a b", "SADD set a")
+    before, entries = state(client), do("XRANGE jobs - +")
+    groups = do("XINFO STREAM jobs FULL")[-1]
+    to = mistake(
+        *("FLUSHALL", "XADD jobs * n new", "HSET hash new new 5 newer", "ZADD zset 9 a"),
+        *("INCR counter", "RPUSH list c", "SET set of-another-type"),
+    )
+    assert undo_counts(to, "--merge --dry-run") == {"merged": 3, "another value": 3} and do("HLEN hash") == 2
+    output = undo(to)
+    assert counts(output) == {"another value": 6}
+    assert counts(paste(output.splitlines()[-1])) == {"merged": 3, "copied": 3}
+
+    assert do("XLEN jobs") == 1001 and do("XRANGE jobs - + COUNT 1000") == entries
+    groups[0][groups[0].index(b"lag") + 1] += 1
+    assert do("XINFO STREAM jobs FULL")[-1] == groups
+    assert do("HLEN hash") == 1001 and do("HMGET hash 4 5 new") == [b"old", b"newer", b"new"]
+    assert do("HPEXPIRETIME hash FIELDS 2 7 8") == [FAR_MS, -1]
+    assert do("ZRANGE zset 0 -1 WITHSCORES") == [b"b", b"2", b"a", b"9"]
+    assert do("MGET counter set") == [b"1", b"of-another-type"] and do("LRANGE list 0 -1") == [b"c"]
+    assert_equal(state(connect(program.address, 15)), {key: before[key] for key in (b"counter", b"list", b"set")})
+
+
+def a_flush_under_a_writing_application_loses_nothing() -> None:
+    do("FLUSHALL")
+    acknowledged: list[bytes] = []
+    has_ended = threading.Event()
+
+    def write(own: redis.Redis, writer: int) -> None:
+        for number in count():
+            name = b"%d:%d" % (writer, number)
+            commands = [("XADD", "jobs", "*", "n", name), ("HSET", "hash", name, 1), ("SADD", "set", name)]
+            run(own, [*commands, ("ZADD", "zset", number, name)])
+            acknowledged.append(name)
+            if has_ended.wait(0.01):
+                return
+
+    since, writers = now(), [threading.Thread(target=write, args=(connect(program.address), n)) for n in range(3)]
+    for writer in writers:
+        writer.start()
+    until("the keys are large", lambda: len(acknowledged) > 300)
+    # These commands share a log entry, and the two entries of the stream may get the same id.
+    mistake("XADD jobs * n before", "SADD set before", "FLUSHALL", "XADD jobs * n after")
+    [(_, command)] = events(since)
+    assert counts(paste(command)) == {"merged": 4} and all(writer.is_alive() for writer in writers)
+    has_ended.set()
+    for writer in writers:
+        writer.join()
+    assert sorted(fields[1] for _, fields in do("XRANGE jobs - +")) == sorted([*acknowledged, b"after", b"before"])
+    assert sorted(do("SMEMBERS set")) == sorted([*acknowledged, b"before"])
+    assert sorted(do("HKEYS hash")) == sorted(do("ZRANGE zset 0 -1")) == sorted(acknowledged)
+
+
+def what_the_application_has_removed_stays_away() -> None:
+    run(client, (("SADD", "r:large", f"{number:0100}") for number in range(3000)))
+    do("SADD r:set a b c", "SADD r:emptied a b", f"PEXPIREAT r:emptied {FAR_MS}", "SADD r:unharmed a b")
+    do("XADD r:jobs * n 1", "XADD r:jobs * n 2", "XADD r:jobs * n 3", "XGROUP CREATE r:jobs g 0")
+    do("XREADGROUP GROUP g ann COUNT 2 STREAMS r:jobs >")
+    to = mistake("DEL r:large r:set r:emptied r:jobs")
+    for line in "SADD r:set a x", "SREM r:set a", "SADD r:emptied a", "SREM r:emptied a", "SREM r:unharmed a":
+        do(line)
+    do("SADD r:large new", "XGROUP CREATE r:jobs g $ MKSTREAM", "XADD r:jobs * n 4")
+    mistake("XREADGROUP GROUP g bob NOACK STREAMS r:jobs >")
+
+    flags = "--match r:* --merge=recreated"
+    kill_undo(to, flags, b"EXISTS\r\n$7\r\nr:large", 1)
+    assert 1 < do("SCARD r:large") < 3001
+    pending = do("XPENDING r:jobs g - + 9")
+    assert [row[1] for row in pending] == [b"ann", b"ann", b""]
+    removed = [member for member in do("SRANDMEMBER r:large 3") if member != b"new"]
+    client.srem("r:large", *removed)
+    client.xack("r:jobs", "g", pending[0][0])
+    client.xdel("r:jobs", pending[1][0])
+
+    assert undo_counts(to, flags) == {"merged": 4, "another value": 1}
+    assert do("SCARD r:large") == 3001 - len(removed) and not any(client.smismember("r:large", removed))
+    assert [row[0] for row in do("XPENDING r:jobs g - + 9")] == [row[0] for row in pending[1:]]
+    assert do("XLEN r:jobs") == 3 and sorted(do("SMEMBERS r:set")) == [b"b", b"c", b"x"]
+    assert do("SMEMBERS r:emptied") == do("SMEMBERS r:unharmed") == [b"b"] and do("PEXPIRETIME r:emptied") == FAR_MS
+
+
+def removed_members_come_back_until_the_mistake_has_ended() -> None:
+    run(client, (("HSET", "m:hash", number, 1) for number in range(300)))
+    do("XADD m:jobs 1 n 1", "XADD m:jobs 2 n 2", "XGROUP CREATE m:jobs g 1", "XADD m:ids 5 n old", "SADD m:gone a")
+    do(f"HSET m:whole 1 {'v' * 2000} 2 v 3 v")
+    to = now()
+    do("HDEL m:whole 2")
+    do("HDEL m:hash 1 2", "XTRIM m:jobs MAXLEN 0", "XGROUP DESTROY m:jobs g", "DEL m:ids", "XADD m:ids 1 n new")
+    after = mistake("HDEL m:hash 3", "HDEL m:whole 3", "DEL m:gone")
+    output = undo(to, f"--match m:* --merge --keep-after '{after}'")
+    assert counts(output) == {"merged": 3, "another value": 1, "meanwhile": 1}
+    assert re.search("left out.*: 2$", output, re.MULTILINE) and "--into-db" in output.splitlines()[-1]
+    assert do("HMGET m:hash 1 2 3") == [b"1", b"1", None] and not client.exists("m:gone")
+    assert do("HMGET m:whole 2 3") == [b"v", None]
+    assert do("XLEN m:jobs") == 2 and do("XREADGROUP GROUP g ann STREAMS m:jobs >")[0][1] == [[b"2-0", [b"n", b"2"]]]
+    assert do("XADD m:ids 2 n newer") == b"2-0" and do("XLEN m:ids") == 2
+
+
+def another_database_gets_every_type_and_keeps_its_own_keys() -> None:
+    run(client, [*every_type("t:", 5), ("COPY", "t:set", "t:set", "DB", 1), ("COPY", "t:list", "t:hash", "DB", 3)])
+    before, to = state(client, "t:*"), mistake("DEL t:stream", "SET t:hash new")
+    after = state(client, "t:*")
+    assert "choose one with --db" in undo(to, "--match t:* --into-db 2", code=1)
+    assert undo_counts(to, "--match t:* --db 0 --into-db 3", code=1) == {"copied": 8, "FAILED": 1}
+    connect(program.address, 3).delete("t:hash")
+    assert undo_counts(to, "--match t:* --db 0 --into-db 3") == {"copied": 9}
+    assert_equal(state(connect(program.address, 3)), before)
+    assert_equal(state(client, "t:*"), after)
+
+
+run_cases(
+    the_last_line_returns_what_an_application_has_written_over,
+    a_flush_under_a_writing_application_loses_nothing,
+    what_the_application_has_removed_stays_away,
+    removed_members_come_back_until_the_mistake_has_ended,
+    another_database_gets_every_type_and_keeps_its_own_keys,
+)

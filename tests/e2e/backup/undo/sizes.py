@@ -1,0 +1,37 @@
+"""Checks `dstore undo` with values that a node with `--value-bytes-max 1MiB` takes neither in one command nor by RENAME."""
+
+import json
+import random
+
+from data import FAR_MS, assert_equal, run, state
+from scenario import client, do, kill_undo, mistake, program, run_cases, undo_counts
+
+chance = random.Random(1)
+
+
+def values_beyond_a_log_entry_are_written_in_place_exactly_once() -> None:
+    run(client, (("RPUSH", "list", f"{number:03}" * 20_000) for number in range(100)))
+    do(f"PEXPIREAT list {FAR_MS}")
+    before, to = state(client, "list"), mistake("DEL list")
+    kill_undo(to, "--match list", b"RPUSH\r\n$4\r\nlist\r\n$60000\r\n020", 0)
+    assert 0 < do("LLEN list") < 100
+    loses_reply = program.proxy(b"RPUSH\r\n$4\r\nlist\r\n$60000\r\n060", None)
+    assert undo_counts(to, f"--match list --connect {loses_reply}") == {"brought": 1}
+    assert_equal(state(client, "list"), before)
+    assert not client.keys("dstore:*")
+
+
+def large_groups_and_documents_come_back() -> None:
+    do("XGROUP CREATE k:stream group 0 MKSTREAM", "JSON.SET k:json $ {}")
+    for number in range(1, 25):
+        client.xadd("k:stream", {"n": number}, number)
+        client.xreadgroup("group", chance.randbytes(50_000), {"k:stream": ">"})
+    rows = [{"n": number, "text": "t" * 500, "none": None} for number in range(1300)]
+    document = {'a "name"\n\\': [1.5, rows, "end"], "é": {"": []}}
+    client.execute_command("JSON.SET", "k:json", "$", json.dumps(document))
+    before, to = state(client, "k:*"), mistake("DEL k:stream k:json")
+    assert undo_counts(to, "--match k:*") == {"brought": 2}
+    assert_equal(state(client, "k:*"), before)
+
+
+run_cases(values_beyond_a_log_entry_are_written_in_place_exactly_once, large_groups_and_documents_come_back)

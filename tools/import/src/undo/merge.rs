@@ -1,0 +1,185 @@
+//! [`KeyMerger`]: adds the missing elements of an old value to a key that applications are using.
+
+use std::ops::AddAssign;
+use std::time::Instant;
+
+use anyhow::{bail, ensure};
+use dstore_resp::Reply;
+use dstore_storage::layout::head::Kind;
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::pages::PageSource as _;
+
+use super::merge_commands::MergeCommands;
+use super::{BackedUpKeyMetadata, UndoOptions, UndoSource};
+use crate::conditional::{ConditionalWriteOutcome, run_watched_transaction};
+use crate::connection::Connection;
+use crate::staging::refuse_if_oversized;
+use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
+
+/// The size of each transaction of a merge. Other clients' commands run between two of them.
+pub(super) const TRANSACTION_BYTES_MAX: usize = 256 << 10;
+
+/// The beginnings of the errors that say that a key cannot be merged: it has another type, its ids overlap with the old ones, or the
+/// cluster lacks KV.XMERGE.
+const UNMERGEABLE_ERRORS: [&str; 4] = [
+    "WRONGTYPE ",
+    "ERR the ids of the streams overlap",
+    "ERR unknown command",
+    "ERR this command or option cannot be used yet",
+];
+
+/// Whether old values of this type can be merged into newer ones.
+///
+/// A list cannot: its elements have no identity, and only the application knows at which end the older ones belong.
+pub fn is_mergeable(kind: Kind) -> bool {
+    match kind {
+        Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream => true,
+        Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet => false,
+    }
+}
+
+/// What merging has done to the elements of one or more keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MergeCounts {
+    /// The members, fields, entries, groups, consumers and pending entries that were added.
+    pub added: u64,
+    /// Those that were left out, because applications have removed them since.
+    pub withheld: u64,
+    /// The unread entries that became pending, because their group is already past them.
+    pub made_pending: u64,
+}
+
+impl AddAssign for MergeCounts {
+    fn add_assign(&mut self, other: MergeCounts) {
+        self.added += other.added;
+        self.withheld += other.withheld;
+        self.made_pending += other.made_pending;
+    }
+}
+
+/// Why a merge has ended early.
+pub(super) enum MergeFailure {
+    /// The key cannot take the old elements. The text is the cluster's error.
+    Unmergeable(String),
+    /// An application has deleted the key meanwhile.
+    Deleted,
+    Refused(String),
+}
+
+/// One merge of one key.
+pub(super) struct KeyMerger<'a> {
+    cluster: &'a mut Connection,
+    source: &'a dyn UndoSource,
+    rules: &'a UndoOptions,
+    key: &'a Key,
+    old: BackedUpKeyMetadata,
+    /// Whether the merge ends if the archive shows a deletion of the key.
+    pub(super) yields_to_deletion: bool,
+    queued: Vec<Command>,
+    queued_bytes: usize,
+    counts: MergeCounts,
+    failure: Option<MergeFailure>,
+}
+
+impl<'a> KeyMerger<'a> {
+    pub(super) fn new(
+        cluster: &'a mut Connection,
+        (source, rules): (&'a dyn UndoSource, &'a UndoOptions),
+        key: &'a Key,
+        old: BackedUpKeyMetadata,
+    ) -> KeyMerger<'a> {
+        KeyMerger {
+            cluster,
+            source,
+            rules,
+            key,
+            old,
+            yields_to_deletion: true,
+            queued: Vec::new(),
+            queued_bytes: 0,
+            counts: MergeCounts::default(),
+            failure: None,
+        }
+    }
+
+    /// Merges the key. `value_bytes_max` is the longest argument that the cluster accepts.
+    pub(super) fn run(mut self, value_bytes_max: usize) -> anyhow::Result<Result<MergeCounts, MergeFailure>> {
+        let (mut commands, is_stream) = (MergeCommands::new(self.source, self.key), self.old.kind == Kind::Stream);
+        let mut is_check = is_stream;
+        let sink = &mut |command: Command| {
+            if let Some(refusal) = refuse_if_oversized(&command, value_bytes_max) {
+                return self.give_up_if_refused(refusal);
+            }
+            self.queue(command)?;
+            if std::mem::take(&mut is_check) { self.flush() } else { Ok(()) }
+        };
+        let emitted = if is_stream { commands.emit_stream(sink) } else { commands.emit_members(sink) };
+        let sent = emitted.and_then(|()| self.flush());
+        match self.failure {
+            Some(failure) => Ok(Err(failure)),
+            None => sent.map(|()| Ok(MergeCounts { withheld: commands.withheld, ..self.counts })),
+        }
+    }
+
+    fn give_up(&mut self, failure: MergeFailure) -> anyhow::Result<()> {
+        self.failure = Some(failure);
+        bail!("the merge is given up")
+    }
+
+    fn give_up_if_refused(&mut self, outcome: ConditionalWriteOutcome) -> anyhow::Result<()> {
+        let ConditionalWriteOutcome::Refused(why) = outcome else { return Ok(()) };
+        let is_unmergeable = UNMERGEABLE_ERRORS.iter().any(|start| why.starts_with(start));
+        self.give_up(if is_unmergeable { MergeFailure::Unmergeable(why) } else { MergeFailure::Refused(why) })
+    }
+
+    fn queue(&mut self, command: Command) -> anyhow::Result<()> {
+        if self.queued_bytes + command.memory_bytes() > TRANSACTION_BYTES_MAX {
+            self.flush()?;
+        }
+        self.queued_bytes += command.memory_bytes();
+        self.queued.push(command);
+        Ok(())
+    }
+
+    /// Sends the queued commands as one transaction, and again until the cluster confirms it.
+    fn flush(&mut self) -> anyhow::Result<()> {
+        if self.queued.is_empty() {
+            return Ok(());
+        }
+        let mut commands = vec![self.key.build_command("EXISTS", &[])];
+        commands.append(&mut self.queued);
+        self.queued_bytes = 0;
+        let began = Instant::now();
+        loop {
+            self.rules.check_interrupt()?;
+            if self.yields_to_deletion && self.source.later_changes(self.key)?.is_deleted {
+                return self.give_up(MergeFailure::Deleted);
+            }
+            let outcome = match run_watched_transaction(self.cluster, (&[], &[]), &commands)? {
+                Ok(replies) => match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+                    None => return self.take_replies(&replies),
+                    error => ConditionalWriteOutcome::from_reply(error)?,
+                },
+                Err(outcome) => outcome,
+            };
+            self.give_up_if_refused(outcome)?;
+            ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take the key {}", self.key);
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    /// Counts what a transaction has added. If it has created the key, gives that its old deadline.
+    fn take_replies(&mut self, replies: &[Reply]) -> anyhow::Result<()> {
+        let count =
+            |reply: Option<&Reply>| if let Some(Reply::Integer(count)) = reply { count.unsigned_abs() } else { 0 };
+        for reply in replies.iter().skip(1) {
+            let parts = if let Reply::Array(parts) = reply { &parts[..] } else { std::slice::from_ref(reply) };
+            self.counts.added += count(parts.first());
+            self.counts.made_pending += count(parts.get(1));
+        }
+        if let Some(ms) = self.old.deadline_ms.filter(|_| count(replies.first()) == 0) {
+            self.cluster.call(&self.key.build_command("PEXPIREAT", &[ms.to_string().as_bytes(), b"NX"]))?;
+        }
+        Ok(())
+    }
+}
