@@ -23,6 +23,7 @@
 //! | `snapshots` | snapshot transfers in both directions |
 //! | `status` | the overviews that the web console collects from all nodes |
 //! | `visits` | the commands by which the web console reads data |
+//! | `internal` | the connections of the node's own threads, which have no sockets |
 //! | `shutdown` | the phases of an orderly shutdown, and the first fatal error |
 //!
 //! The server and the simulator run the same driver: the server on epoll, RocksDB, threads and the machine's clocks,
@@ -35,6 +36,7 @@
 
 mod clients;
 mod driver;
+mod internal;
 mod io;
 mod log;
 mod peers;
@@ -51,6 +53,7 @@ pub use clients::{ClientLimits, KEEPALIVE};
 pub use driver::{
     Driver, PLACES_BESIDE_CLIENTS, Parts, Timer, listen_for_clients, listen_for_peers, loop_config, start_io_threads,
 };
+pub use internal::{InternalMail, ReplyCallback};
 pub use io::{Events, IoParts, IoThread, Orders};
 pub use log::{Replay, flush, persisted};
 pub use peers::{PeerAdmission, node_text};

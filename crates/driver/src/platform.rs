@@ -15,6 +15,7 @@ use dstore_rpc::service::{Incoming, Origin, Outcome};
 use dstore_storage::snapshot::{Checksum, SpanSum};
 use dstore_storage::{Engine, EngineError, LogError, LogIndex, RangeId};
 
+use crate::internal::InternalMail;
 use crate::io::Events;
 use crate::log::flush;
 use crate::snapshots::{SnapshotDone, SnapshotJob};
@@ -149,4 +150,6 @@ pub enum Mail {
     LogIn(Box<Attempt>, Callback<LogIn>),
     /// The web console reads data.
     Visit(Box<Visit>),
+    /// A thread of the node sends commands.
+    Internal(Box<InternalMail>),
 }

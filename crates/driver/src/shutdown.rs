@@ -1,7 +1,7 @@
 //! [`Shutdown`]: how a node stops.
 //!
 //! In an orderly shutdown the node first transfers its leadership and its role as the primary, so that the cluster keeps working. Then it finishes its clients'
-//! requests, and finally it closes the connections to peers. After a [`Fatal`] error it stops at once.
+//! requests, lets the log archiver copy the last writes, and finally closes the connections to peers. After a [`Fatal`] error it stops at once.
 
 use std::time::{Duration, Instant};
 

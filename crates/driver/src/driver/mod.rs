@@ -20,6 +20,7 @@ use dstore_storage::Log;
 pub use self::delegated::start_io_threads;
 pub use self::sockets::{PLACES_BESIDE_CLIENTS, listen_for_clients, listen_for_peers, loop_config};
 use crate::clients::{Census, ClientLimits, Clients, Request};
+use crate::internal::{InternalClients, InternalMail};
 use crate::io::IoThreads;
 use crate::log::{NodeLog, Replay};
 use crate::peers::{PeerAdmission, Peers};
@@ -45,6 +46,7 @@ pub struct Driver<P: Platform> {
     snapshots: Snapshots,
     overviews: OverviewCollector,
     visits: Visits,
+    internal: InternalClients,
     shutdown: Shutdown,
     turn: Turn,
     started: Instant,
@@ -121,6 +123,7 @@ impl<P: Platform> Driver<P> {
             snapshots: Snapshots::new(parts.snapshot_limits),
             overviews: OverviewCollector::default(),
             visits: Visits::default(),
+            internal: InternalClients::default(),
             shutdown: Shutdown::default(),
             turn: Turn { has_input: true, requests: 0, read_time: None, timer: None },
             started: parts.now,
@@ -241,6 +244,8 @@ impl<P: Platform> Driver<P> {
                 Output::Reply { session, reply, .. } if self.visits.has(session) => {
                     self.answer_visit(session, Some(reply))
                 }
+                Output::Reply { session, reply, .. } if self.internal.has(session) => self.internal.reply(session, reply),
+                Output::Close { session } if self.internal.has(session) => self.close_internal(session),
                 Output::Reply { session, reply, version } => self.reply(net, session, reply, version),
                 Output::Close { session } if self.visits.has(session) => self.answer_visit(session, None),
                 Output::Close { session } if has_threads => self.io.close(session),
@@ -340,6 +345,33 @@ impl<P: Platform> Driver<P> {
         if self.visits.handle_reply(session, reply) {
             self.node.disconnect(session);
         }
+    }
+
+    fn handle_internal(&mut self, net: &mut Net<Self>, now: Now, mail: InternalMail) {
+        match mail {
+            InternalMail::Open(connection, callback) => {
+                self.internal.open(connection, self.node.connect_internal(now), callback);
+            }
+            InternalMail::Request(connection, args) => {
+                if let Some(session) = self.internal.session(connection) {
+                    self.try_drive(net, |node| node.handle_request(now, session, args));
+                }
+            }
+            InternalMail::Close(connection) => {
+                if let Some(session) = self.internal.session(connection) {
+                    self.close_internal(session);
+                    self.drive(net, |_| ());
+                }
+            }
+            InternalMail::BeforeStop(callback) => self.internal.call_before_stop(callback),
+            InternalMail::Finished => self.internal.note_finished(),
+        }
+    }
+
+    #[cold]
+    fn close_internal(&mut self, session: SessionId) {
+        self.internal.close(session);
+        self.node.disconnect(session);
     }
 
     fn advance_snapshots(&mut self, net: &mut Net<Self>) {
@@ -498,6 +530,7 @@ impl<P: Platform> Application for Driver<P> {
             Mail::Overview(request) => self.collect_overviews(net.now(), *request),
             Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),
             Mail::Visit(visit) => self.begin_visit(net, now, *visit),
+            Mail::Internal(mail) => self.handle_internal(net, now, *mail),
             Mail::Password(password) => self.drive(net, |node| node.set_password(now, &password)),
             Mail::Read(done) => self.try_drive(net, |node| node.handle_read(now, done)),
             Mail::WrittenBack(result) => self.try_drive(net, |node| node.handle_written_back(now, result)),
@@ -575,8 +608,8 @@ impl<P: Platform> Application for Driver<P> {
                     self.node.hang_up_all();
                     self.carry_out(net);
                 }
-                Some(ShutdownStep::StopLoop(linger)) => net.stop(linger),
-                None => {}
+                Some(ShutdownStep::StopLoop(linger)) if self.internal.poll_finished(net.now()) => net.stop(linger),
+                Some(ShutdownStep::StopLoop(_)) | None => {}
             }
         }
         if self.io.are_used() && self.shutdown.fatal().is_none() {

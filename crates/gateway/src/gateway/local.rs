@@ -41,7 +41,7 @@ impl Gateway {
         let is_recorded = !matches!(spec.id, CommandId::Exec | CommandId::Watch);
         let from = self.out.end();
         if let Some(reply) = self.run_alone(env, id, command).unwrap_or_else(Some) {
-            if is_recorded && let Some(session) = self.sessions.get(id).filter(|session| !session.client.is_console) {
+            if is_recorded && let Some(session) = self.sessions.get(id).filter(|session| session.client.is_counted()) {
                 self.stats.record_local(env.now, command, &reply, &session.client, self.settings.config());
             }
             let messages = self.out.take_messages(from, id);

@@ -7,6 +7,7 @@ mod backups;
 mod console;
 mod cursor_reads;
 mod discovery;
+mod internal;
 mod local;
 mod outcome;
 mod request;

@@ -149,7 +149,7 @@ impl Gateway {
         outcome: Done,
         is_uncertain: bool,
     ) {
-        let counted = self.sessions.get(id).filter(|session| !session.client.is_console);
+        let counted = self.sessions.get(id).filter(|session| session.client.is_counted());
         if let Some(session) = counted.filter(|_| !is_uncertain) {
             self.stats.record_item(env.now, timed, &outcome, &session.client, self.settings.config());
             if self.hot_keys.is_active() {

@@ -145,6 +145,8 @@ pub(crate) struct Client {
     pub(crate) no_touch: bool,
     /// Whether the web console reads through it. Its commands are left out of the statistics.
     pub(crate) is_console: bool,
+    /// Whether a thread of the node itself uses it. Its commands are left out of the statistics too.
+    pub(crate) is_internal: bool,
     /// CLIENT CAPA REDIRECT. No node redirects, so only filters look at it.
     pub(crate) takes_redirects: bool,
     pub(crate) library: Library,
@@ -155,6 +157,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Whether its commands count in the statistics.
+    #[inline]
+    pub(crate) fn is_counted(&self) -> bool {
+        !self.is_console && !self.is_internal
+    }
+
     #[inline]
     pub(crate) fn note_command(&mut self, spec: &'static CommandSpec) {
         if spec.parent == Some(CommandId::Sentinel) && self.lib_name.is_empty() {

@@ -52,6 +52,8 @@ struct Pause {
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     slots: slab::Slab<Session>,
+    /// How many of `slots` are internal sessions, which do not count as clients.
+    internal_count: usize,
     last_client: u64,
     /// Sessions with work to send.
     ready: VecDeque<SessionId>,
@@ -76,21 +78,34 @@ impl Sessions {
     }
 
     pub(crate) fn open(&mut self, now: Now, address: ClientAddress, user: &Arc<User>, out: &mut Outbox) -> SessionId {
-        self.last_client += 1;
-        let entry = self.slots.vacant_entry();
-        let slot = u32::try_from(entry.key()).expect("connections are bounded far below 2^32");
-        let client = Client { address, connected_us: now.wall_us, active_us: now.wall_us, ..Client::default() };
-        let session = entry.insert(Session::new(SessionId::new(slot, self.last_client), client, user));
-        if self.is_draining {
+        let is_draining = self.is_draining;
+        let session = self.insert(now, address, user);
+        if is_draining {
             session.hang_up(out);
         }
         session.id
     }
 
+    /// Opens a session for a thread of the node itself. Only a lookup by its id finds it.
+    pub(crate) fn open_internal(&mut self, now: Now, user: &Arc<User>) -> SessionId {
+        self.internal_count += 1;
+        let session = self.insert(now, ClientAddress::of_socket("internal"), user);
+        session.client.is_internal = true;
+        session.id
+    }
+
+    fn insert(&mut self, now: Now, address: ClientAddress, user: &Arc<User>) -> &mut Session {
+        self.last_client += 1;
+        let entry = self.slots.vacant_entry();
+        let slot = u32::try_from(entry.key()).expect("connections are bounded far below 2^32");
+        let client = Client { address, connected_us: now.wall_us, active_us: now.wall_us, ..Client::default() };
+        entry.insert(Session::new(SessionId::new(slot, self.last_client), client, user))
+    }
+
     pub(crate) fn remove(&mut self, id: SessionId) {
         self.unblock(id);
         if self.get(id).is_some() {
-            self.slots.remove(id.slot());
+            self.internal_count -= usize::from(self.slots.remove(id.slot()).client.is_internal);
         }
     }
 
@@ -114,17 +129,17 @@ impl Sessions {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+        self.slots.len() - self.internal_count
     }
 
-    /// All sessions in arbitrary order, including those that are closing.
+    /// The sessions of all clients in arbitrary order, including those that are closing.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Session> {
-        self.slots.iter().map(|(_, session)| session)
+        self.slots.iter().map(|(_, session)| session).filter(|session| !session.client.is_internal)
     }
 
     /// The same, to change them.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Session> {
-        self.slots.iter_mut().map(|(_, session)| session)
+        self.slots.iter_mut().map(|(_, session)| session).filter(|session| !session.client.is_internal)
     }
 
     /// The session with this CLIENT ID.
@@ -268,7 +283,7 @@ impl Sessions {
         let multi = session.transaction.multi().filter(|_| spec.id == CommandId::Exec);
         let writes = is_replicated(env, spec, args)
             || multi.is_some_and(|multi| multi.commands().iter().any(|(spec, args)| is_replicated(env, spec, args)));
-        (!pause.writes_only || writes).then_some(pause.until)
+        ((!pause.writes_only || writes) && !session.client.is_internal).then_some(pause.until)
     }
 }
 

@@ -18,6 +18,11 @@ impl<E: Engine> Node<E> {
         session
     }
 
+    /// Opens a session with all rights for a thread of this node's own process. [`Node::disconnect`] ends it.
+    pub fn connect_internal(&mut self, now: Now) -> SessionId {
+        self.gateway.connect_internal(now)
+    }
+
     /// A client disconnected. Its requests in flight are still executed.
     pub fn disconnect(&mut self, session: SessionId) {
         self.gateway.disconnect(session);
