@@ -25,7 +25,7 @@ pub mod tls;
 pub mod token;
 
 pub use self::config::{
-    AuthClients, ByteSize, ClusterConfig, Config, LogLevel, NodeConfig, PeerAddress, Period, PodConfig, Reads,
+    AuthClients, BackupConfig, ByteSize, ClusterConfig, Config, LogLevel, NodeConfig, PeerAddress, Period, PodConfig, Reads,
     RedisConf, Settings, TlsFiles,
 };
 

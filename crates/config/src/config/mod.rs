@@ -4,6 +4,7 @@
 //! name their location, since a silently ignored setting is worse than a node that does not start.
 
 mod announce;
+mod backups;
 mod cluster;
 mod config_set;
 mod file;
@@ -31,6 +32,7 @@ use std::path::PathBuf;
 use anyhow::bail;
 
 use self::announce::AnnounceConfig;
+pub use self::backups::BackupConfig;
 pub use self::cluster::ClusterConfig;
 pub use self::level::LogLevel;
 pub(crate) use self::password::Password;
@@ -66,6 +68,8 @@ pub struct Config {
     pub io_threads: usize,
     /// The cluster settings.
     pub cluster: ClusterConfig,
+    /// The backups that the nodes take; none without `backup_to`.
+    pub backups: Option<BackupConfig>,
     /// The address for metrics and health checks.
     pub admin_listen: Option<SocketAddr>,
     /// The password for clients.
@@ -87,6 +91,7 @@ impl Settings {
     pub fn resolve(mut self) -> anyhow::Result<Config> {
         self.expand_paths()?;
         let cluster = ClusterConfig::resolve(&self)?;
+        let backups = BackupConfig::resolve(&self)?;
         let tls = TlsConfig::resolve(&self)?;
         let announce = AnnounceConfig::resolve(&self)?;
         let tls_listen = tls.as_ref().and_then(|tls| tls.listen);
@@ -116,6 +121,7 @@ impl Settings {
             },
             io_threads: io_threads::resolve(self.io_threads)?,
             cluster,
+            backups,
             admin_listen: self.admin_listen.map(|address| address.look_up("admin_listen")).transpose()?,
             audit_log: self.audit_log,
             requirepass,

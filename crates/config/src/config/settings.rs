@@ -34,6 +34,11 @@ const CLUSTER: &str = "Cluster";
 /// The section with the first policy of a cluster.
 const PLACEMENT: &str = "Placement in a new cluster (later: dstore cluster placement)";
 
+/// The section with the settings for backups.
+const BACKUPS: &str = "Backups";
+
+const DAY_MS: u64 = 86_400_000;
+
 /// The section with the settings for TLS.
 const TLS: &str = "TLS";
 
@@ -251,6 +256,31 @@ settings! {
     /// Do not split, merge, balance or repair without a command. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = PLACEMENT)]
     placement_paused: bool, default false;
+
+    /// Where the nodes keep backups and an archive of all writes: s3://BUCKET/PREFIX, or a directory that they share. The same on all
+    /// nodes. [default: none]
+    #[arg(long, value_name = "PLACE", help_heading = BACKUPS)]
+    backup_to: PathBuf;
+
+    /// File with the key that encrypts the backups, readable only by its owner. [default: none]
+    #[arg(long, value_name = "FILE", help_heading = BACKUPS)]
+    backup_key_file: PathBuf;
+
+    /// Peer address or id of the only node that takes backups; for a directory that the nodes do not share. [default: any node]
+    #[arg(long, value_name = "NODE", help_heading = BACKUPS)]
+    backup_node: String;
+
+    /// Time between two backups. [default: 1d]
+    #[arg(long, value_name = "TIME", help_heading = BACKUPS)]
+    backup_every: Period, default Period(DAY_MS);
+
+    /// Backups and archived writes are removed unless they are needed to go back by this time. [default: 7d]
+    #[arg(long, value_name = "TIME", help_heading = BACKUPS)]
+    backup_keep_for: Period, default Period(7 * DAY_MS);
+
+    /// Bytes of data that a backup reads per second; 0 for no limit. [default: 64MiB]
+    #[arg(long, value_name = "SIZE", help_heading = BACKUPS)]
+    backup_bytes_per_second: ByteSize, default mib(64);
 
     /// Address for metrics and health checks over HTTP. [default: none]
     #[arg(long, value_name = "HOST:PORT")]
