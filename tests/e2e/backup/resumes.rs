@@ -7,7 +7,7 @@ use std::process::Command;
 
 use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{SMALL, run, run_to_end, until};
+use dstore_testkit::process::{SMALL, Signal, run, run_to_end, send, until};
 use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::spread;
 
@@ -114,8 +114,9 @@ fn the_writes_before_the_first_split_are_archived_after_it() {
     assert_eq!(restored_keys(&cluster, &time), 200);
 }
 
-/// Writes until the node has discarded the log of all earlier writes.
+/// Ends the retention for the stopped archive, and writes until the node has discarded the log of all earlier writes.
 fn discard_log(cluster: &Cluster) {
+    query::<redis::Value>(cluster.address(0), &["KV.BACKUP", "KEEP", &path(cluster, "backups")]);
     let (mut connection, applied) = (connect(cluster.address(0)), cluster.raft(0).unwrap().applied);
     let mut byte = 0_u8;
     until("the log is truncated", || {
@@ -126,6 +127,24 @@ fn discard_log(cluster: &Cluster) {
             read.is_err_and(|error| error.code() == Some("GONE"))
         })
     });
+}
+
+#[test]
+fn an_archiver_that_stands_still_lags_and_leaves_no_gap() {
+    for cluster in plans("starved").into_iter().map(Plan::start) {
+        let following = start_archive(&cluster);
+        send(Signal::STOP, following.0.id());
+        let time = write_and_flush(&cluster);
+        // Ten times `log_bytes_max`, and four of the log's files.
+        let mut connection = connect(cluster.address(0));
+        for byte in 0..80_u8 {
+            redis::cmd("SET").arg("large").arg(vec![byte; 500_000]).exec(&mut connection).unwrap();
+        }
+        send(Signal::CONT, following.0.id());
+        assert!(!following.stop().contains("a new backup follows"));
+        assert!(tool(&cluster, "backup verify PLACE", &[]).starts_with("complete and undamaged"));
+        assert_eq!((names(&cluster).len(), restored_keys(&cluster, &time)), (1, 200));
+    }
 }
 
 #[test]

@@ -13,6 +13,11 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before a failed or pending request is repeated.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The error of work that its owner has cancelled.
+#[derive(Debug, thiserror::Error)]
+#[error("it was cancelled")]
+pub(crate) struct Cancelled;
+
 pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
     let mut client = (target.dial)(address, REPLY_TIMEOUT)?;
     client.log_in(&target.login)?;
@@ -40,5 +45,5 @@ pub(crate) fn has_error_code(error: &anyhow::Error, code: &str) -> bool {
 pub(crate) fn is_permanent_error(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
-    error.downcast_ref::<StoreError>().is_some() || refusals.iter().any(|code| text.contains(code))
+    error.is::<StoreError>() || error.is::<Cancelled>() || refusals.iter().any(|code| text.contains(code))
 }

@@ -4,11 +4,13 @@
 //! every write that was acknowledged before the request. If that node fails, the archiver switches to another: committed entries are the
 //! same everywhere.
 //!
-//! With several ranges, the archiver instead asks for a [`RestorePoint`](crate::RestorePoint): one log index per range, which together form
+//! With several ranges, the archiver instead asks for a [`RestorePoint`]: one log index per range, which together form
 //! a consistent snapshot. [`MultiRangeArchiver`] copies each log up to its index, and then records the restore point.
 //!
 //! While uploads fail, entries queue in memory. When that backlog is full, reading pauses, and further entries wait in the cluster's log.
+//! The nodes keep that log, because the archiver reports each restore point that is durably stored.
 
+mod pending;
 mod points;
 mod resumption;
 mod single_range;
@@ -21,10 +23,12 @@ use anyhow::bail;
 use dstore_import::Client;
 use dstore_resp::Reply;
 
+use self::pending::PendingPositions;
 use self::points::MultiRangeArchiverState;
-pub use self::resumption::ArchiveResumePosition;
+pub(crate) use self::resumption::ArchiveResumePosition;
 use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
+use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_reply};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -32,6 +36,7 @@ use crate::gaps::Gaps;
 use crate::location::StoreLocation;
 use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, is_error_reply};
 use crate::manifest::Manifest;
+use crate::point::RestorePoint;
 use crate::reporter::BackupStatusReporter;
 use crate::take::{BackupProgress, BackupSession, SHARDED_ERROR_CODE, SourceCluster};
 
@@ -41,8 +46,6 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// While the cluster is idle, an empty batch of entries is archived at this interval, to record that the archive is still up to date.
 const IDLE_HEARTBEAT_INTERVAL_MS: u64 = 10_000;
-/// Reading the log pauses while the upload backlog exceeds this size.
-const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 /// After a stop request, the archiver abandons its remaining uploads if none succeeds within this time. It also abandons them after
 /// `SHUTDOWN_UPLOAD_FAILURES_MAX` failed rounds of retries.
 const SHUTDOWN_UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +53,7 @@ const SHUTDOWN_UPLOAD_FAILURES_MAX: u64 = 5;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ArchiverOutcome {
+pub(crate) enum ArchiverOutcome {
     /// The archiver stopped on request, and has stored every write that the cluster acknowledged before that request.
     Stopped {
         /// When the log was last polled, in milliseconds since the Unix epoch.
@@ -88,7 +91,7 @@ struct WrongCluster;
 /// # Errors
 ///
 /// A directory cannot be written, or the user may not read the log.
-pub fn run_log_archiver(
+pub(crate) fn run_log_archiver(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
     (backup, gaps): (&Manifest, Option<&Gaps>),
@@ -104,8 +107,7 @@ pub fn run_log_archiver(
     } else {
         ArchiverState::Range(SingleRangeArchiver::begin(files, backup)?)
     };
-    let reporter = BackupStatusReporter::new(cluster, backup, gaps);
-    let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUpState::Done };
+    let control = ArchiverControl::new(cluster, (backup, gaps), should_stop, CatchUpState::Done);
     run_archiver_from_state(BackupSession::new(cluster, show), tail, backup, control)
 }
 
@@ -183,20 +185,53 @@ struct ArchiverControl<'a> {
     shown_failure: Option<String>,
     reporter: BackupStatusReporter<'a>,
     catch_up: CatchUpState,
+    pending: PendingPositions,
 }
 
-impl ArchiverControl<'_> {
-    /// Records that a polling round has reached the end of the cluster's log. The first time that a resumed archiver gets there, it starts
-    /// uploading its buffered entries immediately.
-    fn finish_polling_round(&mut self, archive: &mut ArchiveWriter) {
-        if self.catch_up == CatchUpState::Reading {
-            archive.flush();
-            self.catch_up = CatchUpState::Storing(archive.appended_until_ms());
+impl<'a> ArchiverControl<'a> {
+    fn new(
+        cluster: &'a SourceCluster<'a>,
+        (backup, gaps): (&'a Manifest, Option<&'a Gaps>),
+        should_stop: &'a AtomicBool,
+        catch_up: CatchUpState,
+    ) -> ArchiverControl<'a> {
+        cluster.reporter.set_earliest_ms(gaps.and_then(|gaps| gaps.earliest_ms).unwrap_or(backup.snapshot_time_ms()));
+        let reporter = BackupStatusReporter::new(cluster, backup, gaps);
+        ArchiverControl { should_stop, shown_failure: None, reporter, catch_up, pending: PendingPositions::default() }
+    }
+
+    /// Sleeps between two polling rounds, but wakes up for a stop request.
+    fn pause(&self, length: Duration) {
+        let until = Instant::now() + length;
+        while let Some(left) = until.checked_duration_since(Instant::now())
+            && !self.should_stop.load(Ordering::Relaxed)
+        {
+            std::thread::sleep(left.min(RETRY_INTERVAL));
         }
     }
 }
 
 impl BackupSession<'_> {
+    /// Records that a polling round has reached the end of the cluster's log, and that the archive now ends at the log positions of `end`.
+    /// The first time that a resumed archiver gets there, it starts uploading its buffered entries immediately.
+    fn finish_polling_round(&self, archive: &mut ArchiveWriter, end: RestorePoint, control: &mut ArchiverControl<'_>) {
+        control.pending.push(archive.appended_until_ms(), end);
+        self.cluster.reporter.set_failure(BackupTask::Archive, archive.upload_status().failure.as_deref());
+        if control.catch_up == CatchUpState::Reading {
+            archive.flush();
+            control.catch_up = CatchUpState::Storing(archive.appended_until_ms());
+        }
+    }
+
+    /// Waits until the upload backlog is within its limit.
+    fn limit_upload_backlog(
+        &mut self,
+        archive: &ArchiveWriter,
+        control: &mut ArchiverControl<'_>,
+    ) -> Result<(), UploadStalled> {
+        self.wait_for_uploads(archive, self.cluster.upload_backlog_bytes_max, control)
+    }
+
     /// Runs the archiver against the node with the fewest failures, using an already open connection if possible. Returns the node's
     /// address and the run's result, which on success is the time up to which all writes are archived.
     fn run_archiver_on_best_node(
@@ -240,7 +275,13 @@ impl BackupSession<'_> {
             if let Some(why) = stored.failure.as_ref().filter(|_| stored.failure != control.shown_failure) {
                 (self.show)(&BackupProgress::Failed(why));
             }
+            if stored.failure.is_some() || control.shown_failure.is_some() {
+                self.cluster.reporter.set_failure(BackupTask::Archive, stored.failure.as_deref());
+            }
             control.shown_failure = stored.failure;
+            if let Some(point) = control.pending.pop_durable(stored.covered_ms) {
+                self.cluster.reporter.set_position(&point);
+            }
             if matches!(control.catch_up, CatchUpState::Storing(ms) if ms <= stored.covered_ms) {
                 control.catch_up = CatchUpState::Done;
                 (self.show)(&BackupProgress::Resumed);

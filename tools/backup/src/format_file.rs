@@ -13,6 +13,7 @@ use crate::encryption::BackupKey;
 use crate::error::StoreError;
 use crate::files::{DirEntry, StorageBackend};
 use crate::hash::{sha256, to_hex};
+use crate::markers::NODE_MARKERS_DIR;
 
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -28,8 +29,8 @@ pub(crate) fn check_format(
 ) -> Result<(), StoreError> {
     let path = files.display_path("");
     let Some(text) = files.read(FORMAT_FILE, FORMAT_FILE_BYTES_MAX)? else {
-        // An empty store may hold a dedicated disk's `lost+found`, or a `FORMAT` that another process has just written.
-        let may_be = |listed: &DirEntry| [FORMAT_FILE, "lost+found"].contains(&&listed.name[..]);
+        // An empty store may hold a dedicated disk's `lost+found`, the nodes' markers, or a `FORMAT` that another process has just written.
+        let may_be = |listed: &DirEntry| [FORMAT_FILE, NODE_MARKERS_DIR, "lost+found"].contains(&&listed.name[..]);
         if !creates || !files.list("")?.iter().all(may_be) {
             return Err(StoreError::NotAStore { path });
         }

@@ -24,6 +24,8 @@ pub struct Gap {
 pub struct Gaps {
     /// When the backup store was checked for gaps, in milliseconds since the Unix epoch.
     pub checked_ms: u64,
+    /// The time of the cluster's oldest backup, which is the earliest that can be restored. `None` without a backup.
+    pub earliest_ms: Option<u64>,
     /// Whether the backup store has any log archive for the cluster. The time before archiving first began does not count as a gap.
     pub has_archive: bool,
     /// The gaps in the middle of the archive, oldest first. Archiving continued from a later backup, so these gaps will never be filled.
@@ -42,6 +44,15 @@ fn archive_reaches_backup((first, end): &(Manifest, RestorePoint), later: &Manif
 }
 
 impl Store {
+    /// Reads the manifest of the cluster's newest backup that is not damaged.
+    ///
+    /// # Errors
+    ///
+    /// The store cannot be read.
+    pub fn newest_backup(&self, cluster_id: &str) -> Result<Option<Manifest>, StoreError> {
+        Ok(self.backups_of_cluster(cluster_id)?.next_back().transpose()?.map(|(_, backup)| backup))
+    }
+
     /// Finds the gaps in the archive of the cluster with this id.
     ///
     /// # Errors
@@ -53,12 +64,20 @@ impl Store {
         for found in self.backups_of_cluster(cluster_id)? {
             let (name, backup) = found?;
             let (state_ms, mut is_archived) = (backup.snapshot_time_ms(), backup.begins_archive);
+            gaps.earliest_ms.get_or_insert(state_ms);
             if archive.as_ref().is_none_or(|archive| !archive_reaches_backup(archive, &backup)) {
+                let end = self.archive_end(&backup)?;
+                // A running archiver may have passed this backup since the earlier archive was read. That would look like a gap.
+                if let Some(earlier) = archive.take().filter(|_| end.is_some())
+                    && let Some(reached) = self.archive_end(&earlier.0)?
+                    && archive_reaches_backup(&(earlier.0, reached), &backup)
+                {
+                    restorable_ms = restorable_ms.max(state_ms);
+                }
                 if gaps.has_archive && restorable_ms < state_ms {
                     gaps.trailing
                         .push(Gap { period: Period { from_ms: restorable_ms, to_ms: state_ms }, backup: name });
                 }
-                let end = self.archive_end(&backup)?;
                 is_archived |= end.is_some();
                 let end = end.unwrap_or_else(|| backup.restore_point());
                 restorable_ms = restorable_ms.max(end.at_ms);

@@ -14,6 +14,7 @@
 //! | `bucket` | files in Amazon S3, or a service like it |
 //! | `format_file` | marks a store, and checks its key |
 //! | `encryption` | [`BackupKey`]: encrypts the files of a store |
+//! | `markers` | proves that the nodes of a cluster share a directory |
 //! | `chunk` | [`ChunkId`]: the name of a chunk |
 //! | `compression` | compresses chunks and log entries, and bounds their decompressed size |
 //! | `read_ahead` | reads several files at the same time |
@@ -24,7 +25,8 @@
 //! | `take` | [`take_backup`]: takes a backup of a running cluster |
 //! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
-//! | `follow` | [`run_log_archiver`]: archives the log of a running cluster |
+//! | `continuous` | [`archive_continuously`]: resumes an archive, or begins one with a new backup |
+//! | `follow` | archives the log of a running cluster |
 //! | `follow_ranges` | archives the logs of several ranges, through splits and merges |
 //! | `log_source` | asks a node for the logs of several ranges |
 //! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
@@ -41,6 +43,8 @@
 //! | `prefixes` | [`ConsistentLogPrefixes`]: where a restore ends each log, for a time between two restore points |
 //! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
+//! | `archive_reporter` | [`ArchiveReporter`]: has the nodes keep the log that is not archived yet, and reports failures |
+//! | `retention` | [`Retention`]: which old backups are removed |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
 //!
 //! A backup consists of *chunks*, files of about 1 MiB of records, and a *manifest* that lists them. A chunk is stored once, under the hash
@@ -48,6 +52,7 @@
 //! last, which makes the backup atomic. `docs/manual/backup.md` describes the files.
 
 mod archive;
+mod archive_reporter;
 mod before_flush;
 mod bucket;
 mod changed_keys;
@@ -55,6 +60,7 @@ mod chunk;
 mod chunker;
 mod compression;
 mod connection;
+mod continuous;
 mod directory;
 mod download;
 mod encryption;
@@ -69,6 +75,7 @@ mod hash;
 mod location;
 mod log_source;
 mod manifest;
+mod markers;
 mod parallel;
 mod point;
 mod prefixes;
@@ -76,6 +83,7 @@ mod read;
 mod read_ahead;
 mod remove;
 mod reporter;
+mod retention;
 mod spans;
 mod spool;
 mod stamps;
@@ -86,22 +94,25 @@ mod timeline;
 mod transactions;
 
 pub use self::archive::ReplayPlan;
+pub use self::archive_reporter::{ArchiveReporter, BackupTask};
 pub use self::changed_keys::ChangedKeysReader;
 pub use self::chunk::ChunkId;
+pub use self::continuous::{archive_continuously, find_gaps_to_report, store_backup};
 pub use self::encryption::BackupKey;
 pub use self::error::StoreError;
 pub use self::exact::{ReplayEndPosition, WritesAroundCutoff};
 pub use self::files::AccessMode;
-pub use self::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 pub use self::gaps::{Gap, Gaps};
 pub use self::hash::sha256;
 pub use self::location::StoreLocation;
 pub use self::manifest::{HexKeySpan, Manifest, RangeBackup};
+pub use self::markers::exchange_node_markers;
 pub use self::parallel::try_map_in_parallel;
 pub use self::point::RestorePoint;
 pub use self::prefixes::ConsistentLogPrefixes;
 pub use self::read::VerificationTotals;
 pub use self::reporter::BackupStatusReporter;
+pub use self::retention::Retention;
 pub use self::spool::Spool;
 pub use self::store::Store;
 pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, take_backup};

@@ -42,6 +42,12 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
+    /// The position of a cluster's only range, without a time.
+    pub(crate) fn of_single_range(range: u64, index: u64, term: u64) -> RestorePoint {
+        let terms = [(range, LastLogEntryTerm { term, since: index })].into();
+        RestorePoint { indexes: [(range, index)].into(), terms, ..RestorePoint::default() }
+    }
+
     /// Encodes the id and index of each range (u64, little-endian).
     pub(crate) fn encode(&self) -> Vec<u8> {
         self.indexes.iter().flat_map(|(range, index)| [*range, *index]).flat_map(u64::to_le_bytes).collect()

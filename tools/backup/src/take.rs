@@ -19,8 +19,9 @@ use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
+use crate::archive_reporter::{ArchiveReporter, BackupTask};
 use crate::connection::{
-    RETRY_INTERVAL, dial, has_error_code, is_permanent_error, parse_u64_array_reply, parse_u64_reply,
+    Cancelled, RETRY_INTERVAL, dial, has_error_code, is_permanent_error, parse_u64_array_reply, parse_u64_reply,
 };
 use crate::download::BackupDownload;
 use crate::error::StoreError;
@@ -41,6 +42,8 @@ const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;
 /// The error code with which a cluster of several ranges rejects the `KV.BACKUP` subcommands meant for an unsplit cluster.
 pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";
+/// The default of [`SourceCluster::upload_backlog_bytes_max`].
+const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 /// A cluster to take a backup of.
 pub struct SourceCluster<'a> {
@@ -53,9 +56,45 @@ pub struct SourceCluster<'a> {
     /// The node addresses that the cluster reported most recently. They let the tool reconnect even after all seed nodes in `target` are
     /// gone.
     pub seen: RefCell<Vec<String>>,
-    /// Buffers the cluster's new log entries in a temporary file during the backup, so that [`run_log_archiver`](crate::run_log_archiver)
-    /// can archive them afterwards.
+    /// Buffers the cluster's new log entries in a temporary file during the backup, so that they can be archived afterwards.
     pub spool: Spool,
+    /// Has the nodes keep the log after each new backup, and after the end of the archive. Only an archiver may set it.
+    pub reporter: ArchiveReporter,
+    /// The archiver stops reading the log while more than this awaits upload.
+    pub upload_backlog_bytes_max: usize,
+    /// Set it to abandon the current backup, and to begin no other.
+    pub is_cancelled: Arc<AtomicBool>,
+}
+
+impl<'a> SourceCluster<'a> {
+    /// Describes a cluster for a single backup: without a spool, and without reports.
+    pub fn new(
+        target: Target,
+        look: &'a dyn Fn(&str) -> anyhow::Result<ClusterMembers>,
+        bytes_per_second: u64,
+    ) -> SourceCluster<'a> {
+        SourceCluster {
+            target,
+            look,
+            bytes_per_second,
+            seen: RefCell::default(),
+            spool: Spool::default(),
+            reporter: ArchiveReporter::default(),
+            upload_backlog_bytes_max: UPLOAD_BACKLOG_BYTES_MAX,
+            is_cancelled: Arc::default(),
+        }
+    }
+
+    pub(crate) fn check_not_cancelled(&self) -> anyhow::Result<()> {
+        ensure!(!self.is_cancelled.load(Ordering::Relaxed), Cancelled);
+        Ok(())
+    }
+
+    /// Remembers the nodes that the cluster has named, for later connections.
+    pub(crate) fn set_members(&self, members: &ClusterMembers) {
+        self.seen.replace(members.nodes.clone());
+        self.reporter.set_cluster(&members.cluster, &members.nodes);
+    }
 }
 
 /// The cluster's id and members, parsed from a node's `INFO all`.
@@ -67,9 +106,23 @@ pub struct ClusterMembers {
     pub nodes: Vec<String>,
 }
 
-/// How far a backup has come.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// How far a backup or an archiver has come.
+#[derive(Clone, Debug, PartialEq)]
 pub enum BackupProgress<'a> {
+    /// A backup begins.
+    BackupStarts,
+    /// The backup with this name is complete and stored.
+    Stored(&'a str, &'a CompletedBackup),
+    /// The old backups with these names were removed.
+    Removed(&'a [String]),
+    /// The archiver begins to read the log. From now on, it notices a request to stop.
+    ArchiverStarts,
+    /// The archiver has stopped reading the log.
+    ArchiverEnded,
+    /// A line for the user about what happens next.
+    Note(&'a str),
+    /// A line for the user about a minor step that has failed.
+    Warning(&'a str),
     /// The snapshot's records are being downloaded.
     Reading {
         /// The node that the records come from.
@@ -90,7 +143,7 @@ pub enum BackupProgress<'a> {
     Behind(&'a BTreeMap<u64, u64>),
     /// No range lags any more: the logs of all ranges are being archived again.
     CaughtUp,
-    /// The archiver has caught up after a restart: it has stored all writes made while no archiver was running.
+    /// The archiver has caught up: it begins at a new backup, or has stored all writes made while no archiver was running.
     Resumed,
     /// A request to a node or to the backup bucket has failed with this error, and will be retried.
     Failed(&'a str),
@@ -120,6 +173,7 @@ pub fn take_backup(
 ) -> anyhow::Result<CompletedBackup> {
     let mut session = BackupSession::new(cluster, show);
     let manifest = session.retry(BACKUP_STALL_TIMEOUT, |session| {
+        session.cluster.check_not_cancelled()?;
         let (node, cluster, mut client) = session.connect()?;
         let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
@@ -237,6 +291,7 @@ impl<'a> BackupSession<'a> {
                 Err(error) if is_permanent_error(&error) || self.progressed.elapsed() >= timeout => return Err(error),
                 Err(error) => format!("{error:#}"),
             };
+            self.cluster.reporter.set_failure(BackupTask::Archive, Some(&error));
             if told != error {
                 (self.show)(&BackupProgress::Failed(&error));
                 told = error;
@@ -252,11 +307,12 @@ impl<'a> BackupSession<'a> {
         let seen = self.cluster.seen.borrow().clone();
         let (first, mut client) =
             self.connect_to_one_of(given.clone()).or_else(|error| self.connect_to_one_of(seen).map_err(|_| error))?;
-        let ClusterMembers { cluster, mut nodes } = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
-        if !is_cluster_id(&cluster) {
-            bail!("`{}` is no id of a cluster", cluster.escape_debug());
+        let members = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
+        if !is_cluster_id(&members.cluster) {
+            bail!("`{}` is no id of a cluster", members.cluster.escape_debug());
         }
-        self.cluster.seen.replace(nodes.clone());
+        self.cluster.set_members(&members);
+        let ClusterMembers { cluster, mut nodes } = members;
         // Also try the seed addresses: the addresses that nodes advertise may be unreachable from this machine.
         nodes.extend(given);
         let failures = |node: &String| self.failures.get(node).copied().unwrap_or(0);
@@ -292,6 +348,7 @@ impl<'a> BackupSession<'a> {
     ) -> anyhow::Result<RangeBackup> {
         let [(range, start)] = &fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
         let position @ [index, term, _] = begin_snapshot(client, *range)?;
+        self.retain_log_after(&RestorePoint::of_single_range(range.0, index, term));
         self.begin_spool(
             node,
             cluster_id,
@@ -299,8 +356,7 @@ impl<'a> BackupSession<'a> {
         );
         download.download_range_snapshot(client, (*range, start), position, || {
             self.progressed = Instant::now();
-            self.report_progress(node, download);
-            Ok(())
+            self.report_progress(node, download)
         })
     }
 
@@ -314,6 +370,7 @@ impl<'a> BackupSession<'a> {
         let open = ["KV.BACKUP", "OPEN"];
         let [opened_at, id] = parse_u64_array_reply(client.call(&open)?)?;
         let ((point, starts), target) = (request_restore_point(client)?, &self.cluster.target);
+        self.retain_log_after(&point);
         self.begin_spool(node, cluster_id, LastSpooledPositions::from_log_indexes(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
             let reader = match reader {
@@ -338,13 +395,20 @@ impl<'a> BackupSession<'a> {
             if before < read_bytes {
                 self.progressed = Instant::now();
             }
-            self.report_progress(node, download);
+            self.report_progress(node, download)?;
             if renewed.elapsed() >= SNAPSHOT_RENEWAL_INTERVAL {
                 client.call(&open)?;
                 renewed = Instant::now();
             }
             Ok(())
         })
+    }
+
+    /// Has the nodes keep their logs after `point`, if an archive is to begin there.
+    fn retain_log_after(&self, point: &RestorePoint) {
+        self.cluster.reporter.set_position(point);
+        self.cluster.reporter.set_failure(BackupTask::Archive, None);
+        self.cluster.reporter.report_now();
     }
 
     fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: LastSpooledPositions) {
@@ -373,7 +437,8 @@ impl<'a> BackupSession<'a> {
         self.failures.insert(node.to_owned(), most + 1);
     }
 
-    fn report_progress(&mut self, node: &str, download: &BackupDownload) {
+    /// Shows how far the download has come. Fails if the backup was cancelled.
+    fn report_progress(&mut self, node: &str, download: &BackupDownload) -> anyhow::Result<()> {
         if let Some(error) = self.cluster.spool.take_spooling_error() {
             (self.show)(&BackupProgress::NoSpool(&error.to_string()));
         }
@@ -384,6 +449,7 @@ impl<'a> BackupSession<'a> {
             read_bytes: download.sum_progress_counter(|progress| progress.read_bytes),
             written_bytes: self.written_bytes + download.sum_progress_counter(|progress| progress.written_bytes),
         });
+        self.cluster.check_not_cancelled()
     }
 }
 

@@ -244,7 +244,9 @@ impl<P: Platform> Driver<P> {
                 Output::Reply { session, reply, .. } if self.visits.has(session) => {
                     self.answer_visit(session, Some(reply))
                 }
-                Output::Reply { session, reply, .. } if self.internal.has(session) => self.internal.reply(session, reply),
+                Output::Reply { session, reply, .. } if self.internal.has(session) => {
+                    self.internal.reply(session, reply)
+                }
                 Output::Close { session } if self.internal.has(session) => self.close_internal(session),
                 Output::Reply { session, reply, version } => self.reply(net, session, reply, version),
                 Output::Close { session } if self.visits.has(session) => self.answer_visit(session, None),

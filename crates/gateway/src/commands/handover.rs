@@ -72,7 +72,8 @@ impl Handover {
     /// Whether the handover closes this session. Any client of the primary may be in Sentinel mode.
     pub(crate) fn concerns(&self, session: &Session, maintenance: &Maintenance) -> bool {
         let library = session.client.library;
-        let leaves_safely = library.awaits_replies() || maintenance.notifies(session.id()) || session.client.is_internal;
+        let leaves_safely =
+            library.awaits_replies() || maintenance.notifies(session.id()) || session.client.is_internal;
         !self.is_done() && !leaves_safely && (self.was_primary || library.reconnects())
     }
 

@@ -10,10 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dstore_import::Client;
 
-use super::{
-    ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, WrongCluster,
-    node_time_ms,
-};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, WrongCluster, node_time_ms};
 use crate::archive::ArchiveWriter;
 use crate::connection::is_permanent_error;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -134,7 +131,7 @@ impl BackupSession<'_> {
             if Instant::now() >= look_at {
                 let look = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
                 ensure!(look.cluster == cluster, WrongCluster);
-                self.cluster.seen.replace(look.nodes.clone());
+                self.cluster.set_members(&look);
                 points.standby.set_nodes(&self.cluster.target, look.nodes);
                 look_at = Instant::now() + NODE_DISCOVERY_INTERVAL;
             }
@@ -167,12 +164,13 @@ impl BackupSession<'_> {
             // Nothing is left to verify: any range that is still unchecked was merged into another.
             points.unconfirmed = None;
             points.has_fallback = false;
-            control.finish_polling_round(&mut points.logs.sequence.archive);
+            let end = points.logs.last_restore_point().clone();
+            self.finish_polling_round(&mut points.logs.sequence.archive, end, control);
             self.cluster.spool.discard_if_caught_up(asked.elapsed());
             if ends {
                 return Ok(points.logs.sequence.archive.appended_until_ms());
             }
-            std::thread::sleep(pause);
+            control.pause(pause);
         }
     }
 
@@ -187,8 +185,7 @@ impl BackupSession<'_> {
     ) -> anyhow::Result<()> {
         let spool = &self.cluster.spool;
         let saved = &|end| spool.read_entries_after(end);
-        let make_room =
-            &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?);
+        let make_room = &mut |archive: &ArchiveWriter| Ok(self.limit_upload_backlog(archive, control)?);
         points.logs.archive_to_restore_point(
             point,
             is_forced,
@@ -216,8 +213,7 @@ impl BackupSession<'_> {
         let now_ms = node_time_ms(client)?;
         let spool = &self.cluster.spool;
         let saved = &|end| spool.read_entries_after(end);
-        let make_room =
-            &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?);
+        let make_room = &mut |archive: &ArchiveWriter| Ok(self.limit_upload_backlog(archive, control)?);
         let lag = points.logs.archive_all_committed(&mut NodeLogSource {
             client,
             saved,
@@ -255,7 +251,7 @@ impl BackupSession<'_> {
         if archive.is_flush_due() {
             archive.flush();
         }
-        self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
+        self.limit_upload_backlog(archive, control)?;
         self.progressed = Instant::now();
         Ok(())
     }

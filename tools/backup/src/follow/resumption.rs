@@ -7,15 +7,12 @@ use std::sync::atomic::AtomicBool;
 
 use super::points::MultiRangeArchiverState;
 use super::single_range::SingleRangeArchiver;
-use super::{
-    ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, UPLOAD_BACKLOG_BYTES_MAX, run_archiver_from_state,
-};
+use super::{ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, run_archiver_from_state};
 use crate::archive::ArchiveWriter;
 use crate::connection::RETRY_INTERVAL;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::manifest::Manifest;
-use crate::reporter::BackupStatusReporter;
 use crate::store::Store;
 use crate::take::{BACKUP_STALL_TIMEOUT, BackupProgress, BackupSession, SourceCluster};
 
@@ -24,7 +21,7 @@ use crate::take::{BACKUP_STALL_TIMEOUT, BackupProgress, BackupSession, SourceClu
 const RESUME_BACKUP_CANDIDATES_MAX: usize = 3;
 
 /// The position at which a restarted archiver continues the archive of a backup.
-pub struct ArchiveResumePosition {
+pub(crate) struct ArchiveResumePosition {
     backup: Manifest,
     tail: ArchiverState,
     /// The periods that will still be missing from the archive after the archiver has resumed successfully. `None` if they could not be
@@ -39,7 +36,7 @@ impl ArchiveResumePosition {
     /// # Errors
     ///
     /// The store cannot be read, the user is refused, or no node answers for a minute.
-    pub fn candidate_backup_names(
+    pub(crate) fn candidate_backup_names(
         store: &Store,
         cluster: &SourceCluster<'_>,
         show: &mut dyn FnMut(&BackupProgress<'_>),
@@ -65,7 +62,12 @@ impl ArchiveResumePosition {
     /// # Errors
     ///
     /// The store cannot be read or written.
-    pub fn find_for_backup(store: &Store, name: &str, is_last: bool) -> anyhow::Result<ArchiveResumePosition> {
+    pub(crate) fn find_for_backup(
+        store: &Store,
+        cluster: &SourceCluster<'_>,
+        name: &str,
+        is_last: bool,
+    ) -> anyhow::Result<ArchiveResumePosition> {
         let backup = store.read_manifest(name)?;
         // Ignore errors: damage to older archive files must not stop new archiving.
         let mut gaps = store.find_archive_gaps(backup.cluster_id()).ok();
@@ -73,7 +75,9 @@ impl ArchiveResumePosition {
             permanent.extend(trailing.drain(..).filter(|gap| *gap.backup <= *name));
         }
         let make_room = |archive: &ArchiveWriter| {
-            while archive.upload_status().backlog_bytes > UPLOAD_BACKLOG_BYTES_MAX {
+            while archive.upload_status().backlog_bytes > cluster.upload_backlog_bytes_max
+                && cluster.check_not_cancelled().is_ok()
+            {
                 std::thread::sleep(RETRY_INTERVAL);
             }
         };
@@ -94,7 +98,7 @@ impl ArchiveResumePosition {
     /// # Errors
     ///
     /// A directory cannot be written, or the user may not read the log.
-    pub fn resume_archiving(
+    pub(crate) fn resume_archiving(
         self,
         cluster: &SourceCluster<'_>,
         should_stop: &AtomicBool,
@@ -105,8 +109,17 @@ impl ArchiveResumePosition {
         {
             show(&BackupProgress::Behind(behind));
         }
-        let reporter = BackupStatusReporter::new(cluster, &self.backup, self.gaps.as_ref());
-        let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUpState::Reading };
+        // Set the position at once, since the nodes may not be keeping their logs for this archive yet.
+        match &self.tail {
+            ArchiverState::Range(log) => cluster.reporter.set_position(&log.position()),
+            ArchiverState::Ranges(points) if points.logs.last_restore_point().is_complete() => {
+                cluster.reporter.set_position(points.logs.last_restore_point());
+            }
+            ArchiverState::Ranges(_) => {}
+        }
+        let control =
+            ArchiverControl::new(cluster, (&self.backup, self.gaps.as_ref()), should_stop, CatchUpState::Reading);
+        cluster.reporter.report_now();
         run_archiver_from_state(BackupSession::new(cluster, show), self.tail, &self.backup, control)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use dstore_import::Client;
@@ -11,7 +11,7 @@ use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, node_time_ms};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, node_time_ms};
 use crate::archive::ArchiveWriter;
 use crate::connection::has_error_code;
 use crate::files::StorageBackend;
@@ -20,7 +20,7 @@ use crate::log_source::{
     check_no_recovery_since_term, fetch_log_entries, is_error_reply,
 };
 use crate::manifest::Manifest;
-use crate::point::range_created_by;
+use crate::point::{RestorePoint, range_created_by};
 use crate::store::Store;
 use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT, SHARDED_ERROR_CODE};
 
@@ -58,6 +58,11 @@ impl SingleRangeArchiver {
         Ok(SingleRangeArchiver { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
     }
 
+    /// The log position that the archive has reached.
+    pub(super) fn position(&self) -> RestorePoint {
+        RestorePoint::of_single_range(self.range, self.archive.last_index(), self.term)
+    }
+
     fn archived_log_end(&self) -> ArchivedLogEnd {
         ArchivedLogEnd { range: self.range, index: self.archive.last_index(), term: self.term }
     }
@@ -72,8 +77,14 @@ impl SingleRangeArchiver {
     ) -> anyhow::Result<()> {
         if !self.is_confirmed {
             let ms = Stamp::from_u64(self.stamp).ms();
-            match check_log_not_rewritten(client, subcommand, (end, ms..=ms), NODE_CATCH_UP_TIMEOUT) {
-                Err(error) if error.is::<NotYetApplied>() => {
+            let mut checked = check_log_not_rewritten(client, subcommand, (end, ms..=ms), NODE_CATCH_UP_TIMEOUT);
+            // This node may only lag behind the others. Older nodes reply ERR, since they search their peers only after the first split.
+            if checked.as_ref().is_err_and(|error| error.is::<NotYetApplied>()) {
+                let end = ArchivedLogEnd { term: 0, ..end };
+                checked = check_log_not_rewritten(client, "ENTRIES", (end, ms..=ms), Duration::ZERO);
+            }
+            match checked {
+                Err(error) if error.is::<NotYetApplied>() || has_error_code(&error, "ERR") => {
                     bail!("{LOG_GONE_ERROR_CODE} its log is shorter than the archive")
                 }
                 checked => checked?,
@@ -102,6 +113,26 @@ impl SingleRangeArchiver {
         self.archive.append(last, covered_ms, entries)?;
         self.stamp = stamp;
         Ok(())
+    }
+
+    /// Appends the next entries from whichever node has them, but none from the first split on. Returns true if it has reached that split.
+    fn append_entries_from_any_node(&mut self, client: &mut Client) -> anyhow::Result<bool> {
+        let end = ArchivedLogEnd { term: 0, ..self.archived_log_end() };
+        let (term, piece) = fetch_log_entries(client, "ENTRIES", end, NODE_CATCH_UP_TIMEOUT)?;
+        ensure!(!piece.is_empty(), "it sent no entry");
+        ensure!(
+            term / TERMS_SKIPPED_ON_RECOVERY == self.term / TERMS_SKIPPED_ON_RECOVERY,
+            "{LOG_DIVERGED_ERROR_CODE} the range was recovered"
+        );
+        let mut earlier = Vec::new();
+        for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
+            let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
+            if let Some(split) = entry.filter(|entry| range_created_by(entry).is_some()) {
+                return self.append_entries(&earlier, (0, split.stamp.ms().saturating_sub(1))).map(|()| true);
+            }
+            Records::push(&mut earlier, index, payload);
+        }
+        self.append_entries(&earlier, (u64::MAX, 0)).map(|()| false)
     }
 }
 
@@ -141,14 +172,24 @@ impl BackupSession<'_> {
                 check_no_recovery_since_term(client, log.range, log.term)?;
             }
             loop {
-                self.wait_for_uploads(&log.archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
+                self.limit_upload_backlog(&log.archive, control)?;
                 if log.stamp >= stamp {
                     break;
                 }
                 let end = log.archived_log_end();
                 let piece = match self.cluster.spool.read_entries_after(end).filter(|(last, _)| last.term == log.term) {
                     Some((_, saved)) => check_no_recovery_since_term(client, log.range, log.term).map(|()| saved)?,
-                    None => fetch_log_entries(client, "LOG", end, NODE_CATCH_UP_TIMEOUT)?.1,
+                    None => match fetch_log_entries(client, "LOG", end, NODE_CATCH_UP_TIMEOUT) {
+                        // A node that has installed a snapshot lacks entries that its peers may have.
+                        Err(gone) if has_error_code(&gone, LOG_GONE_ERROR_CODE) => {
+                            let is_split = log
+                                .append_entries_from_any_node(client)
+                                .map_err(|error| if has_error_code(&error, "ERR") { gone } else { error })?;
+                            ensure!(!is_split, "{SHARDED_ERROR_CODE} the range was split");
+                            continue;
+                        }
+                        fetched => fetched?.1,
+                    },
                 };
                 log.append_entries(&piece, (stamp, now_ms))?;
             }
@@ -162,12 +203,13 @@ impl BackupSession<'_> {
             if is_due {
                 archive.flush();
             }
-            control.finish_polling_round(archive);
+            let end = log.position();
+            self.finish_polling_round(&mut log.archive, end, control);
             self.progressed = Instant::now();
             if ends {
                 return Ok(now_ms);
             }
-            std::thread::sleep(LOG_POLL_INTERVAL);
+            control.pause(LOG_POLL_INTERVAL);
         }
     }
 
@@ -179,24 +221,11 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<()> {
         loop {
-            self.wait_for_uploads(&log.archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
-            let end = ArchivedLogEnd { term: 0, ..log.archived_log_end() };
-            log.verify_resume_position(client, "ENTRIES", end)?;
-            let (term, piece) = fetch_log_entries(client, "ENTRIES", end, NODE_CATCH_UP_TIMEOUT)?;
-            ensure!(!piece.is_empty(), "it sent no entry");
-            ensure!(
-                term / TERMS_SKIPPED_ON_RECOVERY == log.term / TERMS_SKIPPED_ON_RECOVERY,
-                "{LOG_DIVERGED_ERROR_CODE} the range was recovered"
-            );
-            let mut earlier = Vec::new();
-            for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
-                let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
-                if let Some(split) = entry.filter(|entry| range_created_by(entry).is_some()) {
-                    return log.append_entries(&earlier, (0, split.stamp.ms().saturating_sub(1)));
-                }
-                Records::push(&mut earlier, index, payload);
+            self.limit_upload_backlog(&log.archive, control)?;
+            log.verify_resume_position(client, "ENTRIES", ArchivedLogEnd { term: 0, ..log.archived_log_end() })?;
+            if log.append_entries_from_any_node(client)? {
+                return Ok(());
             }
-            log.append_entries(&earlier, (u64::MAX, 0))?;
         }
     }
 }

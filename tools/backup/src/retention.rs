@@ -1,26 +1,27 @@
-//! [`Retention`]: deletes old backups according to `--keep` and `--keep-for`. It runs only after a new backup is complete.
+//! [`Retention`]: deletes old backups by their number and age. It runs only after a new backup is complete.
 
 use std::collections::BTreeMap;
 
-use clap::Args;
-use dstore_backup::{AccessMode, Store, StoreError, StoreLocation};
 use dstore_config::Period;
-use dstore_config::terminal::say;
+
+use crate::error::StoreError;
+use crate::files::AccessMode;
+use crate::location::StoreLocation;
+use crate::store::Store;
 
 /// The minimum time between two backups taken by `--follow` for both to count towards `--keep` when it prunes. Some must count, or a store
 /// that holds only such backups would never be pruned.
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// A backup stays if any of the given rules keeps it.
-#[derive(Args)]
-pub(super) struct Retention {
-    /// Afterwards, remove the backups before this many of the newest. Those that --follow has taken do not count
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    keep: Option<u32>,
-
-    /// Afterwards, remove the backups that are not needed to go back by this time, such as 14d. With --keep, a backup stays if either keeps it
-    #[arg(long, value_name = "TIME")]
-    keep_for: Option<Period>,
+/// The rules for removing old backups. A backup stays if any of the given rules keeps it, and all stay without a rule.
+#[derive(Clone, Debug, Default)]
+pub struct Retention {
+    /// Keeps this many of the newest backups; at least 1. Those that begin an archive do not count.
+    pub keep: Option<u32>,
+    /// Keeps the backups that are needed to go back by this time.
+    pub keep_for: Option<Period>,
+    /// Removes only backups of the cluster with this id.
+    pub cluster_id: Option<String>,
 }
 
 /// The fields of a readable backup's manifest that the retention rules use.
@@ -32,23 +33,32 @@ struct BackupRetentionInfo {
 }
 
 impl Retention {
-    /// Whether `--keep` or `--keep-for` is set.
-    pub(super) fn has_rules(&self) -> bool {
+    /// Whether any backup is ever removed.
+    pub fn has_rules(&self) -> bool {
         self.keep.is_some() || self.keep_for.is_some()
     }
 
-    /// Removes the backups that no rule keeps. `now_ms` is the time of the backup that was just taken.
-    pub(super) fn prune_backups(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> anyhow::Result<()> {
+    /// Removes the backups that no rule keeps. `now_ms` is the time of the backup that was just taken, and `follows`
+    /// says whether an archiver took it. Returns the names of the removed backups.
+    ///
+    /// # Errors
+    ///
+    /// The store cannot be read or written, or another process uses it.
+    pub fn prune_backups(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> Result<Vec<String>, StoreError> {
         if !self.has_rules() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let store = Store::open(place, AccessMode::Reads)?;
         let (names, mut backups) = (store.list_backup_names()?, Vec::new());
         // Clusters may share a store. For each cluster, keep the last backup before the retention period: log replay starts from that
         // backup.
         let mut bases = BTreeMap::new();
+        let mut exempt = Vec::new();
         for (at, name) in names.iter().enumerate() {
             match store.read_manifest(name) {
+                Ok(backup) if self.cluster_id.as_ref().is_some_and(|own| own != backup.cluster_id()) => {
+                    exempt.push(name)
+                }
                 Ok(backup) => {
                     let state_ms = backup.snapshot_time_ms();
                     if self.keep_for.is_some_and(|Period(ms)| state_ms <= now_ms.saturating_sub(ms)) {
@@ -57,17 +67,17 @@ impl Retention {
                     backups.push(BackupRetentionInfo { at, state_ms, begins_archive: backup.begins_archive });
                 }
                 Err(StoreError::Damaged { .. }) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
         drop(store);
         let old = &names[..self.oldest_kept_backup_index(&backups, now_ms, follows)];
-        let names = Vec::from_iter(old.iter().filter(|name| bases.values().all(|base| base != name)).cloned());
+        exempt.extend(bases.into_values());
+        let names = Vec::from_iter(old.iter().filter(|name| !exempt.contains(name)).cloned());
         if !names.is_empty() {
             Store::open(place, AccessMode::Removes)?.remove_backups(&names)?;
-            say(&format!("removed: {}\n", names.join(", ")));
         }
-        Ok(())
+        Ok(names)
     }
 
     /// The index of the oldest backup that the retention rules keep. All newer backups are kept too.
@@ -90,6 +100,22 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manifest::{Manifest, RangeBackup};
+
+    #[test]
+    fn a_cluster_can_leave_the_backups_of_others_alone() {
+        let scratch = tempfile::tempdir().unwrap();
+        let place = StoreLocation::directory(scratch.path());
+        for (began_ms, cluster) in [(1, "other"), (2, "other"), (3, "own"), (4, "own"), (100, "own")] {
+            let ranges = vec![RangeBackup { range: 1, index: 1, ..RangeBackup::default() }];
+            let backup = Manifest { format: 1, began_ms, cluster: cluster.to_owned(), ranges, ..Manifest::default() };
+            Store::open(&place, AccessMode::Adds).unwrap().commit_backup(&format!("{began_ms:03}"), &backup).unwrap();
+        }
+        let all = Retention { keep_for: Some(Period(10)), ..Retention::default() };
+        let own = Retention { cluster_id: Some("own".to_owned()), ..all.clone() };
+        assert_eq!(own.prune_backups(&place, 100, false).unwrap(), ["003"]);
+        assert_eq!(all.prune_backups(&place, 100, false).unwrap(), ["001"]);
+    }
 
     #[test]
     fn the_backups_after_gaps_count_once_a_day_at_most() {
@@ -100,7 +126,11 @@ mod tests {
             begins_archive: at > 0,
         }));
         let first_kept = |keep, ms: Option<u64>, follows| {
-            Retention { keep, keep_for: ms.map(Period) }.oldest_kept_backup_index(&backups, 2 * DAY_MS, follows)
+            Retention { keep, keep_for: ms.map(Period), cluster_id: None }.oldest_kept_backup_index(
+                &backups,
+                2 * DAY_MS,
+                follows,
+            )
         };
         assert_eq!(first_kept(Some(1), None, false), 0);
         assert_eq!([1, 2, 3, 4].map(|keep| first_kept(Some(keep), None, true)), [5, 3, 0, 0]);

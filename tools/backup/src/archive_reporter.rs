@@ -1,0 +1,222 @@
+//! [`ArchiveReporter`] tells the cluster where the durable archive ends, so that the nodes keep the later log. It also reports the earliest
+//! restorable time, and the current failure.
+//!
+//! A thread with its own connection repeats the report every few seconds, so an unresponsive cluster never delays the archiver. Reports are
+//! advisory: the archive's files alone decide where an archiver resumes. Older nodes reject them, which is no error.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use dstore_config::private::without_logins;
+use dstore_config::terminal::printable;
+use dstore_import::{Client, Target};
+use dstore_resp::Reply;
+
+use crate::connection::{RETRY_INTERVAL, dial, has_error_code};
+use crate::files::lock;
+use crate::location::StoreLocation;
+use crate::point::RestorePoint;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a caller waits for a report that it has asked for.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A request is repeated at most so often while the system range has not committed it.
+const COMMIT_POLLS_MAX: usize = 50;
+/// The text of a failure is cut off after so many characters, since it must fit a line of the status.
+const FAILURE_CHARS_MAX: usize = 240;
+
+/// The tasks that can fail independently. The cluster is told the failure of the first one that has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackupTask {
+    /// Archiving the log, including the backup with which an archive begins.
+    Archive,
+    /// Taking a scheduled backup, and removing old ones.
+    Schedule,
+    /// Checking that the nodes share the directory.
+    Directory,
+}
+
+/// A handle to the reporting thread, which ends with the last clone. `ArchiveReporter::default()` reports nothing.
+#[derive(Clone, Debug, Default)]
+pub struct ArchiveReporter {
+    report: Arc<Mutex<Report>>,
+    /// Asks the thread to report at once, and to answer on the given channel.
+    requests: Option<Sender<Sender<()>>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Report {
+    /// Only nodes of this cluster get the report. Empty until the archiver has connected.
+    cluster_id: String,
+    /// The addresses that the cluster has named, beside those that the user gave.
+    nodes: Vec<String>,
+    /// The range, log index and term at which each range's durable archive ends.
+    position: Vec<[u64; 3]>,
+    /// The earliest restorable time in Unix milliseconds; `None` until the store was read.
+    earliest_ms: Option<u64>,
+    failures: BTreeMap<BackupTask, String>,
+}
+
+impl ArchiveReporter {
+    /// Starts the thread that reports about the archive in `place`.
+    ///
+    /// # Errors
+    ///
+    /// No thread could be started.
+    pub fn start(target: Target, place: &StoreLocation) -> std::io::Result<ArchiveReporter> {
+        let (report, (sender, requests)) = (Arc::<Mutex<Report>>::default(), channel());
+        let connection = ReportConnection { target, place: absolute_place(place), client: None, failures: 0 };
+        let shared = report.clone();
+        std::thread::Builder::new().name("reporter".to_owned()).spawn(move || connection.run(&shared, &requests))?;
+        Ok(ArchiveReporter { report, requests: Some(sender) })
+    }
+
+    /// Sends the report now, and waits a moment for the cluster to store it.
+    pub fn report_now(&self) {
+        let (done, wait) = channel();
+        if self.requests.as_ref().is_some_and(|requests| requests.send(done).is_ok()) {
+            // A report that is late or has failed is repeated anyway.
+            let _ = wait.recv_timeout(REPORT_TIMEOUT);
+        }
+    }
+
+    /// Sets the earliest restorable time, in Unix milliseconds.
+    pub fn set_earliest_ms(&self, earliest_ms: u64) {
+        lock(&self.report).earliest_ms = Some(earliest_ms);
+    }
+
+    /// Sets why a task fails at present, or that it works.
+    pub fn set_failure(&self, task: BackupTask, why: Option<&str>) {
+        let failures = &mut lock(&self.report).failures;
+        match why {
+            Some(why) => failures.insert(task, why.to_owned()),
+            None => failures.remove(&task),
+        };
+    }
+
+    pub(crate) fn set_cluster(&self, cluster_id: &str, nodes: &[String]) {
+        let mut report = lock(&self.report);
+        cluster_id.clone_into(&mut report.cluster_id);
+        nodes.clone_into(&mut report.nodes);
+    }
+
+    /// Sets the complete restore point after which the nodes must keep their logs.
+    pub(crate) fn set_position(&self, point: &RestorePoint) {
+        let term = |range| point.terms.get(range).map_or(0, |last| last.term);
+        lock(&self.report).position =
+            point.indexes.iter().map(|(range, index)| [*range, *index, term(range)]).collect();
+    }
+}
+
+/// The place as the cluster knows it. A relative path would name the same archive differently in each working directory.
+fn absolute_place(place: &StoreLocation) -> String {
+    match place.as_directory().map(std::path::absolute) {
+        Some(Ok(path)) => std::path::PathBuf::from_iter(path.components()).display().to_string(),
+        Some(Err(_)) | None => place.to_string(),
+    }
+}
+
+/// Finds in the text of INFO the earliest restorable time that the cluster has stored for `place`.
+fn reported_earliest_ms<'a>(info: &'a str, place: &str) -> &'a str {
+    let fields = || info.lines().filter_map(|line| line.split_once(':'));
+    let archive = fields().find_map(|(name, value)| name.strip_suffix("target").filter(|_| value == place));
+    let field =
+        archive.and_then(|archive| fields().find(|(name, _)| name.strip_prefix(archive) == Some("earliest_ms")));
+    field.map_or("0", |(_, value)| value)
+}
+
+/// The reporting thread's connection. After a failure, the next report goes to another node.
+struct ReportConnection {
+    target: Target,
+    place: String,
+    /// The open connection, with the id that its cluster was checked against.
+    client: Option<(Client, String)>,
+    failures: usize,
+}
+
+impl ReportConnection {
+    fn run(mut self, report: &Mutex<Report>, requests: &Receiver<Sender<()>>) {
+        loop {
+            let waiting = match requests.recv_timeout(REPORT_INTERVAL) {
+                Err(RecvTimeoutError::Disconnected) => return,
+                request => request.ok(),
+            };
+            let node_count = self.target.addresses.len() + lock(report).nodes.len();
+            for _ in 0..node_count {
+                let current = lock(report).clone();
+                if self.send(&current).is_ok() {
+                    break;
+                }
+                self.failures += 1;
+            }
+            // Dropping the channel wakes the caller.
+            drop(waiting);
+        }
+    }
+
+    fn send(&mut self, report: &Report) -> anyhow::Result<()> {
+        let failure = report.failures.values().next();
+        let has_state = report.earliest_ms.is_some() || failure.is_some();
+        if report.position.is_empty() && !has_state {
+            return Ok(());
+        }
+        let mut client = match self.client.take() {
+            Some((client, cluster_id)) if cluster_id == report.cluster_id => client,
+            _ => self.connect(report)?,
+        };
+        if !report.position.is_empty() {
+            self.call_until_committed(&mut client, "KEEP", report.position.as_flattened().iter().map(u64::to_string))?;
+        }
+        if has_state {
+            let failure = failure.map(|why| printable(&without_logins(why)).chars().take(FAILURE_CHARS_MAX).collect());
+            let earliest = match report.earliest_ms {
+                Some(earliest_ms) => earliest_ms.to_string(),
+                // A store that is only unreachable still has its backups, so the last report stands.
+                None => reported_earliest_ms(&client.call_text(&["INFO", "persistence"])?, &self.place).to_owned(),
+            };
+            self.call_until_committed(&mut client, "STATE", std::iter::once(earliest).chain(failure))?;
+        }
+        self.client = Some((client, report.cluster_id.clone()));
+        Ok(())
+    }
+
+    fn connect(&self, report: &Report) -> anyhow::Result<Client> {
+        let addresses = Vec::from_iter(self.target.addresses.iter().chain(&report.nodes));
+        let mut client = dial(&self.target, addresses[self.failures % addresses.len()])?;
+        ensure!(client.call_text(&["INFO", "raft"])?.contains(&report.cluster_id), "it belongs to another cluster");
+        Ok(client)
+    }
+
+    fn call_until_committed(
+        &self,
+        client: &mut Client,
+        subcommand: &str,
+        arguments: impl Iterator<Item = String>,
+    ) -> anyhow::Result<()> {
+        let words =
+            Vec::from_iter(["KV.BACKUP", subcommand, &self.place].map(str::to_owned).into_iter().chain(arguments));
+        for _ in 0..COMMIT_POLLS_MAX {
+            match client.call(&words) {
+                Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
+                Err(error) if has_error_code(&error, "ERR") => return Ok(()),
+                reply => return reply.map(drop),
+            }
+        }
+        bail!("the system range has not committed the report")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_report_is_found_by_its_place() {
+        let info = "dstore_archive0_target:/a\r\ndstore_archive0_earliest_ms:5\r\n\
+                    dstore_archive1_target:s3://b/\r\ndstore_archive1_earliest_ms:7\r\n";
+        assert_eq!(["/a", "s3://b/", "/c"].map(|place| reported_earliest_ms(info, place)), ["5", "7", "0"]);
+    }
+}
