@@ -22,7 +22,7 @@ CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-libraries test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis test-deb test-alerts audit fuzz
 .PHONY: lint check part golden sim-renew e2e test-upgrade check-packages
-.PHONY: test-disks test-sites bench
+.PHONY: test-disks test-sites test-archive bench
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]    build and start a cluster on this machine"
@@ -216,6 +216,10 @@ test-membership: test-packages build
 
 test-bucket: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) BUCKET_OUTAGE_SECONDS=600 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture bucket::outage::
+
+test-archive: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) ARCHIVE_MINUTES=$(if $(filter file,$(origin MINUTES)),20,$(MINUTES)) \
+		cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture --ignored --test-threads 1 bucket::by_nodes::
 
 # Everything that is compared with Redis, at length: a million requests, ten thousand idle clients, a million keys.
 test-redis: test-packages build

@@ -9,6 +9,7 @@
 
 mod allocator;
 mod audit;
+mod backups;
 mod bootstrap;
 mod cli;
 mod exit;

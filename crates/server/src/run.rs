@@ -32,6 +32,7 @@ use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::backups::Backups;
 use crate::bootstrap::{self, Bootstrapped};
 use crate::exit::{EXIT_FATAL, end, exit_code};
 use crate::history::{self, WitnessFile};
@@ -61,13 +62,14 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 ///
 /// It could not start; or it had to stop, then the error is a [`Fatal`].
 pub fn run(config: &Config) -> anyhow::Result<()> {
+    let config = &mut config.clone();
+    let backups = Backups::check(config)?;
     space::make_way(&config.data_dir);
     let shares = descriptors::share_out(
         config,
         PLACES_BESIDE_CLIENTS + WATCHERS_MAX + config.io_threads * io_threads::DESCRIPTORS,
     )?;
     let huge_pages = HugePages::put_off();
-    let config = &mut config.clone();
     config.node.clients_max = shares.clients;
     kubernetes::fit_listeners(config);
     let dir = DataDir::open(&config.data_dir)?;
@@ -114,6 +116,9 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     }
     if let Some((path, password)) = config.requirepass_file.clone().zip(config.requirepass.as_ref()) {
         password_file::follow(path, password.reveal(), event_loop.mailbox())?;
+    }
+    if let Some(backups) = backups {
+        backups.start(bootstrapped.identity, event_loop.mailbox())?;
     }
     // Fails only if the admin thread has ended: then there are no requests.
     let _ = watchers.map(|watchers| watchers.post(News::Serves(ways_to_ask(event_loop.mailbox()))));
@@ -466,6 +471,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         tracked_bytes_max: tracked_bytes(config),
         write_buffer_bytes_max: write_buffer_bytes(config),
         policy: config.cluster.policy.clone(),
+        backup_to: config.backups.as_ref().map(|backups| backups.to.clone()),
         ..limits
     }
 }

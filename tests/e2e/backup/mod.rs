@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was compared is printed
 
 mod bucket;
+mod by_nodes;
 mod encrypted;
 mod every_type;
 mod history;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking, and print why
 
+mod by_nodes;
 mod credentials;
 mod faults;
 mod http;

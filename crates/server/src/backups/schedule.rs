@@ -1,0 +1,104 @@
+//! [`Schedule`]: takes a backup every `backup_every` and after BGSAVE, and removes the old ones.
+//!
+//! The newest backup in the store decides when the next is due, so the schedule survives restarts and changes of the lease.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context;
+use dstore_backup::{
+    AccessMode, BackupProgress, BackupStatusReporter, BackupTask, Manifest, Retention, SourceCluster, Store,
+    StoreError, find_gaps_to_report, store_backup,
+};
+use dstore_config::{Period, clock};
+
+use super::BackupJob;
+use super::workers::{WorkerState, catch_panic, log_progress};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause after a failure.
+const RETRY_INTERVAL_MS: u64 = 10_000;
+
+/// See the [module](self).
+pub(super) struct Schedule<'a> {
+    job: &'a BackupJob,
+    state: &'a WorkerState,
+    cluster: SourceCluster<'static>,
+    /// When to look at the store again, in Unix milliseconds.
+    due_ms: u64,
+    /// The time of the last BGSAVE that a backup has satisfied. `None` until the store was read.
+    served_request_ms: Option<u64>,
+}
+
+impl<'a> Schedule<'a> {
+    pub(super) fn new(job: &'a BackupJob, state: &'a WorkerState) -> Schedule<'a> {
+        Schedule { job, state, cluster: state.source_cluster(job), due_ms: 0, served_request_ms: None }
+    }
+
+    /// Runs until the workers are told to stop.
+    pub(super) fn run(mut self) {
+        let (mut seen_request_ms, mut last_failure) = (0, None);
+        while !self.state.should_stop.load(Ordering::Relaxed) {
+            let request_ms = self.state.request_ms.load(Ordering::Relaxed);
+            let is_due = clock::now().wall_ms() >= self.due_ms || request_ms != seen_request_ms;
+            // An archiver that is not reading the log is about to take a backup of its own.
+            if !is_due || !self.state.is_archiving.load(Ordering::Relaxed) {
+                std::thread::sleep(POLL_INTERVAL);
+                continue;
+            }
+            seen_request_ms = request_ms;
+            let failure = catch_panic(|| self.back_up_if_due(request_ms)).err().map(|error| format!("{error:#}"));
+            if self.state.should_stop.load(Ordering::Relaxed) {
+                return;
+            }
+            if let Some(why) = &failure {
+                self.due_ms = clock::now().wall_ms() + RETRY_INTERVAL_MS;
+                if failure != last_failure {
+                    tracing::warn!("backups: {why}: trying again");
+                }
+            }
+            self.state.reporter.set_failure(BackupTask::Schedule, failure.as_deref());
+            last_failure = failure;
+        }
+    }
+
+    /// Takes a backup if the newest is too old, or older than the BGSAVE at `request_ms`. Then removes old backups, and tells the cluster.
+    fn back_up_if_due(&mut self, request_ms: u64) -> anyhow::Result<()> {
+        let (place, interval_ms) = (&self.job.place, self.job.config.interval.as_millis() as u64);
+        let newest = Store::open(place, AccessMode::Reads)?.newest_backup(&self.job.cluster_id)?;
+        let newest_ms = newest.as_ref().map_or(0, |backup| backup.began_ms);
+        // The request's time is from another node's clock. So it is compared with a backup's time only once, when the lease is new.
+        let served_ms = *self.served_request_ms.get_or_insert(if request_ms < newest_ms { request_ms } else { 0 });
+        let is_recent = clock::now().wall_ms().abs_diff(newest_ms) < interval_ms;
+        let backup = match newest {
+            Some(backup) if is_recent && served_ms == request_ms => backup,
+            _ => store_backup(place, &self.cluster, &mut log_progress).context("the backup has failed")?.1.manifest,
+        };
+        self.served_request_ms = Some(request_ms);
+        self.due_ms = backup.began_ms.saturating_add(interval_ms);
+        let pruned = self.prune(&backup);
+        let gaps = find_gaps_to_report(place, &backup, &mut log_progress);
+        if let Some(earliest_ms) = gaps.as_ref().and_then(|gaps| gaps.earliest_ms) {
+            self.state.reporter.set_earliest_ms(earliest_ms);
+        }
+        let reporter = BackupStatusReporter::new(&self.cluster, &backup, gaps.as_ref());
+        reporter.report_backup().context("the cluster was not told of the last backup")?;
+        pruned.context("old backups were not removed")
+    }
+
+    fn prune(&mut self, newest: &Manifest) -> Result<(), StoreError> {
+        let retention = Retention {
+            keep: None,
+            keep_for: Some(Period(self.job.config.keep_for.as_millis() as u64)),
+            cluster_id: Some(self.job.cluster_id.clone()),
+        };
+        match retention.prune_backups(&self.job.place, newest.snapshot_time_ms(), false) {
+            Ok(names) if names.is_empty() => {}
+            Ok(names) => log_progress(&BackupProgress::Removed(&names)),
+            // A restore or an undo may be reading the store. That is no failure.
+            Err(StoreError::InUse { .. }) => self.due_ms = self.due_ms.min(clock::now().wall_ms() + RETRY_INTERVAL_MS),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
