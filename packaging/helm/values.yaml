@@ -51,16 +51,25 @@ service:
   annotations: {}
 
 backup:
-  # In cron's form, such as "17 3 * * *". No backups if empty.
-  schedule: ""
-  # A backup stays if it is among so many of the newest, or if it is needed to go back by this time. The time may be empty.
-  keep: 14
+  # Where the nodes keep backups and an archive of all writes: s3://BUCKET/PREFIX, or a directory below /backup with existingClaim.
+  to: ""
+  # The time between two backups.
+  every: 1d
+  # A backup stays if it is needed to go back by this time.
   keepFor: 14d
-  # Either s3://BUCKET/PREFIX, or the name of a PersistentVolumeClaim.
-  bucket: ""
-  existingClaim: ""
-  # A Secret with variables for the bucket, such as AWS_ACCESS_KEY_ID; or a service account that has a role there.
+  # A Secret with variables for the bucket, such as AWS_ACCESS_KEY_ID; or annotations that give the nodes' service account a role there.
   envSecret: ""
+  serviceAccountAnnotations: {}
+  # A Secret with the key `backup-key`, which encrypts the backups: openssl rand -hex 32.
+  keySecret: ""
+  # A PersistentVolumeClaim, mounted at /backup. With `to`, it must be ReadWriteMany.
+  existingClaim: ""
+
+  # In place of `to`: a CronJob that takes backups into `bucket` or `existingClaim`, without an archive. In cron's form, such as "17 3 * * *".
+  schedule: ""
+  bucket: ""
+  # The CronJob also keeps so many of the newest backups. For it, keepFor may be empty.
+  keep: 14
   serviceAccountName: ""
   resources:
     requests: { cpu: 100m, memory: 256Mi }

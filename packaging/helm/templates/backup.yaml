@@ -1,4 +1,13 @@
 {{- $backup := .Values.backup }}
+{{- if and $backup.to (or $backup.schedule $backup.bucket) }}
+{{- fail "backup.to replaces backup.schedule and backup.bucket: leave those empty" }}
+{{- else if and $backup.to (ne (hasPrefix "/" $backup.to) (not (empty $backup.existingClaim))) }}
+{{- fail "backup.to needs backup.existingClaim if, and only if, it is a directory" }}
+{{- else if and $backup.to (not $backup.keepFor) }}
+{{- fail "backup.to needs backup.keepFor" }}
+{{- else if and $backup.keySecret (not $backup.to) }}
+{{- fail "backup.keySecret needs backup.to" }}
+{{- end }}
 {{- if $backup.schedule }}
 {{- if eq (empty $backup.bucket) (empty $backup.existingClaim) }}
 {{- fail "backup.schedule needs either backup.bucket or backup.existingClaim" }}

@@ -4,6 +4,9 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   {{- include "dstore.metadata" . | nindent 2 }}
+  {{- with .Values.backup.serviceAccountAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,4 +1,5 @@
 {{- $name := include "dstore.name" . }}
+{{- $backup := ternary .Values.backup dict (not (empty .Values.backup.to)) }}
 {{- $host := printf "$(POD_NAME).%s-peers.%s" $name (include "dstore.domain" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -68,12 +69,27 @@ spec:
             {{- else }}
             - --listen={{ .Values.listenAddress }}:6379
             {{- end }}
+            {{- with $backup }}
+            - {{ printf "--backup-to=%s" .to | quote }}
+            - --backup-every={{ .every }}
+            - --backup-keep-for={{ .keepFor }}
+            {{- end }}
+            {{- if $backup.keySecret }}
+            - --backup-key-file=/backup-key/backup-key
+            {{- end }}
+          {{- with $backup.envSecret }}
+          envFrom:
+            - secretRef: { name: {{ . }} }
+          {{- end }}
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             # For tools that are run with `kubectl exec`.
             - { name: DSTORE_CONNECT, value: "{{ $host }}:6379" }
             {{- include "dstore.credentials" . | nindent 12 }}
+            {{- if $backup.keySecret }}
+            - { name: DSTORE_BACKUP_KEY_FILE, value: /backup-key/backup-key }
+            {{- end }}
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: peer, containerPort: 7379 }
@@ -102,6 +118,12 @@ spec:
             {{- if .Values.tls.existingSecret }}
             - { name: tls, mountPath: /tls, readOnly: true }
             {{- end }}
+            {{- if $backup.keySecret }}
+            - { name: backup-key, mountPath: /backup-key, readOnly: true }
+            {{- end }}
+            {{- if $backup.existingClaim }}
+            - { name: backup, mountPath: /backup }
+            {{- end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
@@ -109,6 +131,14 @@ spec:
           secret: { secretName: {{ include "dstore.secret" . }}, defaultMode: 0440 }
         {{- if .Values.tls.existingSecret }}
         {{- include "dstore.tlsVolume" (dict "tls" .Values.tls "keys" (list "ca.crt" "tls.crt" "tls.key")) | nindent 8 }}
+        {{- end }}
+        {{- with $backup.keySecret }}
+        - name: backup-key
+          secret: { secretName: {{ . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with $backup.existingClaim }}
+        - name: backup
+          persistentVolumeClaim: { claimName: {{ . }} }
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1

@@ -81,6 +81,7 @@ def check(plane: ControlPlane) -> None:
     refused("violates PodSecurity", plane.call, "POST", f"{CORE}/pods", lax)
     refused("replicaCount", plane.helm, "install", "replicaCount=5")
     refused("backup.bucket", plane.helm, "install", "backup.schedule=@daily")
+    refused("backup.existingClaim", plane.helm, "install", "backup.to=/backup/dstore")
 
     print("install")
     plane.helm("install")
@@ -99,6 +100,10 @@ def check(plane: ControlPlane) -> None:
     [group] = plane.get(f"/apis/{PROMETHEUS}/v1/namespaces/{NAMESPACE}/prometheusrules/dstore")["spec"]["groups"]
     assert all(f'job="{NAMESPACE}/dstore"' in rule["expr"] for rule in group["rules"])
     plane.call("DELETE", f"{BATCH}/jobs/backup?propagationPolicy=Background")
+    plane.helm("upgrade", "backup.to=s3://a/b,backup.envSecret=aws,backup.keySecret=key")
+    [node] = plane.get(SET)["spec"]["template"]["spec"]["containers"]
+    assert {"--backup-to=s3://a/b", "--backup-key-file=/backup-key/backup-key"} <= set(node["args"])
+    assert node["envFrom"] == [{"secretRef": {"name": "aws"}}]
     plane.helm("upgrade", "zones.enabled=false,auth.existingSecret=own")
 
     print("uninstall")
