@@ -14,22 +14,12 @@ scp() {
 
 declare -A service_pids
 
-# Runs the command of a unit file with its environment. The other settings, such as the user, have no effect.
+# Runs the command of a unit file. The other settings, such as the user, have no effect.
 start_unit() {
-  local file=$MACHINE/etc/systemd/system/$1 command environment variables=()
-  if [[ $1 == *.timer ]]; then
-    test -f "$file" -a -f "${file%.timer}.service"
-    return
-  fi
-  read -ra command < <(sed -n 's/^ExecStart=//p' "$file") || return
-  environment=$(sed -n 's/^EnvironmentFile=//p' "$file")
-  [[ -z $environment ]] || mapfile -t variables <"$environment" || return
-  if grep -qx Type=oneshot "$file"; then
-    env -i "${variables[@]}" "${command[@]}" >>"$MACHINE/$1.log" 2>&1
-  else
-    env -i "${variables[@]}" "${command[@]}" >>"$MACHINE/$1.log" 2>&1 &
-    service_pids[$1]=$!
-  fi
+  local command
+  read -ra command < <(sed -n 's/^ExecStart=//p' "$MACHINE/etc/systemd/system/$1") || return
+  env -i "${command[@]}" >>"$MACHINE/$1.log" 2>&1 &
+  service_pids[$1]=$!
 }
 
 # systemctl daemon-reload | enable --now UNITS | start UNITS | stop UNITS

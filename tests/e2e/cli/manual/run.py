@@ -56,7 +56,9 @@ def substitutions(ports: dict[int, int], machine: Path) -> dict[str, str]:
         **{rf"\b{shown}\b": str(port) for shown, port in ports.items()},
         r"dstore demo": f"dstore demo --port {ports.get(7001)}",
         r"(?=/(etc|usr|var)/)(?<![\w/])": str(machine),
-        r"(chown|-o) dstore": rf"\1 {os.getuid()}",
+        # A network file system that all machines mount.
+        r"(?<![\w/])/mnt/": f"{machine.parent}/mnt/",
+        r"chown dstore": f"chown {os.getuid()}",
         r'"12GiB"': '"64MiB"',
         # Six nodes with logs of the default size would take too much memory.
         r'"8GiB"': '"64MiB"\nvalue_bytes_max = "1MiB"\nlog_segment_bytes = "10MiB"',

@@ -56,6 +56,8 @@ pub(super) struct DemoClusterLayout {
     /// The path of the running executable, for printed commands.
     pub(super) program: String,
     secret: PathBuf,
+    /// The directory in which the nodes keep their backups and the archive.
+    backups: PathBuf,
     /// The directory for certificates, if clients use TLS.
     certificates: Option<PathBuf>,
     memory_each: u64,
@@ -120,9 +122,11 @@ impl DemoClusterLayout {
         };
         let nodes: Vec<NodeLayout> = (0..count).map(place).collect();
         let program = std::env::current_exe().context("cannot find this program's own file")?;
-        let was_there = nodes.iter().any(|node| node.data.exists());
+        let backups = dir.join("backups");
+        let was_there = backups.exists() || nodes.iter().any(|node| node.data.exists());
         Ok(DemoClusterLayout {
             secret: dir.join("secret"),
+            backups,
             certificates: options.tls.then(|| dir.join("certificates")),
             dir,
             nodes,
@@ -152,7 +156,8 @@ impl DemoClusterLayout {
         };
         format!(
             "{program} start --data-dir {data} {listen} --peer-listen 127.0.0.1:{peer} --join {first} \
-             --cluster-secret-file {secret}",
+             --cluster-secret-file {secret} --backup-to {backups}",
+            backups = self.backups.display(),
             program = self.program,
             data = data.display(),
             first = self.nodes[0].peer,
@@ -271,6 +276,7 @@ impl DemoClusterLayout {
                 settings.insert("tls_auth_clients".to_owned(), "optional".into());
             }
         }
+        settings.insert("backup_to".to_owned(), text(&self.backups)?);
         settings.insert("admin_listen".to_owned(), node.admin.to_string().into());
         settings.insert("memory_bytes_max".to_owned(), i64::try_from(self.memory_each)?.into());
         if self.nodes.len() > 1 {
@@ -299,6 +305,7 @@ impl DemoClusterLayout {
             removed.extend([&node.config, &node.log].map(fs::remove_file));
         }
         removed.push(fs::remove_file(&self.secret));
+        removed.push(fs::remove_dir_all(&self.backups));
         removed.extend(self.certificates.iter().map(fs::remove_dir_all));
         // Removes the directory only if it is empty: it may contain files of the user.
         let _ = fs::remove_dir(&self.dir);
