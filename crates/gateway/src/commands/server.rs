@@ -82,7 +82,7 @@ const SEVERAL_RANGES: &str =
 ///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data: node, id. Repeated to keep the data
 ///  KV.BACKUP READ node id range index   on any connection: NEXT hands out this one of the frozen ranges: index, term, stamp
 ///  KV.BACKUP ENTRIES range index    as LOG, from any node that has them; also of a range that was merged away, up to its seal
-///  KV.BACKUP ENTRIES range index term   the same, but all of one term: that term, and the entries
+///  KV.BACKUP ENTRIES range index term   the same, but all of one term: that term, and the entries. Also with one range
 ///  KV.BACKUP TIP range index term   the last index that is known to be committed; and 1 if a leader says so, else 0
 /// ```
 ///
@@ -112,7 +112,7 @@ pub(crate) fn back_up(
         (b"ENTRIES", [range, index]) if is_split => {
             BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?))
         }
-        (b"ENTRIES", [range, index, term]) if is_split => {
+        (b"ENTRIES", [range, index, term]) => {
             BackupStep::EntriesAfter(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
         (b"TIP", [range, index, term]) if is_split => {
