@@ -98,7 +98,7 @@ fn a_single_node_archives_whatever_its_clients_need_to_get_in() {
         String::from_utf8(output.stdout).unwrap().trim_end().to_owned()
     };
     let (default, admin) = (("default", "first"), ("admin", "second"));
-    until("the first backup", || (cli(default, "LASTSAVE") != "0").then_some(()));
+    until("the first backup", || cli(default, "LASTSAVE").parse::<u64>().ok().filter(|seconds| *seconds > 0));
     assert_eq!(cli(default, "ACL SETUSER admin on >second ~* +@all"), "OK");
     assert_eq!(cli(admin, "ACL SETUSER default off resetpass -@all resetkeys"), "OK");
     assert_eq!(cli(admin, "CLIENT LIST").lines().count(), 1, "the archiver is no client");
