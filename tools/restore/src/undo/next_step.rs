@@ -73,8 +73,8 @@ mod tests {
     #[test]
     fn the_last_line_covers_every_database() {
         let command = UndoCommand { shared: "undo".to_owned(), db: None, merge_flag: "--merge" };
-        let cases: [(&[u8], &[u8], &[u8], &str); 5] = [
-            (&[], &[], &[], ""),
+        let cases = [
+            (&[][..], &[][..], &[][..], ""),
             (&[0, 1], &[], &[], "  undo --merge"),
             (&[0], &[0], &[15], "  undo --db 0 --merge --into-db 15"),
             (
