@@ -58,6 +58,9 @@ pub struct Overview {
     /// The ages of the last backup and of the archive.
     #[prost(message, optional, tag = "40")]
     pub backup_ages: Option<BackupAges>,
+    /// Its lines about backups and archives in `INFO persistence`, so that the console reads them as `dstore cluster status` does.
+    #[prost(string, repeated, tag = "42")]
+    pub backup_fields: Vec<String>,
     /// When its certificates expire.
     #[prost(message, optional, tag = "41")]
     pub certificates: Option<CertificateExpiry>,

@@ -118,6 +118,7 @@ fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
     let browser = &mut Browser::open(cluster.scratch());
     browser.go_to(&address.replace("console.localhost", "127.0.0.1"));
     wait_for_text(browser, "#verdict", "3 of 3 nodes");
+    wait_for_text(browser, "#ages", "no backup, so a mistake cannot be undone");
     browser.wait_for("document.getElementById('nodes').innerText.match(/\\d+ % of \\d/g)?.length == 3");
     change_state(
         browser,

@@ -22,8 +22,8 @@ const URGE_BEFORE_S: u64 = 7 * DAY_S;
 /// A row of the table.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
-    what: String,
-    state: String,
+    pub(super) what: String,
+    pub(super) state: String,
 }
 
 /// What the nodes have told.
@@ -79,17 +79,15 @@ impl Ages {
     pub(super) fn warnings(&self) -> Vec<Warning> {
         let mut all = Vec::new();
         if self.backups.archive_s > Some(ARCHIVE_MINUTES_MAX * 60) {
-            let advice =
-                "Later writes can be neither restored nor undone. Look at the output of `dstore backup --follow`.";
+            let advice = "Later writes can be neither restored nor undone. Look at the log of the node that archives, or at the output of `dstore backup --follow`.";
             all.push(urgent(format!("The archive is more than {ARCHIVE_MINUTES_MAX} minutes behind."), advice));
         }
         if self.backups.gap_s.is_some_and(|age_s| age_s < DAY_S) {
-            let advice =
-                "Its times can be neither restored nor undone. The output of `dstore backup --follow` has the cause.";
+            let advice = "Its times can be neither restored nor undone. The log of the node that archives, or the output of `dstore backup --follow`, has the cause.";
             all.push(mild("The archive has a gap within the last day.".to_owned(), advice));
         }
         if self.backups.backup_s > Some(BACKUP_HOURS_MAX * 3600) {
-            let advice = "Run `dstore backup` every day. A restore must replay all writes since the last one.";
+            let advice = "Set `backup_to`, or run `dstore backup` every day. A restore must replay all writes since the last one.";
             all.push(mild(format!("The last backup is more than {BACKUP_HOURS_MAX} hours old."), advice));
         }
         for (what, at_s) in self.certificates.iter().filter(|(_, at_s)| *at_s <= self.now_s + WARN_BEFORE_S) {

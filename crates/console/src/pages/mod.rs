@@ -16,6 +16,7 @@
 //! send; a page without a login is only served under a numeric address or `localhost`, so no name can be pointed at it later.
 
 mod ages;
+mod archives;
 mod audience;
 mod data;
 mod databases;
@@ -23,6 +24,7 @@ mod events;
 mod history;
 mod key_names;
 mod page;
+mod second_site;
 mod sessions;
 mod slow;
 mod slow_syncs;

@@ -18,13 +18,13 @@ use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use super::ages::{self, Ages};
-use super::databases;
 use super::events::Events;
 use super::history::{History, Point};
 use super::key_names::{HIDDEN, text};
 use super::slow::{Choice, SlowRequests};
 use super::slow_syncs::{Cause, SlowSyncs, slow_syncs};
 use super::warnings::{Warning, warnings};
+use super::{archives, databases, second_site};
 
 /// Rows of the lists of keys.
 const ROWS_MAX: usize = 8;
@@ -47,6 +47,8 @@ pub(super) struct Page {
     clients: u64,
     keys: u64,
     nodes: Vec<Node>,
+    /// The lag of the second site in words, if the cluster has one.
+    second_site: Option<String>,
     events: Events,
     databases: Vec<databases::Row>,
     indexes: Vec<Index>,
@@ -193,10 +195,14 @@ impl Page {
             minute_s: number("minute"),
             skipped: number("skip").unwrap_or(0),
         };
-        let ages = Ages::of(&named, dstore_config::clock::now().wall_ms() / 1000);
+        let now_ms = dstore_config::clock::now().wall_ms();
+        let ages = Ages::of(&named, now_ms / 1000);
+        let site = status.placement.as_ref().and_then(|placement| placement.second_site.as_ref());
         let slow_syncs = slow_syncs(cluster, history);
         let mut warnings = warnings(&status, &named, databases, &slow_syncs);
+        warnings.extend(status.backups.iter().flat_map(|backups| archives::warnings(backups, now_ms)));
         warnings.extend(ages.warnings());
+        warnings.extend(site.and_then(second_site::warning));
         warnings.sort_by_key(|warning| !warning.is_urgent);
         lasting.record_poll(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
         Page {
@@ -212,9 +218,10 @@ impl Page {
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
             nodes: nodes(&status, cluster, lasting, &slow_syncs),
+            second_site: site.map(second_site::line),
             events: Events::new(&cluster.events, viewer, number("events_skip").unwrap_or(0)),
             databases: databases::rows(databases),
-            ages: ages.rows(),
+            ages: status.backups.iter().flat_map(|it| archives::rows(it, now_ms)).chain(ages.rows()).collect(),
             indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
             ranges: ranges(cluster, placed, viewer),
             placement: status.placement,
@@ -290,7 +297,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         log_bytes: 0,
         log_entries: 0,
         archive_gaps: None,
-        backups: None,
+        backups: archives::summary(&node_text(node), overview),
         disk_space: overview.disk_space.clone(),
         disk_stalled: overview.disk_stalled,
         is_writer_starved: overview.is_writer_starved,

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::*;
 
+mod archives;
 mod data;
 mod events;
 mod explanations;

@@ -26,6 +26,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         is_writer_starved: disk.is_writer_starved,
         growth_refused: disk.refuses.unwrap_or_default(),
         backup_ages: Some(status.backup_ages.clone()),
+        backup_fields: status.backups.lines(now.wall_ms()),
         certificates: Some(status.certificates),
         upgrade: Some(status.upgrade),
         keys: keys.iter().sum(),

@@ -85,7 +85,7 @@ function processor(node) {
   return node.is_starved ? h("span", { class: starvedStyle(node) }, h("strong", {}, percent), all) : h("span", {}, percent, all);
 }
 
-function showNodes({ nodes, here, placement }) {
+function showNodes({ nodes, here, placement, second_site }) {
   const all = (figure) => nodes.map((node) => node[figure] ?? 0);
   const [commands, clients] = [all("commands_per_second"), all("clients")];
   const name = ({ node, address }) =>
@@ -118,6 +118,8 @@ function showNodes({ nodes, here, placement }) {
       ["Version", (node) => node.version, "number"],
     ]),
   );
+  $("second-site").hidden = second_site === null;
+  $("second-site").textContent = second_site;
   const moving = nodes.filter(({ state, is_settled }) => is_settled && /joining|catching up|leaving/.test(state));
   const sentences = moving.map(({ node, state }) => `Node ${short(node)} is ${state}.`);
   if (placement?.crossings.percent) sentences.push(`${placement.crossings.percent} % of the commands need several ranges.`);
@@ -153,7 +155,7 @@ function showDatabases({ databases }) {
 }
 
 function showAges({ ages }) {
-  show("ages", ages, () => table(ages, [["What", (row) => row.what], ["When", (row) => row.state, "number"]], ""));
+  show("ages", ages, () => table(ages, [["What", (row) => row.what, "name"], ["State", (row) => h("span", {}, ...withCode(row.state)), "number name"]], ""));
 }
 
 function showIndexes({ indexes }) {
