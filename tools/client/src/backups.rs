@@ -33,6 +33,8 @@ pub struct ArchiveSummary {
     pub earliest_ms: Option<u64>,
     /// The archiver's current failure.
     pub failure: Option<String>,
+    /// Set if the nodes keep their logs for it, but no archiver has been heard since about this time.
+    pub silent_since_ms: Option<u64>,
     /// The nodes that no longer keep their logs for it.
     pub given_up: Vec<GivenUp>,
 }
@@ -67,6 +69,7 @@ impl BackupSummary {
                 node: text(&name("node")),
                 earliest_ms: positive(&name("earliest_ms")),
                 failure: text(&name("failure")),
+                silent_since_ms: positive(&name("silent_since_ms")),
                 given_up: Vec::from_iter(given_up),
             })
         };
@@ -134,10 +137,16 @@ impl ArchiveSummary {
         let runner = match &self.node {
             Some(node) => format!("node {node} runs them"),
             None if is_own => "no node runs them".to_owned(),
-            None => "`dstore backup` runs them".to_owned(),
+            None => "not the nodes' backup_to".to_owned(),
         };
         let reach = self.earliest_ms.map(|ms| format!("; the cluster can go back to {} UTC", time(ms)));
         lines.push(format!("backups to {}: {runner}{}", self.target, reach.unwrap_or_default()));
+        lines.extend(self.silent_since_ms.map(|ms| {
+            format!(
+                "  nothing has archived there since about {} UTC; KV.BACKUP KEEP with this place releases the logs",
+                time(ms)
+            )
+        }));
         lines.extend(self.failure.as_ref().map(|failure| format!("  they fail: {failure}")));
         lines.extend(self.given_up.iter().map(|GivenUp { node, since_ms, reason }| {
             format!(

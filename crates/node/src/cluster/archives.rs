@@ -23,6 +23,10 @@ use crate::{NodeError, metadata};
 const LEASE: Duration = Duration::from_secs(10);
 /// The record of an archive is deleted, with its position, when no archiver was heard for so long.
 const FORGOTTEN_AFTER_MS: u64 = 24 * 3600 * 1000;
+/// The same for a former `backup_to`, while a node runs the backups of another.
+const REPLACED_AFTER_MS: u64 = 3600 * 1000;
+/// A position may name so many more ranges than the cluster has, since merges may have followed it.
+const MERGED_RANGES_MAX: usize = 1000;
 /// A record's time of renewal is this coarse, so that an idle archive causes few writes. A new leader waits as long before it deletes a
 /// record: the whole cluster may have been down.
 const RENEWAL: Duration = Duration::from_secs(600);
@@ -66,6 +70,10 @@ impl Archives {
         if level < ARCHIVE_RETENTION_LEVEL {
             return refuse("this cannot be used until every node is upgraded: see `dstore cluster upgrade`");
         }
+        let ranges_max = ranges.descriptors().ranges.len() + MERGED_RANGES_MAX;
+        if matches!(action, ArchiveAction::Keep(position) if position.ends.len() > ranges_max) {
+            return refuse("the position names far more ranges than the cluster has");
+        }
         self.follow_term(now.mono, ranges);
         let mut records = logged_records(ranges)?;
         let known = records.iter().find(|(_, record)| record.target == request.target).map(|(slot, _)| *slot);
@@ -96,13 +104,15 @@ impl Archives {
         if ranges.descriptors().archives.is_empty() {
             return Ok(());
         }
-        for (slot, mut record) in logged_records(ranges)? {
+        let records = logged_records(ranges)?;
+        let is_any_held = records.values().any(|record| record.holder().is_some());
+        for (slot, mut record) in records {
+            let is_replaced = is_any_held && record.lease.is_some() && record.holder().is_none();
+            let silence_ms_max = if is_replaced { REPLACED_AFTER_MS } else { FORGOTTEN_AFTER_MS };
             let (target, renewed) = (&record.target, self.renewals.get(&slot).copied().unwrap_or(since));
-            let is_abandoned = now.wall_ms().saturating_sub(record.renewed_ms) > FORGOTTEN_AFTER_MS;
+            let is_abandoned = now.wall_ms().saturating_sub(record.renewed_ms) > silence_ms_max;
             if is_abandoned && now.mono.since(since) > RENEWAL {
-                tracing::warn!(
-                    "nothing has archived into {target} for a day: the nodes no longer keep their logs for it"
-                );
+                tracing::warn!("nothing archives into {target} any more: the nodes no longer keep their logs for it");
                 store(now, slot, None, ranges);
             } else if let Some(lease) = record.lease.as_mut().filter(|lease| lease.holder != 0)
                 && now.mono.since(renewed) > LEASE

@@ -213,11 +213,10 @@ impl<E: Engine> Ranges<E> {
             let stats = self.log().stats();
             self.retention.quota.measure(now.mono, (log_bytes, entries), &stats, disk, &self.resources.limits);
             let is_due = now.mono >= self.retention.next_give_up || disk.space != Space::Ample;
-            match self.retention.quota.shortage() {
-                Some(why) if entries > 0 && is_due => self.give_up_position(now, &costliest, why)?,
-                Some(_) => {}
-                None => self.resume_positions(now),
+            if let Some(why) = self.retention.quota.shortage().filter(|_| entries > 0 && is_due) {
+                self.give_up_position(now, &costliest, why)?;
             }
+            self.resume_positions(now);
             let recovered = self.retention.positions().find(|(_, position)| self.is_recovered_since(position));
             if let Some(target) = recovered.map(|(target, _)| target.clone()) {
                 self.give_up_position(now, &target, "a range was recovered, and the archive needs a new backup")?;
@@ -257,7 +256,7 @@ impl<E: Engine> Ranges<E> {
         Ok(())
     }
 
-    /// Keeps the log again for the archives that have advanced since they were given up.
+    /// Keeps the log again for the archives that have advanced since they were given up. That costs nothing until the next flush.
     fn resume_positions(&mut self, now: Now) {
         let mut has_changed = false;
         for (target, hold) in &mut self.retention.holds {

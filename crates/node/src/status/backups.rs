@@ -9,6 +9,9 @@ use crate::ranges::Ranges;
 use crate::ranges::archive_quota::ArchiveLogUse;
 use crate::ranges::archive_retention::GivenUp;
 
+/// An archive counts as silent after this time. Its record is renewed every ten minutes.
+const SILENT_AFTER_MS: u64 = 15 * 60_000;
+
 /// See the [module](self). Times are in milliseconds since the Unix epoch, and 0 stands for none.
 #[derive(Clone, Debug, Default)]
 pub struct BackupStatus {
@@ -35,6 +38,8 @@ pub struct ArchiveStatus {
     pub node: Option<u64>,
     /// The archiver's last report.
     pub state: ArchiveState,
+    /// Roughly when its archiver was last heard.
+    pub renewed_ms: u64,
     /// The time of the latest BGSAVE.
     pub save_ms: u64,
     /// Whether it has a position, after which the nodes keep their logs.
@@ -58,6 +63,7 @@ impl BackupStatus {
             node: record.holder(),
             state: record.state.clone().unwrap_or_default(),
             save_ms: record.lease.map_or(0, |lease| lease.save_ms),
+            renewed_ms: record.renewed_ms,
             has_position: record.position.is_some(),
             given_up: retention.given_up(&record.target),
         };
@@ -104,7 +110,7 @@ impl BackupStatus {
             lines.extend(log.left_s.map(|seconds| format!("dstore_archive_log_left_seconds:{seconds}")));
         }
         for (number, archive) in self.archives.iter().enumerate() {
-            lines.extend(archive.fields().into_iter().map(|field| format!("dstore_archive{number}_{field}")));
+            lines.extend(archive.fields(now_ms).into_iter().map(|field| format!("dstore_archive{number}_{field}")));
         }
         lines
     }
@@ -112,7 +118,7 @@ impl BackupStatus {
 
 impl ArchiveStatus {
     /// Each has its own line of INFO, since the texts may contain commas.
-    fn fields(&self) -> Vec<String> {
+    fn fields(&self, now_ms: u64) -> Vec<String> {
         let log = match (self.has_position, self.given_up) {
             (false, _) => "none",
             (true, None) => "kept",
@@ -125,6 +131,9 @@ impl ArchiveStatus {
             format!("failure:{}", self.state.failure),
             format!("log:{log}"),
         ];
+        if self.has_position && now_ms.saturating_sub(self.renewed_ms) > SILENT_AFTER_MS {
+            fields.push(format!("silent_since_ms:{}", self.renewed_ms));
+        }
         if let Some(GivenUp { since_ms, why, .. }) = self.given_up {
             fields.extend([format!("given_up_since_ms:{since_ms}"), format!("given_up_reason:{why}")]);
         }

@@ -152,6 +152,7 @@ fn malformed_requests_and_too_many_archives_are_refused() {
         ("KEEP a\nb 1 5 1", "one line"),
         (&format!("LEASE {}", "a".repeat(1025)), "one line"),
         ("LEASE", "syntax error"),
+        (&format!("KEEP /a{}", String::from_iter((1..2000).map(|range| format!(" {range} 1 1")))), "far more ranges"),
         ("STATE /a", "syntax error"),
     ] {
         let reply = ask(cluster, 1, &format!("KV.BACKUP {line}"));
@@ -240,6 +241,29 @@ fn a_node_whose_disk_fills_gives_up_before_it_refuses_a_write() {
     cut_logs(cluster);
     assert_eq!(given_up(cluster, 1), ["the disk has too little free space"]);
     assert_eq!(begins(cluster, USER_RANGE).map(|begin| begin == kept), [false, true, true]);
+    keep(cluster, "/b");
+    cluster.pass(110);
+    assert_eq!(given_up(cluster, 1), [""], "the archive has caught up, so it lacks nothing");
+}
+
+#[test]
+fn the_position_of_a_former_backup_to_ends_after_an_hour() {
+    let cluster = &mut Cluster::with_limits(NodeLimits { backup_to: Some("/a".into()), ..limits() }, &[], &NODES[..1]);
+    cluster.pass(400);
+    for line in ["LEASE /a", "KEEP /a 1 1 1", "KEEP /other 1 1 1"] {
+        ask(cluster, 1, &format!("KV.BACKUP {line}"));
+    }
+    cluster.limits.backup_to = Some("/b".into());
+    cluster.restart(1, "one:1", true);
+    cluster.machine(1).ahead = Duration::from_secs(3700);
+    for _ in 0..125 {
+        cluster.pass(500);
+        ask(cluster, 1, "KV.BACKUP LEASE /b");
+    }
+    assert_eq!(
+        Vec::from_iter(backups(cluster, 1).archives.into_iter().map(|archive| archive.target)),
+        ["/other", "/b"]
+    );
 }
 
 #[test]
@@ -250,6 +274,7 @@ fn a_position_that_nobody_renews_ends_after_a_day() {
     cluster.machine(1).ahead = Duration::from_secs(25 * 3600);
     cluster.pass(200);
     assert_eq!(backups(cluster, 1).archives.len(), 2, "the cluster may just have been down");
+    assert!(ask(cluster, 1, "INFO persistence").contains("dstore_archive0_silent_since_ms:"));
     ask(cluster, 1, "KV.BACKUP KEEP /b 1 1 1");
     cluster.pass(60_000);
     assert_eq!(Vec::from_iter(backups(cluster, 1).archives.into_iter().map(|archive| archive.target)), ["/b"]);
