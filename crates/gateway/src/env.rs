@@ -90,6 +90,11 @@ pub trait LocalNode {
         None
     }
 
+    /// The date that this node goes by, in milliseconds since the Unix epoch: that of most other nodes, if its own clock is wrong.
+    fn agreed_date_ms(&self, now: Now) -> u64 {
+        now.wall_ms()
+    }
+
     /// The processor time that this process has used, in microseconds: in user mode, and in the kernel.
     fn processor_us(&self) -> [u64; 2];
 }

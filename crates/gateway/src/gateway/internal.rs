@@ -9,6 +9,12 @@ use dstore_acl::User;
 use dstore_wire::{Now, SessionId};
 
 use super::Gateway;
+use crate::env::Env;
+
+/// The time that an internal session gets from TIME. Backups are dated and removed by it, so one machine's wrong clock must not count.
+pub(super) fn agreed_time(env: Env<'_>) -> Now {
+    Now { wall_us: env.node.agreed_date_ms(env.now).saturating_mul(1000), ..env.now }
+}
 
 impl Gateway {
     /// Opens a session for a thread of this node's own process.

@@ -252,6 +252,7 @@ impl Gateway {
             CommandId::BgRewriteAof => Reply::Simple("Background append only file rewriting started"),
             // Every node accepts all commands anyway.
             CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking => Reply::OK,
+            CommandId::Time if client.is_internal => server::time(super::internal::agreed_time(env)),
             CommandId::Time => server::time(env.now),
             CommandId::Lolwut => server::lolwut(args, settings.info().version, redis_version),
             CommandId::Wait | CommandId::WaitAof => Wait::parse(env.now.mono, spec.id, args)?.reply(env, ranges, 0),

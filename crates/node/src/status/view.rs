@@ -164,6 +164,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         backup_times::read(self.ranges).map(|times| times.backup_ms).map_err(|error| self.process.fail(error)).ok()
     }
 
+    fn agreed_date_ms(&self, now: Now) -> u64 {
+        let system = self.ranges.status(SYSTEM_RANGE);
+        system.map_or(now.wall_ms(), |system| system.verdict.corrected_wall_clock_ms(now, system.applied.stamp))
+    }
+
     fn processor_us(&self) -> [u64; 2] {
         let usage = self.process.host().usage();
         [usage.user_us, usage.system_us]
