@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use dstore_config::private::without_logins;
@@ -31,8 +31,12 @@ const FAILURE_CHARS_MAX: usize = 240;
 /// The tasks that can fail independently. The cluster is told the failure of the first one that has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupTask {
-    /// Archiving the log, including the backup with which an archive begins.
+    /// Reaching the directory or bucket, for the archive.
+    Store,
+    /// Reading the log, or the backup with which an archive begins.
     Archive,
+    /// Catching up with the log after a gap.
+    CatchUp,
     /// Taking a scheduled backup, and removing old ones.
     Schedule,
     /// Checking that the nodes share the directory.
@@ -57,7 +61,9 @@ struct Report {
     position: Vec<[u64; 3]>,
     /// The earliest restorable time in Unix milliseconds; `None` until the store was read.
     earliest_ms: Option<u64>,
-    failures: BTreeMap<BackupTask, String>,
+    /// The latest failure of each task, and since when the task has failed without a break.
+    failures: BTreeMap<BackupTask, (String, Instant)>,
+    is_muted: bool,
 }
 
 impl ArchiveReporter {
@@ -92,9 +98,23 @@ impl ArchiveReporter {
     pub fn set_failure(&self, task: BackupTask, why: Option<&str>) {
         let failures = &mut lock(&self.report).failures;
         match why {
-            Some(why) => failures.insert(task, why.to_owned()),
-            None => failures.remove(&task),
-        };
+            Some(why) => why.clone_into(&mut failures.entry(task).or_insert_with(|| (String::new(), Instant::now())).0),
+            None => drop(failures.remove(&task)),
+        }
+    }
+
+    /// The failure of a task that has failed without a break for at least `duration`.
+    pub fn lasting_failure(&self, task: BackupTask, duration: Duration) -> Option<String> {
+        lock(&self.report)
+            .failures
+            .get(&task)
+            .filter(|(_, since)| since.elapsed() >= duration)
+            .map(|(why, _)| why.clone())
+    }
+
+    /// Ends the reports, which would contradict those of the archiver that takes over.
+    pub fn mute(&self) {
+        lock(&self.report).is_muted = true;
     }
 
     pub(crate) fn set_cluster(&self, cluster_id: &str, nodes: &[String]) {
@@ -158,9 +178,9 @@ impl ReportConnection {
     }
 
     fn send(&mut self, report: &Report) -> anyhow::Result<()> {
-        let failure = report.failures.values().next();
+        let failure = report.failures.values().next().map(|(why, _)| why);
         let has_state = report.earliest_ms.is_some() || failure.is_some();
-        if report.position.is_empty() && !has_state {
+        if report.is_muted || (report.position.is_empty() && !has_state) {
             return Ok(());
         }
         let mut client = match self.client.take() {

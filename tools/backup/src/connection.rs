@@ -36,6 +36,15 @@ pub(crate) fn parse_u64_array_reply<const N: usize>(reply: Reply) -> anyhow::Res
     numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))
 }
 
+/// A node's clock, in milliseconds since the Unix epoch.
+pub(crate) fn node_time_ms(client: &mut Client) -> anyhow::Result<u64> {
+    let Reply::Array(parts) = client.call(&["TIME"])? else { bail!("the time is no list") };
+    match &parts[..] {
+        [seconds, micros] => Ok(parse_u64_reply(seconds)? * 1000 + parse_u64_reply(micros)? / 1000),
+        other => bail!("the time is described by {other:?}"),
+    }
+}
+
 /// Whether `error` is a node's error reply whose first word is `code`.
 pub(crate) fn has_error_code(error: &anyhow::Error, code: &str) -> bool {
     error.root_cause().to_string().split(' ').next() == Some(code)

@@ -12,7 +12,7 @@ use dstore_storage::date::time;
 
 use crate::archive_reporter::BackupTask;
 use crate::error::StoreError;
-use crate::files::{AccessMode, now_ms};
+use crate::files::AccessMode;
 use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
@@ -23,6 +23,8 @@ use crate::take::{BackupProgress, CompletedBackup, SourceCluster, take_backup};
 
 /// The pause before a failed backup is taken again, or the store is opened again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The status shows this until the archive has caught up again. It stays if each backup takes longer than the nodes keep their logs.
+const LOG_DISCARDED: &str = "the log was discarded before it was archived, so a new backup is taken. If this repeats, raise archive_log_bytes_max";
 
 /// Archives the cluster's log in `place` until `should_stop` is set. Returns the time up to which every write is archived, in Unix
 /// milliseconds. After each new backup, `retention` removes old ones.
@@ -56,6 +58,9 @@ pub fn archive_continuously(
             ArchiverOutcome::Sharded => "the cluster has several ranges now",
         };
         archiver.note(&format!("{why}: a new backup follows"));
+        if outcome == ArchiverOutcome::Lost {
+            cluster.reporter.set_failure(BackupTask::CatchUp, Some(LOG_DISCARDED));
+        }
         archiver.has_archived = true;
         outcome = archiver.begin_new_archive()?;
     }
@@ -164,7 +169,7 @@ impl ContinuousArchiver<'_> {
 
     fn pause_after_failure(&mut self, error: &anyhow::Error) {
         let why = format!("{error:#}");
-        self.cluster.reporter.set_failure(BackupTask::Archive, Some(&why));
+        self.cluster.reporter.set_failure(BackupTask::Store, Some(&why));
         (self.show)(&BackupProgress::Failed(&why));
         std::thread::sleep(RETRY_INTERVAL);
     }
@@ -210,7 +215,7 @@ fn finish_or_retake_backup(
             Err(_) => {}
         }
     }
-    let began_ms = now_ms();
+    let began_ms = cluster.now_ms()?;
     let name = format_backup_name(began_ms);
     show(&BackupProgress::BackupStarts);
     let mut taken = take_backup(&store, cluster, began_ms, show)?;

@@ -15,13 +15,9 @@ mod points;
 mod resumption;
 mod single_range;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-
-use anyhow::bail;
-use dstore_import::Client;
-use dstore_resp::Reply;
 
 use self::pending::PendingPositions;
 use self::points::MultiRangeArchiverState;
@@ -29,7 +25,7 @@ pub(crate) use self::resumption::ArchiveResumePosition;
 use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::archive_reporter::BackupTask;
-use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_reply};
+use crate::connection::{RETRY_INTERVAL, has_error_code};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
@@ -117,8 +113,8 @@ fn run_archiver_from_state(
     backup: &Manifest,
     mut control: ArchiverControl<'_>,
 ) -> anyhow::Result<ArchiverOutcome> {
-    // `lacking` lists the nodes that have dropped the log entries we need, each with the archive's end at the time.
-    let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
+    // `lacking` lists the nodes that have dropped the log entries we need, each with the archive's end at the time, and since when.
+    let (mut stopped_at, mut lacking) = (None, BTreeMap::<(String, u64), Instant>::new());
     let followed = session.retry(Duration::MAX, |session| {
         // Upload the buffered entries before a retry: the failure may mean that the cluster is lost.
         tail.archive_writer().flush();
@@ -129,7 +125,7 @@ fn run_archiver_from_state(
         }
         let (node, followed) = session.run_archiver_on_best_node(&mut tail, backup.cluster_id(), &mut control)?;
         let end = tail.archive_writer().last_index();
-        lacking.retain(|(_, behind)| *behind == end);
+        lacking.retain(|(_, behind), _| *behind == end);
         match followed {
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
@@ -139,8 +135,12 @@ fn run_archiver_from_state(
             // Try other nodes: one that installed a Raft snapshot lacks older entries.
             Err(error) if has_error_code(&error, LOG_GONE_ERROR_CODE) => {
                 session.deprioritize_node(&node);
-                let is_new = lacking.insert((node.clone(), end));
-                if is_new { session.count_if_node_failed(&node, Err(error)) } else { Ok(Some(ArchiverOutcome::Lost)) }
+                let since = lacking.get(&(node.clone(), end));
+                if since.is_some_and(|since| since.elapsed() >= session.cluster.missing_log_timeout) {
+                    return Ok(Some(ArchiverOutcome::Lost));
+                }
+                lacking.entry((node.clone(), end)).or_insert_with(Instant::now);
+                session.count_if_node_failed(&node, Err(error))
             }
             Err(error) => session.count_if_node_failed(&node, Err(error)),
         }
@@ -216,7 +216,8 @@ impl BackupSession<'_> {
     /// The first time that a resumed archiver gets there, it starts uploading its buffered entries immediately.
     fn finish_polling_round(&self, archive: &mut ArchiveWriter, end: RestorePoint, control: &mut ArchiverControl<'_>) {
         control.pending.push(archive.appended_until_ms(), end);
-        self.cluster.reporter.set_failure(BackupTask::Archive, archive.upload_status().failure.as_deref());
+        self.cluster.reporter.set_failure(BackupTask::Archive, None);
+        self.cluster.reporter.set_failure(BackupTask::CatchUp, None);
         if control.catch_up == CatchUpState::Reading {
             archive.flush();
             control.catch_up = CatchUpState::Storing(archive.appended_until_ms());
@@ -275,9 +276,7 @@ impl BackupSession<'_> {
             if let Some(why) = stored.failure.as_ref().filter(|_| stored.failure != control.shown_failure) {
                 (self.show)(&BackupProgress::Failed(why));
             }
-            if stored.failure.is_some() || control.shown_failure.is_some() {
-                self.cluster.reporter.set_failure(BackupTask::Archive, stored.failure.as_deref());
-            }
+            self.cluster.reporter.set_failure(BackupTask::Store, stored.failure.as_deref());
             control.shown_failure = stored.failure;
             if let Some(point) = control.pending.pop_durable(stored.covered_ms) {
                 self.cluster.reporter.set_position(&point);
@@ -302,14 +301,5 @@ impl BackupSession<'_> {
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
-    }
-}
-
-/// A node's clock, in milliseconds since the Unix epoch.
-fn node_time_ms(client: &mut Client) -> anyhow::Result<u64> {
-    let Reply::Array(parts) = client.call(&["TIME"])? else { bail!("the time is no list") };
-    match &parts[..] {
-        [seconds, micros] => Ok(parse_u64_reply(seconds)? * 1000 + parse_u64_reply(micros)? / 1000),
-        other => bail!("the time is described by {other:?}"),
     }
 }

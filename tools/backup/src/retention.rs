@@ -63,10 +63,14 @@ impl Retention {
                     let state_ms = backup.snapshot_time_ms();
                     if self.keep_for.is_some_and(|Period(ms)| state_ms <= now_ms.saturating_sub(ms)) {
                         bases.insert(backup.cluster_id().to_owned(), name);
+                    } else if self.keep_for.is_some() {
+                        // A wrong clock may have given it a name that sorts before older backups.
+                        exempt.push(name);
                     }
                     backups.push(BackupRetentionInfo { at, state_ms, begins_archive: backup.begins_archive });
                 }
-                Err(StoreError::Damaged { .. }) => {}
+                // A damaged backup may be of any cluster.
+                Err(StoreError::Damaged { .. }) => exempt.extend(self.cluster_id.as_ref().map(|_| name)),
                 Err(error) => return Err(error),
             }
         }
@@ -111,6 +115,10 @@ mod tests {
             let backup = Manifest { format: 1, began_ms, cluster: cluster.to_owned(), ranges, ..Manifest::default() };
             Store::open(&place, AccessMode::Adds).unwrap().commit_backup(&format!("{began_ms:03}"), &backup).unwrap();
         }
+        // A recent backup whose name sorts first.
+        let store = Store::open(&place, AccessMode::Adds).unwrap();
+        store.commit_backup("000", &store.read_manifest("100").unwrap()).unwrap();
+        drop(store);
         let all = Retention { keep_for: Some(Period(10)), ..Retention::default() };
         let own = Retention { cluster_id: Some("own".to_owned()), ..all.clone() };
         assert_eq!(own.prune_backups(&place, 100, false).unwrap(), ["003"]);

@@ -21,10 +21,12 @@ use dstore_storage::RangeId;
 
 use crate::archive_reporter::{ArchiveReporter, BackupTask};
 use crate::connection::{
-    Cancelled, RETRY_INTERVAL, dial, has_error_code, is_permanent_error, parse_u64_array_reply, parse_u64_reply,
+    Cancelled, RETRY_INTERVAL, dial, has_error_code, is_permanent_error, node_time_ms, parse_u64_array_reply,
+    parse_u64_reply,
 };
 use crate::download::BackupDownload;
 use crate::error::StoreError;
+use crate::files::now_ms;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
@@ -62,6 +64,10 @@ pub struct SourceCluster<'a> {
     pub reporter: ArchiveReporter,
     /// The archiver stops reading the log while more than this awaits upload.
     pub upload_backlog_bytes_max: usize,
+    /// How long the archiver keeps asking for log entries that no node seems to have. The only node with them may be restarting.
+    pub missing_log_timeout: Duration,
+    /// Whether backups are dated by the first node in `target`, and not by this machine's clock.
+    pub uses_cluster_clock: bool,
     /// Set it to abandon the current backup, and to begin no other.
     pub is_cancelled: Arc<AtomicBool>,
 }
@@ -81,7 +87,21 @@ impl<'a> SourceCluster<'a> {
             spool: Spool::default(),
             reporter: ArchiveReporter::default(),
             upload_backlog_bytes_max: UPLOAD_BACKLOG_BYTES_MAX,
+            missing_log_timeout: Duration::ZERO,
+            uses_cluster_clock: false,
             is_cancelled: Arc::default(),
+        }
+    }
+
+    /// The time by which backups are named and removed, in milliseconds since the Unix epoch.
+    ///
+    /// # Errors
+    ///
+    /// The node does not answer.
+    pub fn now_ms(&self) -> anyhow::Result<u64> {
+        match self.target.addresses.first().filter(|_| self.uses_cluster_clock) {
+            Some(node) => node_time_ms(&mut dial(&self.target, node)?),
+            None => Ok(now_ms()),
         }
     }
 
@@ -407,6 +427,7 @@ impl<'a> BackupSession<'a> {
     /// Has the nodes keep their logs after `point`, if an archive is to begin there.
     fn retain_log_after(&self, point: &RestorePoint) {
         self.cluster.reporter.set_position(point);
+        self.cluster.reporter.set_failure(BackupTask::Store, None);
         self.cluster.reporter.set_failure(BackupTask::Archive, None);
         self.cluster.reporter.report_now();
     }

@@ -19,6 +19,8 @@ use super::{BackupJob, StopSignal};
 const LEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// After a failure, the node leaves the lease to the others for this time.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+/// A holder that cannot reach the place for this long lets another node try, since the fault may be in its own network.
+const STORE_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which an eligible node checks that it still is.
 const ELIGIBILITY_INTERVAL: Duration = Duration::from_secs(30);
 /// At a shutdown, the node waits this long for its archiver. The rest of the driver's time is for giving up the lease.
@@ -54,8 +56,11 @@ impl BackupSupervisor {
     /// Runs until the sender of `stop` is dropped at the node's shutdown. Then waits briefly for the last writes to be archived.
     pub(super) fn run(mut self, stop: &Receiver<()>) {
         loop {
-            if let Err(error) = catch_panic(|| self.poll()) {
-                tracing::debug!("backups: no lease: {error:#}");
+            match catch_panic(|| self.poll()).map_err(|error| format!("{error:#}")) {
+                // A refusal lasts, as during an upgrade. Other errors come with every election.
+                Err(why) if why.starts_with("ERR ") => self.log_failure(why),
+                Err(why) => tracing::debug!("backups: no lease: {why}"),
+                Ok(()) => {}
             }
             if stop.recv_timeout(LEASE_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 break;
@@ -122,7 +127,7 @@ impl BackupSupervisor {
             Lease::Held { request_ms } => workers.state.request_ms.store(request_ms, Ordering::Relaxed),
             Lease::Taken => {
                 tracing::info!("backups: another node runs them now");
-                workers.stop();
+                workers.hand_over();
             }
             Lease::Vacant => {}
         }
@@ -135,6 +140,19 @@ impl BackupSupervisor {
                 workers.state.reporter.set_failure(BackupTask::Directory, None);
             }
             None => {}
+        }
+        self.hand_over_if_store_fails()
+    }
+
+    /// Nothing is lost by a handover, since the nodes keep the log that is not stored.
+    fn hand_over_if_store_fails(&mut self) -> anyhow::Result<()> {
+        let Some(workers) = &self.workers else { return Ok(()) };
+        if let Some(why) = workers.state.reporter.lasting_failure(BackupTask::Store, STORE_FAILURE_TIMEOUT)
+            && self.job.config.node.is_none()
+            && self.lease.members()?.len() > 1
+        {
+            workers.hand_over();
+            self.give_up(format!("{why}: another node tries"));
         }
         Ok(())
     }
@@ -159,11 +177,15 @@ impl BackupSupervisor {
         self.give_up(why);
     }
 
-    fn give_up(&mut self, why: String) {
+    fn log_failure(&mut self, why: String) {
         if self.logged_failure.as_ref() != Some(&why) {
             tracing::warn!("backups: {why}");
         }
         self.logged_failure = Some(why);
+    }
+
+    fn give_up(&mut self, why: String) {
+        self.log_failure(why);
         self.lease.release();
         self.paused_until = Instant::now() + FAILURE_PAUSE;
     }

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use dstore_backup::{
@@ -17,6 +18,9 @@ use dstore_storage::date::time;
 
 use super::BackupJob;
 use super::schedule::Schedule;
+
+/// A peer that restarts cannot hand out its log. The archiver waits this long for it before it accepts a gap.
+const MISSING_LOG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the workers share with each other, and with the thread that renews the lease.
 pub(super) struct WorkerState {
@@ -32,6 +36,8 @@ impl WorkerState {
     /// Describes this node as the source of a backup that ends when the workers stop.
     pub(super) fn source_cluster(&self, job: &BackupJob) -> SourceCluster<'static> {
         let mut cluster = SourceCluster::new(job.node.clone(), &parse_cluster_id, job.config.bytes_per_second);
+        // The cluster outvotes a wrong date of this machine, which could otherwise remove all backups.
+        cluster.uses_cluster_clock = true;
         cluster.is_cancelled = self.should_stop.clone();
         cluster
     }
@@ -63,6 +69,12 @@ impl BackupWorkers {
     /// Tells the archiver to copy the last writes and to end, and abandons any backup.
     pub(super) fn stop(&self) {
         self.state.should_stop.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops the workers because another node takes over.
+    pub(super) fn hand_over(&self) {
+        self.state.reporter.mute();
+        self.stop();
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -101,6 +113,7 @@ fn run_archiver(job: &BackupJob, state: &WorkerState) -> Option<String> {
     // There is no spool: it would only copy to the same disk what the nodes keep in their logs anyway.
     let mut cluster = state.source_cluster(job);
     cluster.reporter = state.reporter.clone();
+    cluster.missing_log_timeout = MISSING_LOG_TIMEOUT;
     cluster.upload_backlog_bytes_max = job.upload_backlog_bytes_max;
     let mut show = |progress: &BackupProgress<'_>| {
         if matches!(progress, BackupProgress::ArchiverStarts | BackupProgress::ArchiverEnded) {
@@ -118,7 +131,7 @@ fn run_archiver(job: &BackupJob, state: &WorkerState) -> Option<String> {
         Err(error) if was_asked => tracing::info!("backups: {error:#}; the next node with the lease goes on"),
         Err(error) => {
             let why = format!("{error:#}");
-            state.reporter.set_failure(BackupTask::Archive, Some(&why));
+            state.reporter.set_failure(BackupTask::Store, Some(&why));
             state.reporter.report_now();
             return Some(why);
         }

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dstore_import::Client;
 
-use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, WrongCluster, node_time_ms};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, WrongCluster};
 use crate::archive::ArchiveWriter;
-use crate::connection::is_permanent_error;
+use crate::connection::{is_permanent_error, node_time_ms};
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NodeLogSource, NotYetApplied,

@@ -11,9 +11,9 @@ use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, node_time_ms};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
-use crate::connection::has_error_code;
+use crate::connection::{has_error_code, node_time_ms};
 use crate::files::StorageBackend;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NotYetApplied, check_log_not_rewritten,
