@@ -64,6 +64,11 @@ impl Connection {
         Connection { patience: Duration::ZERO, ..self }
     }
 
+    /// Sets for how long a failing command is retried.
+    pub(crate) fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
+    }
+
     /// Runs `dialogue` with `database` selected, and reconnects and retries after transient errors. `dialogue` must read the replies to all
     /// its commands.
     pub(crate) fn run_with_retries<T>(

@@ -249,6 +249,24 @@ fn the_switch_repairs_the_target_and_notices_a_write_that_gets_through() {
 }
 
 #[test]
+fn a_target_that_restarts_is_filled_again_but_not_after_ready() {
+    let cluster = Plan::new("export-restart").nodes(1).start();
+    let redis = start_redis8(cluster.scratch(), "target", &["--enable-debug-command", "yes"]);
+    let (source, target) = (cluster.address(0), redis.address());
+    let restart = || assert!(Client::connect(target, PATIENCE).unwrap().call(&[b"DEBUG", b"RESTART"]).is_err());
+    call(source, "SET key 1");
+    let mut export = follow(&cluster, target);
+    restart();
+    export.wait_for("starting over: the target has restarted");
+    export.wait_for("following");
+    assert_eq!(call(target, "GET key"), "1");
+    export.go_on();
+    export.wait_for("ready");
+    restart();
+    assert_has(&export.ends_with(Some(1)), "the target has restarted after the last comparison");
+}
+
+#[test]
 #[ignore = "writes 100 MB: make test-export"]
 fn a_lost_log_starts_the_copy_over_and_keys_beyond_a_reply_are_read_in_pages() {
     let flags = [
@@ -300,7 +318,7 @@ fn a_lost_log_starts_the_copy_over_and_keys_beyond_a_reply_are_read_in_pages() {
 }
 
 #[test]
-#[ignore = "takes a minute: make test-export"]
+#[ignore = "takes minutes: make test-export"]
 fn from_redis_and_back_with_churn_and_a_killed_node_both_ends_are_equal() {
     let scratch = Scratch::new("export-and-back");
     let [first, last] = ["first", "last"].map(|name| start_redis8(&scratch, name, &[]));

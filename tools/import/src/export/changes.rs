@@ -151,6 +151,8 @@ impl Shared {
 pub(super) struct ChangeCollector {
     shared: Arc<Shared>,
     directory: PathBuf,
+    /// For how long `catch_up` retries.
+    pub(super) patience: Duration,
     /// Dropping this ends the thread.
     _stop: Sender<()>,
 }
@@ -169,12 +171,12 @@ impl ChangeCollector {
                 let _ = reader.read_log();
             }
         })?;
-        Ok(ChangeCollector { shared, directory: directory.to_owned(), _stop: stop })
+        Ok(ChangeCollector { shared, directory: directory.to_owned(), patience: RETRY_TIMEOUT, _stop: stop })
     }
 
-    /// Collects all changes that were acknowledged so far. It waits for minutes if the cluster fails.
+    /// Collects all changes that were acknowledged so far.
     pub(super) fn catch_up(&self) -> anyhow::Result<()> {
-        self.shared.read_log_within(RETRY_TIMEOUT)
+        self.shared.read_log_within(self.patience)
     }
 
     /// The same, but it begins no further attempt after the time `patience`.

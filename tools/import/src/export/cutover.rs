@@ -19,34 +19,54 @@ use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes, resume
 
 /// The last comparison is repeated at most so often, if writes that began before the pause end during it.
 const FINAL_COMPARISONS_MAX: usize = 10;
+/// The export gives up after so many pauses that have failed.
+const SWITCH_ATTEMPTS_MAX: usize = 3;
 /// The time between two attempts at a blocked switch.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Performs the switch, and returns when the operator ends the export. The cluster's writes stay paused for some seconds more.
 pub(super) fn switch(options: &ExportOptions, mirror: &mut Mirror<'_>) -> anyhow::Result<LiveExportSummary> {
+    let mut cluster = Connection::to_cluster(&options.cluster).fail_fast();
+    let mut attempts = 0;
+    loop {
+        let pause = verify_and_pause(options, mirror, &mut cluster)?;
+        mirror.set_paused(true);
+        let error = match verify_during_pause(mirror, &pause) {
+            Ok(summary) => return await_operator(mirror, &mut cluster, &pause, &summary).map(|()| summary),
+            Err(error) => error,
+        };
+        // Applications must not wait while a side is away, or all keys are copied.
+        pause.resume_writes();
+        mirror.set_paused(false);
+        attempts += 1;
+        if attempts == SWITCH_ATTEMPTS_MAX {
+            return Err(error);
+        }
+        mirror.operator.tell(&format!("not ready: {error:#}. The cluster accepts writes again"));
+        mirror.start_over();
+    }
+}
+
+/// Compares all keys while the cluster serves, and then pauses its writes.
+fn verify_and_pause(
+    options: &ExportOptions,
+    mirror: &mut Mirror<'_>,
+    cluster: &mut Connection,
+) -> anyhow::Result<WritePause> {
     // The clocks come first, because a key that expires early after its comparison would stay lost.
     while let Some(obstacle) = target_clock_ahead_warning(&mut mirror.sides.cluster, &mut mirror.sides.target)? {
         wait_while_blocked(mirror, obstacle)?;
     }
     mirror.verify_everything()?;
-    let mut cluster = Connection::to_cluster(&options.cluster).fail_fast();
-    let pause = loop {
-        match WritePause::begin_on([Connection::to_cluster(&options.cluster).fail_fast()].into()) {
-            Ok(pause) => break pause,
-            Err(error) => {
-                // The nodes that have confirmed the pause would stay paused.
-                resume_server_writes(&mut cluster);
-                wait_while_blocked(mirror, format!("writes cannot be paused: {error:#}"))?;
-                mirror.verify_remaining_keys()?;
-            }
-        }
-    };
-    match verify_during_pause(mirror, &pause) {
-        Ok(summary) => await_operator(mirror, &mut cluster, &pause, &summary).map(|()| summary),
-        Err(error) => {
-            pause.resume_writes();
-            Err(error)
-        }
+    loop {
+        let error = match WritePause::begin_on([Connection::to_cluster(&options.cluster).fail_fast()].into()) {
+            Ok(pause) => return Ok(pause),
+            Err(error) => error,
+        };
+        // The nodes that have confirmed the pause would stay paused.
+        resume_server_writes(cluster);
+        wait_while_blocked(mirror, format!("writes cannot be paused: {error:#}"))?;
+        mirror.verify_remaining_keys()?;
     }
 }
 
@@ -85,14 +105,12 @@ fn await_operator(
 ) -> anyhow::Result<()> {
     let (mut confirmed_at, mut is_over) = (Instant::now(), false);
     loop {
-        let confirmed = renew_pause(mirror, cluster, is_over);
+        let has_target_restarted = renew_pause(mirror, cluster, is_over).and_then(|()| mirror.has_target_restarted());
         check_no_writes(mirror.changes.take()?)?;
-        match confirmed {
-            Ok(()) if is_over => {
-                ensure!(!mirror.has_target_restarted()?, "the target has restarted after the last comparison");
-                return Ok(());
-            }
-            Ok(()) => {
+        match has_target_restarted {
+            Ok(true) => bail!("the target has restarted after the last comparison, and may have lost keys"),
+            Ok(false) if is_over => return Ok(()),
+            Ok(false) => {
                 confirmed_at = Instant::now();
                 mirror.operator.show(&match summary.different.count {
                     0 => ExportPhase::Ready { held: pause.age() },
@@ -100,7 +118,7 @@ fn await_operator(
                 });
             }
             Err(error) if confirmed_at.elapsed() >= PAUSE_DURATION => {
-                return Err(error.context("the cluster may have accepted writes again"));
+                return Err(error.context("the two sides may no longer be equal"));
             }
             Err(error) => mirror.operator.show(&ExportPhase::Blocked(format!("{error:#}"))),
         }

@@ -23,6 +23,7 @@ use crate::connection::{KeyspaceScan, info_field};
 use crate::follow::POLL_INTERVAL;
 use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use crate::progress::CappedListing;
+use crate::target::RETRY_TIMEOUT;
 
 /// With at most this many changed keys left, the last comparison is short enough to run while writes are paused.
 const PAUSED_KEYS_MAX: u64 = 200;
@@ -34,6 +35,9 @@ const COSTLY_KEYS_SHOWN_MAX: usize = 3;
 const PAUSE_TO_COPY_TIME_RATIO: u32 = 2;
 /// A node may still commit a write that it accepted just before the pause. The last comparison waits at least so long for it.
 pub(super) const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(200);
+
+/// While the cluster's writes are paused, a failing side is retried only for this time, which is enough for an election.
+const PAUSED_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What shows whether the target has lost keys by itself.
 #[derive(PartialEq, Eq)]
@@ -53,6 +57,10 @@ pub(super) struct Mirror<'a> {
     target_state: TargetState,
     /// Whether the comparison of all keys has begun. From then on, each copied key is added to `unverified`.
     is_verifying: bool,
+    /// Whether the cluster's writes are paused, so that nothing may take long.
+    is_paused: bool,
+    /// Why the next round must copy all keys, after a round has failed.
+    loss: Option<&'static str>,
     /// The keys that were copied after their last comparison, or differed in it.
     unverified: SpillingKeySet,
     /// Keys that were found only in the target. Somebody else may have written them, so they are not deleted.
@@ -81,6 +89,8 @@ impl<'a> Mirror<'a> {
             definitions: DefinitionCopier::new(options.has_other_strings_in_redis),
             costly: CostlyKeys::default(),
             is_verifying: false,
+            is_paused: false,
+            loss: None,
             unverified: SpillingKeySet::new(&options.directory)?,
             extra: SpillingKeySet::new(&options.directory)?,
             complete_until: Instant::now(),
@@ -88,6 +98,21 @@ impl<'a> Mirror<'a> {
             told: BTreeSet::new(),
             summary: LiveExportSummary::default(),
         })
+    }
+
+    /// Records whether the cluster's writes are paused. Meanwhile, a round fails rather than waiting for minutes or copying all keys.
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        let patience = if is_paused { PAUSED_RETRY_TIMEOUT } else { RETRY_TIMEOUT };
+        self.is_paused = is_paused;
+        self.changes.patience = patience;
+        self.sides.cluster.set_patience(patience);
+        self.sides.target.set_patience(patience);
+    }
+
+    /// Makes the next round copy all keys, because a round that has failed has lost its list of changes.
+    pub(super) fn start_over(&mut self) {
+        self.loss = Some("the switch has failed");
+        self.is_verifying = false;
     }
 
     fn tell_once(&mut self, line: String) {
@@ -174,7 +199,8 @@ impl<'a> Mirror<'a> {
     /// Copies the changes that were read from the log so far.
     pub(super) fn copy_collected_changes(&mut self) -> anyhow::Result<()> {
         let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until } = self.changes.take()?;
-        if let Some(why) = self.check_target()?.or(loss) {
+        if let Some(why) = self.check_target()?.or(loss).or(self.loss.take()) {
+            ensure!(!self.is_paused, "{why}");
             self.operator.tell(&format!("starting over: {why}. All keys are copied again"));
             self.copy_everything()?;
             self.visit_keys_only_in_target(&mut |mirror, database, names| mirror.copy_keys(database, names).map(drop))?;
