@@ -37,8 +37,11 @@ def libraries_and_users_are_listed_and_come_back() -> None:
     flags += " --definition setting:acl-pubsub-default --definition setting:notify-keyspace-events"
     assert undo(to, flags).count("NOT set back") == 2 and do("FCALL f 0") == 2
     assert do("CONFIG GET acl-pubsub-default")[1] == b"allchannels" and not do("CONFIG GET notify-keyspace-events")[1]
-    undo(to, flags + " --overwrite")
-    assert do("FCALL f 0") == 1 and do("ACL GETUSER ann") == user
+    after = mistake("ACL SETUSER ann resetpass")
+    assert "changed or deleted after" in undo(to, f"{flags} --overwrite --keep-after '{after}'")
+    assert do("FCALL f 0") == 1 and do("ACL GETUSER ann")[1] == [b"off"]
+    undo(to, "--definition user:ann --overwrite")
+    assert do("ACL GETUSER ann") == [b"flags", [b"on", b"sanitize-payload"], *user[2:]]
     assert 'had no user "bob"' in undo(to, "--definition user:bob", code=1)
 
 

@@ -48,7 +48,8 @@ def a_flush_under_a_writing_application_loses_nothing() -> None:
             if has_ended.wait(0.01):
                 return
 
-    since, writers = now(), [threading.Thread(target=write, args=(connect(program.address), n)) for n in range(3)]
+    since = now()
+    writers = [threading.Thread(target=write, args=(connect(program.address), n), daemon=True) for n in range(3)]
     for writer in writers:
         writer.start()
     until("the keys are large", lambda: len(acknowledged) > 300)

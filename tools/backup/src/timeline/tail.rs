@@ -19,7 +19,7 @@ use crate::store::Store;
 /// A write or deletion by a client, as a `ChangeReader` finds it in the log archive. Keys are in the storage engine's encoding.
 #[derive(Debug)]
 pub enum ClientChange<'a> {
-    /// A key, or one of its members, was written.
+    /// A key, one of its members, or a metadata record was written.
     Written(&'a [u8]),
     /// A key or a metadata record was deleted.
     Deleted(&'a [u8]),
@@ -166,7 +166,8 @@ fn emit_client_changes(
             KeyEffect::Removed { key, cause: RemovalCause::Deleted } => take(ClientChange::Deleted(key))?,
             KeyEffect::Flushed { span, .. } => take(ClientChange::Flushed(span.clone()))?,
             KeyEffect::Metadata { key, is_removed: true } => take(ClientChange::Deleted(key))?,
-            KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } | KeyEffect::Metadata { .. } => {}
+            KeyEffect::Metadata { key, is_removed: false } => take(ClientChange::Written(key))?,
+            KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } => {}
         }
     }
     Ok(())

@@ -65,6 +65,11 @@ fn is_synonym_update(args: &[Bytes]) -> bool {
     args[0] == "FT.SYNUPDATE"
 }
 
+/// The words of a user's rules, without the flag that `reset` adds. That flag has no effect.
+fn rights_in(rules: &[u8]) -> impl Iterator<Item = &[u8]> {
+    rules.split(|byte| *byte == b' ').filter(|word| *word != b"sanitize-payload")
+}
+
 fn same_if(is_same: bool, otherwise: DefinitionState) -> DefinitionState {
     if is_same { DefinitionState::Same } else { otherwise }
 }
@@ -108,7 +113,7 @@ impl Definition {
             DefinitionContent::User(rules) => {
                 let start = [b"user ", &self.name[..], b" "].concat();
                 match parse_strings(reply)?.iter().find_map(|line| line.strip_prefix(&start[..])) {
-                    Some(found) => same_if(found == rules.join(&b' '), differs),
+                    Some(found) => same_if(rights_in(found).eq(rights_in(&rules.join(&b' '))), differs),
                     None => DefinitionState::Missing,
                 }
             }
@@ -135,7 +140,10 @@ impl Definition {
             DefinitionContent::Dictionary(terms) => vec![command(&[b"FT.DICTADD", name], terms)],
             DefinitionContent::Library(code) if is_missing => vec![command(&[b"FUNCTION", b"LOAD", code], &[])],
             DefinitionContent::Library(code) => vec![command(&[b"FUNCTION", b"LOAD", b"REPLACE", code], &[])],
-            // After `reset`, a user has all channels if the setting `acl-pubsub-default` says so.
+            // A new or reset user has all channels if the setting `acl-pubsub-default` says so.
+            DefinitionContent::User(rules) if is_missing => {
+                vec![command(&[b"ACL", b"SETUSER", name, b"resetchannels"], rules)]
+            }
             DefinitionContent::User(rules) => {
                 vec![command(&[b"ACL", b"SETUSER", name, b"reset", b"resetchannels"], rules)]
             }

@@ -141,16 +141,16 @@ impl<'a> InPlaceWrite<'a> {
         let (key, progress, began) = (self.value.key, self.progress.clone(), Instant::now());
         // Pieces of a string or a document would damage a value that an application has put in its place.
         let is_guarded = matches!(self.value.old.kind, Kind::String | Kind::Json);
-        let names = &[&progress.name, &key.name][..1 + usize::from(is_guarded)];
+        let names = [&progress.name, &key.name];
+        let watched = 1 + usize::from(is_guarded);
         while self.executed <= number {
             self.rules.check_interrupt()?;
             ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take the key {key}");
             let (versions, stored) = self.cluster.run_with_retries(key.database, |client| {
-                Ok((read_key_versions(client, names)?, client.call(&progress.build_command("GET", &[]).args)?))
+                Ok((read_key_versions(client, &names)?, client.call(&progress.build_command("GET", &[]).args)?))
             })?;
             // A transaction writes the progress key last, which therefore has the higher version.
-            let is_ours =
-                versions.get(1).is_none_or(|version| *version < versions[0] && (*version == 0) == (number == 0));
+            let is_ours = (number == 0 || versions[1] != 0) && (!is_guarded || versions[1] < versions[0]);
             match parse_string(&stored).ok().and_then(|stored| parse_number::<u64>(&stored)) {
                 Some(executed) if executed > number => {
                     self.executed = executed;
@@ -159,13 +159,14 @@ impl<'a> InPlaceWrite<'a> {
                 Some(executed) if executed == number && is_ours => {}
                 _ => return self.give_up_for_good("a client has changed or deleted it meanwhile"),
             }
-            let outcome = match run_watched_transaction(self.cluster, (names, &versions), &commands)? {
-                Ok(replies) => match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
-                    Some(Reply::Error(why)) => return self.give_up_for_good(&String::from_utf8_lossy(why)),
-                    _ => ConditionalWriteOutcome::Executed,
-                },
-                Err(outcome) => outcome,
-            };
+            let outcome =
+                match run_watched_transaction(self.cluster, (&names[..watched], &versions[..watched]), &commands)? {
+                    Ok(replies) => match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+                        Some(Reply::Error(why)) => return self.give_up_for_good(&String::from_utf8_lossy(why)),
+                        _ => ConditionalWriteOutcome::Executed,
+                    },
+                    Err(outcome) => outcome,
+                };
             match outcome {
                 ConditionalWriteOutcome::Executed => self.executed = number + 1,
                 ConditionalWriteOutcome::Refused(why) => return self.give_up(why),

@@ -75,6 +75,8 @@ pub(super) struct KeyMerger<'a> {
     old: BackedUpKeyMetadata,
     /// Whether the merge ends if the archive shows a deletion of the key.
     pub(super) yields_to_deletion: bool,
+    /// Whether the key is expected to be missing. The transaction that creates it then sets its deadline, so no interruption loses that.
+    pub(super) creates_key: bool,
     queued: Vec<Command>,
     queued_bytes: usize,
     counts: MergeCounts,
@@ -95,6 +97,7 @@ impl<'a> KeyMerger<'a> {
             key,
             old,
             yields_to_deletion: true,
+            creates_key: false,
             queued: Vec::new(),
             queued_bytes: 0,
             counts: MergeCounts::default(),
@@ -149,6 +152,10 @@ impl<'a> KeyMerger<'a> {
         let mut commands = vec![self.key.build_command("EXISTS", &[])];
         commands.append(&mut self.queued);
         self.queued_bytes = 0;
+        let counted = commands.len();
+        if std::mem::take(&mut self.creates_key) {
+            commands.extend(self.deadline_command());
+        }
         let began = Instant::now();
         loop {
             self.rules.check_interrupt()?;
@@ -157,7 +164,7 @@ impl<'a> KeyMerger<'a> {
             }
             let outcome = match run_watched_transaction(self.cluster, (&[], &[]), &commands)? {
                 Ok(replies) => match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
-                    None => return self.take_replies(&replies),
+                    None => return self.take_replies(&replies[..counted.min(replies.len())]),
                     error => ConditionalWriteOutcome::from_reply(error)?,
                 },
                 Err(outcome) => outcome,
@@ -166,6 +173,11 @@ impl<'a> KeyMerger<'a> {
             ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take the key {}", self.key);
             std::thread::sleep(RETRY_INTERVAL);
         }
+    }
+
+    /// The command that gives the key its old deadline, unless it has one.
+    fn deadline_command(&self) -> Option<Command> {
+        self.old.deadline_ms.map(|ms| self.key.build_command("PEXPIREAT", &[ms.to_string().as_bytes(), b"NX"]))
     }
 
     /// Counts what a transaction has added. If it has created the key, gives that its old deadline.
@@ -177,8 +189,8 @@ impl<'a> KeyMerger<'a> {
             self.counts.added += count(parts.first());
             self.counts.made_pending += count(parts.get(1));
         }
-        if let Some(ms) = self.old.deadline_ms.filter(|_| count(replies.first()) == 0) {
-            self.cluster.call(&self.key.build_command("PEXPIREAT", &[ms.to_string().as_bytes(), b"NX"]))?;
+        if let Some(command) = self.deadline_command().filter(|_| count(replies.first()) == 0) {
+            self.cluster.call(&command)?;
         }
         Ok(())
     }

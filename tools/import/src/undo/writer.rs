@@ -228,8 +228,9 @@ impl<'a> KeyReverter<'a> {
             let fits = kind == old.kind.name() || kind == "none";
             if fits { Ok(MergeCounts::default()) } else { Err(MergeFailure::Unmergeable(String::new())) }
         } else {
-            KeyMerger::new(&mut self.cluster, (self.past, self.rules), &task.key, old)
-                .run(self.value_bytes_max.unwrap_or(STRING_BYTES_MAX))?
+            let mut merger = KeyMerger::new(&mut self.cluster, (self.past, self.rules), &task.key, old);
+            merger.creates_key = task.version == 0;
+            merger.run(self.value_bytes_max.unwrap_or(STRING_BYTES_MAX))?
         };
         match merged {
             Ok(counts) => task.fate = Some(KeyOutcome::Merged(counts)),

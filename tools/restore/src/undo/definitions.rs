@@ -147,12 +147,16 @@ impl DefinitionPlan {
         let (mut writer, mut report) = (DefinitionWriter::new(target), DefinitionReport::default());
         for (definition, interest) in &self.0 {
             let (name, found) = (name_of(definition), writer.compare(definition)?);
-            let step = match state.has_change_to_preserve(&name.storage_key())? {
-                true if *interest != Interest::Named => continue,
-                true if found == DefinitionState::Missing => {
-                    Step::Tell("is NOT set back: it was deleted meanwhile".into())
+            let is_deleted = state.has_deletion_to_preserve(&name.storage_key())?;
+            // Adding terms loses no write. Replacing a definition would.
+            let is_protected = is_deleted
+                || found != DefinitionState::Incomplete && state.has_change_to_preserve(&name.storage_key())?;
+            let step = match choose_step(definition, *interest, &found, rules) {
+                _ if is_deleted && *interest != Interest::Named => Step::Nothing,
+                Step::Write(_) if is_protected => {
+                    Step::Tell("is NOT set back: it was changed or deleted after the time in the first line".to_owned())
                 }
-                _ => choose_step(definition, *interest, &found, rules),
+                step => step,
             };
             let outcome = match step {
                 Step::Nothing => continue,

@@ -20,6 +20,8 @@ const POLL_PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_TO_POLL_TIME_RATIO: u32 = 4;
 /// A merge waits this long for the archive to reach the undo's start. An archive that takes longer is idle, or not written any more.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Even an idle archive is more recent than this, as long as it is written.
+const STALE_ARCHIVE_MS: u64 = 30_000;
 
 /// Polls the archived Raft log for keys that clients delete, and streams that they update, during an undo. Marks these keys so that the
 /// undo leaves them alone.
@@ -55,6 +57,12 @@ impl ArchiveWatcher<'_> {
         while self.removals.is_some() && self.end_ms() < self.state.now_ms() && began.elapsed() < CATCH_UP_TIMEOUT {
             std::thread::sleep(POLL_PAUSE_MIN);
             self.poll_archive()?;
+        }
+        if self.removals.is_some() && self.end_ms() + STALE_ARCHIVE_MS < self.state.now_ms() {
+            say(&format!(
+                "Warning: the archive ends at {} UTC. A merge brings back the elements that were removed since.\n",
+                time(self.end_ms())
+            ));
         }
         Ok(())
     }

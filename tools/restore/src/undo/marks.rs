@@ -10,7 +10,7 @@ const MARK_TAG: u8 = 0xfe;
 pub(super) enum Mark {
     /// The key or definition was deleted after `--keep-after`.
     Deleted,
-    /// The stream was written after `--keep-after`.
+    /// The stream or definition was written after `--keep-after`.
     Written,
     /// The key's old value was deleted or replaced as a whole.
     Replaced,

@@ -79,13 +79,13 @@ impl KeyspaceAtCutoff {
         Ok(self.engine.get(&mark.key(parts))?.is_some())
     }
 
-    /// Protects a client's recent change from being reverted by the undo. Only deletions, database flushes and stream writes need to be
+    /// Protects a client's recent change from being reverted by the undo. Only deletions, flushes, and writes to streams and definitions need to be
     /// recorded, because the undo detects other writes by the key's higher version.
     pub(super) fn record_change_to_preserve(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         match change {
             ClientChange::Deleted(key) => self.set_mark(Mark::Deleted, &[key])?,
-            ClientChange::Written(key) if self.engine.get(key)?.is_some_and(is_stream) => {
+            ClientChange::Written(key) if !key::is_users(key) || self.engine.get(key)?.is_some_and(is_stream) => {
                 self.set_mark(Mark::Written, &[key])?
             }
             ClientChange::Written(_) => {}
@@ -94,7 +94,7 @@ impl KeyspaceAtCutoff {
         Ok(())
     }
 
-    fn has_deletion_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+    pub(super) fn has_deletion_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
         Ok(self.flushed.contains(data_key) || self.has_mark(Mark::Deleted, &[data_key])?)
     }
 
