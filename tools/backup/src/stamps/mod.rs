@@ -35,6 +35,9 @@ use crate::transactions::{TransactionTracker, deleted_transaction_records, trans
 
 /// Waiting entries beyond this size go to a temporary file.
 const BACKLOG_MEMORY_BYTES_MAX: usize = 64 << 20;
+/// How many deleted records of unknown transactions are remembered for each range of the backup. Only the first ones can be of
+/// transactions that were under way during the backup; later ones are of transactions that the replay has finished with.
+const EARLY_FORGETS_MAX: usize = 10_000;
 
 /// A log entry, and its place in the order of all ranges' entries.
 #[derive(Debug)]
@@ -86,6 +89,8 @@ struct EntryStamper {
     next: BTreeMap<u64, NextEntry>,
     backlog: Backlog,
     transactions: BTreeMap<Id, Transaction>,
+    /// For each range of the backup, what is left of `EARLY_FORGETS_MAX`.
+    early_forgets_left: BTreeMap<u64, usize>,
     /// Recognizes the first entry of a Finish.
     tracker: TransactionTracker,
     /// Whether the archive has ended, so that a Prepare that was not read will not come.
@@ -110,8 +115,10 @@ fn successor(stamp: Stamp) -> Stamp {
 
 impl EntryStamper {
     fn new(ranges: impl IntoIterator<Item = u64>, backlog: Backlog) -> EntryStamper {
+        let last = BTreeMap::from_iter(ranges.into_iter().map(|range| (range, Stamp::ZERO)));
         EntryStamper {
-            last: ranges.into_iter().map(|range| (range, Stamp::ZERO)).collect(),
+            early_forgets_left: last.keys().map(|range| (*range, EARLY_FORGETS_MAX)).collect(),
+            last,
             next: BTreeMap::new(),
             backlog,
             transactions: BTreeMap::new(),
@@ -132,6 +139,10 @@ impl EntryStamper {
         for id in deleted_transaction_records(&entry) {
             if let Some(transaction) = self.transactions.get_mut(&id) {
                 transaction.parts.entry(range).or_insert(PartState::Finished);
+            } else if let Some(left) = self.early_forgets_left.get_mut(&range).filter(|left| **left > 0) {
+                // This part was finished before the backup. A part that only reads may be finished after it, and must not wait for this one.
+                *left -= 1;
+                self.transactions.entry(id).or_default().parts.insert(range, PartState::Finished);
             }
         }
         if self.next.contains_key(&range) {

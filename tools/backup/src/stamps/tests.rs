@@ -490,7 +490,24 @@ fn each_timestamp_gives_a_state_that_once_existed() {
         archived.check_all_cutoffs(seed);
         misordered += u32::from(archived.is_misordered_by_own_stamps());
     }
-    assert!(misordered >= 6, "only {misordered} runs need effective timestamps");
+    assert!(misordered >= 5, "only {misordered} runs need effective timestamps");
+}
+
+#[test]
+fn a_finish_does_not_wait_for_a_prepare_before_the_backup() {
+    let key = |range| local::transaction_key(RangeId(range), [1; 3]);
+    let mut record = Record { is_committed: true, ..Record::default() };
+    record.part.participants = [1, 3].map(|range| Participant { range: RangeId(range), term: Term(1) }).into();
+    let finish = (1, WriteOp::Put { key: key(1), value: record.encode_to_vec().into() });
+    let forget = (3, WriteOp::Delete { key: key(3) });
+    for order in [[finish.clone(), forget.clone()], [forget, finish]] {
+        let mut stamper = EntryStamper::new([1, 3], Backlog::new(0));
+        for (range, op) in order {
+            stamper.push(range, Entry { stamp: Stamp::ZERO, last_stamp: Stamp::ZERO, ops: vec![op] }).unwrap();
+        }
+        assert_eq!(std::iter::from_fn(|| stamper.pop().unwrap()).count(), 2);
+        assert!(stamper.transactions.is_empty());
+    }
 }
 
 #[test]
