@@ -114,6 +114,20 @@ tests:
               summary: "the second site may lack the writes of the last 10m 0s"
               description: "The loss of the main site would lose them. Look at the link between the sites, and at `dstore cluster status`."
 
+  - name: the second site has not caught up since a restart
+    interval: 1m
+    input_series:
+      - { series: 'dstore_second_site_lag_is_lower_bound{job="dstore", instance="a"}', values: "1x20" }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: DstoreSecondSiteIncomplete, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: DstoreSecondSiteIncomplete
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "the second site may lack writes of any age"
+              description: "Its first copy is not complete, or it has not caught up since nodes restarted. See `dstore cluster status`."
+
   - name: a pause is forgotten, and a node fills up; little data need not be even
     interval: 1m
     input_series:

@@ -57,6 +57,14 @@ groups:
           summary: "the second site may lack the writes of the last {{ $value | humanizeDuration }}"
           description: "The loss of the main site would lose them. Look at the link between the sites, and at `dstore cluster status`."
 
+      - alert: DstoreSecondSiteIncomplete
+        expr: max by (job) (dstore_second_site_lag_is_lower_bound) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the second site may lack writes of any age"
+          description: "Its first copy is not complete, or it has not caught up since nodes restarted. See `dstore cluster status`."
+
       - alert: DstoreUnbalanced
         expr: dstore_placement_assigned_bytes > 1.5 * (dstore_placement_share_bytes > 1e9)
         for: 2h

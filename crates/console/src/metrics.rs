@@ -237,6 +237,9 @@ fn placement(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.gauges("placement_ranges_moving", "Ranges that move", None, reasons.map(|it| ([("reason", it)], moving(it))))?;
     let lag_s = placement.second_site.as_ref().and_then(|site| site.lag_seconds);
     page.age("second_site_lag", "Age of the oldest write that the second site may lack", lag_s)?;
+    let is_lower_bound = placement.second_site.as_ref().is_some_and(|site| site.lag_is_lower_bound);
+    let help = "1 while the second site may lack older writes than its lag says, or its lag is unknown";
+    page.gauge("second_site_lag_is_lower_bound", help, None, is_lower_bound.into())?;
     let own = placement.node(&snapshot.node).cloned().unwrap_or_default();
     page.gauge("placement_assigned", "Size of the replicas assigned to the node", Some(Unit::Bytes), own.bytes)?;
     page.gauge("placement_share", "The node's equal part of all replicas", Some(Unit::Bytes), own.share_bytes)

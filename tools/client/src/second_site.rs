@@ -10,7 +10,7 @@ pub struct SecondSite {
     pub place: String,
     /// The age of the oldest acknowledged write that the site may lack. None while some range's leader has not reported it.
     pub lag_seconds: Option<u64>,
-    /// Whether the site may lack older writes too: some range's leader has not seen it catch up yet.
+    /// Whether the site may lack older writes too: it has not been seen to catch up yet, or its lag is unknown.
     pub lag_is_lower_bound: bool,
     /// The number of the site's nodes.
     pub nodes: u64,
@@ -27,7 +27,7 @@ impl SecondSite {
         (!overview.policy.far_place.is_empty()).then(|| SecondSite {
             place: overview.policy.far_place.clone(),
             lag_seconds: overview.far_lag.map(|lag| lag.seconds),
-            lag_is_lower_bound: overview.far_lag.is_some_and(|lag| lag.is_lower_bound),
+            lag_is_lower_bound: overview.far_lag.is_none_or(|lag| lag.is_lower_bound),
             nodes: nodes.clone().count() as u64,
             nodes_down: nodes.filter(|node| node.silent_ms.is_some()).count() as u64,
             preparing_switch: overview.policy.is_preparing_switch,

@@ -110,6 +110,17 @@ pub(crate) fn site_lag(now: Time, ranges: &impl Store) -> Option<SiteLag> {
     })
 }
 
+/// The lines of `INFO replication` on the second site; none without one. An unknown lag counts as a lower bound.
+pub(crate) fn info_lines(now: Time, ranges: &impl Store) -> Vec<String> {
+    if ranges.descriptors().policy.as_ref().is_none_or(|policy| policy.far_place.is_empty()) {
+        return Vec::new();
+    }
+    let lag = site_lag(now, ranges);
+    let mut lines = Vec::from_iter(lag.map(|lag| format!("dstore_second_site_lag_seconds:{}", lag.seconds)));
+    lines.push(format!("dstore_second_site_lag_is_lower_bound:{}", u8::from(lag.is_none_or(|lag| lag.is_lower_bound))));
+    lines
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -73,7 +73,7 @@ struct Info<'a> {
     expires: [Expires; DATABASES as usize],
     /// The numbers of stored scripts and functions.
     scripts: [usize; 2],
-    far_lag_s: Option<u64>,
+    second_site: Vec<String>,
     transactions: Vec<String>,
 }
 
@@ -173,7 +173,7 @@ fn collect<'a>(
         peak_bytes,
         shared: node.shared(),
         expires: Default::default(),
-        far_lag_s: crate::cluster::far_lag::site_lag(now.mono, node.ranges).map(|lag| lag.seconds),
+        second_site: crate::cluster::far_lag::info_lines(now.mono, node.ranges),
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
         transactions: status
             .transactions
@@ -501,7 +501,7 @@ fn replication_lines(info: &Info<'_>) -> Vec<String> {
         "repl_backlog_first_byte_offset:0".to_owned(),
         "repl_backlog_histlen:0".to_owned(),
     ]);
-    lines.extend(info.far_lag_s.map(|seconds| format!("dstore_second_site_lag_seconds:{seconds}")));
+    lines.extend_from_slice(&info.second_site);
     lines
 }
 
