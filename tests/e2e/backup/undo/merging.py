@@ -5,8 +5,8 @@ import threading
 from itertools import count
 
 import redis
-from data import FAR_MS, assert_equal, connect, counts, every_type, now, run, state, until
-from scenario import client, do, events, kill_undo, mistake, paste, program, run_cases, undo, undo_counts
+from data import FAR_MS, assert_equal, connect, every_type, now, run, state, until
+from scenario import client, counts, do, events, kill_undo, mistake, paste, program, run_cases, undo, undo_counts
 
 
 def the_last_line_returns_what_an_application_has_written_over() -> None:

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from data import PATIENCE, Program, connect, counts, now, run
+import data
+from data import PATIENCE, Program, connect, now, run
 
 program = Program(*sys.argv[1:3])
 client = connect(program.address)
@@ -29,6 +30,11 @@ def mistake(*lines: str) -> str:
     do(*lines)
     program.wait_for_archive()
     return before
+
+
+def counts(output: str) -> dict[str, int]:
+    """Leaves out the expired keys: a key that keeps the archive current may have existed at the time of the undo."""
+    return {outcome: count for outcome, count in data.counts(output).items() if outcome != "deadlines"}
 
 
 def undo(to: str, flags: str = "", code: int = 0) -> str:
