@@ -46,14 +46,19 @@ def libraries_and_users_are_listed_and_come_back() -> None:
 
 
 def an_index_comes_back_with_its_documents_aliases_and_synonyms() -> None:
+    do("FT.CREATE few PREFIX 1 few: SCHEMA text TEXT", "HSET few:1 text a", "HSET few:2 text b")
+    [(what, command)] = events(mistake("FT.DROPINDEX few DD"))
+    assert what == 'removed: index "few", 2 keys with the prefix "few:"'
+    paste(command)
+    assert do("FT.SEARCH few * LIMIT 0 0") == [2]
+
     create = "FT.CREATE docs PREFIX 1 doc: SCHEMA text TEXT"
     do(create, "FT.ALIASADD current docs", "FT.SYNUPDATE docs group car auto", "FT.DICTADD terms one two")
-    for documents, events_count in (3, 1), (120, 2):
-        run(client, (("HSET", f"doc:{number}", "text", "car") for number in range(documents)))
-        listed = events(mistake("FT.DROPINDEX docs DD"))
-        assert len(listed) == events_count and f'{documents} keys with the prefix "doc:"' in listed[0][0]
-        paste(listed[0][1])
-        assert do("FT.SEARCH current auto LIMIT 0 0") == [documents]
+    run(client, (("HSET", f"doc:{number}", "text", "car") for number in range(120)))
+    [(what, command), _] = sorted(events(mistake("FT.DROPINDEX docs DD")))
+    assert what.startswith('120 keys with the prefix "doc:"')
+    paste(command)
+    assert do("FT.SEARCH current auto LIMIT 0 0") == [120]
 
     [(_, command)] = events(mistake("FLUSHALL", create, "FT.DICTADD terms three"))
     paste(command)
