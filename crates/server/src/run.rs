@@ -111,9 +111,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
     let watcher = watch_space(config, &dir, log.clone(), reclaimer, huge_pages, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox(), pod)?;
-    if let Some(path) = config.cluster.secret_file.clone().filter(|_| bootstrapped.peer_listen.is_some()) {
-        secrets::follow(path, bootstrapped.secrets.clone())?;
-    }
+    follow_secret_file(config, &bootstrapped)?;
     if let Some((path, password)) = config.requirepass_file.clone().zip(config.requirepass.as_ref()) {
         password_file::follow(path, password.reveal(), event_loop.mailbox())?;
     }
@@ -132,6 +130,14 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         return Err(start_again());
     }
     stop(fatal, machine, &engine, &mut dir)
+}
+
+/// Starts the thread that reads the cluster's secret again, if the node has peers.
+fn follow_secret_file(config: &Config, bootstrapped: &Bootstrapped) -> anyhow::Result<()> {
+    if let Some(path) = config.cluster.secret_file.clone().filter(|_| bootstrapped.peer_listen.is_some()) {
+        secrets::follow(path, bootstrapped.secrets.clone())?;
+    }
+    Ok(())
 }
 
 /// Replaces this process by a new run of the same command, which releases all files and ports. Returns only if that fails.

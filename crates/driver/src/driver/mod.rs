@@ -290,10 +290,7 @@ impl<P: Platform> Driver<P> {
                 }
                 Output::Key { node, key } => self.peers.rpc().set_key(net.now(), node, key),
                 Output::Invitations(secrets) => self.peers.rpc().set_invitations(secrets),
-                Output::Shutdown => {
-                    tracing::info!("stopping on request of a client (SHUTDOWN)");
-                    self.begin_shutdown(net);
-                }
+                Output::Shutdown => self.shut_down_for_client(net),
                 Output::Witnessed(witnessed) => self.platform.store_witnessed(witnessed, net.mailbox()),
                 Output::Refuted { node, incarnation } => self.peers.rpc().disown(node, incarnation),
                 Output::RolledBack(finding) => return self.fail(net, Fatal::RolledBack(finding)),
@@ -428,6 +425,11 @@ impl<P: Platform> Driver<P> {
     fn fail(&mut self, net: &mut Net<Self>, fatal: impl Into<Fatal>) {
         self.shutdown.fail(fatal.into());
         net.stop(Duration::ZERO);
+    }
+
+    fn shut_down_for_client(&mut self, net: &mut Net<Self>) {
+        tracing::info!("stopping on request of a client (SHUTDOWN)");
+        self.begin_shutdown(net);
     }
 
     fn begin_shutdown(&mut self, net: &mut Net<Self>) {
