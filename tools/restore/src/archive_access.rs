@@ -6,11 +6,11 @@ use clap::Args;
 use dstore_backup::{AccessMode, Store, StoreLocation};
 use dstore_client::access::ConnectArgs;
 use dstore_client::link::ClusterConnection;
+use dstore_config::shell;
 use dstore_config::terminal::printable;
 use dstore_resp::Reply;
 
 use crate::key_file::{KeyFileArg, place_arguments};
-use crate::shell::shell_quote;
 
 /// The line of `INFO persistence` that has the setting `backup_to`.
 const BACKUP_TO_PREFIX: &str = "dstore_backup_to:";
@@ -61,7 +61,7 @@ impl ArchiveAccess {
     pub(crate) fn undo_command(&self, store: &Store) -> String {
         let mut command = format!("dstore undo {}", place_arguments(store.location()));
         for (flag, value) in self.connect.flags_without_passwords() {
-            command += &format!(" {flag} {}", shell_quote(&value));
+            command += &format!(" {flag} {}", shell::quote(&value));
         }
         command
     }

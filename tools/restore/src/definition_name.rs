@@ -6,10 +6,10 @@ use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;
 
 use bytes::Bytes;
+use dstore_config::shell;
 use dstore_storage::layout::library::{self, Table, catalog};
 
 use crate::debug::describe::quote_truncated;
-use crate::shell::shell_quote;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DefinitionKind {
@@ -81,7 +81,7 @@ impl DefinitionName {
 
     /// The shell words that make `dstore undo` restore it.
     pub(crate) fn flag(&self) -> String {
-        format!("--definition {}", shell_quote(&[self.kind.word().as_bytes(), b":", &self.name].concat()))
+        format!("--definition {}", shell::quote([self.kind.word().as_bytes(), b":", &self.name].concat()))
     }
 }
 

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dstore_backup::{BackupKey, StoreLocation};
-
-use crate::shell::shell_quote;
+use dstore_config::shell;
 
 #[derive(Args)]
 pub(crate) struct KeyFileArg {
@@ -24,9 +23,9 @@ impl KeyFileArg {
 
 /// The shell words that name `place` and its key file, for a command that the user is to paste.
 pub(crate) fn place_arguments(place: &StoreLocation) -> String {
-    let word = shell_quote(place.to_string().as_bytes());
+    let word = shell::quote(place.to_string());
     match place.key() {
-        Some(key) => format!("{word} --key-file {}", shell_quote(key.file().as_os_str().as_bytes())),
+        Some(key) => format!("{word} --key-file {}", shell::quote(key.file().as_os_str().as_bytes())),
         None => word,
     }
 }

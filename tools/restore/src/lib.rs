@@ -12,7 +12,6 @@ mod export;
 mod key_file;
 mod progress;
 mod restore;
-mod shell;
 mod undo;
 
 pub use self::backup::Backup;

@@ -53,7 +53,7 @@ impl RecoveryAdvice {
         let silent_nodes = Vec::from_iter(silent.iter().map(|node| node.node.clone()));
         let command = format!(
             "dstore cluster recover {} --connect {} --cluster-secret-file {}",
-            Vec::from_iter(silent_nodes.iter().map(|node| shell::quote(node))).join(" "),
+            Vec::from_iter(silent_nodes.iter().map(shell::quote)).join(" "),
             shell::quote(address),
             shell::quote(secret_file(director).as_deref().unwrap_or("FILE")),
         );

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use dstore_backup::{DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
+use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_node::DATABASES;
 use dstore_storage::date::time;
@@ -18,7 +19,6 @@ use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;
-use crate::shell::shell_quote;
 
 /// The description of an event names at most this many definitions. Its command names all.
 const NAMES_SHOWN_MAX: usize = 5;
@@ -105,7 +105,7 @@ impl ArchiveSelection {
     /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
     pub(super) fn undo_command_line(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
         let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
-        let pattern = pattern.map(|pattern| format!(" --match {}", shell_quote(pattern))).unwrap_or_default();
+        let pattern = pattern.map(|pattern| format!(" --match {}", shell::quote(pattern))).unwrap_or_default();
         format!("{} --to '{}'{db}{pattern}", self.undo_command, TimestampCutoff::before(stamp))
     }
 }

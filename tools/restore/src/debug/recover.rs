@@ -183,7 +183,7 @@ impl RecoverOptions {
             (self.i_know_that_transactions_are_torn, " --i-know-that-transactions-are-torn"),
         ];
         let more = String::from_iter(flags.into_iter().filter_map(|(is_needed, flag)| is_needed.then_some(flag)));
-        let word = |path: &Path| shell::quote(&path.to_string_lossy());
+        let word = |path: &Path| shell::quote(path.as_os_str().as_encoded_bytes());
         let with = String::from_iter(self.with.iter().map(|path| format!(" --with {}", word(path))));
         let again =
             format!("dstore debug recover {}{with} --i-know-that-writes-may-be-lost{more}", word(survivor.look.path()));

@@ -35,6 +35,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser as _};
 use dstore_backup::{ChangeReader, Manifest, Store, StoreLocation, sha256};
 use dstore_client::link::ClusterConnection;
+use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_import::Target;
 use dstore_import::undo::{MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time};
@@ -57,7 +58,6 @@ use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
 use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
-use crate::shell::shell_quote;
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
@@ -401,12 +401,12 @@ impl Undo {
         let mut words = vec![self.access.undo_command(&origin.store)];
         words.push(match self.to {
             Some(moment) => format!("--to '{moment}'"),
-            None => format!("--at {}", shell_quote(origin.name.as_bytes())),
+            None => format!("--at {}", shell::quote(&origin.name)),
         });
         // With `=`, the pattern may begin with a dash.
-        words.extend(self.pattern.iter().map(|pattern| format!("--match={}", shell_quote(pattern.as_bytes()))));
+        words.extend(self.pattern.iter().map(|pattern| format!("--match={}", shell::quote(pattern.as_bytes()))));
         words.extend(
-            self.work_dir.iter().map(|path| format!("--work-dir {}", shell_quote(path.as_os_str().as_bytes()))),
+            self.work_dir.iter().map(|path| format!("--work-dir {}", shell::quote(path.as_os_str().as_bytes()))),
         );
         let switches = [
             (self.allow_eviction, "--allow-eviction"),
