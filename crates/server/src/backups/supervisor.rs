@@ -21,6 +21,8 @@ const LEASE_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// A holder that cannot reach the place for this long lets another node try, since the fault may be in its own network.
 const STORE_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Refusals are not logged for this time after the start, since a new cluster has yet to reach its feature level.
+const QUIET_START: Duration = Duration::from_secs(5);
 /// The interval at which an eligible node checks that it still is.
 const ELIGIBILITY_INTERVAL: Duration = Duration::from_secs(30);
 /// At a shutdown, the node waits this long for its archiver. The rest of the driver's time is for giving up the lease.
@@ -55,10 +57,11 @@ impl BackupSupervisor {
 
     /// Runs until the sender of `stop` is dropped at the node's shutdown. Then waits briefly for the last writes to be archived.
     pub(super) fn run(mut self, stop: &Receiver<()>) {
+        let started = Instant::now();
         loop {
             match catch_panic(|| self.poll()).map_err(|error| format!("{error:#}")) {
                 // A refusal lasts, as during an upgrade. Other errors come with every election.
-                Err(why) if why.starts_with("ERR ") => self.log_failure(why),
+                Err(why) if why.starts_with("ERR ") && started.elapsed() >= QUIET_START => self.log_failure(why),
                 Err(why) => tracing::debug!("backups: no lease: {why}"),
                 Ok(()) => {}
             }
