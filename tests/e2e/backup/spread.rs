@@ -126,7 +126,11 @@ fn the_archive_has_the_log_that_the_cluster_has_dropped_during_its_backup() {
     let all = bank.close();
     let entries = redis::cmd("KV.BACKUP").arg(&["ENTRIES", "1", &tip]).clone();
     let is_kept = || matches!(entries.query(&mut connect(address)), Ok(redis::Value::BulkString(_)));
-    until("no node has the log", || (!is_kept()).then_some(()));
+    until("no node has the log", || {
+        // The nodes would keep it for the archive, up to their quota.
+        query::<redis::Value>(address, &["KV.BACKUP", "KEEP", &backups]);
+        (!is_kept()).then_some(())
+    });
 
     let mut said = BufReader::new(said).lines().map(Result::unwrap);
     assert!(said.any(|line| line.starts_with("archiving")));

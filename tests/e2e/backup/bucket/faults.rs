@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::RaftInfo;
-use dstore_testkit::process::{Signal, run, run_to_end};
+use dstore_testkit::process::{Dstore, SMALL, Signal, run, run_to_end};
 use dstore_testkit::scratch::Scratch;
 
 use super::http::{answer, error, serve, serve_stream};
@@ -196,7 +196,8 @@ fn a_stop_during_an_outage_says_what_is_missing() {
 #[test]
 fn a_new_backup_after_a_truncated_log_waits_for_the_bucket() {
     let (scratch, service, place) = (Scratch::new("bucket-gone"), Service::shared(), "s3://backups/gone");
-    let (server, port, refusals) = (node(&scratch, "node"), service.port(), Arc::new(AtomicUsize::new(0)));
+    let node = Dstore::on(&scratch.path().join("node")).flags(&SMALL).flags(&["--archive-log-bytes-max", "1MiB"]);
+    let (server, port, refusals) = (node.start(&scratch).unwrap(), service.port(), Arc::new(AtomicUsize::new(0)));
     let left = refusals.clone();
     let proxy = serve(move |request| {
         let fails = request.is("GET", "FORMAT") && left.swap(0, SeqCst) > 0;
