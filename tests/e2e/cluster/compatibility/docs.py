@@ -5,6 +5,7 @@ import re
 import interface
 
 HOST = "127.0.77.3"
+ADMIN = f"{HOST}:13425"
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 # Flags and names of other programs that pages mention without the program.
 FOREIGN = {"--cacert", "--cert", "--force-conflicts", "--key", "--network", "--ulimit"}
@@ -17,6 +18,9 @@ FOREIGN |= {"inverted_sz_mb", "max_doc_id", "num_docs", "pending_keys", "percent
 FOREIGN |= {"last_oversized_key", "oversized_docs"}
 # Fields and a function of FT.HYBRID.
 FOREIGN |= {"execution_time", "matched_terms", "total_results"}
+# Ours, but shown only with a second site, or while an archive is in trouble.
+FOREIGN |= {"lag_is_lower_bound", "lag_seconds"}
+FOREIGN |= {"dstore_archive0_silent_since_ms", "dstore_archive_log_given_up_timestamp_seconds"}
 # What a flag, a metric or a setting looks like among the names of code.
 OURS = re.compile(r"^--|^dstore_|_(max|ms|bytes|file|listen)$")
 
@@ -98,7 +102,8 @@ MISTAKES += [(4, "dstore restore --follow"), (9, "port")]
 
 
 def check(program, root):
-    names = Names(interface.offered(program, lambda *_: True, HOST), root)
+    # The first call locks the host for the second.
+    names = Names(interface.offered(program, lambda *_: True, HOST) | interface.with_backups(program, ADMIN), root)
     assert list(names.unknown(EXAMPLE)) == MISTAKES, list(names.unknown(EXAMPLE))
     complaints = []
     for path in sorted([*root.glob("*.md"), *root.glob("docs/**/*.md")]):

@@ -156,6 +156,20 @@ def with_tls(program, admin):
     return [*reply_fields(client), *(item for item in routes(admin) if not item.startswith("route "))]
 
 
+def with_backups(program, admin):
+    """Some fields and metrics exist only while an archive runs, and keys are written."""
+    node = program.node("archive", f"--listen 127.0.0.1:0 --admin-listen {admin} --backup-to {Path('kept').absolute()}")
+    client, items = node.connect(), set()
+
+    def has_all():
+        client("INCR key")
+        items.update(reply_fields(client), routes(admin))
+        return {"metric dstore_archive_log_left_seconds", "metric dstore_archive_earliest_timestamp_seconds"} <= items
+
+    until("the node archives", has_all)
+    return items
+
+
 def start_with_cuts(program, admin):
     """Some fields and metrics exist only with several ranges, an index, or a limit for a database."""
     node = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}")
