@@ -72,7 +72,7 @@ fn each_in_record(kind: Kind, sub: &[u8], record: &Bytes, groups: &GroupNames, v
 /// Visits the elements that a write has removed from a hash, set, sorted set or stream. `changed` must be of the key's current generation,
 /// and `read_before` returns one of these records as it was before the write.
 ///
-/// Members that a sorted set only [detaches](super::zset::detached) count as removed when the sweep deletes them.
+/// Members that a sorted set only detaches count as removed when the sweep deletes them.
 ///
 /// # Errors
 /// The first error of `read_before` or `visit`.

@@ -12,7 +12,7 @@ use crate::ranges::archive_retention::GivenUp;
 /// An archive counts as silent after this time. Its record is renewed every ten minutes.
 const SILENT_AFTER_MS: u64 = 15 * 60_000;
 
-/// See the [module](self). Times are in milliseconds since the Unix epoch, and 0 stands for none.
+/// The state of the backups. Times are in milliseconds since the Unix epoch, and 0 stands for none.
 #[derive(Clone, Debug, Default)]
 pub struct BackupStatus {
     /// Where the nodes store backups by themselves.

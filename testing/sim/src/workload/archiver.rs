@@ -63,7 +63,7 @@ pub struct Archiving {
     has_lease: bool,
 }
 
-/// See the [module](self).
+/// A client that archives the logs, or competes for the lease.
 pub type Archiver = Caller<Archiving>;
 
 impl Archiving {

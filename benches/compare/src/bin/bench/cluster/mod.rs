@@ -1,5 +1,5 @@
 //! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, with `BASE`,
-//! beside three of another build of dstore. `SYNC_MS` and `ROUND_TRIP_MS` then [slow down](slow) both.
+//! beside three of another build of dstore. `SYNC_MS` and `ROUND_TRIP_MS` then [slow down](Delays) both.
 //!
 //! The same program drives both: dstore through the Redis protocol, etcd through its gRPC API. Both keep a write on the
 //! disks of two nodes before they acknowledge it, and both serve linearizable reads (etcd's default). They take turns,
