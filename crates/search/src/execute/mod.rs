@@ -16,6 +16,7 @@ mod candidates;
 mod dictionary_scan;
 mod distances;
 mod document_matcher;
+mod emitter;
 mod expansions;
 mod lists;
 pub(crate) mod matcher;
@@ -24,22 +25,20 @@ pub(crate) mod ordered;
 mod rows;
 pub(crate) mod score;
 mod shapes;
+mod sorted_page;
 mod top;
 mod vector_ranges;
-
-use std::cell::RefCell;
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 
 use bytes::Bytes;
 
 pub(crate) use self::distances::Precision;
 use self::document_matcher::{DocumentMatcher, UnscoredMatch};
+use self::emitter::MatchEmitter;
 use self::expansions::{HitDetail, PatternExpander};
 use self::matcher::{HitTree, TermDetail, TermTable};
 use self::nearest::KnnCollector;
-use self::rows::{RowMatcher, SegmentCandidates, needs_documents};
+use self::rows::{SegmentCandidates, needs_documents};
+pub(crate) use self::sorted_page::SortedPage;
 pub(crate) use self::vector_ranges::{DistancePage, ExactDistances};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::PartialResult;
@@ -49,8 +48,7 @@ use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::query::{Condition, KnnClause, Query, Scorer};
-use crate::segment::Column;
-use crate::segment::format::{KEYS_TABLE, SortValue, sort_table_number};
+use crate::segment::format::{KEYS_TABLE, SortValue};
 
 /// The memory limit for buffering matches, which cannot be scored until all documents have been counted. It allows about 15,000 matches.
 const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
@@ -61,7 +59,7 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) score: f64,
     version: MatchVersion<'a>,
     pub(crate) distances: &'a [Option<f64>],
-    /// The document's value for the field [`CollectOptions::sort_field`], if the value could be read from a segment.
+    /// The document's value for the field of [`CollectOptions::sorted_page`], if the value could be read from a segment.
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
@@ -140,12 +138,13 @@ pub(crate) struct CollectOptions {
     pub(crate) in_order: bool,
     /// Whether each match comes with the query terms that it matched.
     pub(crate) terms: bool,
-    pub(crate) sort_field: Option<usize>,
     /// Whether ties are ordered by the documents' versions before their keys, unless [`Documents::orders_ties_by_key`].
     pub(crate) versions: bool,
     /// If set, the caller needs only this many of the highest-scoring matches. The search may count the other matches without delivering
     /// them.
     pub(crate) best: Option<usize>,
+    /// The same for an order by a field, whose value each match then comes with.
+    pub(crate) sorted_page: Option<SortedPage>,
     /// The same for an order by the distance of a VECTOR_RANGE.
     pub(crate) distance_page: Option<DistancePage>,
     /// The precision of the distances that VECTOR_RANGE yields. [`ExactDistances`] corrects a bound afterwards.
@@ -192,6 +191,9 @@ pub(crate) fn for_each_matched_key(
             highest = highest.max(matched.score);
             Ok(())
         })?;
+    }
+    if let Some(page) = wanted.sorted_page {
+        skipped = skipped.saturating_add(page.prune(&mut searcher.selections, documents)?);
     }
     if let Some(page) = wanted.distance_page {
         let Searcher { selections, document_matcher, .. } = &mut searcher;
@@ -342,8 +344,7 @@ impl<'a> Searcher<'a> {
 
     fn emit_matches(&mut self, wanted: CollectOptions, each: &mut MatchCallback<'_>) -> Result<(), Error> {
         let Searcher { document_matcher, selections, kept, remote } = self;
-        let mut delivery =
-            MatchEmitter { wanted, each, listed: &remote.items, streams: Vec::new(), heap: BinaryHeap::new() };
+        let mut delivery = MatchEmitter::new(wanted, each, &remote.items);
         if !wanted.in_order {
             // Charge the CPU cost up front, so that an expensive search exceeds its budget before it blocks the event loop.
             document_matcher
@@ -357,8 +358,7 @@ impl<'a> Searcher<'a> {
                 delivery.emit(document.key, Some(document), &found, document_matcher)
             })?,
         }
-        delivery.emit_remote_matches_before(None, document_matcher)?;
-        delivery.emit_segment_matches_before(None, document_matcher)
+        delivery.finish(document_matcher)
     }
 }
 
@@ -474,151 +474,4 @@ fn buffer_unindexed_matches(
         Ok(())
     })?;
     Ok(kept)
-}
-
-/// Passes a search's matches to the callback `each`. If the caller wants key order, it merges the matches from segments, unindexed
-/// documents and remote shards by key.
-struct MatchEmitter<'a, 'r> {
-    wanted: CollectOptions,
-    each: &'a mut MatchCallback<'r>,
-    /// The matching keys from remote shards that are still to be emitted.
-    listed: &'a [Bytes],
-    /// One stream of candidates per segment, to be merged in key order.
-    streams: Vec<CandidateStream<'a>>,
-    /// A min-heap for the k-way merge by key: `(key, row, index in streams)` of each segment's next candidate.
-    heap: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,
-}
-
-/// A segment's candidates, in key order.
-struct CandidateStream<'a> {
-    /// The segment's position in `Documents::segments`.
-    segment: Option<usize>,
-    reader: RowMatcher<'a>,
-    keys: Column<'a>,
-    /// The rows that have not entered the merge yet.
-    rows: roaring::bitmap::Iter<'a>,
-}
-
-impl<'a> MatchEmitter<'a, '_> {
-    fn add_segment(
-        &mut self,
-        selection: &'a SegmentCandidates<'a>,
-        document_matcher: &mut DocumentMatcher<'_>,
-    ) -> Result<(), Error> {
-        let CollectOptions { scores, in_order, terms, sort_field, .. } = self.wanted;
-        let column = |table| selection.segment.column(table, selection.documents);
-        let (mut keys, mut sort_values) =
-            (column(KEYS_TABLE)?, sort_field.map(sort_table_number).map(column).transpose()?);
-        let (mut reader, mut rows) =
-            (RowMatcher::new(selection, scores || terms, document_matcher)?, selection.candidates.rows.iter());
-        let segment = selection.documents.segments()?.iter().position(|it| std::ptr::eq(it, selection.segment));
-        if in_order && let Some(row) = rows.next() {
-            self.heap.push(Reverse((keys.get(row)?.to_vec(), row, self.streams.len())));
-            self.streams.push(CandidateStream { segment, reader, keys, rows });
-            return Ok(());
-        }
-        let versions = selection.versions(document_matcher)?.map(RefCell::new);
-        for row in rows {
-            let Some(found) = reader.match_row(row, document_matcher)? else { continue };
-            let read_version =
-                versions.as_ref().map(|versions| move |limit: u64| versions.borrow_mut().get(row, limit));
-            let mut matched = build_matched_key(keys.get(row)?, &found, scores, document_matcher);
-            matched.segment_row = segment.map(|segment| (segment, row));
-            if let Some(read_version) = &read_version {
-                matched.version = MatchVersion::InSegment(read_version);
-            }
-            if let Some(values) = &mut sort_values {
-                matched.sort_value = SortValue::decode(values.get(row)?);
-            }
-            (self.each)(matched)?;
-        }
-        Ok(())
-    }
-
-    fn emit(
-        &mut self,
-        key: &[u8],
-        document: Option<Document<'_>>,
-        found: &UnscoredMatch,
-        document_matcher: &mut DocumentMatcher<'_>,
-    ) -> Result<(), Error> {
-        self.emit_remote_matches_before(Some(key), document_matcher)?;
-        self.emit_next(key, document, found, document_matcher)
-    }
-
-    fn emit_remote_matches_before(
-        &mut self,
-        end: Option<&[u8]>,
-        document_matcher: &mut DocumentMatcher<'_>,
-    ) -> Result<(), Error> {
-        let documents = document_matcher.documents;
-        while let Some((key, rest)) = self.listed.split_first().filter(|(key, _)| end.is_none_or(|end| key[..] < *end))
-        {
-            self.listed = rest;
-            documents.load(key, &mut |document| {
-                document_matcher
-                    .match_document(document, false)?
-                    .map_or(Ok(()), |found| self.emit_next(key, Some(document), &found, document_matcher))
-            })?;
-        }
-        Ok(())
-    }
-
-    fn emit_next(
-        &mut self,
-        key: &[u8],
-        document: Option<Document<'_>>,
-        found: &UnscoredMatch,
-        document_matcher: &mut DocumentMatcher<'_>,
-    ) -> Result<(), Error> {
-        self.emit_segment_matches_before(Some(key), document_matcher)?;
-        document_matcher.documents.spend(30 + found.bytes_len())?;
-        (self.each)(MatchedKey { document, ..build_matched_key(key, found, self.wanted.scores, document_matcher) })
-    }
-
-    fn emit_segment_matches_before(
-        &mut self,
-        end: Option<&[u8]>,
-        document_matcher: &mut DocumentMatcher<'_>,
-    ) -> Result<(), Error> {
-        while let Some(mut lowest) = self.heap.peek_mut().filter(|lowest| end.is_none_or(|end| lowest.0.0[..] < *end)) {
-            let Reverse((key, row, at)) = &mut *lowest;
-            let CandidateStream { segment, reader, keys, rows } = &mut self.streams[*at];
-            if let Some(found) = reader.match_row(*row, document_matcher)? {
-                let matched = build_matched_key(key, &found, self.wanted.scores, document_matcher);
-                (self.each)(MatchedKey { segment_row: segment.map(|segment| (segment, *row)), ..matched })?;
-            }
-            match rows.next() {
-                Some(next) => {
-                    keys.get(next)?.clone_into(key);
-                    *row = next;
-                }
-                None => _ = PeekMut::pop(lowest),
-            }
-        }
-        Ok(())
-    }
-}
-
-#[inline]
-fn build_matched_key<'a>(
-    key: &'a [u8],
-    found: &'a UnscoredMatch,
-    with_score: bool,
-    document_matcher: &'a DocumentMatcher<'a>,
-) -> MatchedKey<'a> {
-    let (UnscoredMatch { scoring_inputs, distances, version, segment_row }, terms) =
-        (found, &document_matcher.matcher.terms);
-    let score = if with_score { document_matcher.scoring().score(scoring_inputs) } else { 0.0 };
-    MatchedKey {
-        key,
-        score,
-        version: MatchVersion::Known(if document_matcher.reads_versions { *version } else { 0 }),
-        distances,
-        sort_value: SortValue::Unknown,
-        document: None,
-        segment_row: *segment_row,
-        hit: &scoring_inputs.hit,
-        terms,
-    }
 }

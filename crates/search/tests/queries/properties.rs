@@ -89,6 +89,22 @@ fn the_best_scores_are_the_first_of_all((query, _) in formula(), weight in selec
         }
     }
 
+    /// The texts differ only after a long prefix, or before it. Empty ones stand for documents without the field, which come last.
+    #[test]
+    fn a_page_by_text_is_a_part_of_all_matches(
+        texts in vec(select(&["", "a", "b", "é", "2026-12-24t09:12:40", "2026-12-24t09:12:41"]), 9..40),
+        count in 1..5usize,
+    ) {
+        let mut fixture = Fixture::new("SCHEMA g TAG SORTABLE n NUMERIC");
+        for (key, text) in texts.iter().enumerate() {
+            fixture.set(&format!("{key:02}"), &[if text.is_empty() { ("n", "1") } else { ("g", text) }]);
+        }
+        for direction in ["ASC", "DESC"] {
+            let page = |count| fixture.search("*", &format!("NOCONTENT SORTBY g {direction} LIMIT 0 {count}"));
+            prop_assert!(page(40).starts_with(&page(count)) && page(count).split(' ').count() == 1 + count);
+        }
+    }
+
     #[test]
     fn slop_counts_the_words_between(text in vec(select(&["w", "x", "y", "z"]), 0..12), slop in 0..3usize, in_order: bool) {
         let expected = text.windows((slop + 3).min(text.len()).max(1)).any(|window| {

@@ -23,8 +23,8 @@ use crate::error::{Error, excerpt, refuse};
 use crate::execute::matcher::{TermDetail, VectorDistances};
 use crate::execute::score;
 use crate::execute::{
-    CollectOptions, DistancePage, ExactDistances, MatchedKey, Precision, count_matches, for_each_matched_key,
-    list_shard_matching_keys, query_doc_frequencies,
+    CollectOptions, DistancePage, ExactDistances, MatchedKey, Precision, SortedPage, count_matches,
+    for_each_matched_key, list_shard_matching_keys, query_doc_frequencies,
 };
 use crate::index::IndexDefinition;
 use crate::numbers::format_significant;
@@ -199,7 +199,7 @@ fn collect_options(index: &IndexDefinition, request: &Request<'_>, query: &Query
     };
     match order {
         Order::Score => CollectOptions { scores: true, best: Some(count), ..common },
-        Order::Field(at, _) => CollectOptions { sort_field: Some(at), ..common },
+        Order::Field(field, _) => CollectOptions { sorted_page: Some(SortedPage { field, count, descends }), ..common },
         Order::Distance(alias) => {
             CollectOptions { distance_page: Some(DistancePage { alias, count, descends }), ..common }
         }
