@@ -342,4 +342,6 @@ KeepWholeSections,
     DeleteUnarchivedLog,
     /// The lease on the backups never ends.
     KeepExpiredLease,
+    /// A node deletes a log that the archive needs as soon as the range is assigned to it again.
+    DeleteLogOnReturn,
 }

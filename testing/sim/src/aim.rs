@@ -111,7 +111,15 @@ impl Bug {
 
     /// Whether it shows only if a client archives the logs.
     pub(crate) fn needs_archiver(self) -> bool {
-        matches!(self, Bug::Core(CoreBug::CutLogOfNewRange | CoreBug::DeleteUnarchivedLog | CoreBug::KeepExpiredLease))
+        matches!(
+            self,
+            Bug::Core(
+                CoreBug::CutLogOfNewRange
+                    | CoreBug::DeleteUnarchivedLog
+                    | CoreBug::DeleteLogOnReturn
+                    | CoreBug::KeepExpiredLease
+            )
+        )
     }
 
     /// Whether it shows only if rights are revoked.

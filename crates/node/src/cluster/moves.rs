@@ -13,6 +13,9 @@ use super::sites::store_policy;
 use super::{Controller, SILENT_AFTER, plans};
 use crate::cluster::store::Store;
 
+/// A position that stands still for so long may be why a move waits.
+const ARCHIVE_BEHIND_MS: u64 = 30_000;
+
 impl Controller {
     /// Reads or changes the policy.
     pub(super) fn change_policy(&self, now: Now, change: &PolicyChange, ranges: &mut impl Store) -> Answer {
@@ -66,6 +69,7 @@ impl Controller {
         else {
             return Ok(pending(format!("range {range} has no leader yet")));
         };
+        let note = if reported.report.has(to) { "" } else { archive_note(now, ranges) };
         let (bytes_left, mut assignment) = (reported.report.replica_bytes(), assignment.clone());
         match (assignment.has(from), assignment.has(to)) {
             (false, true) if reported.report.fulfils(&assignment) => {
@@ -93,7 +97,7 @@ impl Controller {
             }
             _ => {}
         }
-        Ok(Administered { bytes_left, ..pending(format!("range {range} moves to node {to:016x}")) })
+        Ok(Administered { bytes_left, ..pending(format!("range {range} moves to node {to:016x}{note}")) })
     }
 
     /// Brings the right range of a merge to the nodes of the left one. Returns the answer for now, unless it is there.
@@ -125,7 +129,8 @@ impl Controller {
             let wanted = Assignment { reason: Reason::Merge.into(), since_ms: now.wall_ms(), ..wanted.clone() };
             [left, right].into_iter().for_each(|range| assign(now, range, wanted.clone(), ranges));
         }
-        Ok(Some(Administered { bytes_left, ..pending(format!("range {right} moves to the nodes of range {left}")) }))
+        let text = format!("range {right} moves to the nodes of range {left}{}", archive_note(now, ranges));
+        Ok(Some(Administered { bytes_left, ..pending(text) }))
     }
 
     /// Refuses the removal of a node that holds a range without a majority.
@@ -170,6 +175,16 @@ impl Controller {
             Some(_) => return Ok(()),
         };
         refuse(format!("node {node:016x} {why}, so no replica can move there"))
+    }
+}
+
+/// Why a move may wait, if an archive is behind.
+fn archive_note(now: Now, ranges: &impl Store) -> &'static str {
+    let mut records = ranges.descriptors().archives.values().filter(|record| record.position.is_some());
+    if records.any(|record| now.wall_ms().saturating_sub(record.position_ms) > ARCHIVE_BEHIND_MS) {
+        "; a node that held it before takes it only when the archive has caught up"
+    } else {
+        ""
     }
 }
 

@@ -1,6 +1,6 @@
 //! [`Rebalancer`]: on the leader of the system range, runs the [planner](dstore_placement) and carries out its steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -129,6 +129,16 @@ impl Controller {
             free_bytes: if is_announced { free_bytes } else { Some(0) },
             busy_percent: self.traffic.busy_percent(node),
         }
+    }
+
+    /// The members that the planner counts as neither dead nor leaving.
+    pub(crate) fn staying_nodes(&self, now: Time, ranges: &impl Store) -> BTreeSet<NodeId> {
+        let repair_after_ms = policy(ranges).repair_after_ms;
+        let stays = |record: &&NodeRecord| {
+            let state = self.node_state(now, record, ranges);
+            !state.is_leaving && state.silent_ms < repair_after_ms
+        };
+        self.registry().members().filter(stays).map(NodeRecord::id).collect()
     }
 
     fn range_state(&self, now: Time, descriptor: &Descriptor, ranges: &impl Store) -> RangeState {

@@ -495,6 +495,9 @@ impl<E: Engine> Node<E> {
                 self.process.host().log().bytes,
                 &self.cluster.health.disks().status(None),
             )?;
+            if self.ranges.has_kept_logs() {
+                self.ranges.release_kept_logs(&self.cluster.staying_nodes(now.mono, &self.ranges));
+            }
             self.repeat_saves(now);
             self.ranges.collect_garbage()?;
             self.backups.end_forbidden(&self.gateway);

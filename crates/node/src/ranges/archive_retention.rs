@@ -2,13 +2,13 @@
 //!
 //! Invariants:
 //!
-//! 1. While the node holds a position, it deletes no committed entry after it, except for a snapshot or for a replica that must return.
+//! 1. While the node holds a position, it deletes no committed entry after it, except for a snapshot, or for a range that cannot wait to return.
 //! 2. Each node gives a position up by itself, without consensus, and before its disk is short enough to refuse a write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_range::{LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_wire::archive::{ArchivePosition, ArchiveRecord, ArchivedEntry};
@@ -35,6 +35,11 @@ pub(crate) struct ArchiveRetention {
     retired: BTreeSet<RangeId>,
     /// For each of these that was merged away: an entry of another range that is later than its creation.
     later_entries: BTreeMap<RangeId, (RangeId, LogIndex)>,
+    /// Those of them whose ranges are assigned to this node, and wait for the archive.
+    delayed: BTreeSet<RangeId>,
+    /// The removed replicas whose logs must go at once, because their ranges cannot wait to return.
+    urgent: BTreeSet<RangeId>,
+    urgent_total: u64,
     quota: ArchiveQuota,
     given_up_total: u64,
     /// No further position is given up before this time, unless the disk is nearly full.
@@ -77,6 +82,10 @@ impl ArchiveRetention {
 
     pub(crate) fn given_up_total(&self) -> u64 {
         self.given_up_total
+    }
+
+    pub(crate) fn urgent_returns_total(&self) -> u64 {
+        self.urgent_total
     }
 
     /// The positions that are not given up, with their targets.
@@ -142,14 +151,22 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether the log of a removed replica, which could be deleted now, stays for an archive.
     pub(super) fn keeps_retired_log(&mut self, id: RangeId) -> bool {
-        let is_kept = self.is_retired_log_needed(id) && !planted!(self, DeleteUnarchivedLog);
+        let is_kept = self.is_retired_log_needed(id)
+            && !self.retention.urgent.contains(&id)
+            && !planted!(self, DeleteUnarchivedLog);
         if is_kept {
             self.retention.retired.insert(id);
         } else {
             self.retention.retired.remove(&id);
             self.retention.later_entries.remove(&id);
+            self.retention.delayed.remove(&id);
         }
         is_kept
+    }
+
+    /// The log of a removed replica is deleted.
+    pub(super) fn forget_retired_log(&mut self, id: RangeId) {
+        self.retention.urgent.remove(&id);
     }
 
     fn is_retired_log_needed(&mut self, id: RangeId) -> bool {
@@ -163,14 +180,41 @@ impl<E: Engine> Ranges<E> {
         {
             self.retention.later_entries.insert(id, entry);
         }
-        let is_needed = self.retention.positions().any(|(_, position)| self.retired_entries_after(id, position) > 0);
-        // The range cannot return while this node has its old log.
-        let must_return = self.is_assigned(id) || self.reports().get(id).is_some_and(|it| it.report.has(self.me()));
-        if is_needed && must_return && !self.is_gone(id) {
-            tracing::info!("range {id}: its old log is no longer kept for the archive, since the range returns here");
-            return false;
+        self.retention.positions().any(|(_, position)| self.retired_entries_after(id, position) > 0)
+    }
+
+    /// A range cannot return while this node has its old log. So an optional move waits for the archive, and any other ends the retention.
+    fn decide_return(&mut self, id: RangeId, stays: impl Fn(NodeId) -> bool) {
+        let reported = self.reports().get(id);
+        let is_member = reported.is_some_and(|it| it.report.has(self.me()));
+        if !is_member && !self.is_assigned(id) {
+            self.retention.delayed.remove(&id);
+            return;
         }
-        is_needed
+        let wanted = self.descriptors().assignment(id).map_or(0, |it| it.voters.len() + it.learners.len());
+        let needs_copy = reported.filter(|it| it.is_current).is_some_and(|it| {
+            let members = it.report.voters.iter().chain(&it.report.learners);
+            members.filter(|node| stays(NodeId(**node))).count() < wanted
+        });
+        if is_member || needs_copy {
+            self.discard_retired_log(id);
+        } else if planted!(self, DeleteLogOnReturn) {
+            self.retention.urgent.insert(id);
+        } else if self.retention.delayed.insert(id) {
+            tracing::info!(
+                "range {id}: its move to this node waits until the archive has the old log that is kept here"
+            );
+        }
+    }
+
+    /// Lets the log of a removed replica go, even if an archive needs it.
+    pub(super) fn discard_retired_log(&mut self, id: RangeId) {
+        if self.retention.retired.contains(&id) && self.retention.urgent.insert(id) {
+            tracing::warn!(
+                "range {id}: its old log is no longer kept for the archive, since the range needs a copy here"
+            );
+            self.retention.urgent_total += 1;
+        }
     }
 
     /// An entry that follows the newest split or merge, if this node knows one.
@@ -204,7 +248,7 @@ impl<E: Engine> Ranges<E> {
         of_replicas.chain(self.retention.retired.iter().map(|id| self.retired_entries_after(*id, position))).sum()
     }
 
-    /// Once a second: enforces the quota, and releases the logs of removed replicas that are archived.
+    /// Once a second: enforces the quota.
     pub(crate) fn tick_retention(&mut self, now: Now, log_bytes: u64, disk: &DiskStatus) -> Result<(), NodeError> {
         if !self.retention.holds.is_empty() {
             let kept = self.retention.positions().map(|(target, position)| (self.entries_kept_for(position), target));
@@ -222,12 +266,25 @@ impl<E: Engine> Ranges<E> {
                 self.give_up_position(now, &target, "a range was recovered, and the archive needs a new backup")?;
             }
         }
+        Ok(())
+    }
+
+    /// Whether logs of removed replicas are kept for an archive.
+    pub(crate) fn has_kept_logs(&self) -> bool {
+        !self.retention.retired.is_empty()
+    }
+
+    /// Once a second: releases the logs of removed replicas that are archived, or in the way of a repair. `staying` has the nodes that are
+    /// neither dead nor leaving.
+    pub(crate) fn release_kept_logs(&mut self, staying: &BTreeSet<NodeId>) {
         for id in self.retention.retired.clone() {
+            if self.is_retired_log_needed(id) {
+                self.decide_return(id, |node| staying.contains(&node));
+            }
             if !self.keeps_retired_log(id) {
                 self.request_flush();
             }
         }
-        Ok(())
     }
 
     /// Whether a local replica is in a later recovery epoch than a position. No archive continues across a recovery.

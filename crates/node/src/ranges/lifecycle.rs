@@ -487,6 +487,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn handle_durable(&mut self, now: Now, id: RangeId, ticket: u64) {
         if ticket == u64::MAX {
             self.lifecycle.retired.remove(&id);
+            self.forget_retired_log(id);
             self.gc.schedule();
         } else if let Some(replica) = self.get_mut(id) {
             replica.handle_log_durable(now.mono, ticket);

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{GLOBAL_CHANGE_FEEDS_RANGE, NodeError, Range, Tombstone, read_moved_away_entry, spans_of};
+use dstore_range::{
+    GLOBAL_CHANGE_FEEDS_RANGE, NodeError, Range, Tombstone, read_moved_away_entry, spans_of, to_raft_entry_id,
+};
 use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
@@ -35,8 +37,9 @@ impl<E: Engine> Ranges<E> {
     /// Runs once a second.
     pub(crate) fn collect_garbage(&mut self) -> Result<(), NodeError> {
         let gone = self.user_ranges().filter(|replica| self.is_gone(replica.id()) && !self.may_be_absorbed(replica));
-        for id in Vec::from_iter(gone.map(Range::id)) {
-            self.drop_replica(id, EntryId::default())?;
+        // The tombstone tells how much of the log is committed, and may be needed by an archive.
+        for (id, applied) in Vec::from_iter(gone.map(|replica| (replica.id(), replica.applied_state().position))) {
+            self.drop_replica(id, to_raft_entry_id(applied))?;
         }
         if self.has_pending_change() || !self.key_space().has_split() || self.gc.is_clean {
             return Ok(());

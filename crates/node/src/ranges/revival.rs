@@ -175,6 +175,7 @@ impl<E: Engine> Ranges<E> {
         if self.get(id).is_some() {
             return self.drop_replica(id, EntryId::default());
         }
+        self.discard_retired_log(id);
         let is_taken = self.has_log(id) || self.has_jobs(id) || !self.overlapped_by(id, Some(&shape)).is_empty();
         if is_taken || !self.may_drop(id) {
             return Ok(());

@@ -27,6 +27,8 @@ pub struct BackupStatus {
     pub log: Option<ArchiveLogUse>,
     /// How often this node has given a position up since its start.
     pub given_up_total: u64,
+    /// How often since its start it has deleted a kept log, because the range needed a copy here.
+    pub urgent_returns_total: u64,
 }
 
 /// One archive.
@@ -74,6 +76,7 @@ impl BackupStatus {
             archives: ranges.descriptors().archives.values().map(archive).collect(),
             log: retention.log_use(),
             given_up_total: retention.given_up_total(),
+            urgent_returns_total: retention.urgent_returns_total(),
         }
     }
 

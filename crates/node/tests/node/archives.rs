@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dstore_node::{Administer, BackupStatus, NodeLimits, Policy, RAFT_METHOD, Remove, SYSTEM_RANGE, Space, USER_RANGE};
+use dstore_node::{
+    Administer, BackupStatus, Move, NodeLimits, Policy, RAFT_METHOD, Remove, SYSTEM_RANGE, Space, USER_RANGE,
+};
 use dstore_storage::{Log, RangeId};
 use dstore_wire::RaftBody;
 use prost::Message as _;
@@ -305,7 +307,7 @@ fn the_log_of_a_range_that_no_position_names_stays_until_a_later_position() {
 }
 
 #[test]
-fn the_log_of_a_dropped_replica_stays_until_it_is_archived_or_the_range_must_return() {
+fn the_log_of_a_dropped_replica_stays_until_it_is_archived_and_a_move_back_waits_for_that() {
     let (cluster, second) = (&mut four_nodes(), RangeId(3));
     keep(cluster, "/b");
     for (key, range) in [("a", USER_RANGE), ("z", second)] {
@@ -316,10 +318,23 @@ fn the_log_of_a_dropped_replica_stays_until_it_is_archived_or_the_range_must_ret
     assert!([USER_RANGE, second].iter().all(|range| cluster.machines[&3].node.applied(*range).is_none()));
     assert!(has_log(cluster, 3, USER_RANGE) && has_log(cluster, 3, second));
 
-    assert_eq!(cluster.relocate(USER_RANGE, 4, 3).error, "");
-    assert!(cluster.machines[&3].node.applied(USER_RANGE).is_some() && has_log(cluster, 3, second));
+    let [from, to] = [4, 3].map(|node: u64| vec![format!("{node:016x}")]);
+    let move_back = Administer { relocate: Some(Move { range: USER_RANGE.0, from, to }), ..Administer::default() };
+    let first_kept = cluster.log_begin(3, USER_RANGE);
+    assert!(cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &move_back).pending);
+    cluster.pass(3100);
+    cluster.restart(3, "three:1", true);
+    cluster.back(3);
+    cut_logs(cluster);
+    assert!(cluster.machines[&3].node.applied(USER_RANGE).is_none() && has_log(cluster, 3, USER_RANGE));
+    assert_eq!(cluster.log_begin(3, USER_RANGE), first_kept);
+    let waiting = cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &move_back);
+    assert!(waiting.pending && waiting.done.ends_with("when the archive has caught up"), "{waiting:?}");
+
     keep(cluster, "/b");
+    assert_eq!(cluster.have(&move_back).error, "");
     cluster.pass(300);
+    assert!(cluster.machines[&3].node.applied(USER_RANGE).is_some());
     assert!(!has_log(cluster, 3, second));
 }
 
@@ -339,6 +354,20 @@ fn a_dead_node_is_repaired_onto_a_node_that_keeps_an_old_log() {
     let has_data =
         |cluster: &Cluster| cluster.machines[&3].node.applied(USER_RANGE).is_some_and(|it| it.position.index.0 > 0);
     cluster.until("the range is repaired", has_data);
+    assert_eq!(backups(cluster, 3).urgent_returns_total, 1);
+}
+
+#[test]
+fn a_node_is_drained_onto_a_node_that_keeps_an_old_log() {
+    let cluster = &mut four_nodes();
+    keep(cluster, "/b");
+    write(cluster, "a", 5);
+    assert_eq!(cluster.relocate(USER_RANGE, 3, 4).error, "");
+    cut_logs(cluster);
+    let remove = Some(Remove { node: 4, id: 1, ..Remove::default() });
+    cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &Administer { remove, ..Administer::default() });
+    cluster.until("it is drained", |cluster| cluster.machines[&4].node.applied(USER_RANGE).is_none());
+    assert!(cluster.machines[&3].node.applied(USER_RANGE).is_some());
 }
 
 #[test]

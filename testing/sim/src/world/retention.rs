@@ -1,7 +1,7 @@
 //! Checks that no node deletes log entries that the archive lacks.
 //!
 //! A node is bound from the flush at which it durably has a position, also after a restart, unless it has declared that it gave one up.
-//! A snapshot may reset its log. The log of a replica that has moved away is not judged, since the node may delete it for the range's return.
+//! A snapshot may reset its log. The log of a replica that has moved away is judged until the node declares that a range could not wait to return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +21,8 @@ pub(super) struct RetentionCheck {
     bound: BTreeSet<MachineId>,
     /// When each range first had a log anywhere.
     first_seen: BTreeMap<RangeId, Moment>,
-    /// The index before the first entry of each log, after the last turn of its node.
-    begins: BTreeMap<(MachineId, RangeId), u64>,
+    /// The index before the first entry of each log, and its last committed one, after the last turn of its node.
+    extents: BTreeMap<(MachineId, RangeId), (u64, u64)>,
     /// The number of cuts that were judged.
     judged: u64,
 }
@@ -67,7 +67,10 @@ impl World {
         let log = &self.machines[number].log;
         for range in log.ranges() {
             self.retention.first_seen.entry(range).or_insert(self.now);
-            self.retention.begins.extend(log.status(range).map(|status| ((number, range), status.begin.index.0)));
+            if let Some(status) = log.status(range) {
+                let committed = status.hard_state.commit.min(status.last.index);
+                self.retention.extents.insert((number, range), (status.begin.index.0, committed.0));
+            }
         }
     }
 
@@ -76,13 +79,16 @@ impl World {
         let Some((indexes, point_at)) = &self.recorder.archive.position else { return };
         let is_new = self.retention.first_seen.get(&range).is_some_and(|at| at > point_at);
         let Some(archived) = indexes.get(&range.0).copied().or(is_new.then_some(0)) else { return };
+        let (begin, committed) = self.retention.extents.get(&(number, range)).copied().unwrap_or_default();
+        let is_excused = || machine.node_status().is_none_or(|status| status.backups.urgent_returns_total > 0);
         let last_deleted = match (op, machine.record(&local::retired_key(range)).as_deref().map(Tombstone::decode)) {
             (LogOp::TruncatePrefix { index, .. }, _) => index.0,
             (LogOp::RemoveRange { .. }, Some(Tombstone::Absorbed(Some(seal)))) => seal.0,
+            (LogOp::RemoveRange { .. }, Some(Tombstone::Departed(_))) if !is_excused() => committed,
             _ => return,
         };
         self.retention.judged += 1;
-        if last_deleted > archived.max(self.retention.begins.get(&(number, range)).copied().unwrap_or(0)) {
+        if last_deleted > archived.max(begin) {
             let name = machine.name();
             self.fail(format!(
                 "a node deletes entries that the archive lacks\nrange {range}: {name} up to {last_deleted}, the archive has {archived}"
