@@ -3,6 +3,7 @@
 //! The node and the operators' tools share this code, so both read the same files by the same rules. It imports no tool.
 //! Read [`Settings`] first, which resolves to a [`Config`], and then [`data_dir::DataDir`].
 
+mod cgroup;
 pub mod clock;
 mod config;
 pub mod data_dir;

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::cgroup::{self, Group};
+
 /// A node takes a quarter by default, which leaves room for other programs on the machine.
 const SHARE: u64 = 4;
 const SHARE_MIN: u64 = 64 << 20;
@@ -45,8 +47,7 @@ pub fn resident_bytes() -> Option<u64> {
 /// The memory of the machine, or of this process's control group if that is less.
 pub fn available() -> Option<Available> {
     let total = meminfo("MemTotal")?;
-    let limit = read("/proc/self/cgroup")
-        .and_then(|groups| cgroup_limit(&groups, Path::new("/sys/fs/cgroup"), &|path| read(path)));
+    let limit = lowest_limit(&cgroup::of_this_process("memory"), &|path| read(path));
     Some(match limit {
         Some(limit) if limit < total => Available { bytes: limit, is_limited: true },
         _ => Available { bytes: total, is_limited: false },
@@ -83,21 +84,14 @@ fn line(text: &str, name: &str) -> Option<u64> {
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
 }
 
-/// The lowest memory limit of the control groups in `/proc/self/cgroup` and of those around them.
-fn cgroup_limit(groups: &str, root: &Path, read: &dyn Fn(PathBuf) -> Option<String>) -> Option<u64> {
-    let limits = groups.lines().flat_map(|line| {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (kinds, group) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
-        let (root, files): (_, &[&str]) = match kinds {
-            // Above `memory.high` the kernel throttles the process, which then stands nearly still.
-            "" => (root.to_path_buf(), &["memory.max", "memory.high"]),
-            _ if kinds.split(',').any(|kind| kind == "memory") => (root.join("memory"), &["memory.limit_in_bytes"]),
-            _ => return Vec::new(),
-        };
-        let group = Path::new(group.trim_start_matches('/'));
-        let paths = group.ancestors().flat_map(|group| files.iter().map(move |file| group.join(file)));
-        paths.filter_map(|path| read(root.join(path))?.parse::<u64>().ok()).collect()
+/// The lowest memory limit of these control groups.
+fn lowest_limit(groups: &[Group], read: &dyn Fn(PathBuf) -> Option<String>) -> Option<u64> {
+    let files = groups.iter().flat_map(|group| match group {
+        Group::V1(directory) => vec![directory.join("memory.limit_in_bytes")],
+        // Above `memory.high` the kernel throttles the process, which then stands nearly still.
+        Group::V2(directory) => vec![directory.join("memory.max"), directory.join("memory.high")],
     });
+    let limits = files.filter_map(|file| read(file)?.parse::<u64>().ok());
     // Version 1 says "no limit" with a number beyond any memory.
     limits.filter(|limit| *limit < 1 << 60).min()
 }
@@ -121,7 +115,7 @@ mod tests {
             };
             Some(text.to_owned())
         };
-        let limit = |groups: &str| cgroup_limit(groups, Path::new("/r"), &files);
+        let limit = |groups: &str| lowest_limit(&cgroup::groups(groups, Path::new("/r"), "memory"), &files);
         assert_eq!(limit("0::/a.slice/b.service"), Some(1 << 30));
         assert_eq!(limit("0::/a.slice/d.service"), Some(256 << 20));
         assert_eq!(limit("0::/"), None);
