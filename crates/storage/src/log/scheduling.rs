@@ -2,13 +2,20 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+/// The precision of [`Timing::run_delay`]. Reading the kernel's counter twice costs a few percent of a write to a fast disk. So a
+/// reading is used again for this long, and a shorter call needs none at its end. No sync counts as slow below 10 ms.
+const RESOLUTION: Duration = Duration::from_millis(2);
 
 /// What the kernel's scheduler reports about one thread. A thread that its control group throttles waits for a processor too.
 #[derive(Debug)]
 pub struct ThreadScheduling {
     schedstat: File,
     stat: File,
+    /// The last reading of the run delay, and its time.
+    reading: Mutex<Option<(Instant, Duration)>>,
 }
 
 /// The duration of a call.
@@ -16,7 +23,7 @@ pub struct ThreadScheduling {
 pub struct Timing {
     /// From its start to its end.
     pub elapsed: Duration,
-    /// The part of `elapsed` for which the thread waited for a processor; zero if that is unknown.
+    /// The part of `elapsed` for which the thread waited for a processor, to within 2 ms; zero if that is unknown.
     pub run_delay: Duration,
 }
 
@@ -25,17 +32,26 @@ impl ThreadScheduling {
     #[must_use]
     pub fn of_this_thread() -> Option<ThreadScheduling> {
         let open = |name| File::open(format!("/proc/thread-self/{name}")).ok();
-        Some(ThreadScheduling { schedstat: open("schedstat")?, stat: open("stat")? })
+        Some(ThreadScheduling { schedstat: open("schedstat")?, stat: open("stat")?, reading: Mutex::default() })
     }
 
     /// Times a call on the thread that `scheduling` describes.
     pub fn time<T>(scheduling: Option<&ThreadScheduling>, call: impl FnOnce() -> T) -> (T, Timing) {
-        let run_delay = || scheduling?.run_delay();
-        let before = run_delay();
-        let begun = Instant::now();
+        ThreadScheduling::time_with_clock(scheduling, Instant::now, call)
+    }
+
+    fn time_with_clock<T>(
+        scheduling: Option<&ThreadScheduling>,
+        clock: impl Fn() -> Instant,
+        call: impl FnOnce() -> T,
+    ) -> (T, Timing) {
+        let begun = clock();
+        let before = scheduling.and_then(|it| it.recent_run_delay(begun));
         let result = call();
-        let elapsed = begun.elapsed();
-        let waited = run_delay().zip(before).map(|(after, before)| after.saturating_sub(before));
+        let ended = clock();
+        let elapsed = ended.duration_since(begun);
+        let after = scheduling.filter(|_| elapsed >= RESOLUTION).and_then(|it| it.recent_run_delay(ended));
+        let waited = after.zip(before).map(|(after, before)| after.saturating_sub(before));
         (result, Timing { elapsed, run_delay: waited.unwrap_or_default().min(elapsed) })
     }
 
@@ -43,6 +59,15 @@ impl ThreadScheduling {
     #[must_use]
     pub fn is_runnable(&self) -> bool {
         read(&self.stat, &mut [0; 64]).and_then(state) == Some('R')
+    }
+
+    /// The run delay as it was less than [`RESOLUTION`] before `now`.
+    fn recent_run_delay(&self, now: Instant) -> Option<Duration> {
+        let mut reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        if reading.is_none_or(|(at, _)| now.duration_since(at) >= RESOLUTION) {
+            *reading = self.run_delay().map(|run_delay| (now, run_delay));
+        }
+        reading.map(|(_, run_delay)| run_delay)
     }
 
     /// For how long the thread has waited for a processor so far. A wait counts once it has ended.
@@ -66,6 +91,7 @@ fn state(stat: &str) -> Option<char> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::sync::mpsc;
 
     use super::*;
@@ -73,7 +99,7 @@ mod tests {
     /// Figures that come from ordinary files.
     fn made_up(directory: &std::path::Path) -> ThreadScheduling {
         let open = |name| File::create_new(directory.join(name)).unwrap();
-        ThreadScheduling { schedstat: open("schedstat"), stat: open("stat") }
+        ThreadScheduling { schedstat: open("schedstat"), stat: open("stat"), reading: Mutex::default() }
     }
 
     #[test]
@@ -92,6 +118,31 @@ mod tests {
         assert_eq!(time(6_000_000).run_delay, Duration::from_millis(1));
         let timing = time(u64::MAX);
         assert_eq!(timing.run_delay, timing.elapsed);
+    }
+
+    #[test]
+    fn fast_calls_share_a_reading_and_a_slow_call_among_them_is_still_explained() {
+        let directory = tempfile::tempdir().unwrap();
+        let scheduling = made_up(directory.path());
+        let (now, total_us) = (Cell::new(Instant::now()), Cell::new(0));
+        let pass = |us: u64, waiting_us: u64| {
+            now.set(now.get() + Duration::from_micros(us));
+            total_us.set(total_us.get() + waiting_us);
+            std::fs::write(directory.path().join("schedstat"), format!("7 {} 3\n", total_us.get() * 1000)).unwrap();
+        };
+        let run_delay_us = |us, waiting_us| {
+            let timed = ThreadScheduling::time_with_clock(Some(&scheduling), || now.get(), || pass(us, waiting_us));
+            timed.1.run_delay.as_micros()
+        };
+        pass(0, 0);
+        let first = Some((now.get(), Duration::ZERO));
+        for _ in 0..6 {
+            assert_eq!(run_delay_us(300, 100), 0);
+        }
+        assert_eq!(*scheduling.reading.lock().unwrap(), first, "the counter was read once");
+        assert_eq!(run_delay_us(80_000, 70_000), 70_600, "waits since the reading count too");
+        pass(500_000, 400_000);
+        assert_eq!(run_delay_us(80_000, 0), 0, "a long wait before a call does not count");
     }
 
     #[test]
