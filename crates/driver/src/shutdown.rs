@@ -132,7 +132,8 @@ pub enum Fatal {
     RolledBack(Box<RolledBack>),
     /// The node was removed from its cluster.
     #[error(
-        "this node was removed from cluster {cluster} and does not serve any more; to join again it needs a new data directory"
+        "this node was removed from cluster {cluster} and does not serve any more; to join again it needs a new data directory, \
+         and `join` instead of `peers` in its settings"
     )]
     Removed {
         /// The cluster that it belonged to.
@@ -141,7 +142,8 @@ pub enum Fatal {
     /// A recovery has declared the node lost.
     #[error(
         "this node was removed from cluster {cluster} by a recovery and does not serve any more; to join again it needs a new data \
-         directory. This one may have writes that the cluster has lost: `dstore debug recover` makes a separate cluster of it"
+         directory, and `join` instead of `peers` in its settings. This directory may have writes that the cluster has lost: \
+         `dstore debug recover` makes a separate cluster of it"
     )]
     Lost {
         /// The cluster that it belonged to.
