@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_net::{LoopError, Mailbox, Target};
 use dstore_node::{
-    Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, ReadDone, Reading, Space, Witnessed, WriteBack,
+    Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, RdbClientState, RdbRequest, RdbStep, ReadDone,
+    Reading, SessionId, Space, Witnessed, WriteBack,
 };
 use dstore_rpc::service::{Incoming, Origin, Outcome};
 use dstore_storage::snapshot::{Checksum, SpanSum};
@@ -64,6 +65,15 @@ pub trait Platform: Sized + 'static {
     /// Returns the request if it is for the node.
     fn answer(&mut self, _origin: &Origin, incoming: Incoming) -> Result<Option<Outcome>, Incoming> {
         Err(incoming)
+    }
+
+    /// Carries out [`Output::Rdb`] off the loop. Its steps are posted to `mailbox` as [`Mail::Rdb`].
+    ///
+    /// # Errors
+    ///
+    /// The transfer cannot begin; the text tells the client why.
+    fn start_rdb_transfer(&mut self, _request: RdbRequest, _mailbox: Mailbox<Mail>) -> Result<(), String> {
+        Err("this node cannot write files".to_owned())
     }
 
     /// Called with each output of the core before it is carried out. The simulator records it, and changes it to imitate later versions.
@@ -142,6 +152,8 @@ pub enum Mail {
     Snapshot(Box<SnapshotDone>),
     /// A piece of a client's backup.
     BackedUp(Box<BackupDone>),
+    /// A step of a client's `.rdb` file. The callback gets the client's state after it.
+    Rdb(SessionId, Box<RdbStep>, Callback<RdbClientState>),
     /// A monitoring request for the node's status.
     Status(Callback<DriverStatus>),
     /// The web console wants to know how all nodes are.

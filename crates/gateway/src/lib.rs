@@ -49,6 +49,7 @@ pub use commands::connection::REDIS_VERSION;
 pub use env::{
     ClientCounts, ClientStats, ClusterNode, Env, LocalNode, MetadataContact, Replication, ServerInfo, Traffic, Witness,
 };
+pub use gateway::rdb::{RdbClientState, RdbRequest, RdbStep};
 pub use gateway::{Gateway, GatewayParts};
 pub use lookups::Lookups;
 pub use output::{BackupStep, OperatorRequest, Output};

@@ -13,6 +13,8 @@ use dstore_wire::messages::Administer;
 use dstore_wire::plan::Reshape;
 use dstore_wire::{ReplyBudget, SessionId};
 
+use crate::gateway::rdb::RdbRequest;
+
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
 pub enum Output {
@@ -71,6 +73,8 @@ pub enum Output {
         /// The step.
         step: BackupStep,
     },
+    /// Write an `.rdb` file for a client, and pass it to [`Gateway::advance_rdb`](crate::Gateway::advance_rdb).
+    Rdb(RdbRequest),
     /// Carry out an operator's request, and pass the reply to [`Gateway::answer_operator`](crate::Gateway::answer_operator).
     Operator(SessionId, OperatorRequest),
     /// Limits of single commands have changed.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::job::{ReadDone, Reading};
 use bytes::Bytes;
 use dstore_cache::WriteBack;
+use dstore_gateway::RdbRequest;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::{Incarnation, NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
@@ -98,6 +99,8 @@ pub enum Output {
     /// Read a piece of a client's backup, off the loop: `read.run()`. Then call
     /// [`Node::handle_backed_up`](crate::Node::handle_backed_up) with the result.
     BackUp(BackupRead),
+    /// Write an `.rdb` file for a client on another thread, and pass it to [`Node::advance_rdb`](crate::Node::advance_rdb).
+    Rdb(RdbRequest),
     /// Replace the data of a range with a received snapshot, off the loop: `install.finish(&[])`. Then call
     /// [`Node::handle_installed`](crate::Node::handle_installed).
     Install {

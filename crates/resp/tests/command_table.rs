@@ -134,6 +134,7 @@ fn a_request_needs_the_level_of_its_group() {
         ("KV.CLUSTER CHECK x", 8, 0),
         ("HOTKEYS GET", 9, 9),
         ("BGSAVE", 18, 0),
+        ("SYNC", 18, 0),
     ] {
         let args = args(line);
         let spec = resolve(&args).expect("a request");

@@ -250,6 +250,7 @@ impl Platform for SimPlatform {
             | Output::WriteBack(_)
             | Output::Witnessed(_)
             | Output::BackUp(_)
+            | Output::Rdb(_)
             | Output::Read(_) => return,
         };
         self.notes.push(note);

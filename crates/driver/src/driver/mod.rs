@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_net::{Application, Net, TimerId};
-use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, SessionId};
+use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, RdbRequest, RdbStep, SessionId};
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
 use dstore_rpc::service::Answer;
@@ -281,6 +281,7 @@ impl<P: Platform> Driver<P> {
                     self.advance_snapshots(net);
                 }
                 Output::BackUp(read) => self.start(net, Job::BackUp(read)),
+                Output::Rdb(request) => self.start_rdb_transfer(net, request),
                 Output::Checksum { range, checksum } => self.start(net, Job::Checksum(range, checksum)),
                 Output::WriteBack(write_back) => self.start(net, Job::WriteBack(write_back)),
                 Output::Read(reading) => self.start(net, Job::Read(reading)),
@@ -371,6 +372,13 @@ impl<P: Platform> Driver<P> {
     fn close_internal(&mut self, session: SessionId) {
         self.internal.close(session);
         self.node.disconnect(session);
+    }
+
+    #[cold]
+    fn start_rdb_transfer(&mut self, net: &mut Net<Self>, request: RdbRequest) {
+        if let Err(why) = self.platform.start_rdb_transfer(request, net.mailbox()) {
+            self.node.advance_rdb(request.session, RdbStep::Fail(why));
+        }
     }
 
     fn advance_snapshots(&mut self, net: &mut Net<Self>) {
@@ -530,6 +538,10 @@ impl<P: Platform> Application for Driver<P> {
                 self.advance_snapshots(net);
             }
             Mail::BackedUp(done) => self.try_drive(net, |node| node.handle_backed_up(now, *done)),
+            Mail::Rdb(session, step, done) => {
+                self.drive(net, |node| node.advance_rdb(session, *step));
+                done(self.node.rdb_client_state(session));
+            }
             Mail::Status(done) => done(self.status(net.now())),
             Mail::Overview(request) => self.collect_overviews(net.now(), *request),
             Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),

@@ -174,11 +174,6 @@ pub(crate) fn replica_of(args: &[Bytes]) -> OrError {
     )
 }
 
-/// REPLCONF: accepts the handshake of a replica or of `redis-cli --rdb`. So they get as far as SYNC, whose error names the remedy.
-pub(crate) fn replica_handshake(args: &[Bytes]) -> OrError {
-    if args[1..].len().is_multiple_of(2) { Ok(Reply::OK) } else { fail(SYNTAX) }
-}
-
 /// LOLWUT [VERSION version]
 pub(crate) fn lolwut(args: &[Bytes], version: &str, redis_version: &str) -> Reply {
     if let [_, option, number, ..] = args

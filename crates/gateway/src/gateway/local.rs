@@ -110,6 +110,7 @@ impl Gateway {
                 BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
             },
             CommandId::BgSave => self.request_backup(env, id, args)?,
+            CommandId::Sync => self.request_rdb(id)?,
             CommandId::KvSharding => {
                 out.push(Output::Operator(id, sharding::parse(session, command)?));
                 self.sessions.block(id, Blocked::Operator(Some(text_of(args).into())), Time::FAR_FUTURE);
@@ -158,6 +159,7 @@ impl Gateway {
                 self.stop_messages(id);
                 Reply::Simple("RESET")
             }
+            CommandId::ReplConf => session.client.replica_handshake.configure(args)?,
             CommandId::Multi => session.transaction.begin()?,
             CommandId::Discard if !session.transaction.is_open() => return fail("ERR DISCARD without MULTI"),
             // UNWATCH never runs while a MULTI is open.
@@ -241,7 +243,6 @@ impl Gateway {
             }
             CommandId::Role => topology.role(ranges, client),
             CommandId::ReplicaOf | CommandId::SlaveOf => server::replica_of(args)?,
-            CommandId::ReplConf => server::replica_handshake(args)?,
             CommandId::Module if spec.id == CommandId::ModuleList => connection::module_list(env),
             CommandId::Module => help(CommandId::Module),
             // Without backups, the last save is now: every acknowledged write is on disk.

@@ -10,6 +10,7 @@ mod discovery;
 mod internal;
 mod local;
 mod outcome;
+pub(crate) mod rdb;
 mod request;
 mod scripts;
 mod threads;

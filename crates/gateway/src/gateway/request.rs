@@ -289,6 +289,9 @@ impl Gateway {
         if spec.id == CommandId::Exec && self.cursors.prefetch(now, session, &mut self.dispatcher.spools) {
             return Some((Blocked::CursorPrefetch, now + BLOCK_RETRY_INTERVAL));
         }
+        if spec.id == CommandId::Sync && session.replies_owed() > 0 {
+            return Some((Blocked::EarlierReplies, Time::FAR_FUTURE));
+        }
         let is_pubsub = spec.flags.has(CommandFlags::PUBSUB) && !session.transaction.is_open();
         if is_pubsub && (session.replies_owed() > 0 || (spec.id == CommandId::Publish && self.pubsub.is_busy())) {
             return Some((Blocked::EarlierReplies, now + NEXT_TURN));

@@ -12,6 +12,7 @@ mod deletion;
 mod index_drop;
 mod library;
 mod paths;
+mod replica_handshake;
 mod table;
 mod transaction;
 mod wait;
@@ -30,6 +31,7 @@ pub(crate) use self::deletion::{ChunkedRequest, Deletion};
 pub(crate) use self::index_drop::IndexDrop;
 pub(crate) use self::library::Library;
 pub(crate) use self::paths::MessagePaths;
+pub(crate) use self::replica_handshake::{RdbFilter, ReplicaHandshake};
 pub(crate) use self::table::Sessions;
 pub(crate) use self::transaction::{Multi, MultiState, Step};
 pub(crate) use self::wait::Wait;
@@ -53,7 +55,7 @@ pub(crate) enum Blocked {
     Barrier,
     /// CLIENT PAUSE holds the next request.
     Paused,
-    /// The next request concerns pub/sub: all earlier ones must be answered, and the turn must have time for it.
+    /// The next request is SYNC, or concerns pub/sub: all earlier ones must be answered, and the turn must have time for it.
     EarlierReplies,
     /// The next request may send messages on another path than earlier ones, which must arrive first.
     Fence,
@@ -77,6 +79,8 @@ pub(crate) enum Blocked {
     Handover,
     /// Another thread carries out a step of its backup.
     Backup,
+    /// Another thread answers its SYNC. Once the file has begun, the client must get nothing else.
+    Rdb { has_begun: bool },
     /// Its FT.CURSOR READ waits for rows from a temporary file.
     CursorRead,
     /// The next request is an EXEC, and the rows for its FT.CURSOR READ have not arrived yet.
@@ -150,6 +154,7 @@ pub(crate) struct Client {
     /// CLIENT CAPA REDIRECT. No node redirects, so only filters look at it.
     pub(crate) takes_redirects: bool,
     pub(crate) library: Library,
+    pub(crate) replica_handshake: ReplicaHandshake,
     /// Whether it reads too slowly: none of its work is started.
     pub(crate) is_slow: bool,
     /// Whether it has closed its sending side. It is probably gone, so it must not wait for data any more.
@@ -559,9 +564,11 @@ impl Session {
         self.schedule.count_reply(out.turn(), bytes);
     }
 
-    /// Sends a message outside the order of replies.
+    /// Sends a message outside the order of replies. It is dropped during SYNC, where it would corrupt the file.
     pub(crate) fn push(&self, reply: Reply, out: &mut Outbox) {
-        out.push(Output::Reply { session: self.id, reply, version: self.client.resp });
+        if !matches!(self.blocked, Some(Blocked::Rdb { .. })) {
+            out.push(Output::Reply { session: self.id, reply, version: self.client.resp });
+        }
     }
 
     /// Whether the limits, divided by `divisor`, are reached. Before authentication and during a backoff only one

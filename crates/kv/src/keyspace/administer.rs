@@ -20,7 +20,7 @@ use crate::eval::stop::Stop;
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// Commands that came with feature level 8 or later, but that earlier versions accept in rules.
-const KNOWN_BY_NAME: [&str; 10] = [
+const KNOWN_BY_NAME: [&str; 11] = [
     "bgrewriteaof",
     "bgsave",
     "lastsave",
@@ -30,6 +30,7 @@ const KNOWN_BY_NAME: [&str; 10] = [
     "restore-asking",
     "slaveof",
     "swapdb",
+    "sync",
     "waitaof",
 ];
 

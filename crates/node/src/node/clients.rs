@@ -1,7 +1,7 @@
 //! Events from clients' connections, and when the driver should stop reading them.
 
 use bytes::Bytes;
-use dstore_gateway::ClientAddress;
+use dstore_gateway::{ClientAddress, RdbClientState, RdbStep};
 use dstore_resp::Reply;
 use dstore_storage::Engine;
 use dstore_wire::{Now, ReplyBudget, SessionId};
@@ -85,6 +85,17 @@ impl<E: Engine> Node<E> {
     /// The client has caught up with its replies.
     pub fn go_on(&mut self, now: Now, id: SessionId) {
         self.gateway.go_on(now, id);
+    }
+
+    /// Carries out a step in answering an [`Output::Rdb`](crate::Output::Rdb).
+    pub fn advance_rdb(&mut self, id: SessionId, step: RdbStep) {
+        self.gateway.advance_rdb(id, step);
+        self.drain_gateway(self.now);
+    }
+
+    /// Whether a client takes more of its `.rdb` file. The outputs of the last step must have been carried out.
+    pub fn rdb_client_state(&self, id: SessionId) -> RdbClientState {
+        self.gateway.rdb_client_state(id)
     }
 
     /// Whether the client may send commands: it has authenticated, or no password is required.

@@ -415,6 +415,7 @@ impl<E: Engine> Node<E> {
                 FromGateway::Pause { session } => Output::Pause { session },
                 FromGateway::Resume { session } => Output::Resume { session },
                 FromGateway::Shutdown => Output::Shutdown,
+                FromGateway::Rdb(request) => Output::Rdb(request),
                 FromGateway::Send { to, method, body } => Output::Send { to, method, body },
                 FromGateway::Call { to, token, method, body, timeout } => {
                     Output::Call { to, token: Caller::Gateway(token).token(), method, body, timeout }

@@ -8,7 +8,7 @@ const WORD_BYTES_MAX: usize = 32;
 /// What to use instead of a Redis command that does not exist here, such as `save` or `cluster|reset`. None for other names.
 pub fn instead(name: &[u8]) -> Option<&'static str> {
     Some(match name.to_ascii_lowercase().as_slice() {
-        b"save" | b"psync" | b"sync" => {
+        b"save" | b"psync" => {
             "every answered write is already on disk; write an .rdb file with `dstore export dump.rdb --connect HOST:PORT`"
         }
         b"failover" => "the cluster elects its leaders by Raft; see INFO raft",

@@ -110,7 +110,7 @@ impl CommandSpec {
             0 if matches!(self.id, CommandId::ZRank | CommandId::ZRevRank) && args.len() > 3 => REDIS_8,
             // A node answers these without the help of others.
             REDIS_8 if !self.is_evaluated() => 0,
-            _ if self.id == CommandId::BgSave => 0,
+            _ if matches!(self.id, CommandId::BgSave | CommandId::Sync) => 0,
             level => level,
         }
     }

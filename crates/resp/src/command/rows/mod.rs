@@ -37,4 +37,5 @@ groups! {
     sizes,
     backups,
     stream_merge,
+    sync,
 }
