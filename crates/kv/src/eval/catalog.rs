@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::library::catalog::{COUNT_KEY, DICTIONARY_SPAN, SPAN, dictionary_key, key, name};
+use dstore_storage::layout::library::catalog::{
+    COUNT_KEY, DICTIONARY_SPAN, SPAN, dictionary_key, dictionary_name, key, name,
+};
 use dstore_storage::layout::local::{decode_count, encode_count};
 
 use crate::eval::change::Change;
@@ -32,6 +34,16 @@ pub(crate) fn list(evaluation: &Evaluation<'_>, test: impl Fn(&[u8]) -> bool) ->
     let mut found = Vec::new();
     evaluation.view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |key, record| {
         found.extend(name(key).filter(|_| test(record)).map(Bytes::copy_from_slice));
+        ControlFlow::Continue(())
+    })?;
+    Ok(found)
+}
+
+/// The names of all dictionaries, in order.
+pub(crate) fn list_dictionaries(evaluation: &Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
+    let mut found = Vec::new();
+    evaluation.view.scan(&DICTIONARY_SPAN.start[..]..&DICTIONARY_SPAN.end[..], Direction::Forward, &mut |key, _| {
+        found.extend(dictionary_name(key).map(Bytes::copy_from_slice));
         ControlFlow::Continue(())
     })?;
     Ok(found)

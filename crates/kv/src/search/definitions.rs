@@ -127,11 +127,27 @@ pub(super) fn dump_synonyms(evaluation: &mut Evaluation<'_>, command: Command<'_
     Ok(find(evaluation, command)?.synonyms_reply())
 }
 
-/// `FT._LIST`
-pub(super) fn list(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
+/// `FT._LIST [_OTHERS]`
+pub(super) fn list(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    if command.args.len() == 2 && command.args[1] == "_OTHERS" && evaluation.context.db == INDEXED_DB {
+        return list_aliases_and_dictionaries(evaluation);
+    }
     let names =
         catalog::list(evaluation, |record| record.starts_with(&[INDEX]) && evaluation.context.db == INDEXED_DB)?;
     Ok(Reply::Set(names.into_iter().map(Reply::Status).collect()))
+}
+
+/// Two arrays: each alias followed by its index, and the names of the dictionaries. A live export needs these, and no command of Redis
+/// lists them.
+fn list_aliases_and_dictionaries(evaluation: &Evaluation<'_>) -> Result<Reply, Stop> {
+    let mut aliases = Vec::new();
+    for alias in catalog::list(evaluation, |record| record.starts_with(&[ALIAS]))? {
+        if let Some(record) = catalog::get(evaluation, &alias)? {
+            aliases.extend([Reply::Bulk(alias), Reply::Bulk(record.slice(1..))]);
+        }
+    }
+    let dictionaries = catalog::list_dictionaries(evaluation)?.into_iter().map(Reply::Bulk).collect();
+    Ok(Reply::Array(vec![Reply::Array(aliases), Reply::Array(dictionaries)]))
 }
 
 /// `FT.DROPINDEX index [DD]` and `FT.DROP index [KEEPDOCS]`. Clients send an empty word in the place of the option.
