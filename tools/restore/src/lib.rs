@@ -16,6 +16,6 @@ mod undo;
 
 pub use self::backup::Backup;
 pub use self::debug::DebugCommand;
-pub use self::export::Export;
+pub use self::export::{Export, NodeExport};
 pub use self::restore::Restore;
 pub use self::undo::Undo;

@@ -1,5 +1,7 @@
 //! [`ProgressLine`]: the progress display of a long-running command. Updates are rate-limited, so callers may report every step.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dstore_config::terminal::say;
@@ -15,13 +17,26 @@ pub(crate) struct ProgressLine {
     bar: ProgressBar,
     began: Instant,
     last_shown: Instant,
+    /// Set only for work within a node, which prints nothing, and which this flag cancels.
+    is_cancelled: Option<Arc<AtomicBool>>,
 }
 
 impl ProgressLine {
     pub(crate) fn new() -> ProgressLine {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}").expect("the template is constant"));
-        ProgressLine { bar, began: Instant::now(), last_shown: Instant::now() }
+        ProgressLine { bar, began: Instant::now(), last_shown: Instant::now(), is_cancelled: None }
+    }
+
+    /// Creates one that shows nothing, for work that another thread may cancel.
+    pub(crate) fn silent(is_cancelled: Arc<AtomicBool>) -> ProgressLine {
+        let now = Instant::now();
+        ProgressLine { bar: ProgressBar::hidden(), began: now, last_shown: now, is_cancelled: Some(is_cancelled) }
+    }
+
+    /// Whether the work should end early.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Updates the progress line, unless the last update was too recent. `text` gets the time elapsed since the start.
@@ -36,7 +51,7 @@ impl ProgressLine {
     /// Updates the progress line, however recent the last update was.
     pub(crate) fn show_now(&mut self, text: String) {
         self.last_shown = Instant::now();
-        if self.bar.is_hidden() { say(&format!("{text}\n")) } else { self.bar.set_message(text) }
+        if self.bar.is_hidden() { self.print_message(&text) } else { self.bar.set_message(text) }
     }
 
     /// Whether the progress is drawn on a terminal.
@@ -46,7 +61,9 @@ impl ProgressLine {
 
     /// Prints a message that later progress updates do not overwrite.
     pub(crate) fn print_message(&self, text: &str) {
-        self.bar.suspend(|| say(&format!("{text}\n")));
+        if self.is_cancelled.is_none() {
+            self.bar.suspend(|| say(&format!("{text}\n")));
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! For a file, a cluster is first backed up into a scratch directory beside the file, which gives a consistent snapshot. The backup is restored into an
 //! engine there, from which the file is [written](mod@write).
 
+mod by_node;
 mod indexes;
 mod live;
 mod write;
@@ -26,8 +27,9 @@ use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::HumanCount;
 
+pub use self::by_node::NodeExport;
 use self::live::{LiveExportArgs, ServerUrl};
-use self::write::{ExportSummary, RdbFormat, write_rdb_file};
+use self::write::{ExportSummary, RdbFormat, RdbOptions, RdbSource, write_rdb_file};
 use crate::backup::{back_up, lower_priority_and_throttle};
 use crate::key_file::KeyFileArg;
 use crate::progress::ProgressLine;
@@ -180,7 +182,9 @@ impl Export {
         };
         let has_search = !self.no_search && matches!(self.loader, TargetServer::Redis | TargetServer::Redis74);
         let (partial, shown) = (scratch.join("partial"), || format!("cannot write {}", file.display()));
-        let written = write_rdb_file((&engine, last), format, has_search, &partial, &mut line).with_context(shown)?;
+        let options = RdbOptions { format, has_search, key_bytes_max: usize::MAX };
+        let written =
+            write_rdb_file(RdbSource::Restored(&engine, last), options, &partial, &mut line).with_context(shown)?;
         drop(line);
         fs::rename(&partial, file).with_context(shown)?;
         sync_parent(file).with_context(shown)?;
@@ -213,20 +217,11 @@ fn print_export_summary(written: &ExportSummary) -> ExitCode {
     if written.needs_search {
         say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
     }
-    for (listing, what) in [
-        (
-            &written.downgraded_streams,
-            "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK",
-        ),
-        (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
-        (&written.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
-        (&written.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
-        (&written.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
-        (
-            &written.changed_libraries,
-            "libraries work DIFFERENTLY there: the server drops the backslash of \\x, \\u and \\z",
-        ),
-    ] {
+    let downgraded = (
+        &written.downgraded_streams,
+        "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK",
+    );
+    for (listing, what) in [downgraded].into_iter().chain(written.losses()) {
         if listing.count > 0 {
             say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));
         }
@@ -240,13 +235,6 @@ fn print_export_summary(written: &ExportSummary) -> ExitCode {
             written.search_commands.join("\n  ")
         ));
     }
-    let losses = [
-        &written.left_out,
-        &written.vector_sets_left_out,
-        &written.suggestions_left_out,
-        &written.refused_libraries,
-        &written.changed_libraries,
-    ];
-    let is_whole = written.search_commands.is_empty() && losses.iter().all(|listing| listing.count == 0);
+    let is_whole = written.search_commands.is_empty() && written.losses().iter().all(|(listing, _)| listing.count == 0);
     if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use dstore_import::CappedListing;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
@@ -22,19 +22,23 @@ use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage_rocksdb::RocksEngine;
-use indicatif::HumanCount;
+use indicatif::{HumanBytes, HumanCount};
 
 use super::indexes::SearchCatalog;
 use crate::progress::ProgressLine;
-use crate::restore::OfflineView;
+use crate::restore::{OfflineView, with_limited_read_context};
 
 /// Output is buffered up to this size before it is written to the file.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
+/// The file is synced each time it has grown by this much. One large sync would delay those of a node's log on the same disk.
+const SYNC_BYTES: usize = 4 << 20;
 /// Maximum names that the report lists for each kind of omitted or changed data.
 const LISTED_NAMES_MAX: usize = 20;
 /// The RDB type byte for the stream encoding of Redis 8.8, which holds metadata that older servers do not support.
 const RDB_TYPE_STREAM_REDIS_8_8: u8 = 27;
 const RDB_TYPE_MODULE: u8 = 7;
+/// The beginning of the error for a reply beyond its limit.
+const REPLY_TOO_LONG: &[u8] = b"ERR reply exceeds";
 
 /// An RDB format, named after the servers that load it. The formats of Redis are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,17 +102,51 @@ pub(super) struct ExportSummary {
     pub(super) search_commands: Vec<String>,
 }
 
+impl ExportSummary {
+    /// The kinds of keys and libraries that the file may lack or change, each with its description.
+    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 5] {
+        [
+            (&self.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
+            (&self.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
+            (&self.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
+            (&self.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
+            (
+                &self.changed_libraries,
+                "libraries work DIFFERENTLY there: the server drops the backslash of \\x, \\u and \\z",
+            ),
+        ]
+    }
+}
+
+/// What to write into an RDB file.
+#[derive(Clone, Copy)]
+pub(super) enum RdbSource<'a> {
+    /// All restored data, as of its newest timestamp.
+    Restored(&'a RocksEngine, Stamp),
+    /// Only the function libraries with these texts.
+    Libraries(&'a [Vec<u8>]),
+}
+
+/// How to write an RDB file.
+#[derive(Clone, Copy)]
+pub(super) struct RdbOptions {
+    /// If `None`, the export uses the oldest format that can hold every value.
+    pub(super) format: Option<RdbFormat>,
+    /// Whether the file may hold data of the search module.
+    pub(super) has_search: bool,
+    /// A larger key fails the export, because each key is loaded into memory.
+    pub(super) key_bytes_max: usize,
+}
+
 #[derive(Debug, thiserror::Error)]
 #[error("a value needs a newer format")]
 struct FormatTooOldError(RdbFormat);
 
-/// Writes the data, as of the timestamp `last`, to an RDB file. If `chosen` is `None`, the export uses the oldest format that can hold
-/// every value. The file's header states the format, so the export starts over (at most twice) when it meets a value that needs a newer
+/// Writes an RDB file. Its header states the format, so the export starts over (at most twice) when it meets a value that needs a newer
 /// one.
 pub(super) fn write_rdb_file(
-    (engine, last): (&RocksEngine, Stamp),
-    chosen: Option<RdbFormat>,
-    has_search: bool,
+    source: RdbSource<'_>,
+    RdbOptions { format: chosen, has_search, key_bytes_max }: RdbOptions,
     path: &Path,
     line: &mut ProgressLine,
 ) -> anyhow::Result<ExportSummary> {
@@ -116,14 +154,15 @@ pub(super) fn write_rdb_file(
     loop {
         let written = ExportSummary { format, ..ExportSummary::default() };
         let writing = RdbExporter {
-            engine,
             rdb: format.new_file_writer(),
             file: File::create(path)?,
+            unsynced_bytes: 0,
             may_upgrade: chosen.is_none(),
             has_search,
+            key_bytes_max,
             written,
         };
-        match writing.write_whole_rdb_file(last, line) {
+        match writing.write_whole_rdb_file(source, line) {
             Ok(written) => return Ok(written),
             Err(error) => format = error.downcast::<FormatTooOldError>()?.0,
         }
@@ -137,35 +176,51 @@ fn add_to_listing(listing: &mut CappedListing, line: impl std::fmt::Display) {
     }
 }
 
-struct RdbExporter<'a> {
-    engine: &'a RocksEngine,
+struct RdbExporter {
     rdb: FileWriter,
     file: File,
+    unsynced_bytes: usize,
     may_upgrade: bool,
     /// Whether the file may hold data of the search module.
     has_search: bool,
+    key_bytes_max: usize,
     written: ExportSummary,
 }
 
-impl RdbExporter<'_> {
-    fn write_whole_rdb_file(mut self, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
-        let SearchCatalog { indexes, dictionaries, left_out } = SearchCatalog::read(self.engine, self.has_search)?;
-        self.written.search_commands = left_out;
-        if !indexes.is_empty() || !dictionaries.is_empty() {
-            self.require_search_module()?;
-            self.rdb.module_data(save_indexes(&indexes)?);
-        }
-        self.write_functions()?;
-        for db in 0..DATABASES {
-            self.write_database(db, last, line)?;
-        }
-        if !dictionaries.is_empty() {
-            self.rdb.module_data(save_dictionaries(&dictionaries)?);
+impl RdbExporter {
+    fn write_whole_rdb_file(mut self, source: RdbSource<'_>, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
+        match source {
+            RdbSource::Restored(engine, last) => self.write_restored(engine, last, line)?,
+            RdbSource::Libraries(texts) => {
+                let mut functions = BTreeSet::new();
+                for text in texts {
+                    // The first line has the library's name.
+                    let header = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+                    self.write_library(header, text, &mut functions)?;
+                }
+            }
         }
         self.rdb.end();
         self.flush()?;
         self.file.sync_all()?;
         Ok(self.written)
+    }
+
+    fn write_restored(&mut self, engine: &RocksEngine, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<()> {
+        let SearchCatalog { indexes, dictionaries, left_out } = SearchCatalog::read(engine, self.has_search)?;
+        self.written.search_commands = left_out;
+        if !indexes.is_empty() || !dictionaries.is_empty() {
+            self.require_search_module()?;
+            self.rdb.module_data(save_indexes(&indexes)?);
+        }
+        self.write_functions(engine)?;
+        for db in 0..DATABASES {
+            self.write_database(engine, db, last, line)?;
+        }
+        if !dictionaries.is_empty() {
+            self.rdb.module_data(save_dictionaries(&dictionaries)?);
+        }
+        Ok(())
     }
 
     /// Records that only a server with the search module can load the RDB file. Search data is written in the encoding of Redis 7.4, so
@@ -176,15 +231,22 @@ impl RdbExporter<'_> {
     }
 
     fn flush(&mut self) -> anyhow::Result<()> {
-        Ok(self.file.write_all(&self.rdb.take())?)
+        let bytes = self.rdb.take();
+        self.file.write_all(&bytes)?;
+        self.unsynced_bytes += bytes.len();
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.unsynced_bytes = 0;
+            self.file.sync_data()?;
+        }
+        Ok(())
     }
 
-    fn write_functions(&mut self) -> anyhow::Result<()> {
+    fn write_functions(&mut self, engine: &RocksEngine) -> anyhow::Result<()> {
         let span = library::span(Table::Libraries);
-        let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
+        let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
         let mut functions = BTreeSet::new();
         while let Some((name_key, hash)) = cursor.entry() {
-            let text = self.engine.get(&library::key(Table::Texts, hash))?;
+            let text = engine.get(&library::key(Table::Texts, hash))?;
             let text = text.context("the text of a library is missing")?;
             self.write_library(library::name(name_key), &text, &mut functions)?;
             cursor.advance()?;
@@ -226,11 +288,18 @@ impl RdbExporter<'_> {
         Ok(())
     }
 
-    fn write_database(&mut self, db: u8, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<()> {
+    fn write_database(
+        &mut self,
+        engine: &RocksEngine,
+        db: u8,
+        last: Stamp,
+        line: &mut ProgressLine,
+    ) -> anyhow::Result<()> {
         let span = key::db_span(db);
-        let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
+        let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
         let mut is_first = true;
         while let Some((data_key, record)) = cursor.entry() {
+            ensure!(!line.is_cancelled(), "the export was cancelled");
             if key::is_head(data_key)? {
                 if std::mem::take(&mut is_first) {
                     self.rdb.database(db.into());
@@ -239,7 +308,7 @@ impl RdbExporter<'_> {
                 let head = Head::decode(record)?;
                 // Check that the format supports vector sets before running DUMP, which is slow for them.
                 if head.kind != Kind::VectorSet || self.written.format == RdbFormat::Redis88 {
-                    self.write_key(db, &name, head.expires_at_ms, last)?;
+                    self.write_key(engine, db, &name, head.expires_at_ms, last)?;
                 } else if head.expires_at_ms.is_none_or(|ms| ms > last.ms()) {
                     if self.may_upgrade {
                         return Err(FormatTooOldError(RdbFormat::Redis88).into());
@@ -253,14 +322,28 @@ impl RdbExporter<'_> {
         Ok(())
     }
 
-    fn write_key(&mut self, db: u8, name: &Bytes, deadline_ms: Option<u64>, last: Stamp) -> anyhow::Result<()> {
+    fn write_key(
+        &mut self,
+        engine: &RocksEngine,
+        db: u8,
+        name: &Bytes,
+        deadline_ms: Option<u64>,
+        last: Stamp,
+    ) -> anyhow::Result<()> {
         let spec = CommandSpec::of(CommandId::Dump);
         let args = [Bytes::from_static(b"DUMP"), name.clone()];
-        let outcome = OfflineView(self.engine)
-            .with_read_context(db, last, |view, context| evaluate(spec, &args, view, context))?;
+        let outcome =
+            with_limited_read_context(&OfflineView(engine), db, last, self.key_bytes_max, |view, context| {
+                evaluate(spec, &args, view, context)
+            })?;
         let payload = match outcome.reply {
             Reply::Bulk(payload) => payload,
             Reply::Null => return Ok(()), // the key has expired
+            Reply::Error(text) if text.starts_with(REPLY_TOO_LONG) => bail!(
+                "a key needs more than {} of this node's memory, so use `dstore export`: {}",
+                HumanBytes(self.key_bytes_max as u64),
+                name.escape_ascii()
+            ),
             other => bail!("key {} cannot be written: {other:?}", name.escape_ascii()),
         };
         let deadline_ms = deadline_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));

@@ -25,12 +25,23 @@ pub(crate) fn with_read_context<T>(
     at: Stamp,
     read: impl FnOnce(&dyn View, Context<'_>) -> T,
 ) -> T {
+    with_limited_read_context(view, db, at, usize::MAX, read)
+}
+
+/// Like [`with_read_context`], but a command fails if its reply would be larger than `reply_bytes_max`.
+pub(crate) fn with_limited_read_context<T>(
+    view: &dyn View,
+    db: u8,
+    at: Stamp,
+    reply_bytes_max: usize,
+    read: impl FnOnce(&dyn View, Context<'_>) -> T,
+) -> T {
     thread_local! {
         /// The state that commands need in order to run: a cache and the ACL users. Each thread keeps one instance, so that it is not
         /// rebuilt for every key.
         static STATE: RangeState = RangeState::default();
     }
-    let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
+    let limits = &Limits { reply_bytes_max, ..Limits::default() };
     let (mode, cursors, meter) = (Mode::Read { applied: at }, &mut Cursors::new(0), &Meter::new(u64::MAX));
     STATE.with(|state| {
         read(view, Context { db, mode, now_ms: at.ms(), limits, state, cursors, meter, user: None, spare: Vec::new() })

@@ -121,10 +121,7 @@ impl<'a> MultiRangeRestore<'a> {
         let records = try_map_in_parallel(
             &wanted,
             |(): &mut (), stored, has_failed| self.restore_range_snapshot(store, stored, (&added, has_failed)),
-            || {
-                show(added.swap(0, Ordering::Relaxed));
-                Ok(())
-            },
+            || show(added.swap(0, Ordering::Relaxed)),
         )?;
         for (stored, records) in wanted.into_iter().zip(records) {
             for (key, value) in records {

@@ -37,7 +37,7 @@ use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
-pub(crate) use self::data::{OfflineView, with_read_context};
+pub(crate) use self::data::{OfflineView, with_limited_read_context, with_read_context};
 pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;
@@ -73,7 +73,7 @@ pub struct Restore {
 }
 
 /// Which state of the backups to restore.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct BackupSelection {
     /// Restore exactly this backup: its name, or the beginning of it, for the newest of these [default: everything that is archived]
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
@@ -101,7 +101,7 @@ pub(crate) enum RestoreError {
     Damaged(String),
     #[error("the backup needs a newer version of dstore: it has feature level {0}, and this version knows {LEVEL_MAX}")]
     Level(u32),
-    #[error("another range has failed")]
+    #[error("the restore was cancelled")]
     Cancelled,
 }
 
@@ -232,8 +232,8 @@ impl RestorePlan {
     }
 }
 
-/// Returns a callback that takes a number of newly written bytes, and shows the progress towards `all` bytes.
-fn byte_progress_callback(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) {
+/// Returns a callback that takes a number of newly written bytes, and shows the progress towards `all` bytes. It fails if the work was cancelled.
+fn byte_progress_callback(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) -> Result<(), RestoreError> {
     let mut written = 0;
     move |bytes| {
         written += bytes;
@@ -241,6 +241,7 @@ fn byte_progress_callback(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) 
             let share = written * 100 / all.max(1);
             format!("{} of {} are written ({share} %)", HumanBytes(written), HumanBytes(all))
         });
+        if line.is_cancelled() { Err(RestoreError::Cancelled) } else { Ok(()) }
     }
 }
 
@@ -556,13 +557,15 @@ impl<'a> SingleRangeRestore<'a> {
     }
 
     /// Copies the backup's records into the engine. Calls `show` with the size of each record.
-    fn copy_backup_records_to_engine(&self, show: &mut dyn FnMut(u64)) -> Result<(), RestoreError> {
+    fn copy_backup_records_to_engine(
+        &self,
+        show: &mut dyn FnMut(u64) -> Result<(), RestoreError>,
+    ) -> Result<(), RestoreError> {
         let mut stage = self.engine.stage(&self.spans)?;
         self.store.read_range_records::<RestoreError>(self.backup.1, |key, value| {
             self.check_feature_level(key, value)?;
             stage.put(key, value)?;
-            show((key.len() + value.len()) as u64);
-            Ok(())
+            show((key.len() + value.len()) as u64)
         })?;
         Ok(stage.commit(&[])?)
     }
