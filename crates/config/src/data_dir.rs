@@ -13,6 +13,7 @@
 //! DIR/LOCK          locked while a process uses the directory
 //! DIR/log/          segment files of the log
 //! DIR/data/         RocksDB
+//! DIR/rdb-export/   temporary files for `redis-cli --rdb`; removed at each start
 //! ```
 //!
 //! The small files are written to a temporary name, synced and renamed, so each is always complete.

@@ -3,11 +3,12 @@
 use dstore_config::{PeerAddress, clock};
 use dstore_driver::{Job, Mail, Platform};
 use dstore_net::{Mailbox, Target};
-use dstore_node::{Now, Witnessed};
+use dstore_node::{Now, RdbRequest, Witnessed};
 use dstore_rpc::service::{Incoming, Origin, Outcome};
 
 use crate::bootstrap::Founders;
 use crate::history::WitnessFile;
+use crate::rdb_transfers::RdbTransfers;
 use crate::workers::{SharedEngine, Workers};
 
 /// See the [module](self).
@@ -18,6 +19,8 @@ pub struct Machine {
     pub workers: Workers,
     /// Stores what the node has seen of its peers' disks.
     pub witness_file: WitnessFile,
+    /// Serves `redis-cli --rdb`.
+    pub rdb_transfers: RdbTransfers,
 }
 
 impl Platform for Machine {
@@ -33,6 +36,10 @@ impl Platform for Machine {
 
     fn store_witnessed(&mut self, witnessed: Witnessed, mailbox: Mailbox<Mail>) {
         self.witness_file.store(witnessed, mailbox);
+    }
+
+    fn start_rdb_transfer(&mut self, request: RdbRequest, mailbox: Mailbox<Mail>) -> Result<(), String> {
+        self.rdb_transfers.start(request, mailbox)
     }
 
     fn target(&self, address: &str) -> Result<Target, String> {

@@ -22,6 +22,7 @@ mod kubernetes;
 mod logging;
 mod machine;
 mod password_file;
+mod rdb_transfers;
 mod reclaim;
 mod removed;
 mod restart;

@@ -41,6 +41,7 @@ use crate::huge_pages::HugePages;
 use crate::kubernetes::{self, Pod};
 use crate::logging::output::{detach_lines, flush_lines};
 use crate::machine::Machine;
+use crate::rdb_transfers::{self, RdbTransfers};
 use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
 use crate::scratch::DiskScratch;
@@ -73,6 +74,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     config.node.clients_max = shares.clients;
     kubernetes::fit_listeners(config);
     let dir = DataDir::open(&config.data_dir)?;
+    rdb_transfers::remove_scratch(dir.path());
     check_listeners(config)?;
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
     let watchers = open_admin(config, certificates.as_ref())?;
@@ -85,6 +87,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
             founders: bootstrapped.tells.clone(),
             workers: Workers::new(config.node.memory_bytes_max),
             witness_file: WitnessFile::open(&dir, bootstrapped.identity)?,
+            rdb_transfers: RdbTransfers::new(config),
         },
         node,
         log: log.clone(),
@@ -168,6 +171,7 @@ fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut
     if let Some(fatal) = fatal {
         return Err(fatal.into());
     }
+    rdb_transfers::remove_scratch(dir.path());
     flush_at_end(engine)?;
     tracing::info!(target: audit::TARGET, event = "stopped");
     audit::flush();

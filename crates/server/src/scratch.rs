@@ -12,7 +12,7 @@ use dstore_node::{ScratchFile, ScratchStorage};
 const MEASURE_AFTER_BYTES: usize = 1 << 20;
 
 /// The files leave so much above the floor, so that they are not the reason for a refused write.
-const SPARE_BYTES: u64 = 64 << 20;
+pub const SPARE_BYTES: u64 = 64 << 20;
 
 /// See the [module](self).
 #[derive(Clone, Debug)]

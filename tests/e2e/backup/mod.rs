@@ -14,6 +14,7 @@ mod import;
 pub(crate) mod indexes;
 mod mistakes;
 pub(crate) mod ranges;
+mod redis_cli;
 mod resumes;
 mod spread;
 mod undo;

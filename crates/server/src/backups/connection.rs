@@ -15,7 +15,7 @@ use dstore_resp::{Decoded, Limits, ProtocolVersion, Reply, RequestDecoder, encod
 const ADDRESS: &str = "itself";
 
 /// Describes the node behind `mailbox` as a cluster with one address, and without a password.
-pub(super) fn own_node(mailbox: Mailbox<Mail>) -> Target {
+pub(crate) fn own_node(mailbox: Mailbox<Mail>) -> Target {
     let dial = move |_: &str, timeout| Ok(Client::from_stream(InternalStream::open(mailbox.clone(), timeout)?));
     Target { addresses: vec![ADDRESS.to_owned()], login: Login::default(), dial: Arc::new(dial) }
 }

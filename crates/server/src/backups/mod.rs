@@ -31,7 +31,9 @@ use dstore_import::Target;
 use dstore_net::Mailbox;
 use dstore_rpc::Identity;
 
+pub(crate) use self::connection::own_node;
 use self::supervisor::BackupSupervisor;
+pub(crate) use self::workers::parse_cluster_id;
 
 /// The node's checked settings for backups.
 pub struct Backups {

@@ -145,7 +145,7 @@ pub(super) fn catch_panic<T>(work: impl FnOnce() -> anyhow::Result<T>) -> anyhow
 }
 
 /// Finds the cluster's id in INFO. It names no other node, because this node relays what it does not have.
-fn parse_cluster_id(info: &str) -> anyhow::Result<ClusterMembers> {
+pub(crate) fn parse_cluster_id(info: &str) -> anyhow::Result<ClusterMembers> {
     Ok(ClusterMembers { cluster: NodeInfo::parse(info)?.cluster, nodes: Vec::new() })
 }
 
