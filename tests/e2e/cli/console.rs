@@ -126,6 +126,7 @@ fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
          Object.assign(state.nodes[1], { sync_us: 0, is_disk_slow: false, is_starved: false, address: 'dstore1.dstore.production.example:6379' });
          Object.assign(state.nodes[2], { sync_us: 62000, sync_run_delay_us: 60000, is_disk_slow: false, is_starved: true });
          state.nodes[1].used_millicores = null;
+         state.placement.nodes[1].place = ['site=<b>', 'rack=7'];
          Object.assign(state.slow_summary, { count: 1, waits: [{ cause: 'sync', node: state.nodes[1].node, us: 20000 }] });
          state.warnings = [{ is_urgent: true, what: 'Writes wait.', advice: '' }]",
     );
@@ -133,6 +134,7 @@ fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
     wait_for_text(browser, "#nodes .urgent", "slow disk");
     wait_for_text(browser, "#nodes .urgent strong", "80 ms");
     wait_for_text(browser, "#nodes", "< 1 µs");
+    wait_for_text(browser, "#nodes tr:nth-child(2) small", "site=<b>, rack=7");
     wait_for_text(browser, "#nodes tr:nth-child(2) [data-label=\"CPU\"]", "–");
     wait_for_text(browser, "#nodes tr:nth-child(3)", "lacks CPU");
     wait_for_text(browser, "#nodes tr:nth-child(3) [data-label=\"Disk sync\"]", "2 ms");
@@ -143,6 +145,12 @@ fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
         let overflow = "Math.max(...[...document.querySelectorAll('table')].map((it) => it.offsetWidth - it.parentNode.offsetWidth))";
         assert_eq!(browser.evaluate(overflow), 0, "at {width} px");
     }
+
+    change_state(
+        browser,
+        "Object.assign(state, { is_settled: true, verdict: 'no-quorum', summary: 'no quorum: 0 of 3 voters answer' })",
+    );
+    wait_for_text(browser, "#verdict", "0 of 3 voters answer");
 
     let mut client = cluster.dialer().connect(cluster.address(0), PATIENCE).unwrap();
     client.call(&[b"CONFIG", b"SET", b"slowlog-log-slower-than", b"0"]).unwrap();

@@ -83,7 +83,7 @@ impl Ages {
             all.push(urgent(format!("The archive is more than {ARCHIVE_MINUTES_MAX} minutes behind."), advice));
         }
         if self.backups.gap_s.is_some_and(|age_s| age_s < DAY_S) {
-            let advice = "Its times can be neither restored nor undone. The log of the node that archives, or the output of `dstore backup --follow`, has the cause.";
+            let advice = "A restore or an undo cannot go back to a moment within the gap; \"Backups and certificates\" has its times. The log of the node that archives, or the output of `dstore backup --follow`, has the cause.";
             all.push(mild("The archive has a gap within the last day.".to_owned(), advice));
         }
         if self.backups.backup_s > Some(BACKUP_HOURS_MAX * 3600) {

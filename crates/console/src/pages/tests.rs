@@ -170,6 +170,21 @@ fn replicas_that_differ_are_one_urgent_warning_and_a_lost_node_is_removed_before
     assert!(lost["advice"].as_str().unwrap().ends_with("remove 00000000`, and then let a new node join."), "{lost}");
 }
 
+#[test]
+fn without_a_quorum_the_page_leads_to_a_recovery_and_advises_no_removal() {
+    let page = watch(&[0, 2000], "", |_| {
+        let mut cluster = cluster();
+        cluster.nodes.insert(NodeId(1), Err("no connection".to_owned()));
+        for range in cluster.nodes.values_mut().flatten().flat_map(|overview| &mut overview.ranges) {
+            range.leader = 0;
+        }
+        cluster
+    });
+    let warnings = page["warnings"].to_string();
+    assert_eq!(page["verdict"], "no-quorum");
+    assert!(warnings.contains("how to recover") && !warnings.contains("cluster remove"), "{warnings}");
+}
+
 /// The page of a cluster whose three nodes answer, after surveys at these seconds.
 fn page_after(seconds: &[u64], change: impl Fn(&mut Overview)) -> Value {
     let mut nodes = cluster().nodes;

@@ -102,10 +102,9 @@ pub(super) fn warnings(
         let is_cut = status.placement.as_ref().is_some_and(|placement| placement.ranges > 1);
         let served = if is_cut { "all keys" } else { "clients" };
         let what = format!("The cluster does not serve {served}. {}.", sentence(&status.summary));
-        all.push(
-            urgent(what, "Start the nodes that do not answer, or repair the network between them. Nothing is lost.")
-                .about(status.quorum_loss_problems()),
-        );
+        let advice = "Start the nodes that do not answer, or repair the network between them: then nothing is lost. If they are \
+                      lost for good, `dstore cluster status` shows the surviving copies, and how to recover from them.";
+        all.push(urgent(what, advice).about(status.quorum_loss_problems()));
     }
     all.extend(of_replicas(nodes));
     all.extend(silent(status));
@@ -133,11 +132,14 @@ fn name_of(node: &NodeStatus) -> String {
 fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
     let silent = status.nodes.iter().filter(|node| node.info.is_none());
     silent.map(|node| {
-        let advice = format!(
-            "Start it again: it catches up by itself. If its disk is lost, remove it with `dstore cluster remove {}`, \
-             and then let a new node join.",
-            &node.node[..8]
-        );
+        let mut advice = "Start it again: it catches up by itself.".to_owned();
+        // A removal needs a quorum.
+        if status.verdict != HealthVerdict::NoQuorum {
+            let id = &node.node[..8];
+            advice += &format!(
+                " If its disk is lost, remove it with `dstore cluster remove {id}`, and then let a new node join."
+            );
+        }
         let warning = urgent(format!("Node {} does not answer.", name_of(node)), advice);
         // A node tells its address for clients at the end of its first start.
         let patience = if node.address == node.peer_address { FIRST_START } else { PROBLEM_PERSISTENT_AFTER };

@@ -46,6 +46,9 @@ pub(super) fn of_several(events: &[&ClusterEvent]) -> Option<String> {
     let ranges = || plural(BTreeSet::from_iter(events.iter().map(|event| event.range)).len(), "range");
     Some(match last.kind() {
         EventKind::Joined => format!("The cluster gained {}.", subjects()),
+        EventKind::Started if BTreeSet::from_iter(events.iter().map(|event| event.node)).len() == count => {
+            format!("{count} nodes started.")
+        }
         EventKind::Started => format!("{count} starts of {}.", subjects()),
         EventKind::VersionChanged => format!("{count} changes of version at {}, last to {}.", subjects(), last.version),
         EventKind::Unreachable | EventKind::Reachable | EventKind::QuorumLost | EventKind::QuorumRegained => {

@@ -56,6 +56,19 @@ fn two_dead_nodes_have_a_row_each_and_a_flapping_one_has_one() {
 }
 
 #[test]
+fn starts_are_counted_as_nodes_unless_one_has_started_again() {
+    let row = |nodes: [u64; 2]| {
+        let start = |place: usize| ClusterEvent {
+            node: nodes[place],
+            serial: place as u64,
+            ..at(100 + place as u64, EventKind::Started)
+        };
+        listed("", &[start(0), start(1)])["rows"][0]["text"].take()
+    };
+    assert_eq!([row([A, B]), row([A, A])], ["2 nodes started.", "2 starts of node aaaa."]);
+}
+
+#[test]
 fn a_storm_is_one_row_with_its_newest_events() {
     let leader = |range: u64| ClusterEvent { node: A, range: range % 250, ..at(100 + range / 100, EventKind::Leader) };
     let repair = |range: u64| ClusterEvent { range, from: vec![C], to: vec![B], ..at(60 * range, EventKind::Repaired) };

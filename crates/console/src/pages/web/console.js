@@ -48,7 +48,9 @@ function showVerdict(state) {
   // The verdict is only about nodes and copies. It must not reassure above an urgent warning.
   const needsAttention = verdict === "healthy" && isUrgent;
   const [style, sign, word] = VERDICTS[needsAttention ? "attention" : verdict];
-  const details = summary.slice(summary.indexOf(":") + 2).replace(/^\d+ of \d+(?! nodes)/, needsAttention ? "$& nodes serve" : "$& nodes");
+  let details = summary.slice(summary.indexOf(":") + 2);
+  // Only the summary of a healthy cluster does not say what it counts.
+  if (verdict === "healthy") details = details.replace(/^\d+ of \d+/, needsAttention ? "$& nodes serve" : "$& nodes");
   $("verdict").className = style;
   document.title = `${sign} ${word} · DSTORE`;
   show("verdict", [word, details], () => [h("strong", {}, mark(sign), word), h("span", {}, details)]);
@@ -88,8 +90,16 @@ function processor(node) {
 function showNodes({ nodes, here, placement, second_site }) {
   const all = (figure) => nodes.map((node) => node[figure] ?? 0);
   const [commands, clients] = [all("commands_per_second"), all("clients")];
+  const places = Object.fromEntries((placement?.nodes ?? []).map(({ node, place }) => [node, place.join(", ")]));
   const name = ({ node, address }) =>
-    h("span", {}, h("strong", {}, short(node)), " ", h("span", { class: "soft" }, address + (node === here ? " · this page" : "")));
+    h(
+      "span",
+      {},
+      h("strong", {}, short(node)),
+      " ",
+      h("span", { class: "soft" }, address + (node === here ? " · this page" : "")),
+      places[node] ? h("small", { class: "soft" }, places[node]) : null,
+    );
   const diskStyle = (node) => (node.is_disk_awaited ? "urgent" : "mild");
   const sync = (node) => {
     if (!Number.isFinite(node.sync_us)) return null;
@@ -102,7 +112,7 @@ function showNodes({ nodes, here, placement, second_site }) {
     if (state === "ok" && node.is_starved) return h("span", { class: starvedStyle(node) }, mark("!"), "lacks CPU");
     return h("span", { class: state === "ok" ? "well" : "urgent" }, mark(state === "ok" ? "✓" : "!"), state === "ok" ? "well" : state);
   };
-  show("nodes", nodes, () =>
+  show("nodes", [nodes, places], () =>
     table(nodes, [
       ["Node", name],
       ["State", state],
@@ -155,7 +165,7 @@ function showDatabases({ databases }) {
 }
 
 function showAges({ ages }) {
-  show("ages", ages, () => table(ages, [["What", (row) => row.what, "name"], ["State", (row) => h("span", {}, ...withCode(row.state)), "number name"]], ""));
+  show("ages", ages, () => table(ages, [["What", (row) => row.what, "name"], ["State", (row) => h("span", {}, ...withCode(row.state)), "name"]], ""));
 }
 
 function showIndexes({ indexes }) {
