@@ -59,6 +59,7 @@ fn after_the_loss_of_the_main_site_the_status_gives_a_command_that_recovers_the_
     let text = until("the outage is seen", || Some(status(&cluster, 1, &[])).filter(|it| it.contains("\nno quorum")));
     let survivor = format!("copies of them survive on {}\n", cluster.address(1));
     assert!(["0 voting, 1 far", &survivor].iter().all(|part| text.contains(part)), "{text}");
+    refused(&run_to_end(&mut command(&[cluster.address(1)], &["switch-site", "site=b"]), b""), "shows how to recover");
     let suggested = text.lines().find_map(|line| line.strip_prefix("  dstore ")).unwrap();
     let pasted = format!("\"$0\" {suggested} --yes");
     let recovery = run(Command::new("sh").args(["-c", &pasted]).arg(dstore_program()), b"");
@@ -68,7 +69,13 @@ fn after_the_loss_of_the_main_site_the_status_gives_a_command_that_recovers_the_
     assert_eq!(ask(&cluster, 1, &["MGET", "a", "z"]), Reply::Array(values.into()));
     let is_told = |text: &String| text.contains("second site site=a: no node is there") && text.contains("\nhealthy");
     let text = until("the lost site is the second one", || Some(status(&cluster, 1, &[])).filter(is_told));
-    assert!(!text.contains("voting copies"), "{text}");
+    assert!(!text.contains("voting copies") && !text.contains("ANOTHER CLUSTER"), "{text}");
+
+    // The lost site is rebuilt without `join`, and so founds a cluster of its own.
+    let rebuilt = Plan::new("sites rebuilt").in_memory().flags(&SMALL).nodes(1).start();
+    let both = run_to_end(&mut command(&[rebuilt.address(0), cluster.address(1)], &["status"]), b"");
+    let text = String::from_utf8(both.stdout).unwrap();
+    assert!(text.contains(&format!("ANOTHER CLUSTER, with other data, answers at {};", cluster.address(1))), "{text}");
 }
 
 #[test]

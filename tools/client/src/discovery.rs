@@ -20,6 +20,8 @@ pub(crate) struct DiscoveredNodes {
     pub(crate) nodes: Vec<NodeQueryResult>,
     /// One error message for each seed address that did not reply.
     pub(crate) seed_errors: Vec<String>,
+    /// The seed addresses at which a node of another cluster has replied.
+    pub(crate) foreign_seeds: Vec<String>,
 }
 
 /// Queries the nodes at `addresses`, then the cluster members that they report, and so on. Addresses that become known together are queried
@@ -77,8 +79,11 @@ fn discover_nodes_with_fetcher(
     // If the seeds belong to several clusters, keep only the cluster of the first seed that replied.
     let mut given = addresses.iter().filter_map(|address| answers.get(address)?.as_ref().ok());
     let cluster = given.next().map(|info| info.cluster.clone());
-    answers.retain(|_, answer| answer.as_ref().map_or(true, |info| Some(&info.cluster) == cluster.as_ref()));
-    DiscoveredNodes { nodes: replies_by_node(&answers), seed_errors }
+    let is_foreign =
+        |answer: &Result<NodeInfo, String>| answer.as_ref().is_ok_and(|info| Some(&info.cluster) != cluster.as_ref());
+    addresses.retain(|address| answers.get(address).is_some_and(is_foreign));
+    answers.retain(|_, answer| !is_foreign(answer));
+    DiscoveredNodes { nodes: replies_by_node(&answers), seed_errors, foreign_seeds: addresses }
 }
 
 /// The answer or error of each node, ordered by id.
@@ -181,6 +186,7 @@ mod tests {
         let discovery = discover_nodes_with_fetcher(&given, cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(()))]);
         assert_eq!(discovery.seed_errors, ["h3:7001: no reply in time"]);
+        assert_eq!(discovery.foreign_seeds, ["h2:7001"]);
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl ClusterConnection {
             });
             let failure = match reply {
                 Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") || text.starts_with(b"LOADING") => {
-                    anyhow!("{}", String::from_utf8_lossy(&text))
+                    anyhow!("{}; see `dstore cluster status`", String::from_utf8_lossy(&text))
                 }
                 Ok(Reply::Error(text)) => bail!("{}", explain_error_reply(&String::from_utf8_lossy(&text))),
                 Ok(reply) => return Ok(reply),

@@ -90,6 +90,9 @@ pub struct RangeHealth {
     pub from: Vec<String>,
     /// The nodes that gain a replica of this range, or a vote in it, when the range moves.
     pub to: Vec<String>,
+    /// Whether `bytes` is known. A node learns the size of another node's range from its leader.
+    #[serde(skip)]
+    is_size_known: bool,
     /// Whether an operator's manual move has left the range with too few voters.
     #[serde(skip)]
     is_manually_under_replicated: bool,
@@ -241,13 +244,15 @@ impl PlacementSummary {
 impl NodeLoad {
     fn table_row(&self) -> [String; 7] {
         let percent = self.bytes.saturating_mul(100).checked_div(self.share_bytes);
+        // Without a leader of the system range, nobody computes the sizes and shares of nodes.
+        let is_size_known = self.bytes > 0 || self.share_bytes > 0 || self.replicas == 0;
         [
             self.node.clone(),
             if self.place.is_empty() { "-".to_owned() } else { self.place.join(",") },
             self.replicas.to_string(),
             self.leaders.to_string(),
             HumanCount(self.commands_per_second).to_string(),
-            HumanBytes(self.bytes).to_string(),
+            format_size(is_size_known.then_some(self.bytes)),
             percent.map_or("-".to_owned(), |percent| format!("{percent} %")),
         ]
     }
@@ -279,6 +284,7 @@ impl RangeHealth {
             reason: range.destination().map(|wanted| reason_name(wanted.reason())),
             from: names(from),
             to: names(to),
+            is_size_known: range.share.bytes.is_some(),
             is_manually_under_replicated: (range.voters.len() as u64) < overview.copies
                 && range.assignment.as_ref().is_some_and(|it| it.reason() == Reason::Operator),
             lacks_nodes: !range.voters.iter().any(|voter| nodes.contains_key(voter)),
@@ -293,13 +299,18 @@ impl RangeHealth {
         };
         [
             self.range.to_string(),
-            HumanBytes(self.bytes).to_string(),
+            format_size(self.is_size_known.then_some(self.bytes)),
             format!("{copies}{}", if self.has_leader { "" } else { ", no leader" }),
             abbreviate_node_ids(&self.from),
             abbreviate_node_ids(&self.to),
             self.reason.unwrap_or("-").to_owned(),
         ]
     }
+}
+
+/// An unknown size is a dash, because "0 B" would look like lost data.
+fn format_size(bytes: Option<u64>) -> String {
+    bytes.map_or("-".to_owned(), |bytes| HumanBytes(bytes).to_string())
 }
 
 /// Whether moving one voter would spread a range better over top-level failure domains, such as zones. False while the
@@ -378,8 +389,11 @@ mod tests {
         overview.ranges[0].learners = vec![4 << 48];
         assert_eq!(
             PlacementSummary::from_overview(&overview).notable[0].table_row(),
-            ["1", "0 B", "2", "0003", "0004", "repair"]
+            ["1", "-", "2", "0003", "0004", "repair"]
         );
+        overview.ranges[0].share.bytes = Some(0);
+        let placement = PlacementSummary::from_overview(&overview);
+        assert_eq!([&placement.notable[0].table_row()[1], &placement.nodes[0].table_row()[5]], ["0 B", "-"]);
         overview.ranges[0] = range(1, [1, 2, 4]);
         let placement = PlacementSummary::from_overview(&overview);
         assert_eq!(

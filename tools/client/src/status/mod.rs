@@ -60,6 +60,8 @@ pub struct ClusterStatus {
     pub recovery: Option<RecoveryAdvice>,
     /// How far back the cluster can go. `None` if no node tells.
     pub backups: Option<BackupSummary>,
+    /// The given addresses at which a node of another cluster answers. The status is that of the first address that answers.
+    pub in_other_clusters: Vec<String>,
     /// Whether the verdict on some range is inferred, because its leader or a majority of its voters could not be
     /// queried.
     #[serde(skip)]
@@ -209,6 +211,7 @@ impl ClusterStatus {
             }
             let mut status = evaluate_health(&discovery.nodes);
             status.recovery = RecoveryAdvice::of(&status, asked_at.as_millis() as u64);
+            status.in_other_clusters = discovery.foreign_seeds;
             lasting.record_poll(Instant::now(), status.problems());
             if status.is_inferred && !std::mem::replace(&mut is_confirmed, true) {
                 std::thread::sleep(VERDICT_RECHECK_DELAY);
@@ -286,6 +289,18 @@ impl ClusterStatus {
         format!("\nranges without a quorum: {ranges}\n{advice}")
     }
 
+    /// Warns that the given addresses belong to several clusters. Empty if they do not.
+    fn other_clusters_text(&self) -> String {
+        if self.in_other_clusters.is_empty() {
+            return String::new();
+        }
+        format!(
+            "\nwarning: ANOTHER CLUSTER, with other data, answers at {}; this status leaves it out\n\
+             nodes with an empty directory found a new cluster, unless their settings have `join`\n",
+            self.in_other_clusters.join(", ")
+        )
+    }
+
     /// Whether the cluster may soon promote a learner to voter. The cluster aims for an odd number of voters, and at least three, so this
     /// is true if it has a learner and has not met that aim.
     pub fn may_promote_learner_soon(&self) -> bool {
@@ -338,6 +353,7 @@ impl ClusterStatus {
         text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(PlacementSummary::too_few_nodes_note));
         text.extend(self.unfinished_upgrade().map(|upgrade| format!("\n{}\n", upgrade.format_report())));
         text += &self.outage_text();
+        text += &self.other_clusters_text();
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
         text
@@ -566,6 +582,7 @@ fn evaluate_range_health(
         upgrade: None,
         recovery: None,
         backups: None,
+        in_other_clusters: Vec::new(),
         is_inferred,
         laggards,
         down: BTreeSet::new(),

@@ -22,6 +22,8 @@ pub struct RecoveryAdvice {
     pub survivors: Vec<String>,
     /// The ranges of which no node that answers has a copy.
     pub ranges_without_copy: Vec<u64>,
+    /// The number of the second site's nodes that are down.
+    pub far_nodes_down: u64,
     /// The second site has every write that was acknowledged before this date, in milliseconds since the Unix epoch. None if unknown.
     pub complete_before_ms: Option<u64>,
     /// The command that previews the recovery, and asks before it changes anything.
@@ -63,6 +65,7 @@ impl RecoveryAdvice {
             silent_nodes,
             survivors,
             ranges_without_copy: without_copy.copied().collect(),
+            far_nodes_down: site.map_or(0, |site| site.nodes_down),
             complete_before_ms: lag_s
                 .map(|lag_s| now_ms.saturating_sub(lag_s.saturating_add(LAG_ERROR_S_MAX).saturating_mul(1000))),
             command,
@@ -80,6 +83,9 @@ impl RecoveryAdvice {
         if !self.ranges_without_copy.is_empty() {
             let ids = Vec::from_iter(self.ranges_without_copy.iter().map(u64::to_string)).join(", ");
             let _ = writeln!(text, "ranges with no copy on a node that answers: {ids}");
+        }
+        if self.far_nodes_down > 0 {
+            text += "start all nodes of the second site before a recovery, if you can: each may have the only far copy of a range\n";
         }
         if let Some(ms) = self.complete_before_ms {
             let _ =

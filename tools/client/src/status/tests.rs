@@ -255,5 +255,8 @@ fn an_outage_leads_to_the_surviving_copy_and_to_a_command_that_can_be_pasted() {
     let overview = asked[2].answer.as_mut().unwrap().placement.as_mut().unwrap();
     overview.far_lag.as_mut().unwrap().is_lower_bound = true;
     assert_eq!(advise(&asked).complete_before_ms, None, "a site that has never caught up has no such date");
+    assert!(!advise(&asked).format_report().contains("start all nodes of the second site"));
+    asked[2].answer.as_mut().unwrap().placement.as_mut().unwrap().nodes[0].silent_ms = Some(0);
+    assert!(advise(&asked).format_report().contains("start all nodes of the second site"));
     assert_eq!(RecoveryAdvice::of(&evaluate_health(&cluster([LEADER, FOLLOWER, None])), 0), None);
 }

@@ -13,7 +13,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_client::access::{ConnectArgs, Credentials};
 use dstore_client::link::ClusterConnection;
-use dstore_client::status::{ClusterStatus, HealthVerdict};
+use dstore_client::status::{ClusterStatus, HealthVerdict, RecoveryAdvice};
 use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
 use dstore_node::{DATABASES, is_label};
@@ -154,7 +154,8 @@ pub enum ClusterCommand {
     #[command(
         long_about = "Make the second site the main one, while clients work. No write is lost.\n\n\
             Checks that the site can take over, and gives it a copy of each range for every voter. Then moves all votes and leaders there. \
-            The old main site becomes the second site. If the command is interrupted, run it again; or run it with the old site, to go back.",
+            The old main site becomes the second site. If the command is interrupted, run it again; or run it with the old site, to go back.\n\n\
+            Both sites must be up. If the main site is lost, `dstore cluster status` shows how to recover.",
         after_help = "Exit codes:\n  0  the site has the voters and the leader of every range\n  1  refused, or nobody answers\n  \
             2  wrong usage\n\nExample:\n  dstore cluster switch-site site=b --connect 10.0.0.1:6379"
     )]
@@ -477,9 +478,7 @@ impl ClusterCommand {
                     .change_placement_policy(&changes.into_policy_change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::to_json(&policy)) } else { policy::format_table(&policy) }
             }
-            ClusterCommand::SwitchSite(SwitchSite { site, access }) => {
-                access.connect_admin_client()?.switch_site(&site, print_progress)?
-            }
+            ClusterCommand::SwitchSite(switch) => switch.run()?,
             ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
                 let operator = (moves || access.cluster_secret_file.is_some())
@@ -503,6 +502,12 @@ impl AdminConnectArgs {
             }
             _ => Ok(AdminClient::over_resp(ClusterConnection::connect(self.connect.target_ignoring_loading_error()?)?)),
         }
+    }
+
+    /// None unless the status can be read, and shows ranges without a quorum and nodes that do not answer.
+    fn recovery_advice(&self) -> Option<RecoveryAdvice> {
+        let (nodes, credentials) = self.connect.addresses_and_credentials().ok()?;
+        Status::query_cluster_status(&nodes, &credentials).ok()?.recovery
     }
 }
 
@@ -543,14 +548,23 @@ impl RecoverRanges {
         if !error.to_string().starts_with("no answer") {
             return;
         }
-        say(
-            "Without a quorum the nodes cannot check a user's rights, so a recovery needs --cluster-secret-file, and a port for peers.\n",
-        );
-        let asked = self.access.connect.addresses_and_credentials();
-        let status = asked.and_then(|(nodes, credentials)| Status::query_cluster_status(&nodes, &credentials));
-        if let Some(advice) = status.ok().and_then(|status| status.recovery) {
+        say("Without a quorum the nodes cannot check a user's rights, so a recovery needs --cluster-secret-file.\n");
+        if let Some(advice) = self.access.recovery_advice() {
             say(&format!("If all nodes that do not answer are lost, {}", advice.format_command()));
         }
+    }
+}
+
+impl SwitchSite {
+    fn run(&self) -> anyhow::Result<String> {
+        let mut operator = self.access.connect_admin_client()?;
+        // Operators try this command first when the main site is lost. The request would only wait for a leader until it times out.
+        anyhow::ensure!(
+            self.access.recovery_advice().is_none(),
+            "a switch needs a quorum in every range, and too many nodes do not answer. If the main site is lost, \
+             `dstore cluster status` shows how to recover from the second one"
+        );
+        operator.switch_site(&self.site, print_progress)
     }
 }
 

@@ -3,14 +3,15 @@
 
 use anyhow::{Context, bail};
 use dstore_client::link::ClusterConnection;
-use dstore_node::{Administer, Administered};
+use dstore_node::{Administer, Administered, PolicyChange};
 use dstore_resp::Reply;
 use prost::Message as _;
 
 /// Whether the cluster completes the request even if the client stops polling.
 pub(super) fn completes_without_polling(request: &Administer) -> bool {
     let is_switch = request.policy.as_ref().is_some_and(|change| change.main_site.is_some());
-    !is_switch && request.check.is_none() && request.operations.is_none() && request.recover.is_none()
+    let reads_policy = request.policy == Some(PolicyChange::default());
+    !is_switch && !reads_policy && request.check.is_none() && request.operations.is_none() && request.recover.is_none()
 }
 
 pub(super) fn send_admin_request(link: &mut ClusterConnection, request: &Administer) -> anyhow::Result<Administered> {
