@@ -43,7 +43,7 @@ pub enum StoreError {
         found: String,
     },
     /// The store is encrypted, and no key is given.
-    #[error("the backups in {path} are encrypted: name their key with --key-file, or in a node's backup_key_file", path = .path.display())]
+    #[error("the backups in {path} are encrypted: name their key with --key-file; a node takes it from its backup_key_file", path = .path.display())]
     KeyMissing {
         /// The location of the backup store.
         path: PathBuf,

@@ -1,4 +1,4 @@
-//! [`ArchiveAccess`]: how `dstore undo`, `backup events` and `backup history` reach the archive and the cluster. If the user names no place,
+//! [`ArchiveAccess`]: how `dstore undo` and the commands that read backups reach the archive and the cluster. If the user names no place,
 //! it asks a node for its setting `backup_to`.
 
 use anyhow::{Context as _, anyhow, bail};
@@ -9,6 +9,7 @@ use dstore_client::link::ClusterConnection;
 use dstore_config::shell;
 use dstore_config::terminal::printable;
 use dstore_resp::Reply;
+use dstore_storage::layout::Stamp;
 
 use crate::key_file::{KeyFileArg, place_arguments};
 
@@ -55,6 +56,13 @@ impl ArchiveAccess {
              name their directory or bucket",
         )?;
         place.parse().map_err(|why| anyhow!("the cluster's backup_to is invalid: {why}"))
+    }
+
+    /// A time that no acknowledged write is later than. `None` if the cluster does not tell, as when a range is down.
+    pub(crate) fn fetch_last_write_ms(&self) -> Option<u64> {
+        let mut cluster = ClusterConnection::connect(self.connect.target().ok()?).ok()?;
+        let stamp = cluster.ensure_connected().ok()?.call_text(&["KV.STAMP"]).ok()?;
+        Some(Stamp::from_u64(stamp.parse().ok()?).ms())
     }
 
     /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does.

@@ -16,7 +16,8 @@ use indicatif::HumanCount;
 
 use self::compare::ValueComparer;
 use super::timeline::{
-    ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
+    ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, note_stale_archive,
+    show_archive_read_progress,
 };
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
@@ -75,6 +76,7 @@ impl ListKeyHistory {
             HumanCount(changes),
             self.db
         ));
+        note_stale_archive(period, searched);
         // Suggest no undo for an expired key: its restored expiry time would be in the past.
         if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(RemovalCause::Expired)) {
             let undo = self.archive.undo_command_line(last.stamp, Some(self.db), Some(&escape_glob(name)));

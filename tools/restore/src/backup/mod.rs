@@ -28,6 +28,7 @@ use signal_hook::flag;
 use self::history::ListKeyHistory;
 use self::inspect::{describe_lagging_ranges, print_backups, verify_backups_and_logs};
 use self::timeline::ListEvents;
+use crate::archive_access::ArchiveAccess;
 use crate::key_file::KeyFileArg;
 use crate::progress::ProgressLine;
 
@@ -76,27 +77,33 @@ struct TakeBackupArgs {
     keep_for: Option<Period>,
 }
 
+/// The backups that a command reads.
+#[derive(Args)]
+struct PlaceToRead {
+    /// Directory or s3://BUCKET/PREFIX with backups [default: the cluster's backup_to]
+    place: Option<StoreLocation>,
+
+    #[command(flatten)]
+    access: ArchiveAccess,
+}
+
+impl PlaceToRead {
+    fn open(&self) -> anyhow::Result<Store> {
+        self.access.open(self.place.as_ref())
+    }
+}
+
 /// What can be done with backups.
 #[derive(Subcommand)]
 enum BackupSubcommand {
     /// List the backups in a directory or bucket, and the times that can be restored
-    List {
-        /// Directory or s3://BUCKET/PREFIX with backups
-        place: StoreLocation,
-        #[command(flatten)]
-        key: KeyFileArg,
-    },
+    List(PlaceToRead),
     /// List the flushes, bursts of deletions and removed definitions in the archive, each with the command that undoes it
     Events(ListEvents),
     /// List the changes of one key in the archive
     History(ListKeyHistory),
     /// Read all backups in a directory or bucket, check every byte, and name the gaps in the archive
-    Verify {
-        /// Directory or s3://BUCKET/PREFIX with backups
-        place: StoreLocation,
-        #[command(flatten)]
-        key: KeyFileArg,
-    },
+    Verify(PlaceToRead),
     /// Remove a backup, and free the space that no other one needs
     Remove {
         /// Directory or s3://BUCKET/PREFIX with backups
@@ -116,14 +123,10 @@ impl Backup {
     /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Some(BackupSubcommand::List { place, key }) => {
-                print_backups(&Store::open(&key.attach_to(&place)?, AccessMode::Reads)?)?
-            }
+            Some(BackupSubcommand::List(place)) => print_backups(&place.open()?)?,
             Some(BackupSubcommand::Events(events)) => events.run()?,
             Some(BackupSubcommand::History(history)) => history.run()?,
-            Some(BackupSubcommand::Verify { place, key }) => {
-                verify_backups_and_logs(&Store::open(&key.attach_to(&place)?, AccessMode::Reads)?)?
-            }
+            Some(BackupSubcommand::Verify(place)) => verify_backups_and_logs(&place.open()?)?,
             Some(BackupSubcommand::Remove { place, key, name }) => {
                 let place = key.attach_to(&place)?;
                 let freed = Store::open(&place, AccessMode::Removes)?.remove_backups(std::slice::from_ref(&name))?;

@@ -1,5 +1,5 @@
 //! `dstore backup events`: searches the log archive for mass deletions and removed definitions, and prints the `dstore undo` commands that revert them. It asks the
-//! cluster only for the place of its archive, and only if the user names none.
+//! cluster only if the user names no place.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
@@ -15,6 +15,7 @@ use dstore_storage::layout::Stamp;
 use indicatif::HumanCount;
 
 use crate::archive_access::ArchiveAccess;
+use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time, wait_for_writes};
 use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
@@ -30,12 +31,12 @@ const MERGE_RECREATED: &str = " --merge=recreated";
 /// Which part of which archive to read.
 #[derive(Args)]
 pub(super) struct ArchiveSelection {
-    /// Begin at this time, in UTC unless it has an offset [default: at the oldest backup]
-    #[arg(long, value_name = "TIME")]
+    /// Begin at this time, in UTC unless it has an offset; or this long ago, such as 30m or 2h [default: at the oldest backup]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     since: Option<TimestampCutoff>,
 
-    /// End at this time [default: at the end of the archive]
-    #[arg(long, value_name = "TIME")]
+    /// End at this time, or this long ago [default: at the end of the archive]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age)]
     until: Option<TimestampCutoff>,
 
     #[command(flatten)]
@@ -90,6 +91,13 @@ pub(super) struct ListEvents {
     min_keys: u32,
 }
 
+fn parse_time_or_age(text: &str) -> Result<TimestampCutoff, String> {
+    match text.parse::<dstore_config::Period>() {
+        Ok(age) => Ok(TimestampCutoff::before(Stamp::from_ms(local_time_ms().saturating_sub(age.0)))),
+        Err(_) => text.parse().map_err(|why| format!("{why}; an age such as 30m or 2h works too")),
+    }
+}
+
 impl ArchiveSelection {
     pub(super) fn open(&mut self, place: Option<&StoreLocation>) -> anyhow::Result<(Store, Period)> {
         let period = Period {
@@ -99,7 +107,23 @@ impl ArchiveSelection {
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
         let store = self.access.open(place)?;
         self.undo_command = self.access.undo_command(&store);
+        if place.is_none() {
+            self.wait_for_archive(&store, period)?;
+        }
         Ok((store, period))
+    }
+
+    /// Waits until the archive has the cluster's latest writes within `period`, and reaches its beginning.
+    fn wait_for_archive(&self, store: &Store, period: Period) -> anyhow::Result<()> {
+        let Some(name) = store.list_backup_names()?.pop() else { return Ok(()) };
+        let (backup, now_ms) = (store.read_manifest(&name)?, local_time_ms());
+        // A backup that is later than the end of the archive would be listed as a gap.
+        let needed_ms = period.from_ms.max(backup.snapshot_time_ms()).min(period.to_ms);
+        if needed_ms <= now_ms + STALE_ARCHIVE_MS {
+            wait_for_time(store, &backup, needed_ms, now_ms)?;
+        }
+        let written_ms = self.access.fetch_last_write_ms().unwrap_or(now_ms);
+        wait_for_writes(store, &backup, written_ms.min(period.to_ms), local_time_ms())
     }
 
     /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
@@ -133,7 +157,9 @@ impl ListEvents {
                 "no flush, no removed definition, and no burst of {} or more deletions (--min-keys)\n",
                 self.min_keys
             ));
-            say("if the archive ends too early, start `dstore backup --follow` to catch up, and search again\n");
+            say(
+                "for a single key, removed elements, overwritten values or a wrong deadline, run `dstore backup history KEY`\n",
+            );
         } else {
             say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
         }
@@ -142,6 +168,7 @@ impl ListEvents {
             describe_searched_period(events.searched),
             HumanCount(events.deletions)
         ));
+        note_stale_archive(period, events.searched);
         Ok(())
     }
 }
@@ -151,8 +178,16 @@ pub(super) fn show_archive_read_progress(line: &mut ProgressLine, ms: u64) {
 }
 
 pub(super) fn describe_searched_period(Period { from_ms, to_ms }: Period) -> String {
-    let hint = if from_ms == to_ms { " (only `dstore backup --follow` archives writes)" } else { "" };
-    format!("searched from {} to {} UTC{hint}", time(from_ms), time(to_ms))
+    format!("searched from {} to {} UTC", time(from_ms), time(to_ms))
+}
+
+/// Warns if the archive ends long before the `wanted` period does.
+pub(super) fn note_stale_archive(wanted: Period, searched: Period) {
+    if searched.to_ms + STALE_ARCHIVE_MS < wanted.to_ms.min(local_time_ms()) {
+        say(
+            "later writes are NOT archived: see `dstore cluster status`, or start `dstore backup --follow` to catch up\n",
+        );
+    }
 }
 
 pub(super) fn describe_gap(Period { from_ms, to_ms }: Period) -> String {

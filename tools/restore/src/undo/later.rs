@@ -13,6 +13,7 @@ use dstore_storage::date::time;
 
 use super::old_state::KeyspaceAtCutoff;
 use super::removals::RemovalTracker;
+use crate::archive_wait::STALE_ARCHIVE_MS;
 
 /// The minimum pause between two polls of the archived log. After a slow poll the pause is longer: the poll's duration times
 /// `PAUSE_TO_POLL_TIME_RATIO`.
@@ -20,8 +21,6 @@ const POLL_PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_TO_POLL_TIME_RATIO: u32 = 4;
 /// A merge waits this long for the archive to reach the undo's start. An archive that takes longer is idle, or not written any more.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Even an idle archive is more recent than this, as long as it is written.
-const STALE_ARCHIVE_MS: u64 = 30_000;
 
 /// Polls the archived Raft log for keys that clients delete, and streams that they update, during an undo. Marks these keys so that the
 /// undo leaves them alone.

@@ -40,6 +40,7 @@ use dstore_config::terminal::say;
 use dstore_import::Target;
 use dstore_import::undo::{MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time};
 use dstore_node::DATABASES;
+use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
@@ -56,6 +57,7 @@ use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
+use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_time};
 use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
 
@@ -178,6 +180,14 @@ impl Undo {
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
         let origin = self.choose_backup_and_cutoff(&cluster)?;
+        if let Some(moment) = self.to {
+            ensure!(
+                moment.physical_ms() <= now_ms + STALE_ARCHIVE_MS,
+                "{moment} UTC is not archived: it is only {} UTC now. Give a local time with its offset, such as +01:00",
+                time(now_ms)
+            );
+            wait_for_time(&origin.store, &origin.backup, moment.physical_ms(), now_ms)?;
+        }
         let scope = self.key_filter();
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
