@@ -47,6 +47,8 @@ pub struct MergeCounts {
     pub withheld: u64,
     /// The unread entries that became pending, because their group is already past them.
     pub made_pending: u64,
+    /// The keys that have a deadline, although their old values had none. A merge does not undo a wrong EXPIRE.
+    pub new_deadlines: u64,
 }
 
 impl AddAssign for MergeCounts {
@@ -54,6 +56,7 @@ impl AddAssign for MergeCounts {
         self.added += other.added;
         self.withheld += other.withheld;
         self.made_pending += other.made_pending;
+        self.new_deadlines += other.new_deadlines;
     }
 }
 

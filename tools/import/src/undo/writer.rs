@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use bytes::Bytes;
+use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
 use dstore_transfer::command::{Command, Key, parse_number};
 use dstore_transfer::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
@@ -233,7 +234,13 @@ impl<'a> KeyReverter<'a> {
             merger.run(self.value_bytes_max.unwrap_or(STRING_BYTES_MAX))?
         };
         match merged {
-            Ok(counts) => task.fate = Some(KeyOutcome::Merged(counts)),
+            Ok(mut counts) => {
+                if old.deadline_ms.is_none() {
+                    let deadline = self.cluster.call(&task.key.build_command("PEXPIRETIME", &[]))?;
+                    counts.new_deadlines = matches!(deadline, Reply::Integer(0..)).into();
+                }
+                task.fate = Some(KeyOutcome::Merged(counts));
+            }
             Err(MergeFailure::Unmergeable(_)) => task.is_unmergeable = true,
             Err(MergeFailure::Deleted) => task.fate = Some(KeyOutcome::Protected),
             Err(MergeFailure::Refused(why)) => task.fate = Some(KeyOutcome::Failed(why)),

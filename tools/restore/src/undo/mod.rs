@@ -106,6 +106,10 @@ pub struct Undo {
     #[arg(long)]
     remove_newer: bool,
 
+    /// Also bring back the keys whose deadlines have passed since, without a deadline
+    #[arg(long)]
+    persist_expired: bool,
+
     /// Leave every key alone that was written or deleted after this time [default: when the undo began]
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS")]
     keep_after: Option<TimestampCutoff>,
@@ -212,6 +216,9 @@ impl Undo {
         let needs_all_definitions = scope.is_everything() || !self.definitions.is_empty();
         let loader = OldStateLoader::new(&origin.store, &scope, needs_all_definitions, &rules.is_stopped);
         self.load_keyspace_at_cutoff(&origin, loader, &state)?;
+        if self.persist_expired {
+            state.remove_passed_deadlines(&scope)?;
+        }
         let later = self.watch_archive(&origin, &cluster, &state, keep_after)?;
         self.revert_cluster(&target, &scope, later, (&rules, &self.next_command(&origin, keep_after))).inspect_err(
             |_| {
@@ -419,6 +426,7 @@ impl Undo {
             self.work_dir.iter().map(|path| format!("--work-dir {}", shell::quote(path.as_os_str().as_bytes()))),
         );
         let switches = [
+            (self.persist_expired, "--persist-expired"),
             (self.allow_eviction, "--allow-eviction"),
             (self.other_cluster, "--other-cluster"),
             (self.i_know_that_transactions_are_torn, "--i-know-that-transactions-are-torn"),

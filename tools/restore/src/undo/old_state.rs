@@ -1,5 +1,5 @@
 //! [`KeyspaceAtCutoff`]: the keys as they were at the time to which an undo reverts them. They are kept in a temporary RocksDB, since they
-//! may not fit into memory. The loaded values never change; the undo only adds markers for the keys that it must leave alone.
+//! may not fit into memory. Once the undo writes, the values never change; it only adds markers for the keys that it must leave alone.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -152,6 +152,26 @@ impl KeyspaceAtCutoff {
                 }
             }
             cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    /// Takes the deadlines from the selected keys that have expired between the undo's target time and its start.
+    pub(super) fn remove_passed_deadlines(&self, scope: &UndoKeyFilter) -> anyhow::Result<()> {
+        let has_passed = |head: &Head| {
+            self.was_unexpired_at_cutoff(head) && head.expires_at_ms.is_some_and(|ms| ms <= self.now.ms())
+        };
+        for db in scope.databases.clone() {
+            self.for_each_key(scope, db, |name, _| {
+                let key = key::encode(db, &name);
+                let record = self.engine.get(&key)?.context("an old key is missing")?;
+                let head = Head::decode(&record)?;
+                if has_passed(&head) {
+                    let value = Head { expires_at_ms: None, ..head }.encode(&head.value(&record));
+                    write_batch_with_retries(&self.engine, &[WriteOp::Put { key, value }])?;
+                }
+                Ok(())
+            })?;
         }
         Ok(())
     }

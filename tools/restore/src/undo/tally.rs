@@ -23,7 +23,7 @@ const OUTCOME_LABELS: [(&str, &str); 10] = [
     ("beside", "copied: their old values are in the database of --into-db"),
     ("remove", "removed"),
     ("same", "already as they were"),
-    ("expired", "left alone: their old deadlines have passed"),
+    ("expired", "left alone: their old deadlines have passed (see --persist-expired)"),
     ("differs", "NOT set back: they exist with another value or deadline (--overwrite sets them back)"),
     ("newer", "NOT set back: they were written or deleted meanwhile, after the time in the first line"),
     ("failed", "FAILED"),
@@ -54,6 +54,8 @@ pub(super) struct OutcomeCounts {
     lists_all: bool,
     line: ProgressLine,
     merged: MergeCounts,
+    /// The first of the merged keys that keep a new deadline.
+    expiring: Vec<String>,
     pub(super) leftovers: Leftovers,
 }
 
@@ -65,6 +67,7 @@ impl OutcomeCounts {
             lists_all,
             line: ProgressLine::new(),
             merged: MergeCounts::default(),
+            expiring: Vec::new(),
             leftovers: Leftovers::default(),
         }
     }
@@ -76,6 +79,9 @@ impl OutcomeCounts {
         };
         if let KeyOutcome::Merged(counts) = fate {
             self.merged += *counts;
+            if counts.new_deadlines > 0 && self.expiring.len() < LISTED_KEYS_MAX {
+                self.expiring.push(shown(SHOWN_KEY_BYTES_MAX));
+            }
         }
         let listing = &mut self.rows[outcome_index(fate)];
         listing.count += 1;
@@ -115,6 +121,9 @@ impl OutcomeCounts {
             }
         }
         print_merge_counts(self.merged);
+        for line in &self.expiring {
+            say(&format!("{:14}{line}\n", ""));
+        }
         let has = |fate| self.rows[outcome_index(&fate)].count > 0;
         if has(KeyOutcome::Removed) && (has(KeyOutcome::Differs) || has(KeyOutcome::Protected)) {
             say(
@@ -125,7 +134,7 @@ impl OutcomeCounts {
     }
 }
 
-fn print_merge_counts(MergeCounts { added, withheld, made_pending }: MergeCounts) {
+fn print_merge_counts(MergeCounts { added, withheld, made_pending, new_deadlines }: MergeCounts) {
     let lines = [
         (added, "Elements added by merging"),
         (withheld, "Elements left out, because an application has removed them since"),
@@ -133,6 +142,7 @@ fn print_merge_counts(MergeCounts { added, withheld, made_pending }: MergeCounts
             made_pending,
             "Unread stream entries that are now pending, because their group is past them (XAUTOCLAIM gets them)",
         ),
+        (new_deadlines, "Merged keys that WILL EXPIRE, but had no deadline before (PERSIST removes it)"),
     ];
     for (count, what) in lines.into_iter().filter(|(count, _)| *count > 0) {
         say(&format!("{what}: {}\n", HumanCount(count)));
