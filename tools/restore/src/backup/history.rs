@@ -1,7 +1,8 @@
-//! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` command that reverts the last one.
+//! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` commands that revert its largest loss and its last change.
 
 mod compare;
 mod differences;
+mod loss;
 mod value;
 
 use std::os::unix::ffi::OsStrExt;
@@ -15,6 +16,7 @@ use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
 
 use self::compare::ValueComparer;
+use self::loss::{Loss, LossFinder, expiry_stamp};
 use super::timeline::{
     ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, note_stale_archive,
     show_archive_read_progress,
@@ -44,7 +46,7 @@ impl ListKeyHistory {
     pub(super) fn run(mut self) -> anyhow::Result<()> {
         let ((store, period), mut line) = (self.archive.open(self.names.place()?.as_ref())?, ProgressLine::new());
         let (name, mut changes, mut last) = (self.names.key().as_bytes(), 0, None);
-        let mut comparer = ValueComparer::new(self.db, name);
+        let (mut comparer, mut losses) = (ValueComparer::new(self.db, name), LossFinder::default());
         let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
             KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
             KeyHistoryItem::Gap(gap) => line.print_message(&describe_gap(gap)),
@@ -57,7 +59,9 @@ impl ListKeyHistory {
                 ));
             }
             KeyHistoryItem::Change(change, records) => {
-                let (at, before) = (time(change.stamp.ms()), TimestampCutoff::before(change.stamp));
+                let at = time(change.stamp.ms());
+                let before = TimestampCutoff::before(expiry_stamp(&change).unwrap_or(change.stamp));
+                losses.add_change(self.db, name, &change, records);
                 let details = comparer.describe(&change, records);
                 let (what, details) =
                     (describe_change(&change), details.iter().map(|detail| format!("\n    {detail}")));
@@ -77,15 +81,26 @@ impl ListKeyHistory {
             self.db
         ));
         note_stale_archive(period, searched);
-        // Suggest no undo for an expired key: its restored expiry time would be in the past.
-        if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(RemovalCause::Expired)) {
-            let undo = self.archive.undo_command_line(last.stamp, Some(self.db), Some(&escape_glob(name)));
-            say(&format!(
-                "to undo the last one:\n  {undo}{}\n",
-                if last.after.is_some() { " --overwrite" } else { "" }
-            ));
-        }
+        self.print_undo_commands(losses.largest, last.as_deref());
         Ok(())
+    }
+
+    fn print_undo_commands(&self, loss: Option<Loss>, last: Option<&KeyChange>) {
+        let pattern = escape_glob(self.names.key().as_bytes());
+        let undo = |stamp| self.archive.undo_command_line(stamp, Some(self.db), Some(&pattern));
+        if let Some(Loss { stamp, is_expiry, .. }) = loss {
+            let (what, flag) = match is_expiry {
+                true => ("what has expired at", " --persist-expired"),
+                false => ("the largest loss, which began at", ""),
+            };
+            say(&format!("to get back {what} {}:\n  {} --merge{flag}\n", time(stamp.ms()), undo(stamp)));
+        }
+        let Some(last) = last.filter(|last| loss.is_none_or(|loss| loss.last_stamp != last.stamp)) else { return };
+        let has_expired = last.removal == Some(RemovalCause::Expired) || expiry_stamp(last).is_some();
+        if last.before.is_some() && !has_expired {
+            let flag = if last.after.is_some() { " --overwrite" } else { "" };
+            say(&format!("to undo the last one:\n  {}{flag}\n", undo(last.stamp)));
+        }
     }
 }
 

@@ -1,0 +1,96 @@
+//! [`LossFinder`] picks the change in a key's history that has taken the most away. The last change of a key that is in use is the
+//! application's, and not the mistake.
+
+use dstore_backup::{KeyChange, KeyRecords, KeyState, RemovalCause};
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Kind;
+
+use super::value::KeyValue;
+
+/// A decline of a key's size, in one change or in many.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Loss {
+    /// When it began.
+    pub(super) stamp: Stamp,
+    /// The timestamp of the change that ended it.
+    pub(super) last_stamp: Stamp,
+    /// The number of lost elements and groups. A value without elements counts as one.
+    pub(super) elements: u64,
+    /// Whether the whole key expired at `stamp`.
+    pub(super) is_expiry: bool,
+}
+
+/// Finds the largest decline of a key's size from any peak, and the latest of equal ones.
+#[derive(Default)]
+pub(super) struct LossFinder {
+    /// The size from which the key is declining, and the loss so far.
+    decline: Option<(u64, Loss)>,
+    pub(super) largest: Option<Loss>,
+}
+
+/// The moment at which the key expired, if it did so before this change. Its record is removed or replaced only later.
+pub(super) fn expiry_stamp(change: &KeyChange) -> Option<Stamp> {
+    change.before.as_ref()?.head.expires_at_ms.filter(|ms| *ms <= change.stamp.ms()).map(Stamp::from_ms)
+}
+
+fn size_of_value(value: &KeyValue<'_>) -> u64 {
+    let groups = (value.head.kind == Kind::Stream).then(|| value.groups()).flatten().map_or(0, |groups| groups.len());
+    value.count().map_or(1, i64::unsigned_abs) + groups as u64
+}
+
+impl LossFinder {
+    /// Takes in the next change of the key `name` of database `db`.
+    pub(super) fn add_change(&mut self, db: u8, name: &[u8], change: &KeyChange, records: &KeyRecords) {
+        let Some(before) = &change.before else { return };
+        let expiry = expiry_stamp(change);
+        // Fields that have reached their own deadlines are no loss.
+        let has_expired_fields = before.head.members_expire_from_ms.is_some_and(|ms| ms <= change.stamp.ms());
+        if expiry.is_none()
+            && (change.removal == Some(RemovalCause::Expired) || has_expired_fields && change.after.is_some())
+        {
+            self.decline = None;
+            return;
+        }
+        let is_same_value =
+            |after: &&KeyState| change.removal.is_none() && expiry.is_none() && after.head.kind == before.head.kind;
+        let after = change.after.as_ref().filter(is_same_value);
+        let old = size_of_value(&KeyValue::before(db, name, before.head, records));
+        let new = after.map_or(0, |after| size_of_value(&KeyValue::after(db, name, after.head, records)));
+        // A value that goes as a whole is a loss of its own: an earlier time would lack its latest elements.
+        self.decline = self.decline.filter(|_| after.is_some());
+        self.add_sizes(expiry.unwrap_or(change.stamp), change.stamp, [old, new], expiry.is_some());
+        self.decline = self.decline.filter(|_| after.is_some());
+    }
+
+    fn add_sizes(&mut self, stamp: Stamp, last_stamp: Stamp, [old, new]: [u64; 2], is_expiry: bool) {
+        let first = Loss { stamp, last_stamp, elements: 0, is_expiry };
+        let (peak, loss) = self.decline.filter(|(peak, _)| *peak > old).unwrap_or((old, first));
+        let loss = Loss { last_stamp, elements: peak.saturating_sub(new), ..loss };
+        self.decline = Some((peak, loss));
+        if new < old && self.largest.is_none_or(|largest| largest.elements <= loss.elements) {
+            self.largest = Some(loss);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_decline_is_found_among_other_changes() {
+        let cases = [
+            (&[1, 2, 2, 3][..], None),
+            (&[8, 9, 1, 2, 3, 2], Some((1, 8))),
+            (&[9, 8, 7, 8, 6, 5, 6], Some((0, 4))),
+            (&[2, 1, 2, 1], Some((2, 1))),
+        ];
+        for (sizes, expected) in cases {
+            let mut finder = LossFinder::default();
+            for (ms, pair) in (0..).zip(sizes.windows(2)) {
+                finder.add_sizes(Stamp::from_ms(ms), Stamp::from_ms(ms), [pair[0], pair[1]], false);
+            }
+            assert_eq!(finder.largest.map(|loss| (loss.stamp.ms(), loss.elements)), expected, "{sizes:?}");
+        }
+    }
+}
