@@ -12,6 +12,7 @@ use super::bursts::{BurstDetector, DeletionBurst};
 use super::definitions::{DefinitionRemoval, DefinitionRemovals, is_of_search};
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::key_counts::KeyCounts;
+use super::swaps::SwapFinder;
 use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::stamps::StampedEntry;
 use crate::store::Store;
@@ -76,6 +77,7 @@ struct EventSearch {
     /// ranges.
     flushes: BTreeMap<(Stamp, Option<u8>), u64>,
     bursts: Vec<DeletionBurst>,
+    swaps: SwapFinder,
     definitions: DefinitionRemovals,
     gaps: Vec<Period>,
     omitted: u64,
@@ -118,7 +120,11 @@ impl Store {
             Ok(())
         })?;
         search.add_bursts(detector.finish(), filter.period);
-        let EventSearch { flushes, bursts, definitions, gaps, omitted, deletions, .. } = search;
+        let EventSearch { flushes, mut bursts, swaps, definitions, gaps, omitted, deletions, .. } = search;
+        let swaps = swaps.finish(filter.keys_min);
+        for burst in &mut bursts {
+            burst.swapped_with = swaps.get(&(burst.stamp, burst.db)).copied();
+        }
         let omitted = omitted + definitions.omitted;
         let mut listed = Vec::from_iter(flushes.iter().map(|(&(stamp, db), &keys)| Event::Flush { stamp, db, keys }));
         let flushes_of_indexes = flushes.into_keys().filter(|(_, db)| db.unwrap_or(0) == 0).map(|(stamp, _)| stamp);
@@ -148,6 +154,7 @@ impl EventSearch {
             match effect {
                 KeyEffect::Removed { key, cause: RemovalCause::Deleted } => {
                     let name = key::decode(key)?;
+                    self.swaps.add_key(stamp, name.db, true, filter.keys_min);
                     if is_wanted(name.db) && filter.pattern.as_ref().is_none_or(|it| glob_matches(it, &name.key)) {
                         self.deletions += u64::from(filter.period.contains(stamp.ms()));
                         self.add_bursts(detector.add_deletion(stamp, name.db, &name.key), filter.period);
@@ -155,6 +162,9 @@ impl EventSearch {
                             self.definitions.add_deleted_key(stamp, &name.key);
                         }
                     }
+                }
+                KeyEffect::Written { key, .. } => {
+                    self.swaps.add_key(stamp, key::decode(key)?.db, false, filter.keys_min)
                 }
                 KeyEffect::Metadata { key, is_removed }
                     if filter.pattern.is_none()
@@ -174,7 +184,6 @@ impl EventSearch {
                 KeyEffect::Removed { .. }
                 | KeyEffect::Flushed { .. }
                 | KeyEffect::Metadata { .. }
-                | KeyEffect::Written { .. }
                 | KeyEffect::SubRecord { .. } => {}
             }
         }

@@ -1,7 +1,7 @@
 //! Reconstructs what happened to keys from the archived log, for `dstore backup events` and `dstore backup history`.
 //!
 //! ```text
-//!  walk ──entries──> effects ──┬──> events (with key_counts, bursts and definitions)
+//!  walk ──entries──> effects ──┬──> events (with key_counts, bursts, swaps and definitions)
 //!                              ├──> history
 //!                              └──> tail (which reads the archive itself, for `dstore undo`)
 //! ```
@@ -16,6 +16,7 @@ mod events;
 mod history;
 mod key_counts;
 mod key_records;
+mod swaps;
 mod tail;
 mod walk;
 

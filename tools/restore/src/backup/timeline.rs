@@ -241,10 +241,15 @@ fn describe_prefix(prefix: &[u8]) -> String {
     }
 }
 
-fn describe_burst(DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on }: &DeletionBurst) -> String {
+fn describe_burst(
+    DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on, swapped_with }: &DeletionBurst,
+) -> String {
     let (keys, names, seconds) = (HumanCount(*keys), describe_prefix(prefix), (last_ms - stamp.ms()) as f64 / 1000.0);
     let more = if *may_go_on { ", and perhaps more later" } else { "" };
-    format!("{keys} keys {names} were deleted from database {db} within {seconds:.1} s{more}")
+    let swap = swapped_with.map_or(String::new(), |other| {
+        format!("; database {other} got as many. If that was SWAPDB, send SWAPDB {db} {other} INSTEAD of this:")
+    });
+    format!("{keys} keys {names} were deleted from database {db} within {seconds:.1} s{more}{swap}")
 }
 
 fn removed_definitions(removal: &DefinitionRemoval) -> impl Iterator<Item = DefinitionName> {

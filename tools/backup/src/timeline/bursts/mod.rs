@@ -44,6 +44,8 @@ pub struct DeletionBurst {
     pub keys: u64,
     /// Whether the burst of deletions may continue after `last_ms`, because the detector had not yet read any further.
     pub may_go_on: bool,
+    /// Another database that got at least as many keys at the same timestamp, as by SWAPDB.
+    pub swapped_with: Option<u8>,
 }
 
 struct Deletion {
@@ -135,7 +137,8 @@ impl BurstDetector {
             let prefix =
                 Some(trim_to_last_separator(common)).filter(|prefix| !prefix.is_empty()).unwrap_or(common).to_vec();
             let (Deletion { stamp, db, .. }, keys) = (series[0], series.len() as u64);
-            DeletionBurst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on: last_ms + SECOND_MS >= end_ms }
+            let may_go_on = last_ms + SECOND_MS >= end_ms;
+            DeletionBurst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on, swapped_with: None }
         };
         tree.found.iter().map(burst).collect()
     }
