@@ -1,6 +1,8 @@
 //! [`ArchiveAccess`]: how `dstore undo` and the commands that read backups reach the archive and the cluster. If the user names no place,
 //! it asks a node for its setting `backup_to`.
 
+use std::cell::OnceCell;
+
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use dstore_backup::{AccessMode, Store, StoreLocation};
@@ -8,6 +10,7 @@ use dstore_client::access::ConnectArgs;
 use dstore_client::link::ClusterConnection;
 use dstore_config::shell;
 use dstore_config::terminal::printable;
+use dstore_import::Target;
 use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
 
@@ -22,10 +25,19 @@ pub(crate) struct ArchiveAccess {
     key: KeyFileArg,
 
     #[command(flatten)]
-    pub(crate) connect: ConnectArgs,
+    connect: ConnectArgs,
+
+    #[arg(skip)]
+    target: OnceCell<Target>,
 }
 
 impl ArchiveAccess {
+    /// The cluster's addresses and login. They are loaded only once, since the password's file may be a pipe.
+    pub(crate) fn target(&self) -> anyhow::Result<Target> {
+        let target = self.target.get().cloned().map_or_else(|| self.connect.target(), Ok)?;
+        Ok(self.target.get_or_init(|| target).clone())
+    }
+
     /// Opens `place` for reading, or else the place where the cluster keeps its backups.
     pub(crate) fn open(&self, place: Option<&StoreLocation>) -> anyhow::Result<Store> {
         if let Some(place) = place {
@@ -45,7 +57,7 @@ impl ArchiveAccess {
     }
 
     fn fetch_cluster_place(&self) -> anyhow::Result<StoreLocation> {
-        let info = ClusterConnection::connect(self.connect.target()?)
+        let info = ClusterConnection::connect(self.target()?)
             .and_then(|mut cluster| cluster.call_with_retries(&[b"INFO", b"persistence"], false))
             .context("no PLACE is named, and the cluster does not say where it keeps its backups")?;
         let (Reply::Bulk(info) | Reply::Text(info)) = info else { bail!("the reply to INFO is no text") };
@@ -60,7 +72,7 @@ impl ArchiveAccess {
 
     /// A time that no acknowledged write is later than. `None` if the cluster does not tell, as when a range is down.
     pub(crate) fn fetch_last_write_ms(&self) -> Option<u64> {
-        let mut cluster = ClusterConnection::connect(self.connect.target().ok()?).ok()?;
+        let mut cluster = ClusterConnection::connect(self.target().ok()?).ok()?;
         let stamp = cluster.ensure_connected().ok()?.call_text(&["KV.STAMP"]).ok()?;
         Some(Stamp::from_u64(stamp.parse().ok()?).ms())
     }

@@ -179,7 +179,7 @@ impl Undo {
     ///
     /// The time is not archived, the backup is damaged, or the cluster refuses.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        let target = self.access.connect.target()?;
+        let target = self.access.target()?;
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
