@@ -57,6 +57,15 @@ fn definitions_are_listed_and_come_back() {
 }
 
 #[test]
+fn the_printed_commands_undo_a_mistake_at_once() {
+    let scratch = Scratch::in_memory("undo-advice");
+    let place = scratch.path().join("backup");
+    let node = Dstore::on(&scratch.directory("node")).flags(&["--backup-to", place.to_str().unwrap()]);
+    let node = node.start(&scratch).unwrap();
+    check(&scratch, "advice.py", &node.address().to_string(), "");
+}
+
+#[test]
 fn values_that_cannot_be_renamed_come_back() {
     check_on_node("sizes.py", &["e"]);
 }
