@@ -87,6 +87,10 @@ spec:
             # For tools that are run with `kubectl exec`.
             - { name: DSTORE_CONNECT, value: "{{ $host }}:6379" }
             {{- include "dstore.credentials" . | nindent 12 }}
+            {{- if $backup }}
+            # `dstore undo` needs room for the old keys, and /tmp is read-only.
+            - { name: TMPDIR, value: /data }
+            {{- end }}
             {{- if $backup.keySecret }}
             - { name: DSTORE_BACKUP_KEY_FILE, value: /backup-key/backup-key }
             {{- end }}

@@ -100,10 +100,12 @@ def check(plane: ControlPlane) -> None:
     [group] = plane.get(f"/apis/{PROMETHEUS}/v1/namespaces/{NAMESPACE}/prometheusrules/dstore")["spec"]["groups"]
     assert all(f'job="{NAMESPACE}/dstore"' in rule["expr"] for rule in group["rules"])
     plane.call("DELETE", f"{BATCH}/jobs/backup?propagationPolicy=Background")
-    plane.helm("upgrade", "backup.to=s3://a/b,backup.envSecret=aws,backup.keySecret=key")
+    notes = plane.helm("upgrade", "backup.to=s3://a/b,backup.envSecret=aws,backup.keySecret=key")
+    assert "dstore backup events" in notes, notes
     [node] = plane.get(SET)["spec"]["template"]["spec"]["containers"]
     assert {"--backup-to=s3://a/b", "--backup-key-file=/backup-key/backup-key"} <= set(node["args"])
     assert node["envFrom"] == [{"secretRef": {"name": "aws"}}]
+    assert {"name": "TMPDIR", "value": "/data"} in node["env"]
     plane.helm("upgrade", "zones.enabled=false,auth.existingSecret=own")
 
     print("uninstall")
