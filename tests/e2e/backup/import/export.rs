@@ -209,7 +209,7 @@ fn an_unfit_target_is_refused_and_stays_as_it_is() {
     assert_has(&refusal(target, &["--existing", "delete"]), "allow RESTORE");
     let flags = ["--existing", "delete", "--target-password-file", password.to_str().unwrap()];
     let output = start_export_to(&cluster, &format!("redis://mover@{target}"), &flags).ends_with(Some(0));
-    assert_has(&output, "maxmemory is 1024 MiB");
+    assert_has(&output, "maxmemory is 1024 MiB. The export");
     assert_eq!(call(target, "GET key; SELECT 20; DBSIZE"), "ours OK 0");
 }
 
@@ -264,6 +264,24 @@ fn a_target_that_restarts_is_filled_again_but_not_after_ready() {
     export.wait_for("ready");
     restart();
     assert_has(&export.ends_with(Some(1)), "the target has restarted after the last comparison");
+}
+
+#[test]
+fn a_target_that_would_lose_compared_keys_ends_the_export() {
+    let [cluster, other] = ["export-losing", "export-losing-other"].map(|name| Plan::new(name).nodes(1).start());
+    call(cluster.address(0), "SET key 1");
+    let export = follow(&cluster, other.address(0));
+    call(other.address(0), "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru");
+    assert_has(&export.ends_with(Some(1)), "the target may evict keys");
+    let again = start_export(&cluster, other.address(0), &["--existing", "delete"]);
+    assert_has(&again.ends_with(Some(1)), "the target may evict keys");
+    assert_eq!(call(other.address(0), "GET key"), "1");
+
+    // The cluster is idle, so no refused write shows that a primary is about to replace the target's keys.
+    let [redis, primary] = ["target", "primary"].map(|name| start_redis8(cluster.scratch(), name, &[]));
+    let export = follow(&cluster, redis.address());
+    call(redis.address(), &format!("REPLICAOF 127.0.0.1 {}", primary.address().port()));
+    assert_has(&export.ends_with(Some(1)), "the target has become a replica");
 }
 
 #[test]

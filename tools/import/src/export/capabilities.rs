@@ -73,6 +73,9 @@ impl TargetCapabilities {
         );
         let is_dstore = info_field(&info, "dstore_version").is_some();
         ensure!(is_dstore || info_field(&info, "role") != Some("slave"), "the target is a replica: name its primary");
+        if is_dstore {
+            check_no_eviction(target)?;
+        }
         if let Some(refusal) = try_restore(target, &sample_string(RDB_VERSION_7_0))? {
             bail!("the target must be Redis 7.0 or later, Valkey or DSTORE, and allow RESTORE. It says: {refusal}");
         }
@@ -172,6 +175,15 @@ impl TargetCapabilities {
         }
         sink(command)
     }
+}
+
+/// Fails if a DSTORE may evict keys. It evicts in the background and its counters lag, so a key could vanish unnoticed after its comparison.
+pub(super) fn check_no_eviction(dstore: &mut Connection) -> anyhow::Result<()> {
+    ensure!(
+        !dstore.has_eviction_enabled()?,
+        "the target may evict keys: set its maxmemory-policy, and those in maxmemory-db, to noeviction until the export has ended"
+    );
+    Ok(())
 }
 
 /// Sends a RESTORE whose expiry time has passed, so that the target checks the payload and stores nothing. Returns its refusal, if any.

@@ -80,12 +80,7 @@ fn wait_while_blocked(mirror: &mut Mirror<'_>, obstacle: String) -> anyhow::Resu
 
 fn verify_during_pause(mirror: &mut Mirror<'_>, pause: &WritePause) -> anyhow::Result<LiveExportSummary> {
     for _ in 0..FINAL_COMPARISONS_MAX {
-        let mut summary = mirror.verify_remaining_keys()?;
-        if mirror.sides.capabilities.is_dstore && mirror.sides.target.has_eviction_enabled()? {
-            // No counter shows whether any of the target's nodes has evicted a key.
-            mirror.compare_all_keys()?;
-            summary = mirror.verify_remaining_keys()?;
-        }
+        let summary = mirror.verify_remaining_keys()?;
         std::thread::sleep(PAUSE_SETTLE_TIME.saturating_sub(pause.age()));
         mirror.changes.catch_up()?;
         if mirror.changes.is_empty() {

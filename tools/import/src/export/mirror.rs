@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dstore_resp::DATABASES;
 use dstore_transfer::command::{Command, Key};
 
+use super::capabilities::check_no_eviction;
 use super::changes::{ChangeCollector, Changes};
 use super::copier::{CopyResult, KeyCopier, TEMPORARY_KEY_PREFIX};
 use super::costly::CostlyKeys;
@@ -44,6 +45,7 @@ const PAUSED_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 struct TargetState {
     run_id: Option<String>,
     evicted_keys: Option<String>,
+    is_replica: bool,
 }
 
 /// See the [module](self).
@@ -220,6 +222,10 @@ impl<'a> Mirror<'a> {
     /// Returns the reason if the target may have lost its keys. Fails if it would keep losing some.
     fn check_target(&mut self) -> anyhow::Result<Option<&'static str>> {
         let before = std::mem::replace(&mut self.target_state, read_target_state(&mut self.sides)?);
+        ensure!(!self.target_state.is_replica, "the target has become a replica: start again with its primary");
+        if self.sides.capabilities.is_dstore {
+            check_no_eviction(&mut self.sides.target)?;
+        }
         if before.run_id != self.target_state.run_id {
             return Ok(Some("the target has restarted"));
         }
@@ -303,7 +309,7 @@ impl<'a> Mirror<'a> {
     }
 
     /// Compares all keys, and queues those that differ for `copy_and_verify_changes`.
-    pub(super) fn compare_all_keys(&mut self) -> anyhow::Result<()> {
+    fn compare_all_keys(&mut self) -> anyhow::Result<()> {
         let (mut keys, keys_total) = (0, count_keys(&mut self.sides.cluster, 0..DATABASES.into())?);
         let mut scan = KeyspaceScan::of_all_target_databases();
         while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
@@ -394,5 +400,6 @@ fn read_target_state(sides: &mut KeyCopier) -> anyhow::Result<TargetState> {
     // The nodes of a DSTORE keep their data when they restart, and each has its own id and counters.
     let info = if sides.capabilities.is_dstore { String::new() } else { sides.target.info("default")? };
     let field = |name| info_field(&info, name).map(str::to_owned);
-    Ok(TargetState { run_id: field("run_id"), evicted_keys: field("evicted_keys") })
+    let is_replica = info_field(&info, "role") == Some("slave");
+    Ok(TargetState { run_id: field("run_id"), evicted_keys: field("evicted_keys"), is_replica })
 }

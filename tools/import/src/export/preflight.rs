@@ -60,7 +60,7 @@ pub(super) fn check_and_warn(
             ));
         }
     }
-    let warnings = [memory_warning(cluster, target)?, target_clock_ahead_warning(cluster, target)?];
+    let warnings = [memory_warning(target)?, target_clock_ahead_warning(cluster, target)?];
     lines.extend(warnings.into_iter().flatten().map(|warning| format!("warning: {warning}")));
     if options.follows && cluster.call_if_supported(&["CLIENT", "PAUSE", "0", "WRITE"])?.is_none() {
         lines.push("warning: the cluster refuses CLIENT PAUSE, which the switch needs".to_owned());
@@ -141,14 +141,10 @@ pub(super) fn uncopied_users_and_aliases(
     Ok(lines)
 }
 
-fn memory_warning(cluster: &mut Connection, target: &mut Connection) -> anyhow::Result<Option<String>> {
-    let (ours, theirs) = (cluster.info("memory")?, target.info("memory")?);
-    let mebibytes = |info, name| Some(parse_number::<u64>(info_field(info, name)?.as_bytes())?.div_ceil(1 << 20));
-    Ok(mebibytes(&theirs, "maxmemory").filter(|limit| *limit > 0).map(|limit| {
-        format!(
-            "the target's maxmemory is {limit} MiB, and the cluster stores about {} MiB. The export fails if the target fills up",
-            mebibytes(&ours, "used_memory_dataset").unwrap_or(0)
-        )
+fn memory_warning(target: &mut Connection) -> anyhow::Result<Option<String>> {
+    let limit = info_field(&target.info("memory")?, "maxmemory").and_then(|text| parse_number::<u64>(text.as_bytes()));
+    Ok(limit.filter(|bytes| *bytes > 0).map(|bytes| {
+        format!("the target's maxmemory is {} MiB. The export fails if the target fills up", bytes.div_ceil(1 << 20))
     }))
 }
 
