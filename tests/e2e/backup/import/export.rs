@@ -1,9 +1,10 @@
 //! `dstore export` into running servers: Redis 7.0 and 8.8, Valkey, and another cluster. Programs that share no code with it compare both sides.
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -63,6 +64,34 @@ fn send(address: SocketAddr, args: &[&[u8]]) -> Reply {
 fn load_library(address: SocketAddr, name: &str, result: u32) {
     let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
     send(address, &[b"FUNCTION", b"LOAD", b"REPLACE", code.as_bytes()]);
+}
+
+/// Relays connections to `server`. `hook` gets each piece of a request or a reply before it is passed on, so a test can act at an exact
+/// step of the export.
+fn relay(server: SocketAddr, hook: impl Fn(&mut [u8]) + Send + Sync + 'static) -> SocketAddr {
+    let (listener, hook) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(hook));
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let Ok(server) = TcpStream::connect(server) else { continue };
+            for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+                let hook = hook.clone();
+                thread::spawn(move || {
+                    let mut buffer = vec![0; 1 << 16];
+                    while let Ok(count @ 1..) = to.set_nodelay(true).and_then(|()| from.read(&mut buffer)) {
+                        hook(&mut buffer[..count]);
+                        let _ = to.write_all(&buffer[..count]);
+                    }
+                    let _ = to.shutdown(Shutdown::Both);
+                });
+            }
+        }
+    });
+    address
+}
+
+fn find(bytes: &[u8], text: &str) -> Option<usize> {
+    bytes.windows(text.len()).position(|window| window == text.as_bytes())
 }
 
 fn write_randomly(address: SocketAddr, count: usize) {
@@ -245,7 +274,7 @@ fn the_switch_repairs_the_target_and_notices_a_write_that_gets_through() {
         Client::connect(source, Duration::from_secs(1)).ok()?.call(&[b"SET", b"late", b"1"]).ok()
     });
     export.signal(Signal::CONT);
-    assert_has(&export.ends_with(Some(1)), "the target lacks them. One of the keys is late");
+    assert_has(&export.ends_with(Some(1)), "the target lacks them. They changed late");
 }
 
 #[test]
@@ -282,6 +311,36 @@ fn a_target_that_would_lose_compared_keys_ends_the_export() {
     let export = follow(&cluster, redis.address());
     call(redis.address(), &format!("REPLICAOF 127.0.0.1 {}", primary.address().port()));
     assert_has(&export.ends_with(Some(1)), "the target has become a replica");
+}
+
+#[test]
+fn without_a_pause_the_exit_code_is_0_only_if_both_sides_were_equal_at_one_moment() {
+    let cluster = Plan::new("export-once").nodes(1).start();
+    let redis = start_redis8(cluster.scratch(), "target", &[]);
+    let (source, target) = (cluster.address(0), redis.address());
+    // Each round asks the target for its libraries after it has copied the changed keys.
+    let export_with_writes = |writes: usize| {
+        let count = AtomicUsize::new(0);
+        let hook = move |bytes: &mut [u8]| {
+            if find(bytes, "WITHCODE").is_some() && count.fetch_add(1, Ordering::Relaxed) < writes {
+                call(source, "INCR counter");
+            }
+        };
+        start_export(&cluster, relay(target, hook), &["--existing", "delete"])
+    };
+    let output = export_with_writes(usize::MAX).ends_with(Some(1));
+    assert_has(&output, "1 changed in the cluster during the last comparison:\n  counter in database 0\n");
+    assert_ne!(call(target, "GET counter"), call(source, "GET counter"));
+    assert_has(&export_with_writes(2).ends_with(Some(0)), "both sides were equal at 20");
+    assert_eq!(call(target, "GET counter"), call(source, "GET counter"));
+
+    let set_clock_ahead = |bytes: &mut [u8]| {
+        if let Some(at) = find(bytes, "server_time_usec:") {
+            bytes[at + "server_time_usec:".len()] += 1;
+        }
+    };
+    let output = start_export(&cluster, relay(target, set_clock_ahead), &["--existing", "delete"]).ends_with(Some(1));
+    assert_has(&output, "so keys would expire early");
 }
 
 #[test]

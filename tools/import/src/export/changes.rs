@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dstore_transfer::command::Key;
 
 use crate::key_set::SpillingKeySet;
+use crate::progress::CappedListing;
 use crate::target::{FIRST_CONNECT_TIMEOUT, RETRY_INTERVAL, RETRY_TIMEOUT};
 
 /// The pause between two reads of the logs. With several ranges, each read makes writers wait for a round trip.
@@ -74,6 +75,20 @@ impl Changes {
 
     pub(super) fn is_empty(&self) -> bool {
         self.keys.count() == 0 && self.flushed_databases.is_empty() && !self.has_definitions && self.loss.is_none()
+    }
+
+    /// Names each thing that has changed.
+    pub(super) fn into_listing(mut self) -> anyhow::Result<CappedListing> {
+        let mut listing = CappedListing::default();
+        for batch in self.keys.drain_batches()? {
+            let (database, names) = batch?;
+            names.into_iter().for_each(|name| listing.push(Key { database, name }.to_string()));
+        }
+        let flushes = self.flushed_databases.iter().map(|database| format!("all keys of database {database}"));
+        let definitions = self.has_definitions.then(|| "a function library or a search definition".to_owned());
+        let unknown = self.loss.map(|why| format!("any key, because {why}"));
+        flushes.chain(definitions).chain(unknown).for_each(|line| listing.push(line));
+        Ok(listing)
     }
 }
 

@@ -6,7 +6,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use dstore_transfer::command::Key;
 
 use super::changes::Changes;
 use super::mirror::{Mirror, PAUSE_SETTLE_TIME};
@@ -138,14 +137,9 @@ fn renew_pause(mirror: &mut Mirror<'_>, cluster: &mut Connection, is_over: bool)
     mirror.changes.catch_up_within(PAUSE_DURATION)
 }
 
-fn check_no_writes(mut changes: Changes) -> anyhow::Result<()> {
-    if changes.is_empty() {
-        return Ok(());
+fn check_no_writes(changes: Changes) -> anyhow::Result<()> {
+    match changes.into_listing()?.lines.first() {
+        Some(first) => bail!("the cluster has accepted writes again, and the target lacks them. They changed {first}"),
+        None => Ok(()),
     }
-    let first = changes.keys.drain_batches()?.next().transpose()?;
-    let example = first.and_then(|(database, names)| Some(Key { database, name: names.into_iter().next()? }));
-    bail!(
-        "the cluster has accepted writes again, and the target lacks them{}",
-        example.map_or(String::new(), |key| format!(". One of the keys is {key}"))
-    )
 }

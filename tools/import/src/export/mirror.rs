@@ -23,11 +23,16 @@ use super::writes::send_write;
 use crate::connection::{KeyspaceScan, info_field};
 use crate::follow::POLL_INTERVAL;
 use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
+use crate::preflight::cluster_time_ms;
 use crate::progress::CappedListing;
 use crate::target::RETRY_TIMEOUT;
 
 /// With at most this many changed keys left, the last comparison is short enough to run while writes are paused.
 const PAUSED_KEYS_MAX: u64 = 200;
+/// Without a pause, the last round is repeated at most so often, until the cluster is not written during one.
+const UNPAUSED_ROUNDS_MAX: usize = 10;
+/// No further one of these rounds begins after this time, because each copies the large changed keys again.
+const UNPAUSED_ROUNDS_TIME_MAX: Duration = Duration::from_secs(10);
 /// After so many different messages about single keys, further ones are left to the summary.
 const KEY_MESSAGES_MAX: usize = 100;
 /// The progress line names so many of the keys that lengthen the pause.
@@ -367,7 +372,22 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
-    /// Runs one more round, and returns the result. It is exact unless it is outdated.
+    /// Ends an export that pauses nothing. If the cluster is written during each of the last rounds, the result names these writes.
+    pub(super) fn verify_without_pause(&mut self) -> anyhow::Result<LiveExportSummary> {
+        let (began, mut summary) = (Instant::now(), self.verify_remaining_keys()?);
+        for _ in 1..UNPAUSED_ROUNDS_MAX {
+            if summary.exact_at_ms.is_some() || began.elapsed() >= UNPAUSED_ROUNDS_TIME_MAX {
+                break;
+            }
+            summary = self.verify_remaining_keys()?;
+        }
+        if summary.exact_at_ms.is_none() {
+            summary.written_meanwhile = self.changes.take()?.into_listing()?;
+        }
+        Ok(summary)
+    }
+
+    /// Runs one more round, and returns the result. It is exact unless the cluster was written meanwhile.
     pub(super) fn verify_remaining_keys(&mut self) -> anyhow::Result<LiveExportSummary> {
         let mut different = self.copy_and_verify_changes()?;
         let mut extra = CappedListing::default();
@@ -380,16 +400,17 @@ impl<'a> Mirror<'a> {
             }
         }
         self.copy_definitions()?.into_iter().for_each(|loss| different.push(loss));
+        let time_ms = self.sides.cluster.run_with_retries(0, cluster_time_ms)?.cast_unsigned();
         self.changes.catch_up()?;
         if let Some(why) = self.check_target()? {
             bail!("{why} during the last comparison, and may have lost keys");
         }
-        let is_outdated = !self.changes.is_empty();
+        let exact_at_ms = self.changes.is_empty().then_some(time_ms);
         // While the cluster is written, a key that it has just deleted is only in the target too.
-        if !is_outdated {
+        if exact_at_ms.is_some() {
             different.append(extra);
         }
-        Ok(LiveExportSummary { different, is_outdated, ..self.summary.clone() })
+        Ok(LiveExportSummary { different, exact_at_ms, ..self.summary.clone() })
     }
 }
 

@@ -72,7 +72,7 @@ pub fn export(
         cutover::switch(options, &mut mirror)?
     } else {
         mirror.verify_everything()?;
-        mirror.verify_remaining_keys()?
+        mirror.verify_without_pause()?
     };
     Ok(LiveExportSummary { not_copied, ..summary })
 }

@@ -1,6 +1,6 @@
 //! The checks before a live export writes anything, and the warnings about what the target will lack.
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use dstore_resp::{DATABASES, Reply};
 use dstore_transfer::command::{Command, format_key_name, parse_number};
 use dstore_transfer::reply::{parse_integer, parse_strings};
@@ -60,7 +60,12 @@ pub(super) fn check_and_warn(
             ));
         }
     }
-    let warnings = [memory_warning(target)?, target_clock_ahead_warning(cluster, target)?];
+    let clock_warning = target_clock_ahead_warning(cluster, target)?;
+    // The comparison cannot tell a key that has expired early from one that has expired. A switch waits for the clocks instead.
+    if let Some(why) = clock_warning.as_ref().filter(|_| !options.follows) {
+        bail!("{why}");
+    }
+    let warnings = [memory_warning(target)?, clock_warning];
     lines.extend(warnings.into_iter().flatten().map(|warning| format!("warning: {warning}")));
     if options.follows && cluster.call_if_supported(&["CLIENT", "PAUSE", "0", "WRITE"])?.is_none() {
         lines.push("warning: the cluster refuses CLIENT PAUSE, which the switch needs".to_owned());

@@ -71,8 +71,11 @@ pub struct LiveExportSummary {
     pub changes: u64,
     /// The keys, function libraries and search indexes that differ, each with the reason.
     pub different: CappedListing,
-    /// Whether the cluster was written after the last changes were copied. That cannot happen in a switch.
-    pub is_outdated: bool,
+    /// The cluster's time at which the two sides differed in exactly these, in Unix milliseconds. None if the cluster was written during
+    /// the last comparison, which cannot happen in a switch.
+    pub exact_at_ms: Option<u64>,
+    /// What the cluster has changed during the last comparison. The target lacks these writes.
+    pub written_meanwhile: CappedListing,
     /// Messages about what an export never copies, such as users.
     pub not_copied: Vec<String>,
 }

@@ -1,6 +1,6 @@
 //! `dstore export redis://HOST`: parses the flags for [`dstore_import::export`], shows its progress, and passes on the operator's signals.
 //!
-//! The exit code is 0 only if no key, function library or search index differs.
+//! The exit code is 0 only if both sides were equal at one moment, which the summary states.
 
 use std::io::BufRead;
 use std::mem::Discriminant;
@@ -22,8 +22,9 @@ use dstore_config::ByteSize;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
 use dstore_import::export::{ExportLag, ExportOperator, ExportOptions, ExportPhase, LiveExportSummary, export};
-use dstore_import::{Endpoint, Login, Target};
+use dstore_import::{CappedListing, Endpoint, Login, Target};
 use dstore_kv::{LuaDialect, load_elsewhere};
+use dstore_storage::date::time;
 use indicatif::HumanCount;
 use signal_hook::consts::SIGUSR1;
 
@@ -240,28 +241,37 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
 
 /// Prints the summary, and returns the exit code.
 fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> ExitCode {
-    let LiveExportSummary { keys, changes, different, is_outdated, not_copied } = summary;
+    let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, not_copied } = summary;
     say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
-    let is_complete = different.count == 0;
-    if !is_complete {
-        say(&format!("{} keys, libraries or indexes differ:\n  {}\n", different.count, different.lines.join("\n  ")));
-    }
-    if different.count > different.lines.len() as u64 {
-        say(&format!("  and {} more\n", different.count - different.lines.len() as u64));
-    }
-    if *is_outdated {
-        say(
-            "the cluster was written meanwhile, so the target lacks the last writes, and is no state of one moment. For that, use \
-             --follow, or export a file\n",
-        );
-    } else if is_complete {
-        say("every key was compared: both sides were equal\n");
+    print_listing(different, "keys, libraries or indexes differ");
+    print_listing(written_meanwhile, "changed in the cluster during the last comparison");
+    let equal_at_ms = exact_at_ms.filter(|_| different.count == 0);
+    if let Some(time_ms) = equal_at_ms {
+        say(&format!("every key was compared: both sides were equal at {} UTC\n", time(time_ms)));
     }
     not_copied.iter().for_each(|line| say(&format!("{line}\n")));
-    if has_switched && is_complete {
-        say("stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n");
-    } else if has_switched {
-        say("keep the cluster: the target lacks some of its data. The cluster accepts writes again in 20 seconds\n");
+    say(match (has_switched, equal_at_ms) {
+        (true, Some(_)) => {
+            "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"
+        }
+        (true, None) => {
+            "keep the cluster: the target lacks some of its data. The cluster accepts writes again in 20 seconds, or at once after \
+             CLIENT UNPAUSE\n"
+        }
+        (false, _) if exact_at_ms.is_some() => "later writes to the cluster do not reach the target\n",
+        (false, _) => {
+            "the target lacks the last writes, and may have half of a transaction. Stop the writers or add --follow, and export again \
+             with --existing delete\n"
+        }
+    });
+    if equal_at_ms.is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn print_listing(CappedListing { count, lines }: &CappedListing, what: &str) {
+    if *count > 0 {
+        say(&format!("{count} {what}:\n  {}\n", lines.join("\n  ")));
     }
-    if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if *count > lines.len() as u64 {
+        say(&format!("  and {} more\n", count - lines.len() as u64));
+    }
 }
