@@ -244,7 +244,7 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
             }
             WriteOp::DeleteRange { .. } => {}
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
-                if key.starts_with(&libraries) || catalog::name(key).is_some() {
+                if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
                     sink(ClusterChange::Definitions);
                 } else if let Ok(head) = key::head(key)
                     && previous.replace(head) != Some(head)

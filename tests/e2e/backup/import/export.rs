@@ -186,15 +186,18 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
 
     call(source, "JSON.SET document $ [1]; VADD vectors VALUES 2 3 4 one; FT.SUGADD words apple 1; ACL SETUSER app on");
     call(source, "FT.CREATE index PREFIX 1 doc: SCHEMA t TEXT; HSET doc:1 t word; SELECT 9; SET ninth 1");
+    call(source, "FT.ALIASADD alias index; FT.DICTADD terms one");
     let output = start_export(&cluster, old.address(), &["--existing", "delete"]).ends_with(Some(1));
     for line in [
         "cannot hold: hashes whose fields expire, JSON documents, vector sets, suggestions, search indexes",
         "only 4 databases, and the cluster has 1 keys in the others",
         "1 ACL users (app)",
-        "7 keys, libraries or indexes differ",
+        "9 keys, libraries or indexes differ",
         "  large:hash in database 0: the target cannot hold hashes whose fields expire",
         "  ninth in database 9: the target has no database 9",
         "  the search index index: the target has no search",
+        "  the alias alias: the target has no search",
+        "  the dictionary terms: the target has no search",
     ] {
         assert_has(&output, line);
     }
@@ -341,6 +344,40 @@ fn without_a_pause_the_exit_code_is_0_only_if_both_sides_were_equal_at_one_momen
     };
     let output = start_export(&cluster, relay(target, set_clock_ahead), &["--existing", "delete"]).ends_with(Some(1));
     assert_has(&output, "so keys would expire early");
+}
+
+#[test]
+fn aliases_and_dictionaries_are_copied_and_followed() {
+    let [cluster, other] = ["export-search", "export-search-other"].map(|name| Plan::new(name).nodes(1).start());
+    let (source, target) = (cluster.address(0), other.address(0));
+    call(
+        source,
+        "FT.CREATE i SCHEMA t TEXT; FT.CREATE j SCHEMA t TAG; FT.ALIASADD a i; FT.ALIASADD b i; FT.DICTADD d x y",
+    );
+    call(target, "FT.DICTADD theirs x");
+    assert_has(&start_export(&cluster, target, &[]).ends_with(Some(1)), "it has 1 dictionaries");
+    let mut export = start_export(&cluster, target, &["--follow", "--existing", "delete"]);
+    export.wait_for("following");
+    let read = "FT._LIST; FT._LIST _OTHERS; FT.DICTDUMP d";
+    assert_eq!(call(target, read), "i j a i b i d x y");
+    for changes in [
+        "FT.DICTDEL d x; FT.DICTADD d z; FT.DICTADD gone x",
+        "FT.DICTDEL gone x",
+        "FT.ALIASUPDATE a j; FT.ALIASDEL b; FT.CREATE b SCHEMA t TAG",
+        // The target's index is dropped with its alias, and created again.
+        "FT.ALTER j SCHEMA ADD u TAG; FT.DICTADD d altered",
+    ] {
+        call(source, changes);
+        wait_for_same(source, target, read);
+    }
+    split(source, "m");
+    let output = export.switch();
+    assert!(!output.contains("not copied"), "{output}");
+    assert_eq!(call(target, read), "b i j a j d altered y z");
+
+    call(source, "CLIENT UNPAUSE; ACL SETUSER default -ft._list");
+    let redis = start_redis8(cluster.scratch(), "target", &[]);
+    assert_has(&start_export(&cluster, redis.address(), &[]).ends_with(Some(1)), "the cluster refuses FT._LIST");
 }
 
 #[test]

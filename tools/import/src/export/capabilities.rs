@@ -12,7 +12,7 @@ use dstore_resp::DATABASES;
 use dstore_transfer::command::{Command, parse_number};
 use dstore_transfer::pieces::CommandSink;
 
-use super::writes::send_writes;
+use super::writes::try_write;
 use crate::connection::{Connection, info_field, is_permanent_error};
 
 /// The key in the commands that test the target. None of them creates it.
@@ -189,7 +189,7 @@ pub(super) fn check_no_eviction(dstore: &mut Connection) -> anyhow::Result<()> {
 /// Sends a RESTORE whose expiry time has passed, so that the target checks the payload and stores nothing. Returns its refusal, if any.
 fn try_restore(target: &mut Connection, payload: &[u8]) -> anyhow::Result<Option<String>> {
     let command = Command::new(0, &[b"RESTORE", PROBE_KEY.as_bytes(), b"1", payload, b"ABSTTL"]);
-    Ok(send_writes(target, &[command])?.pop().flatten())
+    try_write(target, &command)
 }
 
 fn count_databases(target: &mut Connection) -> anyhow::Result<u64> {

@@ -34,7 +34,7 @@ pub enum ClusterChange {
         /// Its number.
         database: u64,
     },
-    /// A function library or a search index has changed.
+    /// A function library, a search index, an alias or a dictionary has changed.
     Definitions,
     /// Anything may have changed, because a part of the logs is lost.
     Unknown {

@@ -15,10 +15,11 @@ use super::capabilities::check_no_eviction;
 use super::changes::{ChangeCollector, Changes};
 use super::copier::{CopyResult, KeyCopier, TEMPORARY_KEY_PREFIX};
 use super::costly::CostlyKeys;
-use super::definitions::DefinitionCopier;
+use super::libraries::copy_libraries;
 use super::options::ExportOptions;
 use super::preflight::count_keys;
 use super::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
+use super::search::SearchCopier;
 use super::writes::send_write;
 use crate::connection::{KeyspaceScan, info_field};
 use crate::follow::POLL_INTERVAL;
@@ -59,7 +60,7 @@ pub(super) struct Mirror<'a> {
     pub(super) sides: KeyCopier,
     pub(super) changes: ChangeCollector,
     pub(super) operator: &'a mut dyn ExportOperator,
-    definitions: DefinitionCopier,
+    search: SearchCopier,
     costly: CostlyKeys,
     target_state: TargetState,
     /// Whether the comparison of all keys has begun. From then on, each copied key is added to `unverified`.
@@ -93,7 +94,7 @@ impl<'a> Mirror<'a> {
             sides,
             changes,
             operator,
-            definitions: DefinitionCopier::new(options.has_other_strings_in_redis),
+            search: SearchCopier::default(),
             costly: CostlyKeys::default(),
             is_verifying: false,
             is_paused: false,
@@ -168,7 +169,8 @@ impl<'a> Mirror<'a> {
     }
 
     fn copy_definitions(&mut self) -> anyhow::Result<Vec<String>> {
-        let losses = self.definitions.copy(&mut self.sides)?;
+        let mut losses = copy_libraries(&mut self.sides, self.options.has_other_strings_in_redis)?;
+        losses.extend(self.search.copy(&mut self.sides)?);
         losses.iter().for_each(|loss| self.tell_once(format!("not copied: {loss}")));
         Ok(losses)
     }
@@ -209,6 +211,7 @@ impl<'a> Mirror<'a> {
         if let Some(why) = self.check_target()?.or(loss).or(self.loss.take()) {
             ensure!(!self.is_paused, "{why}");
             self.operator.tell(&format!("starting over: {why}. All keys are copied again"));
+            self.search.forget_indexes();
             self.copy_everything()?;
             self.visit_keys_only_in_target(&mut |mirror, database, names| mirror.copy_keys(database, names).map(drop))?;
         } else {
@@ -250,7 +253,7 @@ impl<'a> Mirror<'a> {
     /// database is copied again.
     fn copy_flush(&mut self, database: u64) -> anyhow::Result<()> {
         if database < self.sides.capabilities.databases {
-            send_write(&mut self.sides.target, Command::new(database, &[b"FLUSHDB", b"ASYNC"]))?;
+            send_write(&mut self.sides.target, &Command::new(database, &[b"FLUSHDB", b"ASYNC"]))?;
         }
         self.copy_databases(KeyspaceScan::new([database]), &mut |mirror, keys| mirror.summary.changes += keys)
     }

@@ -14,7 +14,7 @@
 //! | `capabilities`, `preflight` | what the target can hold; the checks and warnings at the start |
 //! | `changes` | collects the changes that the logs name, on a thread of its own |
 //! | `copier`, `writes` | copy and compare keys; send writes to the target |
-//! | `definitions` | function libraries and search indexes |
+//! | `libraries`, `search` | function libraries; search indexes, aliases and dictionaries |
 //! | `costly` | large keys, which are copied less often and lengthen the pause |
 //! | `mirror` | keeps the target up to date, and finds the keys that differ |
 //! | `cutover` | pauses the cluster's writes for the switch |
@@ -26,11 +26,12 @@ mod changes;
 mod copier;
 mod costly;
 mod cutover;
-mod definitions;
+mod libraries;
 mod mirror;
 mod options;
 mod preflight;
 mod progress;
+mod search;
 mod writes;
 
 use self::capabilities::TargetCapabilities;
@@ -67,12 +68,12 @@ pub fn export(
     if options.follows {
         mirror.follow_until_next_step()?;
     }
-    let not_copied = preflight::uncopied_users_and_aliases(&mut cluster, &mut target)?;
+    let missing_users = preflight::describe_missing_users(&mut cluster, &mut target)?;
     let summary = if options.follows {
         cutover::switch(options, &mut mirror)?
     } else {
         mirror.verify_everything()?;
         mirror.verify_without_pause()?
     };
-    Ok(LiveExportSummary { not_copied, ..summary })
+    Ok(LiveExportSummary { missing_users, ..summary })
 }

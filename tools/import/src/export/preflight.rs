@@ -6,9 +6,10 @@ use dstore_transfer::command::{Command, format_key_name, parse_number};
 use dstore_transfer::reply::{parse_integer, parse_strings};
 
 use super::capabilities::TargetCapabilities;
-use super::definitions::read_libraries;
+use super::libraries::read_libraries;
 use super::options::ExportOptions;
 use super::progress::ExportOperator;
+use super::search::read_other_names;
 use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
 use crate::connection::{Connection, info_field};
@@ -49,7 +50,7 @@ pub(super) fn check_and_warn(
         check_empty(target, capabilities)?;
     }
     let mut lines = describe_missing_features(cluster, capabilities)?;
-    lines.extend(uncopied_users_and_aliases(cluster, target)?);
+    lines.extend(describe_missing_users(cluster, target)?);
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
         if let Some((ours, _)) =
             cluster.config_get(name)?.zip(target.config_get(name)?).filter(|(one, other)| one != other)
@@ -85,12 +86,19 @@ fn check_empty(target: &mut Connection, capabilities: &TargetCapabilities) -> an
         "the target is not empty: it has {keys} keys, {libraries} function libraries and {indexes} search indexes. --existing delete \
          deletes them"
     );
+    if capabilities.is_dstore {
+        let dictionaries = read_other_names(target)?.unwrap_or_default().dictionaries.len();
+        ensure!(
+            dictionaries == 0,
+            "the target is not empty: it has {dictionaries} dictionaries. --existing delete deletes them"
+        );
+    }
     Ok(())
 }
 
 /// Deletes the target's keys. Its libraries and indexes go when the cluster's are copied.
 pub(super) fn delete_existing_data(target: &mut Connection) -> anyhow::Result<()> {
-    send_write(target, Command::new(0, &[b"FLUSHALL", b"ASYNC"]))
+    send_write(target, &Command::new(0, &[b"FLUSHALL", b"ASYNC"]))
 }
 
 /// The number of a server's keys in some databases.
@@ -121,29 +129,21 @@ fn describe_missing_features(
     Ok(lines)
 }
 
-/// Messages about what no command can read from the cluster, or what the operator must adapt for the target.
-pub(super) fn uncopied_users_and_aliases(
+/// A message about the users that the operator must create in the target, if there may be any.
+pub(super) fn describe_missing_users(
     cluster: &mut Connection,
     target: &mut Connection,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Option<String>> {
     let users =
         |side: &mut Connection| side.call_if_supported(&["ACL", "USERS"])?.as_ref().map(parse_strings).transpose();
-    let (mut lines, theirs) = (Vec::new(), users(target)?.unwrap_or_default());
-    match users(cluster)? {
-        None => lines.push("not copied: any ACL users of the cluster, which refuses to list them".to_owned()),
-        Some(mut missing) => {
-            missing.retain(|name| name != "default" && !theirs.contains(name));
-            let names =
-                Vec::from_iter(missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name))).join(", ");
-            let line =
-                format!("not copied: {} ACL users ({names}). Create them in the target from ACL LIST", missing.len());
-            lines.extend((!missing.is_empty()).then_some(line));
-        }
-    }
-    if !cluster.fetch_search_index_names()?.is_empty() {
-        lines.push("not copied: any aliases of search indexes, and any dictionaries of FT.DICTADD".to_owned());
-    }
-    Ok(lines)
+    let Some(mut missing) = users(cluster)? else {
+        return Ok(Some("not copied: any ACL users of the cluster, which refuses to list them".to_owned()));
+    };
+    let theirs = users(target)?.unwrap_or_default();
+    missing.retain(|name| name != "default" && !theirs.contains(name));
+    let names = Vec::from_iter(missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name))).join(", ");
+    let line = format!("not copied: {} ACL users ({names}). Create them in the target from ACL LIST", missing.len());
+    Ok((!missing.is_empty()).then_some(line))
 }
 
 fn memory_warning(target: &mut Connection) -> anyhow::Result<Option<String>> {

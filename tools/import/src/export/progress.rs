@@ -76,6 +76,6 @@ pub struct LiveExportSummary {
     pub exact_at_ms: Option<u64>,
     /// What the cluster has changed during the last comparison. The target lacks these writes.
     pub written_meanwhile: CappedListing,
-    /// Messages about what an export never copies, such as users.
-    pub not_copied: Vec<String>,
+    /// A message about the users that the target lacks. An export never copies users.
+    pub missing_users: Option<String>,
 }

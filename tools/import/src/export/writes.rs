@@ -34,11 +34,14 @@ pub(super) fn send_writes(target: &mut Connection, commands: &[Command]) -> anyh
     }
 }
 
+/// Sends one command, and returns the target's refusal, if any.
+pub(super) fn try_write(target: &mut Connection, command: &Command) -> anyhow::Result<Option<String>> {
+    Ok(send_writes(target, std::slice::from_ref(command))?.pop().flatten())
+}
+
 /// Sends a command that the target must not refuse.
-pub(super) fn send_write(target: &mut Connection, command: Command) -> anyhow::Result<()> {
-    let shown = command.to_string();
-    let refusal = send_writes(target, &[command])?.pop().flatten();
-    refusal.map_or(Ok(()), |refusal| Err(anyhow!("the target refuses {shown}: {refusal}")))
+pub(super) fn send_write(target: &mut Connection, command: &Command) -> anyhow::Result<()> {
+    try_write(target, command)?.map_or(Ok(()), |refusal| Err(anyhow!("the target refuses {command}: {refusal}")))
 }
 
 /// The error that ends the export, if this error reply means that the target takes no more writes.

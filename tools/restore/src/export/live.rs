@@ -241,7 +241,7 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
 
 /// Prints the summary, and returns the exit code.
 fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> ExitCode {
-    let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, not_copied } = summary;
+    let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, missing_users } = summary;
     say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
     print_listing(different, "keys, libraries or indexes differ");
     print_listing(written_meanwhile, "changed in the cluster during the last comparison");
@@ -249,7 +249,7 @@ fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> ExitCode {
     if let Some(time_ms) = equal_at_ms {
         say(&format!("every key was compared: both sides were equal at {} UTC\n", time(time_ms)));
     }
-    not_copied.iter().for_each(|line| say(&format!("{line}\n")));
+    missing_users.iter().for_each(|line| say(&format!("{line}\n")));
     say(match (has_switched, equal_at_ms) {
         (true, Some(_)) => {
             "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"
