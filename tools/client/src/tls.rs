@@ -167,7 +167,8 @@ impl TlsClient {
 fn explain_handshake_error(error: io::Error) -> anyhow::Error {
     let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
-            "its CA is not trusted: name it with --tls-ca-cert-file, or --source-tls-ca-cert-file for the source of an import"
+            "its CA is not trusted: name it with --tls-ca-cert-file, or --source-tls-ca-cert-file for the source of an import, \
+             or --target-tls-ca-cert-file for the target of an export"
         }
         Some(rustls::Error::InvalidMessage(_)) | None => "no TLS handshake: is this a port with TLS?",
         Some(_) => "the TLS handshake failed",

@@ -1,6 +1,7 @@
 //! [`Connection`] is a client connection that reconnects and retries after failures. A command may therefore run twice, so callers must
 //! send only idempotent commands.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,6 +14,12 @@ use dstore_transfer::reply::{parse_scan_page, parse_strings, unexpected_reply_er
 use crate::client::Client;
 use crate::source::SourceServer;
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
+
+/// A failure that is retried is announced after this time, so that an election or a lost connection goes unmentioned.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(1);
+
+/// A function that prints a message for the operator.
+pub type Messenger = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// An error context that says whether the source or the target cluster has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,19 +47,26 @@ pub(crate) struct Connection {
     patience: Duration,
     /// The open connection, if any, and its selected database. A connection is stored here only after all its replies have been read.
     client: Option<(Client, u64)>,
+    messenger: Option<Messenger>,
 }
 
 impl Connection {
     /// A connection to a source server. A failing command is retried for the duration `patience`, and at least once.
     pub(crate) fn to_source(server: &SourceServer, patience: Duration) -> Connection {
         let server = server.clone();
-        Connection { side: FailedSide::Source, open: Box::new(move || server.connect()), patience, client: None }
+        Connection {
+            side: FailedSide::Source,
+            open: Box::new(move || server.connect()),
+            patience,
+            client: None,
+            messenger: None,
+        }
     }
 
     pub(crate) fn to_cluster(target: &Target) -> Connection {
         let target = target.clone();
         let open = Box::new(move || target.connect_within(Duration::ZERO));
-        Connection { side: FailedSide::Cluster, open, patience: RETRY_TIMEOUT, client: None }
+        Connection { side: FailedSide::Cluster, open, patience: RETRY_TIMEOUT, client: None, messenger: None }
     }
 
     pub(crate) fn to_export_target(target: &Target) -> Connection {
@@ -62,6 +76,11 @@ impl Connection {
     /// Makes the connection retry a failing command only once.
     pub(crate) fn fail_fast(self) -> Connection {
         Connection { patience: Duration::ZERO, ..self }
+    }
+
+    /// Makes the connection say why it waits, once for each command that keeps failing.
+    pub(crate) fn with_wait_notices(self, messenger: Messenger) -> Connection {
+        Connection { messenger: Some(messenger), ..self }
     }
 
     /// Sets for how long a failing command is retried.
@@ -77,6 +96,7 @@ impl Connection {
         mut dialogue: impl FnMut(&mut Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut failed_at: Option<Instant> = None;
+        let mut has_told = false;
         loop {
             let attempt = self.take_client(database).and_then(|mut client| Ok((dialogue(&mut client)?, client)));
             match attempt {
@@ -89,7 +109,13 @@ impl Connection {
                 {
                     return Err(error.context(self.side));
                 }
-                Err(_) => failed_at = failed_at.or(Some(Instant::now())),
+                Err(error) => {
+                    let is_lasting = failed_at.get_or_insert_with(Instant::now).elapsed() >= WAIT_NOTICE_DELAY;
+                    if let Some(tell) = self.messenger.as_ref().filter(|_| is_lasting && !has_told) {
+                        tell(&format!("waiting up to {} s for {}: {error:#}", self.patience.as_secs(), self.side));
+                        has_told = true;
+                    }
+                }
             }
             std::thread::sleep(RETRY_INTERVAL);
         }

@@ -381,6 +381,35 @@ fn aliases_and_dictionaries_are_copied_and_followed() {
 }
 
 #[test]
+fn the_first_copy_waits_for_the_target_starts_over_at_once_and_ignores_an_early_request() {
+    let cluster = Plan::new("export-first-copy").nodes(1).start();
+    let redis = start_redis8(cluster.scratch(), "target", &["--enable-debug-command", "yes"]);
+    let (source, target) = (cluster.address(0), redis.address());
+    call(source, "SET last 1; SELECT 1; SET first 1");
+    let (has_refused, last_copies) = (AtomicBool::new(false), Arc::new(AtomicUsize::new(0)));
+    let counted = last_copies.clone();
+    let hook = move |bytes: &mut [u8]| {
+        if find(bytes, "$5\r\nfirst").is_some() && !has_refused.swap(true, Ordering::Relaxed) {
+            call(target, "CONFIG SET min-replicas-to-write 1");
+        }
+        counted.fetch_add(find(bytes, "RESTORE\r\n$4\r\nlast").is_some().into(), Ordering::Relaxed);
+    };
+    let mut export = start_export(&cluster, relay(target, hook), &["--follow"]);
+    assert_has(&export.wait_for("waiting up to 300 s for the target"), "NOREPLICAS");
+    export.go_on();
+    assert!(Client::connect(target, PATIENCE).unwrap().call(&[b"DEBUG", b"RESTART"]).is_err());
+    export.wait_for("starting over: the target has restarted");
+    export.wait_for("ignored: a request to go on");
+    export.wait_for("following");
+    assert_eq!(last_copies.load(Ordering::Relaxed), 1);
+    wait_copied(source, target);
+    export.switch();
+
+    call(target, "CONFIG SET requirepass secret");
+    assert_has(&start_export(&cluster, target, &[]).ends_with(Some(1)), "the target needs --target-password-file");
+}
+
+#[test]
 #[ignore = "writes 100 MB: make test-export"]
 fn a_lost_log_starts_the_copy_over_and_keys_beyond_a_reply_are_read_in_pages() {
     let flags = [

@@ -22,7 +22,6 @@ use dstore_transfer::types::string::emit_append_commands;
 use tempfile::{SpooledTempFile, spooled_tempfile_in};
 
 use super::capabilities::{TargetCapabilities, Unsupported, VECTOR_SET_TYPE};
-use super::options::ExportOptions;
 use super::writes::{as_failure_of_target, send_writes};
 use crate::compare::{rdb_version_for_type, read_cluster_digests};
 use crate::conditional::ConditionalWriteOutcome;
@@ -50,7 +49,8 @@ pub(super) struct KeyCopier {
     pub(super) cluster: Connection,
     pub(super) target: Connection,
     pub(super) capabilities: TargetCapabilities,
-    directory: PathBuf,
+    /// The directory for temporary files.
+    pub(super) directory: PathBuf,
 }
 
 /// What happened when some keys were copied.
@@ -83,15 +83,6 @@ struct Item {
 }
 
 impl KeyCopier {
-    pub(super) fn new(options: &ExportOptions, capabilities: TargetCapabilities) -> KeyCopier {
-        KeyCopier {
-            cluster: Connection::to_cluster(&options.cluster),
-            target: Connection::to_export_target(&options.target),
-            capabilities,
-            directory: options.directory.clone(),
-        }
-    }
-
     /// Gives these keys in the target the state that they have in the cluster now.
     pub(super) fn copy(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CopyResult> {
         let (began, planned) = (Instant::now(), self.choose_routes(database, names)?);

@@ -63,6 +63,8 @@ pub(super) struct Mirror<'a> {
     search: SearchCopier,
     costly: CostlyKeys,
     target_state: TargetState,
+    /// Whether the export waits for the operator to begin the switch, and shows its lag meanwhile.
+    is_following: bool,
     /// Whether the comparison of all keys has begun. From then on, each copied key is added to `unverified`.
     is_verifying: bool,
     /// Whether the cluster's writes are paused, so that nothing may take long.
@@ -96,6 +98,7 @@ impl<'a> Mirror<'a> {
             operator,
             search: SearchCopier::default(),
             costly: CostlyKeys::default(),
+            is_following: false,
             is_verifying: false,
             is_paused: false,
             loss: None,
@@ -143,6 +146,8 @@ impl<'a> Mirror<'a> {
     }
 
     /// Copies the keys that a scan of the cluster finds, at the allowed rate. `count` gets the number of keys after each batch.
+    ///
+    /// It stops early if the target has lost keys. The next `check_target` notices that too.
     fn copy_databases(&mut self, mut scan: KeyspaceScan, count: &mut dyn FnMut(&mut Self, u64)) -> anyhow::Result<()> {
         while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
             for names in names.chunks(KEYS_PER_READ_BATCH) {
@@ -152,6 +157,9 @@ impl<'a> Mirror<'a> {
                     let allowed = Duration::from_secs_f64(bytes as f64 / self.options.bytes_per_second as f64);
                     std::thread::sleep(allowed.saturating_sub(began.elapsed()));
                 }
+            }
+            if !names.is_empty() && read_target_state(&mut self.sides)? != self.target_state {
+                break;
             }
         }
         Ok(())
@@ -178,12 +186,14 @@ impl<'a> Mirror<'a> {
     /// Copies changes until the operator asks for the switch.
     pub(super) fn follow_until_next_step(&mut self) -> anyhow::Result<()> {
         let mut has_told_failure = false;
+        self.is_following = true;
         loop {
+            self.copy_collected_changes()?;
             self.show_lag();
             if self.operator.wants_next_step() {
+                self.is_following = false;
                 return Ok(());
             }
-            self.copy_collected_changes()?;
             let failure = self.changes.read_failure();
             if let Some(why) = failure.as_ref().filter(|_| !has_told_failure) {
                 self.operator.tell(&format!("cannot read the cluster's log, trying again: {why}"));
@@ -208,19 +218,22 @@ impl<'a> Mirror<'a> {
     /// Copies the changes that were read from the log so far.
     pub(super) fn copy_collected_changes(&mut self) -> anyhow::Result<()> {
         let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until } = self.changes.take()?;
-        if let Some(why) = self.check_target()?.or(loss).or(self.loss.take()) {
-            ensure!(!self.is_paused, "{why}");
-            self.operator.tell(&format!("starting over: {why}. All keys are copied again"));
-            self.search.forget_indexes();
-            self.copy_everything()?;
-            self.visit_keys_only_in_target(&mut |mirror, database, names| mirror.copy_keys(database, names).map(drop))?;
-        } else {
+        let mut loss = self.check_target()?.or(loss).or(self.loss.take());
+        if loss.is_none() {
             for &database in &flushed_databases {
                 self.copy_flush(database)?;
             }
             if has_definitions || flushed_databases.contains(&0) {
                 self.copy_definitions()?;
             }
+        }
+        while let Some(why) = loss {
+            ensure!(!self.is_paused, "{why}");
+            self.operator.tell(&format!("starting over: {why}. All keys are copied again"));
+            self.search.forget_indexes();
+            self.copy_everything()?;
+            self.visit_keys_only_in_target(&mut |mirror, database, names| mirror.copy_keys(database, names).map(drop))?;
+            loss = self.check_target()?;
         }
         self.copy_changed_keys(&mut keys)?;
         self.complete_until = complete_until;
@@ -264,7 +277,7 @@ impl<'a> Mirror<'a> {
             let (database, mut names) = batch?;
             names.retain(|name| !self.costly.defer(&Key { database, name: name.clone() }, self.complete_until));
             costly_time += self.copy_and_record_costs(database, &names)?;
-            if self.options.follows && !self.is_verifying {
+            if self.is_following {
                 self.show_lag();
             }
         }

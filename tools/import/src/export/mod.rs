@@ -42,6 +42,7 @@ use self::mirror::Mirror;
 pub use self::options::ExportOptions;
 pub use self::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
 use crate::connection::Connection;
+pub use crate::connection::Messenger;
 
 /// Copies the cluster into the target. With [`ExportOptions::follows`], it goes on until the operator has moved the applications.
 ///
@@ -54,8 +55,8 @@ pub fn export(
     operator: &mut dyn ExportOperator,
 ) -> anyhow::Result<LiveExportSummary> {
     preflight::check_different_servers(options)?;
-    let (mut cluster, mut target) =
-        (Connection::to_cluster(&options.cluster), Connection::to_export_target(&options.target));
+    let mut cluster = Connection::to_cluster(&options.cluster).with_wait_notices(operator.messenger());
+    let mut target = Connection::to_export_target(&options.target).with_wait_notices(operator.messenger());
     let capabilities = TargetCapabilities::probe(&mut target)?;
     preflight::check_and_warn(options, &mut cluster, &mut target, &capabilities, operator)?;
     // The log is read before the target is emptied, so that a missing right destroys nothing.
@@ -63,12 +64,13 @@ pub fn export(
     if options.deletes_existing {
         preflight::delete_existing_data(&mut target)?;
     }
-    let mut mirror = Mirror::new(options, KeyCopier::new(options, capabilities), changes, operator)?;
+    let sides = KeyCopier { cluster, target, capabilities, directory: options.directory.clone() };
+    let mut mirror = Mirror::new(options, sides, changes, operator)?;
     mirror.copy_everything()?;
     if options.follows {
         mirror.follow_until_next_step()?;
     }
-    let missing_users = preflight::describe_missing_users(&mut cluster, &mut target)?;
+    let missing_users = preflight::describe_missing_users(&mut mirror.sides.cluster, &mut mirror.sides.target)?;
     let summary = if options.follows {
         cutover::switch(options, &mut mirror)?
     } else {

@@ -1,5 +1,7 @@
 //! The checks before a live export writes anything, and the warnings about what the target will lack.
 
+use std::sync::Arc;
+
 use anyhow::{Context, bail, ensure};
 use dstore_resp::{DATABASES, Reply};
 use dstore_transfer::command::{Command, format_key_name, parse_number};
@@ -23,14 +25,21 @@ const USERS_SHOWN_MAX: usize = 20;
 
 /// Fails if the target is a node of the cluster, under any address. It also fails quickly if an address or a password is wrong.
 pub(super) fn check_different_servers(options: &ExportOptions) -> anyhow::Result<()> {
-    let cluster_id = |side: &Target| {
-        let info = side.connect_within(FIRST_CONNECT_TIMEOUT)?.call_text(&["INFO", "all"])?;
-        anyhow::Ok(info_field(&info, "raft_cluster").map(str::to_owned))
-    };
-    let ours = cluster_id(&options.cluster)?.context("--connect does not name a DSTORE cluster")?;
-    let theirs = cluster_id(&options.target).context("the target")?;
+    let ours = read_cluster_id(&options.cluster)?.context("--connect does not name a DSTORE cluster")?;
+    let theirs = read_cluster_id(&options.target).map_err(|error| {
+        let lacks_password = error.root_cause().to_string().starts_with("NOAUTH");
+        error.context(if lacks_password { "the target needs --target-password-file" } else { "the target" })
+    })?;
     ensure!(theirs != Some(ours), "the target is a node of the cluster that is exported");
     Ok(())
+}
+
+/// Makes the first connection to a side. Its timeout is short, because a Redis without TLS never answers a TLS handshake.
+fn read_cluster_id(side: &Target) -> anyhow::Result<Option<String>> {
+    let dial = side.dial.clone();
+    let side = Target { dial: Arc::new(move |address, _| dial(address, FIRST_CONNECT_TIMEOUT)), ..side.clone() };
+    let info = side.connect_within(FIRST_CONNECT_TIMEOUT)?.call_text(&["INFO", "all"])?;
+    Ok(info_field(&info, "raft_cluster").map(str::to_owned))
 }
 
 /// Fails if the export must not begin. Otherwise tells the operator what will not be copied.
@@ -167,4 +176,17 @@ pub(super) fn target_clock_ahead_warning(
             lead_ms / 1000
         )
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::{Dial, Login};
+
+    #[test]
+    fn the_first_connection_has_a_short_timeout() {
+        let dial: Dial = Arc::new(|_, timeout| Err(anyhow::anyhow!("NOAUTH within {timeout:?}")));
+        let side = Target { addresses: vec!["target".to_owned()], login: Login::default(), dial };
+        assert_eq!(read_cluster_id(&side).unwrap_err().root_cause().to_string(), "NOAUTH within 10s");
+    }
 }

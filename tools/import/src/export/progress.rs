@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::connection::Messenger;
 use crate::progress::CappedListing;
 
 /// The person or program that runs a live export.
@@ -11,6 +12,9 @@ pub trait ExportOperator {
 
     /// Prints a permanent message.
     fn tell(&mut self, line: &str);
+
+    /// Returns a function that does the same as `tell`, for the connections to keep.
+    fn messenger(&self) -> Messenger;
 
     /// Whether the operator has asked for the next step since the last call: first to switch, then to end the export.
     fn wants_next_step(&mut self) -> bool;

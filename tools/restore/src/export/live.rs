@@ -7,8 +7,8 @@ use std::mem::Discriminant;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
@@ -21,7 +21,9 @@ use dstore_client::tls::TlsArgs;
 use dstore_config::ByteSize;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
-use dstore_import::export::{ExportLag, ExportOperator, ExportOptions, ExportPhase, LiveExportSummary, export};
+use dstore_import::export::{
+    ExportLag, ExportOperator, ExportOptions, ExportPhase, LiveExportSummary, Messenger, export,
+};
 use dstore_import::{CappedListing, Endpoint, Login, Target};
 use dstore_kv::{LuaDialect, load_elsewhere};
 use dstore_storage::date::time;
@@ -148,7 +150,7 @@ fn has_other_strings_in_redis(code: &[u8]) -> bool {
 
 /// Shows the progress. The operator asks for the next step with Enter or SIGUSR1.
 struct Terminal {
-    line: ProgressLine,
+    line: Arc<Mutex<ProgressLine>>,
     next_step: Arc<AtomicBool>,
     /// The phase that was shown last, and whether it named costly keys.
     shown: Option<(Discriminant<ExportPhase>, bool)>,
@@ -167,7 +169,7 @@ impl Terminal {
                 }
             })?;
         }
-        Ok(Terminal { line: ProgressLine::new(), next_step, shown: None })
+        Ok(Terminal { line: Arc::new(Mutex::new(ProgressLine::new())), next_step, shown: None })
     }
 }
 
@@ -175,12 +177,14 @@ impl ExportOperator for Terminal {
     fn show(&mut self, phase: &ExportPhase) {
         let has_costly_keys = matches!(phase, ExportPhase::Following(lag) if !lag.costly_keys.is_empty());
         let kind = (std::mem::discriminant(phase), has_costly_keys);
-        let is_new = self.shown.replace(kind) != Some(kind);
-        // A request that was made before the operator could see the result must not end the export.
-        if is_new && matches!(phase, ExportPhase::Ready { .. } | ExportPhase::Incomplete { .. }) {
-            self.next_step.store(false, Ordering::Relaxed);
+        let before = self.shown.replace(kind);
+        let asks_operator = !matches!(phase, ExportPhase::Copying { .. } | ExportPhase::Comparing { .. });
+        // A stray Enter during a long copy must not pause the cluster's writes hours later, nor end the export.
+        if asks_operator && before.is_none_or(|(shown, _)| shown != kind.0) && self.wants_next_step() {
+            self.tell("ignored: a request to go on that came before the next line");
         }
-        let has_terminal = self.line.has_terminal();
+        let mut line = lock(&self.line);
+        let has_terminal = line.has_terminal();
         let go_on = || {
             if has_terminal {
                 "press Enter".to_owned()
@@ -188,20 +192,29 @@ impl ExportOperator for Terminal {
                 format!("send SIGUSR1 to process {}", std::process::id())
             }
         };
-        if is_new {
-            self.line.show_now(describe_phase(phase, &go_on()));
+        if before != Some(kind) {
+            line.show_now(describe_phase(phase, &go_on()));
         } else {
-            self.line.show(|_| describe_phase(phase, &go_on()));
+            line.show(|_| describe_phase(phase, &go_on()));
         }
     }
 
     fn tell(&mut self, line: &str) {
-        self.line.print_message(line);
+        lock(&self.line).print_message(line);
+    }
+
+    fn messenger(&self) -> Messenger {
+        let line = self.line.clone();
+        Arc::new(move |text| lock(&line).print_message(text))
     }
 
     fn wants_next_step(&mut self) -> bool {
         self.next_step.swap(false, Ordering::Relaxed)
     }
+}
+
+fn lock(line: &Mutex<ProgressLine>) -> MutexGuard<'_, ProgressLine> {
+    line.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One line of progress. `go_on` says how to ask for the next step.
@@ -233,8 +246,8 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
             held.as_secs_f64()
         ),
         ExportPhase::Incomplete { different } => format!(
-            "not ready: {different} keys, libraries or indexes differ. Do not move your applications, unless they can do without \
-             these. For the list, {go_on}"
+            "not ready: {different} keys, libraries or indexes differ, and the cluster holds back writes. Do not move your \
+             applications, unless they can do without these. To end the export and see the list, {go_on}"
         ),
     }
 }
