@@ -410,6 +410,26 @@ fn the_first_copy_waits_for_the_target_starts_over_at_once_and_ignores_an_early_
 }
 
 #[test]
+fn a_large_key_that_expires_during_its_copy_is_no_loss() {
+    let cluster = Plan::new("export-expiring").nodes(1).start();
+    let redis = start_redis8(cluster.scratch(), "target", &SMALL_ARGUMENTS);
+    let (source, target) = (cluster.address(0), redis.address());
+    let hook = move |bytes: &mut [u8]| {
+        if find(bytes, "RENAME").is_some() {
+            until("the key expires", || (call(source, "EXISTS large") == "0").then_some(()));
+        }
+    };
+    let mut export = start_export(&cluster, relay(target, hook), &["--follow"]);
+    export.wait_for("following");
+    let mut random = Random(seed());
+    let value = Vec::from_iter((0..300_000).map(|_| random.below(256) as u8));
+    send(source, &[b"SET", b"large", &value, b"PX", b"1500"]);
+    wait_copied(source, target);
+    let output = export.switch();
+    assert!(!output.contains("not copied"), "{output}");
+}
+
+#[test]
 #[ignore = "writes 100 MB: make test-export"]
 fn a_lost_log_starts_the_copy_over_and_keys_beyond_a_reply_are_read_in_pages() {
     let flags = [

@@ -212,7 +212,7 @@ impl KeyCopier {
     }
 
     /// Builds a value under a temporary name, from its payload or else from the cluster's pages, and renames it. Returns the command that
-    /// deletes the key if the value turns out empty.
+    /// deletes the key if the value turns out empty or expired.
     fn write_in_pieces(
         &mut self,
         Item { key, deadline_ms, .. }: &Item,
@@ -240,6 +240,12 @@ impl KeyCopier {
                 Some(ConditionalWriteOutcome::Executed) => return Ok(None),
                 Some(ConditionalWriteOutcome::Refused(why)) => return Err(Unsupported(why).into()),
                 Some(ConditionalWriteOutcome::NotExecuted | ConditionalWriteOutcome::Unknown) => {}
+            }
+            // An expiry time that has passed deletes the temporary key before it is renamed.
+            if let Some(deadline_ms) = *deadline_ms
+                && deadline_ms <= target.run_with_retries(0, source_time_ms)?
+            {
+                return Ok(Some(key.build_command("UNLINK", &[])));
             }
         }
         Err(Unsupported("the target failed each time that it was written".to_owned()).into())
