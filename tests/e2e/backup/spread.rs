@@ -154,6 +154,40 @@ fn wait_for_spares(cluster: &Cluster) -> usize {
 }
 
 #[test]
+fn the_archiver_waits_for_the_only_node_with_a_piece_of_the_log() {
+    let mut cluster = Plan::new("backup-piece").flags(&FILES).flags(&["--replicas", "1"]).cuts("m").start();
+    let is_single = |range: &spread::Range| range.is_at_rest && range.voters.len() == 1 && range.learners.is_empty();
+    spread::wait(&cluster, 0, "each range has one copy", |ranges| ranges.iter().all(is_single));
+    spread::administer(&cluster, 0, &["placement", "--pause"]);
+    let (ids, address, backups) = (spread::ids(&cluster), cluster.address(0), path(&cluster, "backups"));
+    let move_to = |cluster: &Cluster, at: usize, node: usize| {
+        let range = spread::wait(cluster, 0, "the range rests", |ranges| is_single(&ranges[at])).remove(at);
+        if !range.has(&ids[node]) {
+            spread::move_replica(cluster, 0, range.id, &range.voters[0], &ids[node]);
+        }
+    };
+    move_to(&cluster, 0, 0);
+    move_to(&cluster, 1, 2);
+    Following(follow(&backups, &address.to_string())).stop();
+    query::<()>(address, &["SET", "z", "on the old node"]);
+    let time = next_millisecond(&mut connect(address));
+    move_to(&cluster, 1, 1);
+    query::<()>(address, &["SET", "z", "on the new node"]);
+    cluster.kill(2);
+
+    let mut follow = dstore(&["backup", &backups, "--connect", &address.to_string(), "--follow"]);
+    let mut following = Following(follow.stdout(Stdio::piped()).spawn().unwrap());
+    let lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
+    let mut lines = lines.inspect(|line| assert!(!line.contains("a new backup follows"), "{line}"));
+    // The program changes between the two nodes. With its third failure, it has asked one of them again.
+    assert!(lines.by_ref().filter(|line| line.contains("a node does not answer")).nth(2).is_some());
+    cluster.restart(2);
+    assert!(lines.any(|line| line.starts_with("archiving")));
+    following.stop();
+    assert_eq!(query::<String>(restore(&cluster, &["--to", &time]).address(), &["GET", "z"]), "on the old node");
+}
+
+#[test]
 fn a_torn_transaction_needs_consent_and_a_recovery_begins_a_new_backup() {
     let mut cluster = spread::start(Plan::new("backup-torn").flags(&FILES), "m");
     (0..2).for_each(|_| _ = spread::join_empty(&mut cluster));

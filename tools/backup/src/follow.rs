@@ -10,15 +10,16 @@
 //! While uploads fail, entries queue in memory. When that backlog is full, reading pauses, and further entries wait in the cluster's log.
 //! The nodes keep that log, because the archiver reports each restore point that is durably stored.
 
+mod missing_log;
 mod pending;
 mod points;
 mod resumption;
 mod single_range;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use self::missing_log::MissingLog;
 use self::pending::PendingPositions;
 use self::points::MultiRangeArchiverState;
 pub(crate) use self::resumption::ArchiveResumePosition;
@@ -113,8 +114,7 @@ fn run_archiver_from_state(
     backup: &Manifest,
     mut control: ArchiverControl<'_>,
 ) -> anyhow::Result<ArchiverOutcome> {
-    // `lacking` lists the nodes that have dropped the log entries we need, each with the archive's end at the time, and since when.
-    let (mut stopped_at, mut lacking) = (None, BTreeMap::<(String, u64), Instant>::new());
+    let (mut stopped_at, mut missing) = (None, MissingLog::default());
     let followed = session.retry(Duration::MAX, |session| {
         // Upload the buffered entries before a retry: the failure may mean that the cluster is lost.
         tail.archive_writer().flush();
@@ -123,9 +123,9 @@ fn run_archiver_from_state(
         {
             return Ok(None);
         }
-        let (node, followed) = session.run_archiver_on_best_node(&mut tail, backup.cluster_id(), &mut control)?;
-        let end = tail.archive_writer().last_index();
-        lacking.retain(|(_, behind), _| *behind == end);
+        let (node, followed) = session
+            .run_archiver_on_best_node(&mut tail, backup.cluster_id(), &mut control)
+            .inspect_err(|_| missing.pause())?;
         match followed {
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
@@ -135,14 +135,15 @@ fn run_archiver_from_state(
             // Try other nodes: one that installed a Raft snapshot lacks older entries.
             Err(error) if has_error_code(&error, LOG_GONE_ERROR_CODE) => {
                 session.deprioritize_node(&node);
-                let since = lacking.get(&(node.clone(), end));
-                if since.is_some_and(|since| since.elapsed() >= session.cluster.missing_log_timeout) {
+                if missing.is_lost(Instant::now(), &node, &error, session.cluster.missing_log_timeout) {
                     return Ok(Some(ArchiverOutcome::Lost));
                 }
-                lacking.entry((node.clone(), end)).or_insert_with(Instant::now);
                 session.count_if_node_failed(&node, Err(error))
             }
-            Err(error) => session.count_if_node_failed(&node, Err(error)),
+            Err(error) => {
+                missing.pause();
+                session.count_if_node_failed(&node, Err(error))
+            }
         }
     });
     // Store the entries that were read, also after an error.

@@ -29,6 +29,19 @@ const EMPTY_ENTRY_LOOKBACK_MAX: u64 = 64;
 #[error("it does not have all data yet")]
 pub(crate) struct NotYetApplied;
 
+/// The context of a `GONE` reply: the entries that were asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("range {range} after entry {index}")]
+pub(crate) struct MissingEntries {
+    pub(crate) range: u64,
+    pub(crate) index: u64,
+}
+
+/// Whether a `GONE` reply says that some node could not be asked for the entries. Older nodes do not tell.
+pub(crate) fn is_from_silent_node(gone: &anyhow::Error) -> bool {
+    gone.root_cause().to_string().ends_with("a node does not answer")
+}
+
 /// The last archived entry of a range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ArchivedLogEnd {
@@ -110,6 +123,9 @@ pub(crate) fn fetch_log_entries(
     loop {
         let reply = match call_backup_subcommand(client, subcommand, &[range, index, term]) {
             Err(error) if has_error_code(&error, "ERR") => call_backup_subcommand(client, subcommand, &[range, index]),
+            Err(gone) if has_error_code(&gone, LOG_GONE_ERROR_CODE) => {
+                Err(gone.context(MissingEntries { range, index }))
+            }
             reply => reply,
         };
         match reply? {

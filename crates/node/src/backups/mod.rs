@@ -218,6 +218,12 @@ impl Backups {
         self.searches.handle_piece(client, piece).or_else(|| self.ask(client, ranges, out))
     }
 
+    /// The node that was asked for a client has not answered.
+    pub(crate) fn handle_silence<E: Engine>(&mut self, client: u64, ranges: &Ranges<E>, out: &mut Outbox) -> Replied {
+        self.searches.note_silence(client);
+        self.handle_piece(client, Piece::default(), ranges, out)
+    }
+
     /// A peer asks for a piece.
     pub(crate) fn handle_call<E: Engine>(
         &mut self,

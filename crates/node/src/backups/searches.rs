@@ -12,8 +12,10 @@ use dstore_wire::SessionId;
 use crate::backup_pieces::messages::{Kind, Piece, Wanted};
 
 pub(super) const GONE: &str = "GONE the log does not have these entries any more";
+/// The archiver recognizes the last words, and waits for that node before it accepts a gap.
+const GONE_OR_SILENT: &str = "GONE the log does not have these entries any more, but a node does not answer";
 
-/// For so long, a node that has not answered is not asked for the tips of ranges that it does not lead.
+/// For so long, a node that has not answered is asked last for entries, and not at all for the tips of ranges that it does not lead.
 const SILENT_SECONDS: u8 = 10;
 
 /// See the [module](self). A client has one at a time.
@@ -23,7 +25,7 @@ pub(super) struct Searches {
     running: BTreeMap<u64, Search>,
     /// The frozen range that each client reads, and its node.
     sources: BTreeMap<SessionId, (Wanted, NodeId)>,
-    /// The nodes that have not answered a question for a tip, and the seconds until they are asked again.
+    /// The nodes that have not answered an archiver's question, and the seconds until they are asked again.
     silent: BTreeMap<NodeId, u8>,
 }
 
@@ -34,6 +36,7 @@ struct Search {
     /// The first one is being asked.
     nodes: VecDeque<NodeId>,
     is_any_behind: bool,
+    is_any_silent: bool,
     /// The highest tip so far.
     committed: u64,
 }
@@ -41,7 +44,8 @@ struct Search {
 impl Searches {
     /// `nodes` is not empty.
     pub(super) fn begin(&mut self, session: SessionId, wanted: Wanted, nodes: VecDeque<NodeId>) {
-        self.running.insert(session.client(), Search { session, wanted, nodes, is_any_behind: false, committed: 0 });
+        let search = Search { session, wanted, nodes, is_any_behind: false, is_any_silent: false, committed: 0 };
+        self.running.insert(session.client(), search);
     }
 
     /// Begins to get the next chunk of the range that a client reads. False if there is none.
@@ -57,6 +61,14 @@ impl Searches {
         Some((*search.nodes.front()?, search.wanted))
     }
 
+    /// Notes that this node has not answered. Only requests with a term count: the programs that send none do not wait for a node.
+    pub(super) fn note_silence(&mut self, client: u64) {
+        if let Some(search) = self.running.get_mut(&client).filter(|search| search.wanted.term.is_some()) {
+            search.is_any_silent = true;
+            self.silent.extend(search.nodes.front().map(|node| (*node, SILENT_SECONDS)));
+        }
+    }
+
     /// Takes in that node's answer. Returns the reply to the client if the search is over.
     pub(super) fn handle_piece(&mut self, client: u64, piece: Piece) -> Option<(SessionId, Reply)> {
         let search = self.running.get_mut(&client)?;
@@ -69,7 +81,7 @@ impl Searches {
         if !piece.is_found && !piece.has_diverged && !search.nodes.is_empty() {
             return None;
         }
-        let Search { session, wanted, is_any_behind, committed, .. } = self.running.remove(&client)?;
+        let Search { session, wanted, is_any_behind, is_any_silent, committed, .. } = self.running.remove(&client)?;
         let reply = match (wanted.kind(), piece.is_found) {
             _ if piece.has_diverged => {
                 Reply::error(format!("DIVERGED range {} has gone on without entry {}", wanted.range, wanted.index))
@@ -84,6 +96,7 @@ impl Searches {
             }
             (Kind::Chunk | Kind::Entries, true) => piece.content.map_or(Reply::Null, Reply::Bulk),
             (Kind::Entries, false) if is_any_behind => Reply::Null,
+            (Kind::Entries, false) if is_any_silent => Reply::error(GONE_OR_SILENT),
             (Kind::Entries, false) => Reply::error(GONE),
             (Kind::Position | Kind::Chunk, false) => {
                 self.sources.remove(&session);

@@ -324,10 +324,11 @@ impl<E: Engine> Node<E> {
                 self.drain_gateway(now);
             }
             Caller::Backup(client) => {
-                let piece = result.map(decode).unwrap_or_default();
-                if let Some((session, reply)) =
-                    self.backups.handle_piece(client, piece, &self.ranges, &mut self.outputs)
-                {
+                let replied = match result.map(decode) {
+                    Ok(piece) => self.backups.handle_piece(client, piece, &self.ranges, &mut self.outputs),
+                    Err(_) => self.backups.handle_silence(client, &self.ranges, &mut self.outputs),
+                };
+                if let Some((session, reply)) = replied {
                     self.gateway.backed_up(at!(self, now), session, reply);
                     self.drain_gateway(now);
                 }
