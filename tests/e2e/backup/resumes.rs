@@ -157,6 +157,8 @@ fn each_gap_is_named_and_pushes_no_backup_out() {
             lost.push(write_and_flush(&cluster));
             discard_log(&cluster);
             following = start_archive(&cluster);
+            let status = tool(&cluster, "cluster status NODE", &[]);
+            assert!(!status.contains("they fail"), "the new backup has ended the failure: {status}");
         }
         let status = || tool(&cluster, "cluster status NODE", &[]);
         let reported = until("the report", || Some(status()).filter(|said| said.matches("gap in").count() == 2));

@@ -35,8 +35,8 @@ pub enum BackupTask {
     Store,
     /// Reading the log, or the backup with which an archive begins.
     Archive,
-    /// Catching up with the log after a gap.
-    CatchUp,
+    /// Ending a gap by a new backup.
+    Gap,
     /// Taking a scheduled backup, and removing old ones.
     Schedule,
     /// Checking that the nodes share the directory.
@@ -89,17 +89,26 @@ impl ArchiveReporter {
         }
     }
 
-    /// Sets the earliest restorable time, in Unix milliseconds.
-    pub fn set_earliest_ms(&self, earliest_ms: u64) {
-        lock(&self.report).earliest_ms = Some(earliest_ms);
+    /// Has the thread send the report now, and does not wait for it.
+    fn report_soon(&self) {
+        // Sending fails only if the thread has ended.
+        let _ = self.requests.as_ref().map(|requests| requests.send(channel().0));
     }
 
-    /// Sets why a task fails at present, or that it works.
+    /// Sets the earliest restorable time, in Unix milliseconds.
+    pub fn set_earliest_ms(&self, earliest_ms: u64) {
+        if lock(&self.report).earliest_ms.replace(earliest_ms).is_none() {
+            self.report_soon();
+        }
+    }
+
+    /// Sets why a task fails at present, or that it works. The end of a failure is reported at once.
     pub fn set_failure(&self, task: BackupTask, why: Option<&str>) {
         let failures = &mut lock(&self.report).failures;
         match why {
             Some(why) => why.clone_into(&mut failures.entry(task).or_insert_with(|| (String::new(), Instant::now())).0),
-            None => drop(failures.remove(&task)),
+            None if failures.remove(&task).is_some() => self.report_soon(),
+            None => {}
         }
     }
 
@@ -162,7 +171,7 @@ impl ReportConnection {
         loop {
             let waiting = match requests.recv_timeout(REPORT_INTERVAL) {
                 Err(RecvTimeoutError::Disconnected) => return,
-                request => request.ok(),
+                request => Vec::from_iter(request.into_iter().chain(requests.try_iter())),
             };
             let node_count = self.target.addresses.len() + lock(report).nodes.len();
             for _ in 0..node_count {
@@ -172,7 +181,7 @@ impl ReportConnection {
                 }
                 self.failures += 1;
             }
-            // Dropping the channel wakes the caller.
+            // Dropping its channel wakes each caller.
             drop(waiting);
         }
     }

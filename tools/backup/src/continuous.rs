@@ -23,7 +23,7 @@ use crate::take::{BackupProgress, CompletedBackup, SourceCluster, take_backup};
 
 /// The pause before a failed backup is taken again, or the store is opened again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// The status shows this until the archive has caught up again. It stays if each backup takes longer than the nodes keep their logs.
+/// The status shows this until the new backup is stored. It returns if each backup takes longer than the nodes keep their logs.
 const LOG_DISCARDED: &str = "the log was discarded before it was archived, so a new backup is taken. If this repeats, raise archive_log_bytes_max";
 
 /// Archives the cluster's log in `place` until `should_stop` is set. Returns the time up to which every write is archived, in Unix
@@ -59,7 +59,7 @@ pub fn archive_continuously(
         };
         archiver.note(&format!("{why}: a new backup follows"));
         if outcome == ArchiverOutcome::Lost {
-            cluster.reporter.set_failure(BackupTask::CatchUp, Some(LOG_DISCARDED));
+            cluster.reporter.set_failure(BackupTask::Gap, Some(LOG_DISCARDED));
         }
         archiver.has_archived = true;
         outcome = archiver.begin_new_archive()?;
@@ -143,6 +143,9 @@ impl ContinuousArchiver<'_> {
                 taken => break taken?.1.manifest,
             }
         };
+        // The status must not show the failure beside the backup that has ended it.
+        self.cluster.reporter.set_failure(BackupTask::Gap, None);
+        self.cluster.reporter.report_now();
         match self.retention.prune_backups(self.place, backup.snapshot_time_ms(), true) {
             Ok(names) if names.is_empty() => {}
             Ok(names) => (self.show)(&BackupProgress::Removed(&names)),

@@ -218,7 +218,6 @@ impl BackupSession<'_> {
     fn finish_polling_round(&self, archive: &mut ArchiveWriter, end: RestorePoint, control: &mut ArchiverControl<'_>) {
         control.pending.push(archive.appended_until_ms(), end);
         self.cluster.reporter.set_failure(BackupTask::Archive, None);
-        self.cluster.reporter.set_failure(BackupTask::CatchUp, None);
         if control.catch_up == CatchUpState::Reading {
             archive.flush();
             control.catch_up = CatchUpState::Storing(archive.appended_until_ms());
