@@ -8,7 +8,9 @@ use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan, write_secret};
 use dstore_testkit::process::{Dstore, SMALL, run, run_to_end, until};
 use dstore_testkit::ranges::split;
+use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
+use dstore_testkit::seed::seed;
 
 use crate::backup::ranges::{Bank, CLIENTS, PATIENT, audit, next_point, path, query, restore};
 use crate::backup::{FILES, dstore, next_millisecond};
@@ -133,6 +135,48 @@ fn backups_are_taken_and_removed_on_schedule_and_the_archive_goes_on_after_the_f
     assert!(backup_tool(&cluster, "verify").contains("undamaged"));
     assert!(backup_tool(&cluster, "list").lines().count() <= 4);
     assert_eq!(query::<u64>(restore(&cluster, &[]).address(), &["DBSIZE"]), 3);
+}
+
+#[test]
+fn a_backup_by_hand_outlives_those_of_the_nodes_but_keeps_no_archive() {
+    for plan in [Plan::new("by-nodes-by-hand"), Plan::new("by-nodes-by-hand").cuts("m")] {
+        let mut cluster = plan.nodes(1).flags(&FILES).start();
+        turn_on(&mut cluster, &["--backup-every", "1s", "--backup-keep-for", "1s"]);
+        cluster.kill_all();
+        cluster.start_all();
+        archiving_node(&cluster);
+        query::<()>(cluster.address(0), &["SET", "a", "old"]);
+        // The nodes may be removing backups at this moment, and then the place is locked.
+        let mut by_hand = dstore(&["backup", &path(&cluster, "backups"), "--connect", &cluster.address(0).to_string()]);
+        let said = until("the backup", || {
+            Some(run_to_end(&mut by_hand, b"")).filter(|it| it.status.success()).map(|it| it.stdout)
+        });
+        let name = String::from_utf8(said).unwrap().lines().last().unwrap().split_once(": ").unwrap().0.to_owned();
+        // Values that cannot be compressed, and fill more than two files of the archive.
+        let (mut connection, mut random) = (connect(cluster.address(0)), Random(seed()));
+        for _ in 0..10 {
+            let value = Vec::from_iter((0..125_000).flat_map(|_| random.below(u64::MAX).to_le_bytes()));
+            redis::cmd("SET").arg("a").arg(value).exec(&mut connection).unwrap();
+        }
+        query::<()>(cluster.address(0), &["SET", "a", "new"]);
+        let (time, place) = (next_millisecond(&mut connection), cluster.scratch().path().join("backups"));
+        until("the archive of those values is removed", || {
+            // A backup keeps the archive back to its last write.
+            query::<()>(cluster.address(0), &["SET", "a", "new"]);
+            let listed = run_to_end(&mut dstore(&["backup", "list", &path(&cluster, "backups")]), b"").stdout;
+            let listed = String::from_utf8(listed).unwrap();
+            let from = listed.lines().nth(1)?.split_once("restorable from ")?.1;
+            (*from > *time && listed.lines().next()?.ends_with("no log is archived after it")).then_some(())
+        });
+        assert_eq!(cluster.stop(0), Some(0));
+
+        assert!(backup_tool(&cluster, "list").starts_with(&name));
+        assert!(backup_tool(&cluster, "verify").starts_with("complete and undamaged"));
+        assert_eq!(query::<String>(restore(&cluster, &["--at", &name]).address(), &["GET", "a"]), "old");
+        assert_eq!(query::<String>(restore(&cluster, &[]).address(), &["GET", "a"]), "new");
+        run(&mut dstore(&["backup", "remove", &path(&cluster, "backups"), &name]), b"");
+        assert_eq!(std::fs::read_dir(place.join("standalone")).unwrap().count(), 0);
+    }
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub struct Gap {
 pub struct Gaps {
     /// When the backup store was checked for gaps, in milliseconds since the Unix epoch.
     pub checked_ms: u64,
-    /// The time of the cluster's oldest backup, which is the earliest that can be restored. `None` without a backup.
+    /// The time of the cluster's oldest backup that is not standalone. The archive begins there. `None` without such a backup.
     pub earliest_ms: Option<u64>,
     /// Whether the backup store has any log archive for the cluster. The time before archiving first began does not count as a gap.
     pub has_archive: bool,
@@ -61,8 +61,12 @@ impl Store {
     pub fn find_archive_gaps(&self, cluster_id: &str) -> Result<Gaps, StoreError> {
         let mut gaps = Gaps { checked_ms: now_ms(), ..Gaps::default() };
         let (mut archive, mut restorable_ms) = (None, 0);
+        let standalone = self.standalone_backup_names()?;
         for found in self.backups_of_cluster(cluster_id)? {
             let (name, backup) = found?;
+            if standalone.contains(&name) {
+                continue;
+            }
             let (state_ms, mut is_archived) = (backup.snapshot_time_ms(), backup.begins_archive);
             gaps.earliest_ms.get_or_insert(state_ms);
             if archive.as_ref().is_none_or(|archive| !archive_reaches_backup(archive, &backup)) {

@@ -43,6 +43,9 @@ pub struct Manifest {
     /// releases neither write nor read this field.
     #[serde(default)]
     pub begins_archive: bool,
+    /// Whether a node took this backup, because of `backup_to`. The nodes remove no other backups.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_by_node: bool,
 }
 
 /// The snapshot of one range in a backup.
@@ -274,6 +277,7 @@ mod tests {
             cluster: "c".to_owned(),
             ranges: vec![range],
             begins_archive: true,
+            is_by_node: true,
         }
     }
 

@@ -67,14 +67,14 @@ impl Store {
         Records::parse(chunk).map_err(|why| self.damaged_file_error("", format!("chunk {id} has {why}")))
     }
 
-    /// Verifies all chunks of these backups, and all archived logs. Calls `show` with the number of chunks read so far and their total.
+    /// Verifies all chunks of the backups with these names and manifests, and all archived logs. Calls `show` with the number of chunks read so far and their total.
     ///
     /// # Errors
     ///
     /// A chunk or log file is missing or damaged, or the totals of a manifest do not match its chunks.
     pub fn verify_chunks_and_logs(
         &self,
-        backups: &[Manifest],
+        (names, backups): (&[String], &[Manifest]),
         mut show: impl FnMut(usize, usize),
     ) -> Result<VerificationTotals, StoreError> {
         let mut contents: BTreeMap<ChunkId, (u64, u64)> = BTreeMap::new();
@@ -113,7 +113,8 @@ impl Store {
             }
         }
         let bytes = contents.values().map(|(_, bytes)| bytes).sum();
-        Ok(VerificationTotals { chunks: count, bytes, log_files: self.verify_logs(backups)? })
+        let log_files = self.verify_logs(&self.backups_with_archive(names, backups)?)?;
+        Ok(VerificationTotals { chunks: count, bytes, log_files })
     }
 }
 

@@ -1,6 +1,9 @@
 //! Removes backups, and garbage-collects the data files (chunks) and log files that no other backup needs.
 //!
 //! Manifests are removed first, so an interrupted removal never leaves a backup with missing chunks.
+//!
+//! A *standalone* backup keeps its chunks, but no part of the archive. An empty file marks it, since a manifest never changes. Without the
+//! mark, the removed files of the log would look like damage.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +12,35 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::{MANIFESTS_DIR, Store, directory_name_set, manifest_path};
 
+const STANDALONE_DIR: &str = "standalone";
+
 impl Store {
+    /// The names of the backups that no longer need the archive after them.
+    pub(crate) fn standalone_backup_names(&self) -> Result<BTreeSet<String>, StoreError> {
+        Ok(self.backend().list(STANDALONE_DIR)?.iter().map(|mark| mark.file_name().to_owned()).collect())
+    }
+
+    /// Lets the next removal delete the parts of the archive that only these backups need.
+    pub(crate) fn mark_standalone(&self, names: &[String]) -> Result<(), StoreError> {
+        names.iter().try_for_each(|name| self.backend().write(&format!("{STANDALONE_DIR}/{name}"), Vec::new()))?;
+        if names.is_empty() { Ok(()) } else { self.backend().sync(&directory_name_set([STANDALONE_DIR, ""])) }
+    }
+
+    /// Of these backups with these names, those that are not standalone.
+    pub(crate) fn backups_with_archive(
+        &self,
+        names: &[String],
+        backups: &[Manifest],
+    ) -> Result<Vec<Manifest>, StoreError> {
+        let standalone = self.standalone_backup_names()?;
+        Ok(names
+            .iter()
+            .zip(backups)
+            .filter(|(name, _)| !standalone.contains(*name))
+            .map(|(_, it)| it.clone())
+            .collect())
+    }
+
     /// Removes backups, and all chunks that no other one needs. Returns the bytes that this frees. The store must be open for
     /// [`AccessMode::Removes`](crate::AccessMode::Removes).
     ///
@@ -22,12 +53,15 @@ impl Store {
         if let Some(name) = names.iter().find(|name| !all.contains(name)) {
             return Err(StoreError::NoBackup { name: name.clone(), path: self.backend().display_path("") });
         }
-        let others = all.iter().filter(|other| !names.contains(other)).map(|other| self.read_manifest(other));
-        let others = others.collect::<Result<Vec<_>, _>>()?;
+        let other_names = Vec::from_iter(all.into_iter().filter(|other| !names.contains(other)));
+        let others = other_names.iter().map(|other| self.read_manifest(other)).collect::<Result<Vec<_>, _>>()?;
         let needed: BTreeSet<String> = others.iter().flat_map(Manifest::chunks).map(ChunkId::file_path).collect();
         names.iter().try_for_each(|name| self.backend().remove(&manifest_path(name)))?;
         self.backend().sync(&directory_name_set([MANIFESTS_DIR]))?;
-        self.prune_log(&others)?;
+        for name in self.standalone_backup_names()?.iter().filter(|name| !other_names.contains(name)) {
+            self.backend().remove(&format!("{STANDALONE_DIR}/{name}"))?;
+        }
+        self.prune_log(&self.backups_with_archive(&other_names, &others)?)?;
         self.backend().remove_temp_files()?;
         let mut freed = 0;
         for file in self.backend().list_recursive(CHUNKS_DIR)?.iter().filter(|file| !needed.contains(&file.name)) {

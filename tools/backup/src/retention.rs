@@ -20,7 +20,7 @@ pub struct Retention {
     pub keep: Option<u32>,
     /// Keeps the backups that are needed to go back by this time.
     pub keep_for: Option<Period>,
-    /// Removes only backups of the cluster with this id.
+    /// Removes only the backups that the nodes of the cluster with this id took. Its other old backups stay, without their archive.
     pub cluster_id: Option<String>,
 }
 
@@ -53,7 +53,7 @@ impl Retention {
         // Clusters may share a store. For each cluster, keep the last backup before the retention period: log replay starts from that
         // backup.
         let mut bases = BTreeMap::new();
-        let mut exempt = Vec::new();
+        let (mut exempt, mut by_hand) = (Vec::new(), Vec::new());
         for (at, name) in names.iter().enumerate() {
             match store.read_manifest(name) {
                 Ok(backup) if self.cluster_id.as_ref().is_some_and(|own| own != backup.cluster_id()) => {
@@ -67,6 +67,7 @@ impl Retention {
                         // A wrong clock may have given it a name that sorts before older backups.
                         exempt.push(name);
                     }
+                    by_hand.extend((self.cluster_id.is_some() && !backup.is_by_node).then_some(name));
                     backups.push(BackupRetentionInfo { at, state_ms, begins_archive: backup.begins_archive });
                 }
                 // A damaged backup may be of any cluster.
@@ -74,12 +75,17 @@ impl Retention {
                 Err(error) => return Err(error),
             }
         }
+        let standalone = store.standalone_backup_names()?;
         drop(store);
         let old = &names[..self.oldest_kept_backup_index(&backups, now_ms, follows)];
         exempt.extend(bases.into_values());
-        let names = Vec::from_iter(old.iter().filter(|name| !exempt.contains(name)).cloned());
-        if !names.is_empty() {
-            Store::open(place, AccessMode::Removes)?.remove_backups(&names)?;
+        let old = old.iter().filter(|name| !exempt.contains(name)).cloned();
+        let (mut kept, names): (Vec<_>, Vec<_>) = old.partition(|name| by_hand.contains(&name));
+        kept.retain(|name| !standalone.contains(name));
+        if !names.is_empty() || !kept.is_empty() {
+            let store = Store::open(place, AccessMode::Removes)?;
+            store.mark_standalone(&kept)?;
+            store.remove_backups(&names)?;
         }
         Ok(names)
     }
@@ -112,7 +118,8 @@ mod tests {
         let place = StoreLocation::directory(scratch.path());
         for (began_ms, cluster) in [(1, "other"), (2, "other"), (3, "own"), (4, "own"), (100, "own")] {
             let ranges = vec![RangeBackup { range: 1, index: 1, ..RangeBackup::default() }];
-            let backup = Manifest { format: 1, began_ms, cluster: cluster.to_owned(), ranges, ..Manifest::default() };
+            let cluster = cluster.to_owned();
+            let backup = Manifest { format: 1, began_ms, cluster, ranges, is_by_node: true, ..Manifest::default() };
             Store::open(&place, AccessMode::Adds).unwrap().commit_backup(&format!("{began_ms:03}"), &backup).unwrap();
         }
         // A recent backup whose name sorts first.

@@ -66,8 +66,8 @@ pub struct SourceCluster<'a> {
     pub upload_backlog_bytes_max: usize,
     /// How long the archiver keeps asking for log entries that no node seems to have. The only node with them may be restarting.
     pub missing_log_timeout: Duration,
-    /// Whether backups are dated by the first node in `target`, and not by this machine's clock.
-    pub uses_cluster_clock: bool,
+    /// Whether the first node in `target` takes the backups itself. They are then marked so, and dated by the cluster's clock.
+    pub is_own_node: bool,
     /// Set it to abandon the current backup, and to begin no other.
     pub is_cancelled: Arc<AtomicBool>,
 }
@@ -88,7 +88,7 @@ impl<'a> SourceCluster<'a> {
             reporter: ArchiveReporter::default(),
             upload_backlog_bytes_max: UPLOAD_BACKLOG_BYTES_MAX,
             missing_log_timeout: Duration::ZERO,
-            uses_cluster_clock: false,
+            is_own_node: false,
             is_cancelled: Arc::default(),
         }
     }
@@ -99,7 +99,7 @@ impl<'a> SourceCluster<'a> {
     ///
     /// The node does not answer.
     pub fn now_ms(&self) -> anyhow::Result<u64> {
-        match self.target.addresses.first().filter(|_| self.uses_cluster_clock) {
+        match self.target.addresses.first().filter(|_| self.is_own_node) {
             Some(node) => node_time_ms(&mut dial(&self.target, node)?),
             None => Ok(now_ms()),
         }
@@ -204,7 +204,9 @@ pub fn take_backup(
         };
         session.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
         let manifest = taken.and_then(|ranges| {
-            let manifest = Manifest { format, began_ms, cluster, ranges, begins_archive: false }.with_recovery_epoch();
+            let is_by_node = session.cluster.is_own_node;
+            let manifest =
+                Manifest { format, began_ms, cluster, ranges, begins_archive: false, is_by_node }.with_recovery_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
             check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)

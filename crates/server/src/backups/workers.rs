@@ -37,7 +37,7 @@ impl WorkerState {
     pub(super) fn source_cluster(&self, job: &BackupJob) -> SourceCluster<'static> {
         let mut cluster = SourceCluster::new(job.node.clone(), &parse_cluster_id, job.config.bytes_per_second);
         // The cluster outvotes a wrong date of this machine, which could otherwise remove all backups.
-        cluster.uses_cluster_clock = true;
+        cluster.is_own_node = true;
         cluster.is_cancelled = self.should_stop.clone();
         cluster
     }

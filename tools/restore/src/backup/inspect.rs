@@ -92,11 +92,12 @@ pub(super) fn describe_lagging_ranges(behind: &BTreeMap<u64, u64>) -> String {
 
 /// Checks all backup and log files for corruption. A gap in the log archive is printed, but is not an error.
 pub(super) fn verify_backups_and_logs(store: &Store) -> anyhow::Result<()> {
-    let manifests: Vec<Manifest> =
-        store.list_backup_names()?.iter().map(|name| store.read_manifest(name)).collect::<Result<_, _>>()?;
+    let names = store.list_backup_names()?;
+    let manifests: Vec<Manifest> = names.iter().map(|name| store.read_manifest(name)).collect::<Result<_, _>>()?;
     let mut line = ProgressLine::new();
-    let verified = store
-        .verify_chunks_and_logs(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
+    let verified = store.verify_chunks_and_logs((&names, &manifests), |done, all| {
+        line.show(|_| format!("{done} of {all} chunks are checked"))
+    })?;
     drop(line);
     let gaps = find_archive_gaps(store, &manifests)?;
     for gap in &gaps {
