@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stdout)] // it is a program that prints
 
+mod archive;
 mod browse;
 mod cache;
 mod capacity;
@@ -31,10 +32,11 @@ mod volume;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 19] = [
+const BENCHMARKS: [(&str, Benchmark); 20] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
+    ("archive", archive::run),
     ("commands", commands::run),
     ("large", large::run),
     ("volume", volume::run),
