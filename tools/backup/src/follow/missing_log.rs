@@ -35,9 +35,16 @@ impl MissingLog {
         !self.nodes.insert(node.to_owned()) && self.waited >= timeout
     }
 
-    /// Records an attempt that has failed otherwise. The time of an outage does not count, since the nodes return one after another.
+    /// Records an outage. Its time does not count, since the nodes return one after another.
     pub(super) fn pause(&mut self) {
         self.replied_at = None;
+    }
+
+    /// Records that a node has failed otherwise. Only one that has replied before pauses the wait: another may be cut off for good.
+    pub(super) fn note_failure(&mut self, node: &str) {
+        if self.nodes.contains(node) {
+            self.pause();
+        }
     }
 }
 
@@ -70,9 +77,19 @@ mod tests {
     fn an_outage_does_not_use_up_the_wait() {
         let (mut missing, start, gone) = (MissingLog::default(), Instant::now(), anyhow::anyhow!(SILENT));
         assert!(!missing.is_lost(start, "a", &gone, Duration::ZERO));
-        missing.pause();
+        missing.note_failure("a");
         let lost =
             [100, 129, 130].map(|at| missing.is_lost(start + Duration::from_secs(at), "a", &gone, Duration::ZERO));
+        assert_eq!(lost, [false, false, true]);
+    }
+
+    #[test]
+    fn a_node_that_is_cut_off_does_not_prolong_the_wait() {
+        let (mut missing, start, gone) = (MissingLog::default(), Instant::now(), anyhow::anyhow!(SILENT));
+        let lost = [0, 29, 30].map(|at| {
+            missing.note_failure("b");
+            missing.is_lost(start + Duration::from_secs(at), "a", &gone, Duration::ZERO)
+        });
         assert_eq!(lost, [false, false, true]);
     }
 }
