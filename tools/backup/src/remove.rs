@@ -2,8 +2,8 @@
 //!
 //! Manifests are removed first, so an interrupted removal never leaves a backup with missing chunks.
 //!
-//! A *standalone* backup keeps its chunks, but no part of the archive. An empty file marks it, since a manifest never changes. Without the
-//! mark, the removed files of the log would look like damage.
+//! A *standalone* backup keeps its chunks, but no part of the archive. A file marks it, since a manifest never changes. Without the
+//! mark, the removed files of the log would look like damage. The mark contains the backup's name, so that it needs the key of an encrypted store.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +13,29 @@ use crate::manifest::Manifest;
 use crate::store::{MANIFESTS_DIR, Store, directory_name_set, manifest_path};
 
 const STANDALONE_DIR: &str = "standalone";
+const MARK_BYTES_MAX: u64 = 4096;
 
 impl Store {
     /// The names of the backups that no longer need the archive after them.
     pub(crate) fn standalone_backup_names(&self) -> Result<BTreeSet<String>, StoreError> {
-        Ok(self.backend().list(STANDALONE_DIR)?.iter().map(|mark| mark.file_name().to_owned()).collect())
+        let mut names = BTreeSet::new();
+        for mark in self.backend().list(STANDALONE_DIR)? {
+            let content = match self.backend().read(&mark.name, MARK_BYTES_MAX) {
+                Err(StoreError::Damaged { .. }) => None,
+                content => content?,
+            };
+            if content.as_deref() == Some(mark.file_name().as_bytes()) {
+                names.insert(mark.file_name().to_owned());
+            }
+        }
+        Ok(names)
     }
 
     /// Lets the next removal delete the parts of the archive that only these backups need.
     pub(crate) fn mark_standalone(&self, names: &[String]) -> Result<(), StoreError> {
-        names.iter().try_for_each(|name| self.backend().write(&format!("{STANDALONE_DIR}/{name}"), Vec::new()))?;
+        for name in names {
+            self.backend().write(&format!("{STANDALONE_DIR}/{name}"), name.clone().into_bytes())?;
+        }
         if names.is_empty() { Ok(()) } else { self.backend().sync(&directory_name_set([STANDALONE_DIR, ""])) }
     }
 
@@ -120,6 +133,15 @@ mod tests {
         let store = open(scratch.path(), AccessMode::Reads).unwrap();
         assert_eq!((store.list_backup_names().unwrap(), chunks(&store)), (vec!["2".to_owned()], 2));
         assert_eq!(store.get_chunk(&both).unwrap(), b"both");
+    }
+
+    #[test]
+    fn a_stray_file_makes_no_backup_standalone() {
+        let scratch = tempfile::tempdir().unwrap();
+        let store = open(scratch.path(), AccessMode::Removes).unwrap();
+        store.mark_standalone(&["1".to_owned()]).unwrap();
+        fs::write(scratch.path().join(STANDALONE_DIR).join("2"), "").unwrap();
+        assert_eq!(Vec::from_iter(store.standalone_backup_names().unwrap()), ["1"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! DIR/LOCK                locked by each process that uses the directory; exclusively while backups are removed
 //! DIR/claims/...          the same in a bucket: a file for each process
 //! DIR/backups/NAME        a manifest
-//! DIR/standalone/NAME     an empty file for each backup whose archive may be removed: see [`crate::remove`]
+//! DIR/standalone/NAME     a file for each backup whose archive may be removed: see [`crate::remove`]
 //! DIR/chunks/ab/ab01...   records, compressed by Zstandard; the name is the SHA-256 of the uncompressed bytes
 //! DIR/log/...             what was written after the backups: see [`crate::archive`]
 //! ```
