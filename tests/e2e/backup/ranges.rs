@@ -279,7 +279,7 @@ fn no_deadline_is_lost_while_the_index_moves_and_the_restored_cluster_splits_aga
 }
 
 #[test]
-fn the_first_split_begins_a_new_backup_and_the_times_before_it_stay_restorable() {
+fn the_first_split_begins_a_new_backup_and_leaves_no_gap() {
     let mut cluster = Plan::new("backup-first-split").flags(&FILES).flags(&PATIENT).start();
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
     let bank = Bank::open(&cluster);
@@ -293,7 +293,8 @@ fn the_first_split_begins_a_new_backup_and_the_times_before_it_stay_restorable()
     following.stop();
     cluster.kill_all();
 
-    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    assert!(run(&mut dstore(&["backup", "verify", &backups]), b"").starts_with("complete and undamaged"));
+    assert!(!run(&mut dstore(&["backup", "events", &backups]), b"").contains("GAP"));
     assert!(expected.contains(&audit(restore(&cluster, &["--to", &uncut]).address())));
     assert_eq!(audit(restore(&cluster, &[]).address()), all);
     let directory = std::fs::read_dir(Path::new(&backups).join("points")).unwrap().next().unwrap().unwrap().path();

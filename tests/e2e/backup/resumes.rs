@@ -105,13 +105,39 @@ fn money_adds_up_at_times_that_were_archived_after_splits_merges_and_a_failover(
 }
 
 #[test]
-fn the_writes_before_the_first_split_are_archived_after_it() {
+fn the_writes_around_the_first_split_are_archived_after_it() {
     let cluster = Plan::new("resume-split").nodes(1).flags(&FILES).start();
     drop(start_archive(&cluster));
-    let time = write_and_flush(&cluster);
+    let before = write_and_flush(&cluster);
+    query::<()>(cluster.address(0), &["SET", "at the split", "1", "EX", "5000"]);
     split(cluster.address(0), "m");
+    let after = write_and_flush(&cluster);
+    // The archive must go on from the split, not from this backup.
+    back_up(&cluster);
     start_archive(&cluster).stop();
-    assert_eq!(restored_keys(&cluster, &time), 200);
+
+    assert!(tool(&cluster, "backup verify PLACE", &[]).starts_with("complete and undamaged"));
+    let events = tool(&cluster, "backup events PLACE", &[]);
+    assert!(events.contains("FLUSHALL removed 201 keys") && !events.contains("GAP"));
+    assert_eq!([&before, &after].map(|time| restored_keys(&cluster, time)), [200, 201]);
+    tool(&cluster, "undo PLACE NODE --to", &[&after]);
+    assert_eq!(query::<u64>(cluster.address(0), &["DBSIZE"]), 201);
+}
+
+#[test]
+fn a_restart_after_the_first_split_leaves_a_gap_until_the_next_backup() {
+    let mut cluster = Plan::new("resume-split-restart").nodes(1).flags(&FILES).start();
+    drop(start_archive(&cluster));
+    let before = write_and_flush(&cluster);
+    split(cluster.address(0), "m");
+    cluster.stop(0);
+    cluster.restart(0);
+    back_up(&cluster);
+    let after = write_and_flush(&cluster);
+    start_archive(&cluster).stop();
+
+    assert!(tool(&cluster, "backup verify PLACE", &[]).contains("has 1 gap"));
+    assert_eq!([&before, &after].map(|time| restored_keys(&cluster, time)), [200, 200]);
 }
 
 /// Ends the retention for the stopped archive, and writes until the node has discarded the log of all earlier writes.

@@ -13,6 +13,7 @@ use dstore_storage::date::time;
 use crate::archive_reporter::BackupTask;
 use crate::error::StoreError;
 use crate::files::AccessMode;
+use crate::first_split::FirstSplit;
 use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
@@ -42,7 +43,7 @@ pub fn archive_continuously(
     let mut archiver = ContinuousArchiver { place, cluster, retention, should_stop, show, has_archived: false };
     let mut outcome = match archiver.resume()? {
         Some(outcome) => outcome,
-        None => archiver.begin_new_archive()?,
+        None => archiver.begin_new_archive(None)?,
     };
     loop {
         let why = match outcome {
@@ -55,14 +56,15 @@ pub fn archive_continuously(
             }
             ArchiverOutcome::Lost => "the cluster does not have the next part of its log any more",
             ArchiverOutcome::Diverged => "a range was recovered or set back, and its log may not continue the archive",
-            ArchiverOutcome::Sharded => "the cluster has several ranges now",
+            ArchiverOutcome::Sharded(_) => "the cluster has several ranges now",
         };
         archiver.note(&format!("{why}: a new backup follows"));
         if outcome == ArchiverOutcome::Lost {
             cluster.reporter.set_failure(BackupTask::Gap, Some(LOG_DISCARDED));
         }
         archiver.has_archived = true;
-        outcome = archiver.begin_new_archive()?;
+        let first_split = if let ArchiverOutcome::Sharded(split) = outcome { split } else { None };
+        outcome = archiver.begin_new_archive(first_split)?;
     }
 }
 
@@ -100,7 +102,12 @@ impl ContinuousArchiver<'_> {
             })?;
             (self.show)(&BackupProgress::ArchiverEnded);
             outcome = Some(ended);
-            if has_resumed || matches!(ended, ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. }) {
+            let needs_no_later_backup = match ended {
+                ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. } => true,
+                ArchiverOutcome::Sharded(split) => !is_last && split.is_some_and(|split| split.is_frozen(cluster)),
+                ArchiverOutcome::Lost | ArchiverOutcome::Diverged => false,
+            };
+            if has_resumed || needs_no_later_backup {
                 break;
             }
         }
@@ -132,11 +139,11 @@ impl ContinuousArchiver<'_> {
         }
     }
 
-    /// Takes a backup, and archives the log after it. Returns the reason why archiving ended.
-    fn begin_new_archive(&mut self) -> anyhow::Result<ArchiverOutcome> {
+    /// Takes a backup, of `first_split` if possible, and archives the log after it. Returns the reason why archiving ended.
+    fn begin_new_archive(&mut self, first_split: Option<FirstSplit>) -> anyhow::Result<ArchiverOutcome> {
         let mut unconfirmed = None;
         let backup = loop {
-            match finish_or_retake_backup(self.place, self.cluster, true, &mut unconfirmed, self.show) {
+            match finish_or_retake_backup(self.place, self.cluster, true, first_split, &mut unconfirmed, self.show) {
                 Err(error) if !self.should_stop.load(Ordering::Relaxed) && self.is_retryable(&error) => {
                     self.pause_after_failure(&error);
                 }
@@ -192,7 +199,7 @@ pub fn store_backup(
     cluster: &SourceCluster<'_>,
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<(String, CompletedBackup)> {
-    finish_or_retake_backup(place, cluster, false, &mut None, show)
+    finish_or_retake_backup(place, cluster, false, None, &mut None, show)
 }
 
 /// Takes a new backup, unless the earlier attempt in `unconfirmed` can still be completed. That attempt got an error when it wrote its
@@ -201,6 +208,7 @@ fn finish_or_retake_backup(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
     begins_archive: bool,
+    first_split: Option<FirstSplit>,
     unconfirmed: &mut Option<(String, CompletedBackup)>,
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<(String, CompletedBackup)> {
@@ -219,9 +227,9 @@ fn finish_or_retake_backup(
         }
     }
     let began_ms = cluster.now_ms()?;
-    let name = format_backup_name(began_ms);
     show(&BackupProgress::BackupStarts);
-    let mut taken = take_backup(&store, cluster, began_ms, show)?;
+    let mut taken = take_backup(&store, cluster, began_ms, first_split, show)?;
+    let name = format_backup_name(taken.manifest.began_ms);
     taken.manifest.begins_archive = begins_archive;
     let added = store.commit_backup(&name, &taken.manifest);
     *unconfirmed = added.is_err().then(|| (name.clone(), taken.clone()));

@@ -28,6 +28,7 @@ use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code};
 use crate::files::lock;
+use crate::first_split::FirstSplit;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
@@ -66,8 +67,9 @@ pub(crate) enum ArchiverOutcome {
     /// A range went through disaster recovery, and may have discarded log entries that are already archived. Archiving can continue only
     /// from a new backup.
     Diverged,
-    /// The cluster's only range was split, which ends a single-range archive. Archiving can continue only from a new backup.
-    Sharded,
+    /// The cluster's only range was split, which ends a single-range archive. Archiving can continue only from a new backup. Names the
+    /// split if the archive has reached it.
+    Sharded(Option<FirstSplit>),
 }
 
 /// The error when the archiver is told to stop, but cannot upload its backlog to the bucket.
@@ -102,7 +104,7 @@ pub(crate) fn run_log_archiver(
             backup.restore_point(),
         ))))
     } else {
-        ArchiverState::Range(SingleRangeArchiver::begin(files, backup)?)
+        ArchiverState::Range(Box::new(SingleRangeArchiver::begin(files, backup)?))
     };
     let control = ArchiverControl::new(cluster, (backup, gaps), should_stop, CatchUpState::Done);
     run_archiver_from_state(BackupSession::new(cluster, show), tail, backup, control)
@@ -129,7 +131,9 @@ fn run_archiver_from_state(
         match followed {
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
-            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Sharded)),
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
+                Ok(Some(ArchiverOutcome::Sharded(tail.first_split())))
+            }
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
             Err(error) if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
             // Try other nodes: one that installed a Raft snapshot lacks older entries.
@@ -141,7 +145,7 @@ fn run_archiver_from_state(
                 session.count_if_node_failed(&node, Err(error))
             }
             Err(error) => {
-                missing.pause();
+                missing.note_failure(&node);
                 session.count_if_node_failed(&node, Err(error))
             }
         }
@@ -157,11 +161,18 @@ fn run_archiver_from_state(
 
 /// The state of the log archiver, which differs between single-range and multi-range clusters.
 enum ArchiverState {
-    Range(SingleRangeArchiver),
+    Range(Box<SingleRangeArchiver>),
     Ranges(Box<MultiRangeArchiverState>),
 }
 
 impl ArchiverState {
+    fn first_split(&self) -> Option<FirstSplit> {
+        match self {
+            ArchiverState::Range(log) => log.first_split,
+            ArchiverState::Ranges(_) => None,
+        }
+    }
+
     fn archive_writer(&mut self) -> &mut ArchiveWriter {
         match self {
             ArchiverState::Range(log) => &mut log.archive,

@@ -78,7 +78,7 @@ impl Store {
                 {
                     restorable_ms = restorable_ms.max(state_ms);
                 }
-                if gaps.has_archive && restorable_ms < state_ms {
+                if gaps.has_archive && restorable_ms < backup.earlier_archive_end_ms() {
                     gaps.trailing
                         .push(Gap { period: Period { from_ms: restorable_ms, to_ms: state_ms }, backup: name });
                 }

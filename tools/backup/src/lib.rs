@@ -22,7 +22,8 @@
 //! | `point` | [`RestorePoint`]: consistent log positions of all ranges |
 //! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `connection` | connects to a node, and interprets its replies |
-//! | `take` | [`take_backup`]: takes a backup of a running cluster |
+//! | `take` | takes a backup of a running cluster |
+//! | `first_split` | the backup with which the archive of several ranges continues that of one |
 //! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
 //! | `continuous` | [`archive_continuously`]: resumes an archive, or begins one with a new backup |
@@ -67,6 +68,7 @@ mod encryption;
 mod error;
 mod exact;
 mod files;
+mod first_split;
 mod follow;
 mod follow_ranges;
 mod format_file;
@@ -115,7 +117,7 @@ pub use self::reporter::BackupStatusReporter;
 pub use self::retention::Retention;
 pub use self::spool::Spool;
 pub use self::store::Store;
-pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, take_backup};
+pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster};
 pub use self::timeline::{
     ChangeReader, ClientChange, DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, EventsInPeriod,
     KeyChange, KeyHistoryItem, KeyRecords, KeyState, Period, RemovalCause, TailItem,

@@ -46,6 +46,9 @@ pub struct Manifest {
     /// Whether a node took this backup, because of `backup_to`. The nodes remove no other backups.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_by_node: bool,
+    /// Whether the backup has the state right after the cluster's first split, where the archive of its only range ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_at_first_split: bool,
 }
 
 /// The snapshot of one range in a backup.
@@ -152,6 +155,11 @@ impl Manifest {
     /// The time of the backup's state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
     pub fn snapshot_time_ms(&self) -> u64 {
         self.began_ms.max(self.last_write_ms())
+    }
+
+    /// The time that the archive before this backup must reach, if no gap is to lie between them.
+    pub(crate) fn earlier_archive_end_ms(&self) -> u64 {
+        self.snapshot_time_ms().saturating_sub(self.is_at_first_split.into())
     }
 
     /// The time of the backup's newest write in any range, in milliseconds since the Unix epoch.
@@ -278,6 +286,7 @@ mod tests {
             ranges: vec![range],
             begins_archive: true,
             is_by_node: true,
+            is_at_first_split: true,
         }
     }
 

@@ -27,6 +27,7 @@ use crate::connection::{
 use crate::download::BackupDownload;
 use crate::error::StoreError;
 use crate::files::now_ms;
+use crate::first_split::FirstSplit;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
@@ -182,13 +183,16 @@ pub struct CompletedBackup {
 
 /// Copies a snapshot of the cluster's data into the backup store. The caller must commit the backup by storing the returned manifest.
 ///
+/// With `first_split`, the snapshot is of that moment if a node still has it.
+///
 /// # Errors
 ///
 /// The store cannot be written, the user may not take backups, or no node answers for a minute.
-pub fn take_backup(
+pub(crate) fn take_backup(
     store: &Arc<Store>,
     cluster: &SourceCluster<'_>,
     began_ms: u64,
+    first_split: Option<FirstSplit>,
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<CompletedBackup> {
     let mut session = BackupSession::new(cluster, show);
@@ -196,17 +200,27 @@ pub fn take_backup(
         session.cluster.check_not_cancelled()?;
         let (node, cluster, mut client) = session.connect()?;
         let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
+        let mut first_split = first_split;
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
             Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                (FORMAT_MULTI_RANGE, session.back_up_all_ranges((&node, &mut client), &cluster, &download))
+                let taken = session.back_up_all_ranges((&node, &mut client), &cluster, &download, &mut first_split);
+                (FORMAT_MULTI_RANGE, taken)
             }
             taken => (FORMAT_SINGLE_RANGE, taken.map(|range| vec![range])),
         };
         session.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
         let manifest = taken.and_then(|ranges| {
-            let is_by_node = session.cluster.is_own_node;
-            let manifest =
-                Manifest { format, began_ms, cluster, ranges, begins_archive: false, is_by_node }.with_recovery_epoch();
+            let split_ms = first_split.filter(|_| format == FORMAT_MULTI_RANGE).map(|split| split.at_ms);
+            let manifest = Manifest {
+                format,
+                began_ms: split_ms.unwrap_or(began_ms),
+                cluster,
+                ranges,
+                begins_archive: false,
+                is_by_node: session.cluster.is_own_node,
+                is_at_first_split: split_ms.is_some(),
+            };
+            let manifest = manifest.with_recovery_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
             check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
@@ -278,6 +292,27 @@ pub(crate) fn request_restore_point(client: &mut Client) -> anyhow::Result<(Rest
         starts.insert(start.clone(), RangeId(parse_u64_reply(id)?));
     }
     Ok((point, starts))
+}
+
+/// A backup of several ranges for which the nodes keep their data frozen.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenBackup {
+    node: u64,
+    connection: u64,
+}
+
+impl OpenBackup {
+    /// Opens or renews the backup of this connection.
+    pub(crate) fn open(client: &mut Client) -> anyhow::Result<OpenBackup> {
+        let [node, connection] = parse_u64_array_reply(client.call(&["KV.BACKUP", "OPEN"])?)?;
+        Ok(OpenBackup { node, connection })
+    }
+
+    /// Has `KV.BACKUP NEXT` hand out the range that is frozen at `index`. Returns its log index, term and timestamp.
+    pub(crate) fn select_range(self, client: &mut Client, range: RangeId, index: u64) -> anyhow::Result<[u64; 3]> {
+        let [node, connection, range, index] = [self.node, self.connection, range.0, index].map(|it| it.to_string());
+        parse_u64_array_reply(client.call(&["KV.BACKUP", "READ", &node, &connection, &range, &index])?)
+    }
 }
 
 /// The state that taking a backup and archiving both need: node selection, retries and progress reports.
@@ -382,16 +417,23 @@ impl<'a> BackupSession<'a> {
         })
     }
 
-    /// Downloads and stores the snapshots of all ranges, taken at one consistent restore point.
+    /// Downloads and stores the snapshots of all ranges, taken at one consistent restore point. That is `first_split`, which is cleared if
+    /// no node has its data.
     fn back_up_all_ranges(
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
         download: &BackupDownload,
+        first_split: &mut Option<FirstSplit>,
     ) -> anyhow::Result<Vec<RangeBackup>> {
-        let open = ["KV.BACKUP", "OPEN"];
-        let [opened_at, id] = parse_u64_array_reply(client.call(&open)?)?;
-        let ((point, starts), target) = (request_restore_point(client)?, &self.cluster.target);
+        let (backup, target) = (OpenBackup::open(client)?, &self.cluster.target);
+        let (point, starts) = match *first_split {
+            Some(split) if split.is_frozen_for(backup, client)? => split.restore_point(),
+            _ => {
+                *first_split = None;
+                request_restore_point(client)?
+            }
+        };
         self.retain_log_after(&point);
         self.begin_spool(node, cluster_id, LastSpooledPositions::from_log_indexes(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
@@ -399,9 +441,7 @@ impl<'a> BackupSession<'a> {
                 Some(reader) => reader,
                 None => reader.insert(dial(target, node)?),
             };
-            let words = [opened_at, id, range.0, point.indexes[&range.0]].map(|number| number.to_string());
-            let words = Vec::from_iter(["KV.BACKUP", "READ"].into_iter().chain(words.iter().map(String::as_str)));
-            let position @ [index, _, _] = parse_u64_array_reply(reader.call(&words)?)?;
+            let position @ [index, _, _] = backup.select_range(reader, *range, point.indexes[&range.0])?;
             ensure!(index == point.indexes[&range.0], "range {range} is frozen at another moment than the others");
             let taken = download.download_range_snapshot(reader, (*range, start), position, || {
                 ensure!(!has_failed.load(Ordering::Relaxed), "another range has failed");
@@ -419,7 +459,7 @@ impl<'a> BackupSession<'a> {
             }
             self.report_progress(node, download)?;
             if renewed.elapsed() >= SNAPSHOT_RENEWAL_INTERVAL {
-                client.call(&open)?;
+                OpenBackup::open(client)?;
                 renewed = Instant::now();
             }
             Ok(())

@@ -240,6 +240,8 @@ impl Backups {
         let (range, mut piece) = (RangeId(wanted.range), Piece::default());
         let source = match wanted.kind() {
             Kind::Position => {
+                let at_split = FrozenRange::at_first_split(ranges, range, LogIndex(wanted.index));
+                self.keep(NodeId(wanted.node), wanted.connection, at_split);
                 if let Some(applied) = self.frozen.applied(&wanted) {
                     (piece.is_found, piece.position) = (true, announce(range, applied).into());
                 }

@@ -131,12 +131,12 @@ impl Controller {
         }
     }
 
-    /// The members that the planner counts as neither dead nor leaving.
+    /// The members that the planner does not count as dead, leaving or full.
     pub(crate) fn staying_nodes(&self, now: Time, ranges: &impl Store) -> BTreeSet<NodeId> {
         let repair_after_ms = policy(ranges).repair_after_ms;
         let stays = |record: &&NodeRecord| {
             let state = self.node_state(now, record, ranges);
-            !state.is_leaving && state.silent_ms < repair_after_ms
+            !state.is_leaving && !state.is_full && state.silent_ms < repair_after_ms
         };
         self.registry().members().filter(stays).map(NodeRecord::id).collect()
     }

@@ -270,6 +270,7 @@ impl<E: Engine> Node<E> {
     /// The work for which this node keeps data frozen, in words.
     pub fn frozen_for(&self) -> String {
         let mut holders: Vec<String> = self.backups.describe().collect();
+        holders.extend(self.ranges.has_frozen_first_split().then(|| "the backup of the first split".to_owned()));
         holders.extend(self.cluster.snapshots.sending().map(|(_, to)| format!("the snapshot for node {:016x}", to.0)));
         let summed = self.ranges.iter().filter(|range| range.status().is_checksumming);
         holders.extend(summed.map(|range| format!("the checksum of range {}", range.id())));

@@ -191,10 +191,14 @@ impl<E: Engine> Ranges<E> {
             self.retention.delayed.remove(&id);
             return;
         }
-        let wanted = self.descriptors().assignment(id).map_or(0, |it| it.voters.len() + it.learners.len());
-        let needs_copy = reported.filter(|it| it.is_current).is_some_and(|it| {
+        let assigned = self.descriptors().assignment(id);
+        let needs_copy = reported.filter(|it| it.is_current).zip(assigned).is_some_and(|(it, assigned)| {
+            // Voters and far copies do not replace each other, so only those in this node's role count.
+            let votes = |node: &u64| it.report.voters.contains(node) || assigned.voters.contains(node);
+            let is_voter = assigned.voters.contains(&self.me().0);
             let members = it.report.voters.iter().chain(&it.report.learners);
-            members.filter(|node| stays(NodeId(**node))).count() < wanted
+            let count = members.filter(|node| votes(node) == is_voter && stays(NodeId(**node))).count();
+            count < if is_voter { assigned.voters.len() } else { assigned.learners.len() }
         });
         if is_member || needs_copy {
             self.discard_retired_log(id);
@@ -266,6 +270,7 @@ impl<E: Engine> Ranges<E> {
                 self.give_up_position(now, &target, "a range was recovered, and the archive needs a new backup")?;
             }
         }
+        self.release_first_split(disk.space);
         Ok(())
     }
 
@@ -275,7 +280,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Once a second: releases the logs of removed replicas that are archived, or in the way of a repair. `staying` has the nodes that are
-    /// neither dead nor leaving.
+    /// not dead, leaving or full.
     pub(crate) fn release_kept_logs(&mut self, staying: &BTreeSet<NodeId>) {
         for id in self.retention.retired.clone() {
             if self.is_retired_log_needed(id) {

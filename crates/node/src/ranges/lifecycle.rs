@@ -363,6 +363,9 @@ impl<E: Engine> Ranges<E> {
         self.remove(child);
         self.lifecycle.unborn.remove(&child);
         self.add(now, child, &[], None)?;
+        if child == METADATA_RANGE {
+            self.freeze_first_split();
+        }
         let mut resident = self.all.remove(child).expect("it was added");
         resident.range.inherit_from_parent(now.mono, &self.all[&parent].range);
         self.all.insert(child, resident);

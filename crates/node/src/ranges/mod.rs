@@ -2,6 +2,7 @@
 
 pub(crate) mod archive_quota;
 pub(crate) mod archive_retention;
+mod first_split;
 mod in_doubt;
 mod lifecycle;
 mod local_replicas;
@@ -34,6 +35,7 @@ use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::{NodeLimits, Now, PerRange};
 
 use self::archive_retention::ArchiveRetention;
+use self::first_split::FirstSplit;
 use self::lifecycle::Lifecycle;
 use self::metadata_replicas::MetadataReplicas;
 use self::quotas::Quotas;
@@ -78,6 +80,7 @@ pub(crate) struct Ranges<E> {
     failure: Option<NodeError>,
     lifecycle: Lifecycle,
     retention: ArchiveRetention,
+    first_split: Option<FirstSplit>,
     /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
     jobs: BTreeMap<RangeId, usize>,
     sizes: RangeSizes,
@@ -199,6 +202,7 @@ impl<E: Engine> Ranges<E> {
             failure: None,
             lifecycle: Lifecycle::default(),
             retention: ArchiveRetention::default(),
+            first_split: None,
             jobs: BTreeMap::new(),
             sizes: RangeSizes::default(),
             gc: ReplicaGc::default(),

@@ -358,6 +358,20 @@ fn a_dead_node_is_repaired_onto_a_node_that_keeps_an_old_log() {
 }
 
 #[test]
+fn a_full_node_is_relieved_by_a_node_that_keeps_an_old_log() {
+    let cluster = &mut four_nodes();
+    keep(cluster, "/b");
+    write(cluster, "a", 5);
+    assert_eq!(cluster.relocate(USER_RANGE, 3, 4).error, "");
+    cut_logs(cluster);
+    let now = cluster.now;
+    cluster.machine(4).node.set_space(now, Space::Low, 100 << 20);
+    cluster.pass(110);
+    assert_eq!(cluster.relocate(USER_RANGE, 4, 3).error, "");
+    assert_eq!(backups(cluster, 3).urgent_returns_total, 1);
+}
+
+#[test]
 fn a_node_is_drained_onto_a_node_that_keeps_an_old_log() {
     let cluster = &mut four_nodes();
     keep(cluster, "/b");

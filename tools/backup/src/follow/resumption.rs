@@ -87,7 +87,7 @@ impl ArchiveResumePosition {
                 !is_last,
             )))
         } else {
-            ArchiverState::Range(SingleRangeArchiver::resume(store, &backup)?)
+            ArchiverState::Range(Box::new(SingleRangeArchiver::resume(store, &backup)?))
         };
         Ok(ArchiveResumePosition { backup, tail, gaps })
     }

@@ -15,6 +15,7 @@ use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
 use crate::connection::{has_error_code, node_time_ms};
 use crate::files::StorageBackend;
+use crate::first_split::FirstSplit;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NotYetApplied, check_log_not_rewritten,
     check_no_recovery_since_term, fetch_log_entries, is_error_reply,
@@ -33,6 +34,8 @@ pub(super) struct SingleRangeArchiver {
     stamp: u64,
     /// Whether the cluster's log is known to match the last archived entry.
     is_confirmed: bool,
+    /// Set when the archive has all entries before the first split.
+    pub(super) first_split: Option<FirstSplit>,
     pub(super) archive: ArchiveWriter,
 }
 
@@ -46,6 +49,7 @@ impl SingleRangeArchiver {
             term: range.term,
             stamp: range.stamp,
             is_confirmed: true,
+            first_split: None,
             archive,
         })
     }
@@ -55,7 +59,14 @@ impl SingleRangeArchiver {
         let range = backup.ranges.first().context("the backup has no range")?;
         let (index, stamp) = store.last_index_and_timestamp((backup, range))?;
         let archive = ArchiveWriter::new(store.location().open(false)?, &backup.cluster, range.range, index);
-        Ok(SingleRangeArchiver { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
+        Ok(SingleRangeArchiver {
+            range: range.range,
+            term: range.term,
+            stamp,
+            is_confirmed: false,
+            first_split: None,
+            archive,
+        })
     }
 
     /// The log position that the archive has reached.
@@ -128,7 +139,10 @@ impl SingleRangeArchiver {
         for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
             let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
             if let Some(split) = entry.filter(|entry| range_created_by(entry).is_some()) {
-                return self.append_entries(&earlier, (0, split.stamp.ms().saturating_sub(1))).map(|()| true);
+                let at_ms = split.stamp.ms();
+                self.append_entries(&earlier, (0, at_ms.saturating_sub(1)))?;
+                self.first_split = Some(FirstSplit { range: self.range, index: self.archive.last_index() + 1, at_ms });
+                return Ok(true);
             }
             Records::push(&mut earlier, index, payload);
         }

@@ -101,7 +101,7 @@ impl ChangeReader {
             } else if backup.snapshot_time_ms() >= self.start.ms() {
                 self.read_changes_from_archive(store, take)?;
                 let gap = Period { from_ms: self.end_ms.max(self.start.ms()), to_ms: backup.snapshot_time_ms() };
-                if gap.from_ms < gap.to_ms {
+                if gap.from_ms < backup.earlier_archive_end_ms() {
                     self.gaps.push(gap);
                     take(TailItem::Gap)?;
                 }

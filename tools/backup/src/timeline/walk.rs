@@ -49,18 +49,19 @@ pub(super) fn walk_archive(
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Period> {
     // Manifests are large, so only one is kept at a time.
-    let mut backups = Vec::new();
-    for name in store.list_backup_names()? {
-        backups.push((store.read_manifest(&name)?.snapshot_time_ms(), name));
+    let (mut backups, standalone) = (Vec::new(), store.standalone_backup_names()?);
+    for name in store.list_backup_names()?.into_iter().filter(|name| !standalone.contains(name)) {
+        let backup = store.read_manifest(&name)?;
+        backups.push((backup.snapshot_time_ms(), backup.earlier_archive_end_ms(), name));
     }
     backups.sort();
-    let first = backups.partition_point(|(state_ms, _)| *state_ms <= period.from_ms).saturating_sub(1);
+    let first = backups.partition_point(|(state_ms, ..)| *state_ms <= period.from_ms).saturating_sub(1);
     let from_ms = backups.get(first).context("there are no backups yet")?.0.max(period.from_ms);
     ensure!(from_ms <= period.to_ms, "there is no backup from before {} UTC", time(period.to_ms));
     let (mut end_ms, mut archive) = (0, None);
-    for (state_ms, name) in &backups[first..] {
+    for (state_ms, earlier_end_ms, name) in &backups[first..] {
         let gap = Period { from_ms: end_ms, to_ms: *state_ms };
-        if archive.is_some() && gap.from_ms < gap.to_ms.min(period.to_ms) {
+        if archive.is_some() && end_ms < period.to_ms.min(*earlier_end_ms) {
             take(ArchiveItem::Gap(gap))?;
         }
         if *state_ms > period.to_ms {
