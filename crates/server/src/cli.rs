@@ -112,7 +112,7 @@ enum Command {
             dstore backup s3://company-backups/orders --keep-for 14d --rate 20MiB\n  dstore backup list /backup\n  dstore backup verify /backup\n\n\
             `dstore restore` brings the data back: rehearse it. docs/manual/backup.md says how, and which rights a user for backups needs."
     )]
-    Backup(Backup),
+    Backup(Box<Backup>),
 
     /// Found a new cluster from a backup
     #[command(
