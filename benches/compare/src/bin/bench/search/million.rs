@@ -1,10 +1,13 @@
 //! A million documents in little memory: what stays resident, how a selective search grows, and the restart after SIGKILL.
 
+use std::iter::repeat_with;
+use std::ops::Range;
+use std::path::Path;
 use std::time::Instant;
 
 use anyhow::ensure;
 use dstore_bench::clients::Clients;
-use dstore_bench::{middle, options, shown, usage};
+use dstore_bench::{Run, in_turn, middle, options, shown, usage};
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::process::{Server, until};
 use dstore_testkit::scratch::Scratch;
@@ -22,6 +25,7 @@ const RESTART_SECONDS_TARGET: f64 = 5.0;
 /// The documents of a section. They are spread over a tenth of the keys.
 const MATCHES: usize = 50;
 const WARMING_SEARCHES: usize = 5_000;
+const ONE_CLIENT: Clients = Clients { connections: 1, ..CLIENTS };
 
 pub(super) fn run(settings: &Settings, results: &mut Results) -> anyhow::Result<()> {
     if !settings.rows.contains(&NAME) {
@@ -34,17 +38,13 @@ pub(super) fn run(settings: &Settings, results: &mut Results) -> anyhow::Result<
     println!("\n{:<26}{:>12}{:>10}{:>10}{:>10}", "one node with 512 MiB", "req/s", "p50 ms", "p99 ms", "CPU us");
     let mut rates = Vec::new();
     for numbers in [0..tenth, tenth..keys] {
-        let (documents, sections) = (numbers.end, tenth / MATCHES);
-        let filled = side.fill(numbers, |output, number| {
-            let section = format!("s{}", number / tenth * sections + number % sections);
-            settings.corpus.package(number).write_in_section(output, &key(number), &section);
-        })?;
-        println!("fill to {documents:<18}{}", shown(&[filled]));
-        let measure =
-            |(name, sections, options)| search_rate(&side, name, sections, options, settings).map(|rate| (name, rate));
-        let all = documents / MATCHES;
-        let ways = [("selective", all, ""), ("keys", all, "NOCONTENT"), ("same", sections, "")];
-        rates.push(ways.into_iter().map(measure).collect::<anyhow::Result<Vec<_>>>()?);
+        let documents = numbers.end;
+        println!("fill to {documents:<18}{}", shown(&[fill(&side, numbers, tenth, settings)?]));
+        let measure = |way: Way| search_rate(&side, way, settings).map(|rate| (way.name, rate));
+        rates.push(ways(documents, tenth).into_iter().map(measure).collect::<anyhow::Result<Vec<_>>>()?);
+    }
+    if let Some(base) = options::base() {
+        compare_with_base(&side, &base, keys, settings, results)?;
     }
     for ((name, few), (_, many)) in rates[0].iter().zip(&rates[1]) {
         results.ratios.push((format!("search-million-{name}"), many / few));
@@ -70,25 +70,74 @@ fn in_section(section: &str, options: &str) -> Vec<u8> {
     query(&format!("@section:{{{section}}}"), &format!("SORTBY size DESC {options}"))
 }
 
-/// Searches of one client for random ones of the first so many sections, in a second.
-fn search_rate(side: &Side, name: &str, sections: usize, options: &str, settings: &Settings) -> anyhow::Result<f64> {
-    let (mut random, mut runs) = (Seeded::new(0), Vec::new());
-    let mut request = || in_section(&format!("s{}", random.choose(sections)), options);
-    // Both sizes are measured with warm caches.
+/// A search for random ones of the first so many sections.
+#[derive(Clone, Copy)]
+struct Way {
+    name: &'static str,
+    sections: usize,
+    options: &'static str,
+}
+
+fn ways(documents: usize, tenth: usize) -> [Way; 3] {
+    [("selective", documents, ""), ("keys", documents, "NOCONTENT"), ("same", tenth, "")]
+        .map(|(name, documents, options)| Way { name, sections: documents / MATCHES, options })
+}
+
+fn fill(side: &Side, numbers: Range<usize>, tenth: usize, settings: &Settings) -> anyhow::Result<Run> {
+    let sections = tenth / MATCHES;
+    side.fill(numbers, |output, number| {
+        let section = format!("s{}", number / tenth * sections + number % sections);
+        settings.corpus.package(number).write_in_section(output, &key(number), &section);
+    })
+}
+
+/// Warms the caches. Returns a function that measures one run of one client.
+fn searcher<'a>(
+    side: &'a Side,
+    way: Way,
+    settings: &'a Settings,
+) -> anyhow::Result<impl FnMut() -> anyhow::Result<Run> + 'a> {
+    let mut random = Seeded::new(0);
+    let mut request = move || in_section(&format!("s{}", random.choose(way.sections)), way.options);
     let mut warming = 0..WARMING_SEARCHES;
-    side.measure(|| {
-        side.load(Clients { connections: 1, ..CLIENTS }, false, |output| {
-            warming.next().map(|_| output.extend(request())).is_some()
-        })
-    })?;
-    for _ in 0..settings.rounds {
+    side.measure(|| side.load(ONE_CLIENT, false, |output| warming.next().map(|_| output.extend(request())).is_some()))?;
+    Ok(move || {
         let found = count(&side.ask(&request())?);
         ensure!(found == Some(MATCHES), "a search finds {found:?} of {MATCHES} documents");
         let requests = lasting(settings.during, |output| output.extend(request()));
-        runs.push(side.measure(|| side.load(Clients { connections: 1, ..CLIENTS }, false, requests))?);
-    }
-    println!("find {MATCHES}, {name:<17}{}", shown(&runs));
+        side.measure(|| side.load(ONE_CLIENT, false, requests))
+    })
+}
+
+/// Searches of one client in a second.
+fn search_rate(side: &Side, way: Way, settings: &Settings) -> anyhow::Result<f64> {
+    let runs = repeat_with(searcher(side, way, settings)?).take(settings.rounds).collect::<anyhow::Result<Vec<_>>>()?;
+    println!("find {MATCHES}, {:<17}{}", way.name, shown(&runs));
     Ok(middle(&Vec::from_iter(runs.iter().map(|run| run.figures.rate))))
+}
+
+/// Gives another build the same documents, and lets the two take turns.
+fn compare_with_base(
+    ours: &Side,
+    base: &Path,
+    keys: usize,
+    settings: &Settings,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let (scratch, tenth) = (Scratch::new("bench-search-base"), keys / 10);
+    let (mut theirs, _server) = Side::of_program(&scratch, Some(base), &FLAGS)?;
+    theirs.create_index(TEXT_SCHEMA)?;
+    for numbers in [0..tenth, tenth..keys] {
+        println!("base: fill to {:<12}{}", numbers.end, shown(&[fill(&theirs, numbers.clone(), tenth, settings)?]));
+    }
+    for way in ways(keys, tenth) {
+        let (mut own, mut other) = (searcher(ours, way, settings)?, searcher(&theirs, way, settings)?);
+        let pairs = (0..settings.rounds).map(|round| in_turn(round, &mut own, &mut other));
+        let pairs = pairs.collect::<anyhow::Result<Vec<_>>>()?;
+        let ratios = Vec::from_iter(pairs.iter().map(|(own, other)| own.figures.rate / other.figures.rate));
+        results.ratios.push((format!("search-million-{}-base", way.name), middle(&ratios)));
+    }
+    Ok(())
 }
 
 fn restart(
