@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use dstore_e2e::connect;
 use dstore_testkit::cluster::Plan;
+use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, run, run_to_end, start_redis_like, until};
 use dstore_testkit::python::{redis8_server, requirements, valkey_server};
 use dstore_testkit::requests::Random;
@@ -102,9 +103,10 @@ fn a_large_file_goes_through_tls_and_io_threads_to_standard_output() {
     let scratch = Scratch::new("cli-rdb-tls");
     let file = |name: &str| scratch.path().join(name).display().to_string();
     run(&mut dstore(&["cert", &file("tls")]), b"");
+    let with_tls = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
     let node = Dstore::on(&scratch.directory("data"))
         .flags(&SMALL)
-        .flags(&["--listen", "127.0.0.1:0", "--tls-listen", "127.0.0.1:0", "--tls-auth-clients", "no"])
+        .flags(&["--listen", "127.0.0.1:0", "--tls-listen", &with_tls.to_string(), "--tls-auth-clients", "no"])
         .flags(&[
             "--tls-cert-file",
             &file("tls/node.crt"),
@@ -115,8 +117,6 @@ fn a_large_file_goes_through_tls_and_io_threads_to_standard_output() {
         ]);
     let node = node.start(&scratch).unwrap();
     let (key, value) = fill(node.address());
-    let line = node.printed().find(|line| line.contains(" (TLS)")).unwrap();
-    let with_tls = line.split(" (TLS)").next().unwrap().rsplit(' ').next().unwrap().parse().unwrap();
     let output =
         cli("redis-cli", with_tls, &["--tls", "--cacert", &file("tls/ca.crt"), "--rdb", "-"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -8,6 +8,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
@@ -19,6 +22,7 @@ use crate::backup::ranges::{
     ACCOUNTS, Bank, CLIENTS, Following, PATIENT, audit, back_up, evict_by_index, next_point, path, query, restore,
 };
 use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::cluster::ranges::Closing;
 
 const CONSENT: &str = "--i-know-that-writes-may-be-lost";
 
@@ -121,14 +125,25 @@ fn the_archive_has_the_log_that_the_cluster_has_dropped_during_its_backup() {
     let (tip, _): (String, String) = query(address, &["KV.BACKUP", "TIP", "1", "0", "0"]);
     let bank = Bank::open(&cluster);
     ranges::split(address, "b");
-    (0..4).for_each(|node| (0..2).for_each(|at| keep_away(&cluster, at, node)));
-    run(&mut ranges::command(&[address], &["merge", "b"]), b"");
+    // The nodes would keep the log for the archive, and a move back would wait for it.
+    let end_retention = || query::<redis::Value>(address, &["KV.BACKUP", "KEEP", &backups]);
+    let has_moved = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _closing = Closing(&has_moved);
+        scope.spawn(|| {
+            while !has_moved.load(Ordering::Relaxed) {
+                end_retention();
+                thread::sleep(Duration::from_millis(100));
+            }
+        });
+        (0..4).for_each(|node| (0..2).for_each(|at| keep_away(&cluster, at, node)));
+        run(&mut ranges::command(&[address], &["merge", "b"]), b"");
+    });
     let all = bank.close();
     let entries = redis::cmd("KV.BACKUP").arg(&["ENTRIES", "1", &tip]).clone();
     let is_kept = || matches!(entries.query(&mut connect(address)), Ok(redis::Value::BulkString(_)));
     until("no node has the log", || {
-        // The nodes would keep it for the archive, up to their quota.
-        query::<redis::Value>(address, &["KV.BACKUP", "KEEP", &backups]);
+        end_retention();
         (!is_kept()).then_some(())
     });
 
@@ -155,7 +170,8 @@ fn wait_for_spares(cluster: &Cluster) -> usize {
 
 #[test]
 fn the_archiver_waits_for_the_only_node_with_a_piece_of_the_log() {
-    let mut cluster = Plan::new("backup-piece").flags(&FILES).flags(&["--replicas", "1"]).cuts("m").start();
+    let mut cluster = Plan::new("backup-piece").flags(&FILES).flags(&["--replicas", "1"]).start();
+    ranges::split(cluster.address(0), "m");
     let is_single = |range: &spread::Range| range.is_at_rest && range.voters.len() == 1 && range.learners.is_empty();
     spread::wait(&cluster, 0, "each range has one copy", |ranges| ranges.iter().all(is_single));
     spread::administer(&cluster, 0, &["placement", "--pause"]);

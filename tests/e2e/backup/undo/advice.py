@@ -68,7 +68,7 @@ def the_password_may_come_from_a_pipe() -> None:
     subprocess.run(words, input=b"secret", check=True)
 
 
-until("there is a backup", lambda: client.info("persistence").get("dstore_backup_last_ms"))
+until("there is a backup", lambda: re.search(rb"dstore_backup_last_ms:[1-9]", do("INFO persistence")))
 nothing_is_too_early()
 the_history_finds_the_mistake_among_later_writes()
 a_wrong_deadline_is_named_and_its_key_comes_back()
