@@ -17,8 +17,8 @@ use crate::time::{MILLI, Moment, SECOND};
 /// The `backup_to` of all nodes.
 pub(crate) const TARGET: &str = "archive";
 
-/// The longest stall.
-const STALL_MAX: Moment = 8 * SECOND;
+/// The limits of a stall. Only the last outlasts the ten seconds for which the log of a dropped replica stays in any case.
+const STALLS_MAX: [Moment; 3] = [8 * SECOND, 8 * SECOND, 60 * SECOND];
 /// After the faults, the archiver goes on for at least so long: a late KEEP would undo the end of the retention.
 const LINGERING: Moment = 3 * SECOND;
 
@@ -154,7 +154,8 @@ impl Errand for Archiving {
 
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
         if self.step == Step::Point && self.recovered_at.is_none() && now >= self.stalled_until && random.one_in(5) {
-            self.stalled_until = now + random.below(STALL_MAX);
+            let stall_max = *random.pick(&STALLS_MAX);
+            self.stalled_until = now + random.below(stall_max);
         }
         let is_stalled = self.recovered_at.is_none() && now < self.stalled_until;
         self.asks_for_lease = self.is_rival || is_stalled || random.one_in(4);
