@@ -178,6 +178,7 @@ impl EventSearch {
                     if db.is_none_or(is_wanted) && filter.period.contains(stamp.ms()) && !flushed.contains(&db) =>
                 {
                     flushed.push(db);
+                    self.key_counts.apply_until_flush(range, &stamped.entry);
                     let keys = self.key_counts.load_key_count(store, range, db.or(filter.db))?;
                     self.add_flush(stamp, db, keys);
                 }

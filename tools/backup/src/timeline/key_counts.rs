@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_range::{Entry, LocalDescriptor, SplitMergePhase};
-use dstore_storage::layout::local;
+use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
 
 use crate::error::StoreError;
@@ -45,10 +45,15 @@ impl KeyCounts {
         Ok(wanted.fold(0, |sum, (_, count)| count.saturating_add(sum)))
     }
 
-    /// Updates the key counts of `range` from its next log entry.
-    pub(super) fn apply_entry(&mut self, range: RangeId, entry: &Entry) {
+    /// Counts the writes that precede the first flush in the next log entry of `range`, since that flush removes them too.
+    pub(super) fn apply_until_flush(&mut self, range: RangeId, entry: &Entry) {
+        let is_flush = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { start, .. } if key::is_users(start));
+        self.apply_ops(range, &entry.ops[..entry.ops.iter().position(is_flush).unwrap_or(0)]);
+    }
+
+    fn apply_ops(&mut self, range: RangeId, ops: &[WriteOp]) {
         let (counts, prefix) = (self.counts.entry(range).or_default(), local::count_span(range).start);
-        for op in &entry.ops {
+        for op in ops {
             match (op, op.key().and_then(|key| key.strip_prefix(&prefix[..]))) {
                 (WriteOp::Put { value, .. }, Some(&[db])) => {
                     _ = counts.insert(db, local::decode_count(value).unwrap_or(0))
@@ -61,6 +66,11 @@ impl KeyCounts {
                 _ => {}
             }
         }
+    }
+
+    /// Updates the key counts of `range` from its next log entry.
+    pub(super) fn apply_entry(&mut self, range: RangeId, entry: &Entry) {
+        self.apply_ops(range, &entry.ops);
         match entry.ops.last().and_then(LocalDescriptor::from_write_op).and_then(|shape| shape.phase) {
             Some(SplitMergePhase::Divided(divided)) => {
                 self.counts.insert(RangeId(divided.child), (0..=u8::MAX).zip(divided.keys).collect());
