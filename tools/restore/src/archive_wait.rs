@@ -30,6 +30,17 @@ pub(crate) fn wait_for_time(store: &Store, backup: &Manifest, until_ms: u64, now
     wait(store, backup, until_ms, now_ms, Duration::from_millis(STALE_ARCHIVE_MS))
 }
 
+/// Like [`wait_for_time`], for the archive after the cluster's last backup before `until_ms`, if there is one.
+pub(crate) fn wait_for_cluster_time(store: &Store, cluster: &str, until_ms: u64, now_ms: u64) -> anyhow::Result<()> {
+    for name in store.list_backup_names()?.iter().rev() {
+        let backup = store.read_manifest(name)?;
+        if backup.cluster_id() == cluster && backup.snapshot_time_ms() <= until_ms {
+            return wait_for_time(store, &backup, until_ms, now_ms);
+        }
+    }
+    Ok(())
+}
+
 /// Waits until the archive after `backup` has the writes up to `until_ms`. An idle archive confirms that only after seconds, so this waits
 /// no longer than a write would take.
 pub(crate) fn wait_for_writes(store: &Store, backup: &Manifest, until_ms: u64, now_ms: u64) -> anyhow::Result<()> {

@@ -57,7 +57,7 @@ use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
-use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_time};
+use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
 use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
 
@@ -183,15 +183,16 @@ impl Undo {
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
-        let origin = self.choose_backup_and_cutoff(&cluster)?;
+        let store = self.access.open(self.place.as_ref())?;
         if let Some(moment) = self.to {
             ensure!(
                 moment.physical_ms() <= now_ms + STALE_ARCHIVE_MS,
                 "{moment} UTC is not archived: it is only {} UTC now. Give a local time with its offset, such as +01:00",
                 time(now_ms)
             );
-            wait_for_time(&origin.store, &origin.backup, moment.physical_ms(), now_ms)?;
+            wait_for_cluster_time(&store, &cluster, moment.physical_ms(), now_ms)?;
         }
+        let origin = self.choose_backup_and_cutoff(store, &cluster)?;
         let scope = self.key_filter();
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
@@ -272,8 +273,7 @@ impl Undo {
         Ok(keep_after)
     }
 
-    fn choose_backup_and_cutoff(&self, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
-        let store = self.access.open(self.place.as_ref())?;
+    fn choose_backup_and_cutoff(&self, store: Store, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier = |backup: &Manifest| backup.precedes(moment.end);
