@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_stray_file_makes_no_backup_standalone() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = open(scratch.path(), AccessMode::Removes).unwrap();
+        let store = open(scratch.path(), AccessMode::Adds).unwrap();
         store.mark_standalone(&["1".to_owned()]).unwrap();
         fs::write(scratch.path().join(STANDALONE_DIR).join("2"), "").unwrap();
         assert_eq!(Vec::from_iter(store.standalone_backup_names().unwrap()), ["1"]);
