@@ -1,8 +1,7 @@
 //! Finds the control groups whose limits apply to this process, in both versions of the kernel's interface.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-
-use crate::memory::read;
 
 /// The directory of a control group.
 pub(crate) enum Group {
@@ -14,7 +13,7 @@ pub(crate) enum Group {
 
 /// The groups of this process that may have limits of `controller`, and all groups around them.
 pub(crate) fn of_this_process(controller: &str) -> Vec<Group> {
-    groups(&read("/proc/self/cgroup").unwrap_or_default(), Path::new("/sys/fs/cgroup"), controller)
+    groups(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default(), Path::new("/sys/fs/cgroup"), controller)
 }
 
 /// The same for `memberships`, the text of `/proc/self/cgroup`, and hierarchies that are mounted at `root`.

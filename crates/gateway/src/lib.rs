@@ -49,10 +49,10 @@ pub use commands::connection::REDIS_VERSION;
 pub use env::{
     ClientCounts, ClientStats, ClusterNode, Env, LocalNode, MetadataContact, Replication, ServerInfo, Traffic, Witness,
 };
-pub use gateway::rdb::{RdbClientState, RdbRequest, RdbStep};
+pub use gateway::rdb::{RdbClientState, RdbStep};
 pub use gateway::{Gateway, GatewayParts};
 pub use lookups::Lookups;
-pub use output::{BackupStep, OperatorRequest, Output};
+pub use output::{BackupStep, OperatorRequest, Output, RdbRequest};
 pub use permits::{Permit, ThreadGate};
 pub use session::ClientAddress;
 pub use settings::check_setting;

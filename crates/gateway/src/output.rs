@@ -13,8 +13,6 @@ use dstore_wire::messages::Administer;
 use dstore_wire::plan::Reshape;
 use dstore_wire::{ReplyBudget, SessionId};
 
-use crate::gateway::rdb::RdbRequest;
-
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
 pub enum Output {
@@ -208,6 +206,17 @@ impl Outbox {
     pub(crate) fn turn_reply_bytes(&self) -> usize {
         self.turn_reply_bytes
     }
+}
+
+/// A client's request for an `.rdb` file.
+#[derive(Clone, Copy, Debug)]
+pub struct RdbRequest {
+    /// The client's session.
+    pub session: SessionId,
+    /// Whether the file has only the function libraries.
+    pub is_functions_only: bool,
+    /// Whether the client accepts a file that ends with a mark, instead of beginning with its length.
+    pub accepts_eof_mark: bool,
 }
 
 #[cfg(test)]

@@ -94,10 +94,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         rpc,
         admission,
         peer_port: bootstrapped.peer_listen.map(|address| address.port()),
-        snapshot_limits: SnapshotLimits {
-            bytes_per_second: config.cluster.snapshot_bytes_per_second,
-            chunk_bytes_max: log.payload_bytes_max() + BODY_OVERHEAD_BYTES,
-        },
+        snapshot_limits: snapshot_limits(config, log.payload_bytes_max()),
         identity: bootstrapped.identity,
         client_limits: client_limits(config),
         replay: Some(replay),
@@ -133,6 +130,13 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         return Err(start_again());
     }
     stop(fatal, machine, &engine, &mut dir)
+}
+
+fn snapshot_limits(config: &Config, payload_bytes_max: usize) -> SnapshotLimits {
+    SnapshotLimits {
+        bytes_per_second: config.cluster.snapshot_bytes_per_second,
+        chunk_bytes_max: payload_bytes_max + BODY_OVERHEAD_BYTES,
+    }
 }
 
 /// Starts the thread that reads the cluster's secret again, if the node has peers.

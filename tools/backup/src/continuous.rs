@@ -20,7 +20,7 @@ use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::retention::Retention;
 use crate::store::Store;
-use crate::take::{BackupProgress, CompletedBackup, SourceCluster, take_backup};
+use crate::take::{BackupProgress, CompletedBackup, SourceCluster, is_first_split_frozen, take_backup};
 
 /// The pause before a failed backup is taken again, or the store is opened again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -104,7 +104,9 @@ impl ContinuousArchiver<'_> {
             outcome = Some(ended);
             let needs_no_later_backup = match ended {
                 ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. } => true,
-                ArchiverOutcome::Sharded(split) => !is_last && split.is_some_and(|split| split.is_frozen(cluster)),
+                ArchiverOutcome::Sharded(split) => {
+                    !is_last && split.is_some_and(|split| is_first_split_frozen(cluster, split))
+                }
                 ArchiverOutcome::Lost | ArchiverOutcome::Diverged => false,
             };
             if has_resumed || needs_no_later_backup {

@@ -28,7 +28,7 @@ use crate::download::BackupDownload;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::first_split::FirstSplit;
-use crate::log_source::{ArchivedLogEnd, fetch_commit_position};
+use crate::log_source::{ArchivedLogEnd, fetch_commit_position, is_error_reply};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
 use crate::point::RestorePoint;
@@ -296,23 +296,39 @@ pub(crate) fn request_restore_point(client: &mut Client) -> anyhow::Result<(Rest
 
 /// A backup of several ranges for which the nodes keep their data frozen.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OpenBackup {
+struct OpenBackup {
     node: u64,
     connection: u64,
 }
 
 impl OpenBackup {
     /// Opens or renews the backup of this connection.
-    pub(crate) fn open(client: &mut Client) -> anyhow::Result<OpenBackup> {
+    fn open(client: &mut Client) -> anyhow::Result<OpenBackup> {
         let [node, connection] = parse_u64_array_reply(client.call(&["KV.BACKUP", "OPEN"])?)?;
         Ok(OpenBackup { node, connection })
     }
 
     /// Has `KV.BACKUP NEXT` hand out the range that is frozen at `index`. Returns its log index, term and timestamp.
-    pub(crate) fn select_range(self, client: &mut Client, range: RangeId, index: u64) -> anyhow::Result<[u64; 3]> {
+    fn select_range(self, client: &mut Client, range: RangeId, index: u64) -> anyhow::Result<[u64; 3]> {
         let [node, connection, range, index] = [self.node, self.connection, range.0, index].map(|it| it.to_string());
         parse_u64_array_reply(client.call(&["KV.BACKUP", "READ", &node, &connection, &range, &index])?)
     }
+
+    /// Whether a node still has the data of the first split, and hands it out for this backup.
+    fn finds_first_split(self, client: &mut Client, split: FirstSplit) -> anyhow::Result<bool> {
+        match self.select_range(client, RangeId(split.range), split.index) {
+            Err(error) if is_error_reply(&error) => Ok(false),
+            selected => selected.map(|_| true),
+        }
+    }
+}
+
+/// Whether a node still has the data of the first split. False if the cluster does not answer.
+pub(crate) fn is_first_split_frozen(cluster: &SourceCluster<'_>, split: FirstSplit) -> bool {
+    let asked = BackupSession::new(cluster, &mut |_| {})
+        .connect()
+        .and_then(|(_, _, mut client)| OpenBackup::open(&mut client)?.finds_first_split(&mut client, split));
+    asked.unwrap_or(false)
 }
 
 /// The state that taking a backup and archiving both need: node selection, retries and progress reports.
@@ -428,7 +444,7 @@ impl<'a> BackupSession<'a> {
     ) -> anyhow::Result<Vec<RangeBackup>> {
         let (backup, target) = (OpenBackup::open(client)?, &self.cluster.target);
         let (point, starts) = match *first_split {
-            Some(split) if split.is_frozen_for(backup, client)? => split.restore_point(),
+            Some(split) if backup.finds_first_split(client, split)? => split.restore_point(),
             _ => {
                 *first_split = None;
                 request_restore_point(client)?

@@ -111,16 +111,7 @@ impl Gateway {
             },
             CommandId::BgSave => self.request_backup(env, id, args)?,
             CommandId::Sync => self.request_rdb(id)?,
-            CommandId::KvSharding => {
-                out.push(Output::Operator(id, sharding::parse(session, command)?));
-                self.sessions.block(id, Blocked::Operator(Some(text_of(args).into())), Time::FAR_FUTURE);
-            }
-            CommandId::KvCluster => {
-                let request = operator::parse(session, command)?;
-                operator::audit_once(session, &request);
-                out.push(Output::Operator(id, OperatorRequest::Administer(request)));
-                self.sessions.block(id, Blocked::Operator(None), Time::FAR_FUTURE);
-            }
+            CommandId::KvSharding | CommandId::KvCluster => self.submit_operator_request(id, command)?,
             CommandId::Debug => self.sessions.block(id, Blocked::Sleep, now + server::debug_sleep(args)?),
             CommandId::Shutdown => server::shutdown(session, args, out)?,
             _ => match user_change(self.auth.initial_password(), command.spec, args) {
@@ -129,6 +120,21 @@ impl Gateway {
             },
         }
         Ok(None)
+    }
+
+    /// Passes KV.SHARDING or KV.CLUSTER to the node, and blocks the session until the answer.
+    fn submit_operator_request(&mut self, id: SessionId, command: &Command) -> OrError<()> {
+        let Some(session) = self.sessions.get_mut(id) else { return Ok(()) };
+        let (request, text) = if command.spec.id == CommandId::KvSharding {
+            (sharding::parse(session, command)?, Some(text_of(&command.args).into()))
+        } else {
+            let request = operator::parse(session, command)?;
+            operator::audit_once(session, &request);
+            (OperatorRequest::Administer(request), None)
+        };
+        self.out.push(Output::Operator(id, request));
+        self.sessions.block(id, Blocked::Operator(text), Time::FAR_FUTURE);
+        Ok(())
     }
 
     /// The commands that are answered at once. Inside EXEC all are: they cannot wait there.
@@ -186,13 +192,7 @@ impl Gateway {
             CommandId::HotKeys if spec.id == CommandId::HotKeysHelp => help(CommandId::HotKeys),
             CommandId::HotKeys => self.tell_all_nodes(env, id, command)?,
             CommandId::Client => self.run_client(env, id, command)?,
-            CommandId::Config => match spec.id {
-                CommandId::ConfigGet => config::get(env, settings, &self.auth, &args[2..]),
-                CommandId::ConfigSet => self.set_config(env, id, args, true)?.unwrap_or(Reply::OK),
-                CommandId::ConfigResetStat => self.stats.reset(&mut self.out),
-                CommandId::ConfigRewrite => Reply::error(config::NO_FILE),
-                _ => help(CommandId::Config),
-            },
+            CommandId::Config => self.run_config(env, id, command)?,
             CommandId::SlowLog | CommandId::Latency => self.stats.command(spec, args, settings.config()),
             CommandId::CommandLog => self.stats.command_log(spec.id, args),
             CommandId::Acl => self.auth.command(env.now, session, spec.id, args),
@@ -201,6 +201,17 @@ impl Gateway {
                 Reply::OK
             }
             _ => return self.run_about_node(env, id, command),
+        })
+    }
+
+    /// The subcommands of CONFIG.
+    fn run_config(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
+        Ok(match command.spec.id {
+            CommandId::ConfigGet => config::get(env, &self.settings, &self.auth, &command.args[2..]),
+            CommandId::ConfigSet => self.set_config(env, id, &command.args, true)?.unwrap_or(Reply::OK),
+            CommandId::ConfigResetStat => self.stats.reset(&mut self.out),
+            CommandId::ConfigRewrite => Reply::error(config::NO_FILE),
+            _ => help(CommandId::Config),
         })
     }
 

@@ -12,24 +12,13 @@ use dstore_wire::SessionId;
 
 use super::Gateway;
 use crate::auth::audit;
-use crate::output::Output;
+use crate::output::{Output, RdbRequest};
 use crate::reply::{OrError, fail};
 use crate::session::{Blocked, RdbFilter, Session};
 
 const NO_REPLICAS: &str = "ERR SYNC is not supported: a node feeds no replicas; get an .rdb file with `redis-cli --rdb`, or keep \
                            a Redis up to date with `dstore export redis://HOST:PORT --follow`";
 const NEEDS_ALL_KEYS: &str = "NOPERM an .rdb file has all keys, and this user may not read all of them";
-
-/// A client's request for an `.rdb` file.
-#[derive(Clone, Copy, Debug)]
-pub struct RdbRequest {
-    /// The client's session.
-    pub session: SessionId,
-    /// Whether the file has only the function libraries.
-    pub is_functions_only: bool,
-    /// Whether the client accepts a file that ends with a mark, instead of beginning with its length.
-    pub accepts_eof_mark: bool,
-}
 
 /// The next step in answering an [`RdbRequest`].
 #[derive(Debug)]
