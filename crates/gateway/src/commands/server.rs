@@ -86,8 +86,8 @@ const SEVERAL_RANGES: &str =
 ///  KV.BACKUP TIP range index term   the last index that is known to be committed; and 1 if a leader says so, else 0
 /// ```
 ///
-/// READ also finds the state right after the cluster's first split, as long as an archive waits for it.
 /// The last two fail with `DIVERGED` if the log has replaced the entry with this index and term. Term 0 stands for an unknown term.
+/// READ also finds the state right after the cluster's first split, as long as an archive waits for it.
 /// The module [`archive`](super::archive) has the subcommands for leases and retention.
 pub(crate) fn back_up(
     session: &Session,
