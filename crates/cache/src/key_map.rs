@@ -1,23 +1,22 @@
 //! [`KeyMap`]: a map of encoded keys with the point lookups of a hash table, and ordered scans.
 //!
-//! The keys of user data and of request records are many and long with common prefixes, so a search in an ordered tree compares most
-//! of their bytes a dozen times. They are in a hash table. Their order is built at the first scan, maintained from then on, and dropped
-//! when the table is empty. All other keys are few and always ordered; some are scanned many times a second.
+//! The keys of user data, of request records and of the expiry index are many and long with common prefixes, so a search in an ordered
+//! tree compares most of their bytes a dozen times. They are in [hash tables](Hashed), which sort them when a scan needs that. All other
+//! keys are few and always ordered; some are scanned many times a second.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
-use std::hint::black_box;
+mod hashed;
+mod sorting;
+
+use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::OnceLock;
 
 use bytes::Bytes;
 use dstore_storage::Direction;
 use dstore_storage::layout::key::is_users;
 use dstore_storage::layout::{local, tag};
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
-use hashbrown::hash_map::{EntryRef, RawEntryMut};
-use smallvec::SmallVec;
+
+use self::hashed::Hashed;
+use self::sorting::in_order;
 
 /// Bounds of a span of keys. The lower is not above the upper.
 pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
@@ -26,121 +25,105 @@ pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 #[derive(Clone, Debug)]
 pub struct KeyMap<V> {
     /// User data and request records.
-    hashed: HashMap<Bytes, V, RandomState>,
-    /// The sorted keys of `hashed`; unset until the first scan.
-    order: OnceLock<BTreeSet<Bytes>>,
+    hashed: Hashed<V>,
+    /// The records of the expiry index. They have a table of their own, so that a sweep sorts no user data.
+    expiry: Hashed<V>,
     others: BTreeMap<Bytes, V>,
 }
 
 impl<V> Default for KeyMap<V> {
     fn default() -> Self {
-        KeyMap { hashed: HashMap::default(), order: OnceLock::new(), others: BTreeMap::new() }
+        KeyMap { hashed: Hashed::default(), expiry: Hashed::default(), others: BTreeMap::new() }
     }
 }
 
 impl<V> KeyMap<V> {
-    /// Creates an empty map with capacity for so many hashed keys.
-    pub(crate) fn with_capacity(keys: usize) -> KeyMap<V> {
-        KeyMap { hashed: HashMap::with_capacity_and_hasher(keys, RandomState::default()), ..KeyMap::default() }
+    /// Creates an empty map with capacity for as many keys as this one has.
+    pub(crate) fn empty_of_same_size(&self) -> KeyMap<V> {
+        let [hashed, expiry] = [&self.hashed, &self.expiry].map(|table| Hashed::with_capacity(table.len()));
+        KeyMap { hashed, expiry, others: BTreeMap::new() }
     }
 
     /// Whether it has no key.
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        self.hashed.is_empty() && self.others.is_empty()
+        self.len() == 0
     }
 
     /// The number of keys.
+    #[inline]
     pub fn len(&self) -> usize {
-        self.hashed.len() + self.others.len()
+        self.hashed.len() + self.expiry.len() + self.others.len()
     }
 
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&V> {
-        if is_hashed(key) { self.hashed.get(key) } else { self.others.get(key) }
+        match Place::of(key) {
+            Place::Hashed => self.hashed.get(key),
+            Place::Expiry => self.expiry.get(key),
+            Place::Others => self.others.get(key),
+        }
     }
 
-    /// Makes the processor load the entries of these keys, many at once.
+    /// Makes the processor load the entries of these keys of user data, many at once.
     pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        let hashes: SmallVec<[u64; 64]> = keys.map(|key| self.hashed.hasher().hash_one(key)).collect();
-        let found = hashes.iter().filter_map(|hash| self.hashed.raw_entry().from_hash(*hash, |_| true));
-        black_box(found.fold(0, |all, (key, _)| all ^ key.len()));
+        self.hashed.preload(keys);
     }
 
     /// The value of `key`; inserts `new` if it is absent.
     pub fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
-        if !is_hashed(key) {
-            return self.others.entry(key.clone()).or_insert(new);
-        }
-        if let Some(order) = self.order.get_mut()
-            && !order.contains(key)
-        {
-            order.insert(key.clone());
-        }
-        self.hashed.entry(key.clone()).or_insert(new)
+        let table = match Place::of(key) {
+            Place::Hashed => &mut self.hashed,
+            Place::Expiry => &mut self.expiry,
+            Place::Others => return self.others.entry(key.clone()).or_insert(new),
+        };
+        table.get_or_insert(key, new)
     }
 
     /// Sets the value of `key` and returns the old one. A key may share its memory with its value: that is not kept beyond the value.
     pub(crate) fn replace(&mut self, key: Bytes, value: V) -> Option<V> {
-        if !is_hashed(&key) {
-            // The records of the expiry index are many, and their values are empty or short. So their keys are not copied.
-            if local::decode_expiry(&key).is_some() {
-                return self.others.insert(key, value);
+        let table = match Place::of(&key) {
+            Place::Hashed => &mut self.hashed,
+            Place::Expiry => &mut self.expiry,
+            Place::Others => {
+                return match self.others.get_mut(&key) {
+                    Some(old) => Some(std::mem::replace(old, value)),
+                    None => self.others.insert(Bytes::copy_from_slice(&key), value),
+                };
             }
-            return match self.others.get_mut(&key) {
-                Some(old) => Some(std::mem::replace(old, value)),
-                None => self.others.insert(Bytes::copy_from_slice(&key), value),
-            };
-        }
-        if let Some(order) = self.order.get_mut() {
-            order.replace(key.clone());
-        }
-        match self.hashed.raw_entry_mut().from_key(&key) {
-            RawEntryMut::Occupied(mut entry) => {
-                entry.insert_key(key);
-                Some(entry.insert(value))
-            }
-            RawEntryMut::Vacant(entry) => {
-                entry.insert(key, value);
-                None
-            }
-        }
+        };
+        table.replace(key, value)
     }
 
     /// Removes `key` if `goes` is true for its value.
     pub fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
-        if !is_hashed(key) {
-            // Most entries go, so one search is enough.
-            let (key, value) = self.others.remove_entry(key)?;
-            if goes(&value) {
-                return Some(value);
+        let table = match Place::of(key) {
+            Place::Hashed => &mut self.hashed,
+            Place::Expiry => &mut self.expiry,
+            Place::Others => {
+                // Most entries go, so one search is enough.
+                let (key, value) = self.others.remove_entry(key)?;
+                if goes(&value) {
+                    return Some(value);
+                }
+                self.others.insert(key, value);
+                return None;
             }
-            self.others.insert(key, value);
-            return None;
-        }
-        let removed = match self.hashed.entry_ref(key) {
-            EntryRef::Occupied(entry) if goes(entry.get()) => entry.remove(),
-            _ => return None,
         };
-        match self.order.get_mut() {
-            Some(_) if self.hashed.is_empty() => self.order = OnceLock::new(),
-            Some(order) => _ = order.remove(key),
-            None => {}
-        }
-        Some(removed)
+        table.remove_if(key, goes)
     }
 
-    /// Gives up room if there is far more than so many hashed keys need.
+    /// Gives up room if there is far more than so many keys need.
     pub fn shrink_for(&mut self, keys: usize) {
-        if self.hashed.capacity() > 5 * keys {
-            self.hashed.shrink_to(2 * keys);
-        }
+        self.hashed.shrink_for(keys);
+        self.expiry.shrink_for(keys);
     }
 
     /// Keeps only the keys for which `keeps` is true.
     pub fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.hashed.retain(|key, _| keeps(key));
+        self.hashed.retain(&keeps);
+        self.expiry.retain(&keeps);
         self.others.retain(|key, _| keeps(key));
-        self.order = OnceLock::new();
     }
 
     /// The entries of user data, in no order.
@@ -150,97 +133,95 @@ impl<V> KeyMap<V> {
 
     /// All values, in no order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.hashed.values_mut().chain(self.others.values_mut())
+        self.hashed.values_mut().chain(self.expiry.values_mut()).chain(self.others.values_mut())
     }
 
     /// The first entry within the bounds, or the last for a backward scan.
     pub fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &V)> {
-        let other = pick(self.others.range::<[u8], _>(bounds), direction);
-        let hashed = if !self.hashed.is_empty() && may_have_hashed(bounds) {
-            let order = self.order.get_or_init(|| in_order(self.hashed.iter()).map(|(key, _)| key.clone()).collect());
-            pick(order.range::<[u8], _>(bounds), direction)
-        } else {
-            None
-        };
-        let both = hashed.and_then(|key| self.hashed.get_key_value(key)).into_iter().chain(other);
-        match direction {
-            Direction::Forward => both.min_by_key(|(key, _)| *key),
-            Direction::Backward => both.max_by_key(|(key, _)| *key),
+        let mut nearest = pick(self.others.range::<[u8], _>(bounds), direction);
+        if self.hashed.len() > 0 && may_have_hashed(bounds) {
+            nearest = nearer(nearest, self.hashed.nearest(bounds, 0, direction), direction);
         }
+        if self.expiry.len() > 0
+            && let Some(latest_ms) = latest_deadline_within(bounds)
+        {
+            nearest = nearer(nearest, self.expiry.nearest(bounds, latest_ms, direction), direction);
+        }
+        nearest
     }
 
     /// All entries, sorted by key.
     pub(crate) fn sorted(&self) -> Vec<(&Bytes, &V)> {
         // User keys are sorted by themselves: they have a longer common prefix.
         let (users, rest): (Vec<_>, Vec<_>) = self.hashed.iter().partition(|(key, _)| is_users(key));
-        let mut all: Vec<_> = in_order(rest.into_iter().chain(&self.others)).collect();
+        let mut all: Vec<_> = in_order(rest.into_iter().chain(self.expiry.iter()).chain(&self.others)).collect();
         let at = all.partition_point(|(key, _)| key[..] < [tag::USER][..]);
         all.splice(at..at, in_order(users.into_iter()));
         all
     }
 }
 
-#[inline]
-fn is_hashed(key: &[u8]) -> bool {
-    is_users(key) || local::is_request(key)
+/// The field of a [`KeyMap`] that holds a key.
+enum Place {
+    Hashed,
+    Expiry,
+    Others,
 }
 
-/// False if no hashed key can be within the bounds.
-fn may_have_hashed((start, end): Bounds<'_>) -> bool {
-    let first = match start {
+impl Place {
+    #[inline]
+    fn of(key: &[u8]) -> Place {
+        if is_users(key) || local::is_request(key) {
+            Place::Hashed
+        } else if local::decode_expiry(key).is_some() {
+            Place::Expiry
+        } else {
+            Place::Others
+        }
+    }
+}
+
+/// Keys that enclose the bounds, both included.
+fn first_and_last((start, end): Bounds<'_>) -> (&[u8], &[u8]) {
+    let key_or = |bound, default| match bound {
         Bound::Included(key) | Bound::Excluded(key) => key,
-        Bound::Unbounded => &[],
+        Bound::Unbounded => default,
     };
-    let reaches_hashed = match end {
-        Bound::Included(key) => key >= &[tag::USER][..] || local::may_have_requests(first, key),
-        Bound::Excluded(key) => key > &[tag::USER][..] || local::may_have_requests(first, key),
-        Bound::Unbounded => true,
-    };
-    first < &[tag::USER + 1][..] && reaches_hashed
+    (key_or(start, &[][..]), key_or(end, &[u8::MAX][..]))
 }
 
-fn in_order<'a, V: 'a>(entries: impl Iterator<Item = (&'a Bytes, &'a V)>) -> impl Iterator<Item = (&'a Bytes, &'a V)> {
-    let mut entries: Vec<_> = entries.map(|(key, value)| (0, key, value)).collect();
-    sort(&mut entries, WORDS_MAX);
-    entries.into_iter().map(|(_, key, value)| (key, value))
+/// False if no user data and no request record can be within the bounds.
+fn may_have_hashed(bounds: Bounds<'_>) -> bool {
+    let (first, last) = first_and_last(bounds);
+    let reaches_users = last >= &[tag::USER][..] && bounds.1 != Bound::Excluded(&[tag::USER][..]);
+    first < &[tag::USER + 1][..] && (reaches_users || local::may_have_requests(first, last))
 }
 
-/// How many times [`sort`] looks at the next eight bytes of keys before it compares them whole.
-const WORDS_MAX: usize = 8;
+/// None if no record of the expiry index can be within the bounds.
+fn latest_deadline_within(bounds: Bounds<'_>) -> Option<u64> {
+    let (first, last) = first_and_last(bounds);
+    local::latest_deadline_between(first, last)
+}
 
-/// Sorts entries by key. It compares the eight bytes behind the common prefix, and where these are equal, as for the records of one
-/// collection, the next that differ.
-fn sort<V>(entries: &mut [(u64, &Bytes, &V)], words_max: usize) {
-    let [(_, first, _), others @ ..] = entries else { return };
-    if others.len() < FEW || words_max == 0 {
-        return entries.sort_unstable_by_key(|(_, key, _)| *key);
+/// The entry that a scan reaches first.
+fn nearer<'a, V>(
+    one: Option<(&'a Bytes, &'a V)>,
+    other: Option<(&'a Bytes, &'a V)>,
+    direction: Direction,
+) -> Option<(&'a Bytes, &'a V)> {
+    match (one, other) {
+        (Some(one), Some(other)) => {
+            Some(if (one.0 < other.0) == (direction == Direction::Forward) { one } else { other })
+        }
+        _ => one.or(other),
     }
-    let common = others.iter().fold(first.len(), |common, (_, key, _)| {
-        if key.starts_with(&first[..common]) { common } else { common_prefix(&first[..common], key) }
-    });
-    for (word, key, _) in entries.iter_mut() {
-        let mut bytes = [0; 8];
-        let rest = &key[common..];
-        let length = rest.len().min(bytes.len());
-        bytes[..length].copy_from_slice(&rest[..length]);
-        *word = u64::from_be_bytes(bytes);
-    }
-    entries.sort_unstable_by_key(|(word, ..)| *word);
-    entries.chunk_by_mut(|one, other| one.0 == other.0).for_each(|alike| sort(alike, words_max - 1));
 }
-
-/// So few entries are sorted sooner by comparing whole keys.
-const FEW: usize = 8;
 
 fn pick<T>(mut range: impl DoubleEndedIterator<Item = T>, direction: Direction) -> Option<T> {
     match direction {
         Direction::Forward => range.next(),
         Direction::Backward => range.next_back(),
     }
-}
-
-fn common_prefix(one: &[u8], other: &[u8]) -> usize {
-    one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
 #[cfg(test)]
@@ -252,10 +233,11 @@ mod tests {
 
     fn random_key(state: &mut u64) -> Bytes {
         let range = RangeId(random(state) % 2);
-        match random(state) % 12 {
+        match random(state) % 16 {
             0 => return local::members_key(range),
             1 => return local::removed_key(range, random(state) % 3),
             2..5 => return local::request_key(range, 1, 1, random(state) % 9),
+            5..9 => return local::expiry_key(range, random(state) % 12 * 900, &[b'k', random(state) as u8 % 4]),
             _ => {}
         }
         let tag = [tag::RANGE_LOCAL, tag::USER, tag::USER, tag::USER, tag::TRANSACTION][(random(state) % 5) as usize];
@@ -307,5 +289,24 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_sweep_sorts_only_the_deadlines_that_are_nearly_due() {
+        let (range, mut map) = (RangeId(1), KeyMap::default());
+        let record = |seconds: u64| local::expiry_key(range, 1000 * seconds, b"key");
+        (10..1000).for_each(|seconds| _ = map.replace(record(seconds), seconds));
+        map.replace(Bytes::from_static(&[tag::USER, 0, b'k']), 0);
+        let sweep = |map: &KeyMap<u64>, now_ms| {
+            let [start, end] = [0, now_ms].map(|ms| local::expiry_bound(range, ms));
+            let last = map.nearest((Bound::Included(&start), Bound::Excluded(&end)), Direction::Backward);
+            (last.map(|(_, seconds)| *seconds), map.expiry.sorted_len(), map.hashed.sorted_len())
+        };
+        assert_eq!(sweep(&map, 5_000), (None, 0, 0));
+        for seconds in [6, 5000] {
+            map.replace(record(seconds), seconds);
+        }
+        assert_eq!(sweep(&map, 6_001), (Some(6), 1, 0));
+        assert_eq!(sweep(&map, 11_500), (Some(11), 5, 0));
     }
 }

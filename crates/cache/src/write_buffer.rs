@@ -145,7 +145,7 @@ impl WriteBuffer {
     pub(crate) fn maybe_rotate(&mut self) {
         if self.outgoing.is_empty() {
             // The next batch will be about as large; reserving avoids rehashing.
-            let next = Arc::new(Layer::with_capacity(self.active.len()));
+            let next = Arc::new(self.active.empty_of_same_size());
             (self.outgoing, self.seconds) = (std::mem::replace(&mut self.active, next), 0);
         }
     }

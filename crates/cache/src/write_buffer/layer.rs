@@ -19,9 +19,9 @@ pub(crate) struct Layer {
 }
 
 impl Layer {
-    /// Creates an empty layer with capacity for `records` records.
-    pub(super) fn with_capacity(records: usize) -> Layer {
-        Layer { records: KeyMap::with_capacity(records), ..Layer::default() }
+    /// Creates an empty layer with capacity for as many records as this one has.
+    pub(super) fn empty_of_same_size(&self) -> Layer {
+        Layer { records: self.records.empty_of_same_size(), ..Layer::default() }
     }
 
     #[inline]

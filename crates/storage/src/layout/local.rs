@@ -208,10 +208,14 @@ pub fn is_request(key: &[u8]) -> bool {
 
 /// False if no request record lies between these keys, both included.
 pub fn may_have_requests(first: &[u8], last: &[u8]) -> bool {
+    may_have_field(first, last, FIELD_REQUEST)
+}
+
+fn may_have_field(first: &[u8], last: &[u8], field: u8) -> bool {
     let at = PREFIX_BYTES - 1;
     match (first.get(at), last.get(at)) {
         (Some(&from), Some(&to)) if first[..at] == last[..at] => {
-            first[0] == tag::RANGE_LOCAL && (from..=to).contains(&FIELD_REQUEST)
+            first[0] == tag::RANGE_LOCAL && (from..=to).contains(&field)
         }
         _ => first.first() <= Some(&tag::RANGE_LOCAL),
     }
@@ -247,9 +251,22 @@ pub fn range_of(key: &[u8]) -> Option<RangeId> {
 
 /// The key in the expiry index for the key at `data_key`.
 pub fn expiry_key(range: RangeId, deadline_ms: u64, data_key: &[u8]) -> Bytes {
-    let mut out = expiry_bound(range, deadline_ms);
-    out.extend_from_slice(data_key);
-    Bytes::from(out)
+    let mut bound = [0; PREFIX_BYTES + size_of::<u64>()];
+    bound[0] = tag::RANGE_LOCAL;
+    bound[1..PREFIX_BYTES - 1].copy_from_slice(&range.0.to_be_bytes());
+    bound[PREFIX_BYTES - 1] = FIELD_EXPIRY;
+    bound[PREFIX_BYTES..].copy_from_slice(&deadline_ms.to_be_bytes());
+    join(&[&bound, data_key])
+}
+
+/// An upper bound for the deadlines of the index records between these keys, both included. None if no index record lies there.
+pub fn latest_deadline_between(first: &[u8], last: &[u8]) -> Option<u64> {
+    may_have_field(first, last, FIELD_EXPIRY).then(|| match last.split_at_checked(PREFIX_BYTES) {
+        Some((index, rest)) if first.starts_with(index) => {
+            rest.first_chunk().map_or(u64::MAX, |ms| u64::from_be_bytes(*ms))
+        }
+        _ => u64::MAX,
+    })
 }
 
 /// The first possible index record for a deadline: a bound for scans.
@@ -265,6 +282,7 @@ pub fn expiry_span(range: RangeId) -> Range<Vec<u8>> {
 }
 
 /// The deadline and data key in an index record's key; none if it is not one.
+#[inline]
 pub fn decode_expiry(key: &[u8]) -> Option<(u64, &[u8])> {
     let (head, rest) = key.split_at_checked(PREFIX_BYTES)?;
     let (deadline, data_key) = rest.split_first_chunk::<8>()?;
@@ -363,6 +381,17 @@ mod tests {
         let may_have = |span: Range<Vec<u8>>| may_have_requests(&span.start, &span.end);
         assert!(may_have(request_span(range)) && may_have(span(range)));
         assert!(!may_have(expiry_span(range)) && !may_have(vec![tag::SYSTEM]..vec![tag::USER]));
+    }
+
+    #[test]
+    fn a_span_bounds_the_deadlines_within_it() {
+        let (range, other) = (RangeId(4), RangeId(5));
+        let latest = |span: Range<Vec<u8>>| latest_deadline_between(&span.start, &span.end);
+        assert_eq!(latest(expiry_bound(range, 3)..expiry_key(range, 9, b"k").to_vec()), Some(9));
+        for wide in [expiry_span(range), span(range), expiry_bound(range, 3)..expiry_bound(other, 9)] {
+            assert_eq!(latest(wide), Some(u64::MAX));
+        }
+        assert_eq!([count_span(range), request_span(range), key::user_span()].map(latest), [None; 3]);
     }
 
     #[test]
