@@ -74,7 +74,7 @@ pub use dictionary::{DICTIONARY_BYTES_MAX, Dictionaries, Dictionary};
 pub use documents::fields::{FieldPath, FieldsToLoad};
 pub use documents::{Content, Document, DocumentVisitor, Documents, IndexingBacklog, JsonSelections, SelectedJson};
 pub use error::Error;
-pub use execute::indexed_keys;
+pub use execute::{indexed_keys, indexed_versions};
 pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};
 pub use geo::shape::SHAPE_POINTS_MAX;
 pub use index::field_values::{FIELD_VALUES_BYTES_MAX, fields_for_indexing};

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!  FT.DROPINDEX i DD _LIST ──> OK: the index was small, and is dropped atomically
-//!         └──> its keys ──> FT.DROPINDEX i DD _CHUNK fingerprint key ... ──> ... ──> FT.DROPINDEX i DD _LAST fingerprint
+//!         └──> its documents ──> FT.DROPINDEX i DD _CHUNK fingerprint document ... ──> ... ──> FT.DROPINDEX i DD _LAST fingerprint
 //! ```
 //!
-//! A chunk deletes only keys that are still in the index. The last command deletes the documents that were written meanwhile, and the
-//! index. So a drop that has failed can be repeated.
+//! A listed document is a key with its version, which only the range reads. A chunk spares the keys that a write has taken out of the index.
+//! The last command deletes the documents that were written meanwhile, and the index. So a drop that has failed can be repeated.
 
 use bytes::{Buf, Bytes};
 use dstore_resp::{CommandId, Reply};
@@ -19,7 +19,7 @@ use crate::reply::{WRONG_OUTCOME, error_text};
 #[derive(Debug)]
 pub(crate) struct IndexDrop {
     command: Command,
-    /// The listed keys that are left, each behind its length. None until they are listed.
+    /// The listed documents that are left, each behind its length. None until they are listed.
     keys: Option<Bytes>,
     /// Identifies the listed definition, since its name or alias can pass to another index.
     fingerprint: Bytes,

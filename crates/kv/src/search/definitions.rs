@@ -1,6 +1,6 @@
 //! The commands that create, change and remove indexes and their aliases. Only a drop that deletes documents reads any.
 
-use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
@@ -9,7 +9,7 @@ use dstore_search::{Documents, Error, IndexDefinition, SegmentFormat};
 use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::StoredDocuments;
-use super::reader::refusal;
+use super::reader::{kind_of, refusal};
 use super::rights::Rights;
 use crate::eval::catalog::{self, INDEXED_DB};
 use crate::eval::error::ViewError;
@@ -24,6 +24,8 @@ const DECODING_WORK: usize = 30;
 const PREFIXES_MAX: usize = 256;
 /// A drop that may run in chunks is atomic up to so many documents.
 const ATOMIC_DROP_KEYS_MAX: usize = 2_000;
+/// A listed document is its version in so many hexadecimal digits, and its key.
+const VERSION_DIGITS: usize = 16;
 /// A chunk of a drop ends after so much work.
 const DROP_CHUNK_WORK_MAX: u64 = 16 << 20;
 
@@ -153,7 +155,7 @@ fn list_aliases_and_dictionaries(evaluation: &Evaluation<'_>) -> Result<Reply, S
 /// `FT.DROPINDEX index [DD]` and `FT.DROP index [KEEPDOCS]`. Clients send an empty word in the place of the option.
 ///
 /// A gateway runs a large drop in steps, which it names behind the option. `_LIST` returns a [listing] instead of deleting many documents.
-/// `_CHUNK fingerprint key ...` [deletes some of them](delete_chunk), and `_LAST fingerprint` does the rest.
+/// `_CHUNK fingerprint document ...` [deletes some of them](delete_chunk), and `_LAST fingerprint` does the rest.
 pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (options, step) = command.args[2..].split_at(usize::from(command.args.len() > 2));
     let deletes = match (command.spec.id, options) {
@@ -179,12 +181,13 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
         return delete_chunk(evaluation, command, &index, keys);
     }
     if deletes {
-        let keys = StoredDocuments::run(evaluation, command, &index, |all| dstore_search::indexed_keys(&index, all))?;
+        let keys =
+            StoredDocuments::run(evaluation, command, &index, |all| dstore_search::indexed_versions(&index, all))?;
         if may_list && keys.len() > ATOMIC_DROP_KEYS_MAX {
             return listing(evaluation, &index, keys);
         }
         evaluation.view.announce(Need::Heads);
-        for key in keys {
+        for (key, _) in keys {
             let slot = evaluation.open(&key)?;
             evaluation.remove(&slot);
         }
@@ -201,41 +204,72 @@ fn printed_fingerprint(index: &IndexDefinition) -> Bytes {
     u128::from_be_bytes(index.fingerprint_in(SegmentFormat::V3)).to_string().into()
 }
 
-/// One string with the fingerprint of an index and then its sorted keys, each behind its length as a `u32`.
-fn listing(evaluation: &Evaluation<'_>, index: &IndexDefinition, mut keys: Vec<Bytes>) -> Result<Reply, Stop> {
-    ReplyRoom::new(evaluation).take(keys.iter().map(|key| size_of::<u32>() + key.len()).sum())?;
+/// One string with the fingerprint of an index and then its documents in the order of their keys, each behind its length as a `u32`.
+fn listing(evaluation: &Evaluation<'_>, index: &IndexDefinition, mut keys: Vec<(Bytes, u64)>) -> Result<Reply, Stop> {
+    let bytes = keys.iter().map(|(key, _)| size_of::<u32>() + VERSION_DIGITS + key.len()).sum();
+    ReplyRoom::new(evaluation).take(bytes)?;
     keys.sort();
-    let mut listed = Vec::new();
-    for name in [&printed_fingerprint(index)].into_iter().chain(&keys) {
-        listed.put_u32(name.len() as u32);
-        listed.put_slice(name);
+    keys.dedup_by(|next, one| next.0 == one.0);
+    let (mut listed, fingerprint) = (Vec::new(), printed_fingerprint(index));
+    listed.put_u32(fingerprint.len() as u32);
+    listed.put_slice(&fingerprint);
+    listed.reserve_exact(bytes);
+    for (key, version) in &keys {
+        listed.put_u32((VERSION_DIGITS + key.len()) as u32);
+        write!(listed, "{version:0VERSION_DIGITS$x}").expect("a vector takes everything");
+        listed.put_slice(key);
     }
     Ok(Reply::Bulk(listed.into()))
 }
 
-/// Deletes the first of these keys, as far as they are still in the index. Returns how many keys it has looked at.
+/// The key and the version of a document in a [listing].
+fn parse_listed(document: &[u8]) -> Option<(&[u8], u64)> {
+    let (digits, key) = document.split_at_checked(VERSION_DIGITS)?;
+    Some((key, u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?))
+}
+
+/// Deletes the first of these listed documents. Returns how many it has looked at.
+///
+/// A document that still has its listed version is deleted unread, as if the drop had been atomic at the listing. Any other must be read,
+/// since a write may have taken it out of the index.
 fn delete_chunk(
     evaluation: &mut Evaluation<'_>,
     command: Command<'_>,
     index: &IndexDefinition,
-    keys: &[Bytes],
+    listed: &[Bytes],
 ) -> Result<Reply, Stop> {
-    let meter = evaluation.context.meter;
-    let (documents, until) = (StoredDocuments::new(evaluation, command, index), meter.spent() + DROP_CHUNK_WORK_MAX);
-    let (mut indexed, mut count) = (BTreeSet::new(), 0);
-    for key in keys.iter().take_while(|_| meter.spent() < until) {
-        documents.conclude(documents.load(key, &mut |document| {
-            indexed.extend(index.contains(document, &documents)?.then_some(key));
-            Ok(())
-        }))?;
+    let listed = listed.iter().map(|document| parse_listed(document)).collect::<Option<Vec<_>>>();
+    // A key that came twice would be subtracted twice from the count of keys.
+    let listed = listed.filter(|listed| listed.is_sorted_by(|one, next| one.0 < next.0));
+    let listed = listed.ok_or_else(|| Stop::error(errors::SYNTAX))?;
+    let (meter, kind) = (evaluation.context.meter, kind_of(index));
+    let (until, mut count) = (meter.spent() + DROP_CHUNK_WORK_MAX, 0);
+    for (key, version) in listed.into_iter().take_while(|_| meter.spent() < until) {
         count += 1;
-    }
-    drop(documents);
-    for key in indexed {
+        if !index.prefixes().iter().any(|prefix| key.starts_with(prefix)) {
+            continue;
+        }
         let slot = evaluation.open(key)?;
-        evaluation.remove(&slot);
+        let Some(record) = slot.live().filter(|record| record.head.kind == kind) else { continue };
+        if record.head.version == version || is_in_index(evaluation, command, index, key)? {
+            evaluation.remove(&slot);
+        }
     }
     Ok(Reply::Integer(count))
+}
+
+fn is_in_index(
+    evaluation: &Evaluation<'_>,
+    command: Command<'_>,
+    index: &IndexDefinition,
+    key: &[u8],
+) -> Result<bool, Stop> {
+    let (documents, mut is_indexed) = (StoredDocuments::new(evaluation, command, index), false);
+    documents.conclude(documents.load(key, &mut |document| {
+        is_indexed = index.contains(document, &documents)?;
+        Ok(())
+    }))?;
+    Ok(is_indexed)
 }
 
 /// `FT.ALIASADD alias index` and `FT.ALIASUPDATE alias index`

@@ -46,8 +46,8 @@ use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, DocumentVisitor, Documents, fetch_remote_shard_items};
 use crate::error::Error;
 use crate::index::IndexDefinition;
-use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::query::{Condition, KnnClause, Query, Scorer};
+use crate::segment::VersionReader;
 use crate::segment::format::{KEYS_TABLE, SortValue};
 
 /// The memory limit for buffering matches, which cannot be scored until all documents have been counted. It allows about 15,000 matches.
@@ -270,19 +270,39 @@ pub(crate) fn query_doc_frequencies<'a>(
 ///
 /// If the budget runs out.
 pub fn indexed_keys(index: &IndexDefinition, documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
-    let mut keys = fetch_remote_shard_items(documents)?;
-    let mut keep = |key: &[u8]| {
-        documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
+    Ok(list_indexed(index, documents, false)?.into_iter().map(|(key, _)| key).collect())
+}
+
+/// The same keys, each with the version of its last write. That is 0 if it is unknown: in remote shards, and in segments of an old format.
+///
+/// # Errors
+///
+/// If the budget runs out.
+pub fn indexed_versions(index: &IndexDefinition, documents: &dyn Documents) -> Result<Vec<(Bytes, u64)>, Error> {
+    list_indexed(index, documents, true)
+}
+
+fn list_indexed(
+    index: &IndexDefinition,
+    documents: &dyn Documents,
+    wants_versions: bool,
+) -> Result<Vec<(Bytes, u64)>, Error> {
+    let mut keys = Vec::from_iter(fetch_remote_shard_items(documents)?.into_iter().map(|key| (key, 0)));
+    let mut keep = |key: &[u8], version: u64| {
+        documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push((Bytes::copy_from_slice(key), version)))
     };
     for segment in documents.segments()? {
         let mut column = segment.column(KEYS_TABLE, documents)?;
-        segment.searchable_rows(documents)?.iter().try_for_each(|row| keep(column.get(row)?))?;
+        let has_versions = wants_versions && segment.has_versions();
+        let mut versions = has_versions.then(|| VersionReader::new(segment, documents)).transpose()?;
+        for row in segment.searchable_rows(documents)?.iter() {
+            let version = versions.as_mut().map_or(Ok(0), |versions| versions.get(row, u64::MAX))?;
+            keep(column.get(row)?, version)?;
+        }
     }
     documents.visit(&mut |document| {
-        if let IndexingOutcome::Indexed(_) =
-            FieldValues::extract_within_limits(index, document, &ScopedBudget::new(documents))?
-        {
-            keep(document.key)?;
+        if index.contains(document, documents)? {
+            keep(document.key, document.version)?;
         }
         Ok(())
     })?;

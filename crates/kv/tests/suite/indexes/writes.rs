@@ -180,16 +180,23 @@ fn old_sections_serve_until_the_new_ones_are_filled() {
 #[test]
 fn a_chunk_of_a_drop_spares_keys_that_have_left_the_index() {
     let mut world = World::new(1, 100_000);
-    for line in ["HSET d1 n 1", "HSET d2 n wrong", "SET d3 x", "HSET x n 1"] {
+    let keys = ["d0", "d1", "d2", "d3", "d4", "x"];
+    let listed = keys.map(|key| {
+        world.write(&format!("HSET {key} n 0"));
+        let Reply::Bulk(version) = world.write(&format!("KV.VERSION {key}")) else { panic!("{key} has no version") };
+        format!("{:016x}{key}", dstore_resp::parse_i64(&version).unwrap())
+    });
+    for line in ["HSET d1 n 1", "HSET d2 n wrong", "SET d3 x", "DEL d4"] {
         world.write(line);
     }
     let index = dstore_search::IndexDefinition::create(b"i", &words(CREATE)[2..]).unwrap();
-    let chunk = format!("_CHUNK {} d1 d1 d2 d3 d4 x", u128::from_be_bytes(index.fingerprint()));
-    for refused in [&format!("KEEPDOCS {chunk}"), "DD _CHUNK 7 d1", "DD _LAST 7"] {
+    let step = format!("_CHUNK {}", u128::from_be_bytes(index.fingerprint()));
+    let (chunk, twice) = (format!("{step} {}", listed.join(" ")), format!("DD {step} {0} {0}", listed[0]));
+    for refused in [&format!("KEEPDOCS {chunk}"), &twice, &format!("DD {step} d1"), "DD _CHUNK 7 d1", "DD _LAST 7"] {
         assert!(matches!(world.write(&format!("FT.DROPINDEX i {refused}")), Reply::Error(_)), "{refused}");
     }
     assert_eq!(world.write(&format!("FT.DROPINDEX i DD {chunk}")), Reply::Integer(6));
-    assert_eq!([world.write("EXISTS d1"), world.write("DBSIZE")], [0, 3].map(Reply::Integer));
+    assert_eq!([world.write("EXISTS d0 d1"), world.write("DBSIZE")], [0, 3].map(Reply::Integer));
 }
 
 #[test]
