@@ -18,8 +18,7 @@ use indicatif::HumanCount;
 use self::compare::ValueComparer;
 use self::loss::{Loss, LossFinder, expiry_stamp};
 use super::timeline::{
-    ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, note_stale_archive,
-    show_archive_read_progress,
+    ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
 };
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
@@ -80,7 +79,7 @@ impl ListKeyHistory {
             HumanCount(changes),
             self.db
         ));
-        note_stale_archive(period, searched);
+        self.archive.note_unsearched_writes(period, searched);
         self.print_undo_commands(losses.largest, last.as_deref());
         Ok(())
     }

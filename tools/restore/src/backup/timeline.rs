@@ -45,6 +45,9 @@ pub(super) struct ArchiveSelection {
     /// The start of each printed command. It is set when the archive is opened.
     #[arg(skip)]
     undo_command: String,
+    /// The time up to which the cluster may have writes, if it was asked. It is set when the archive is opened.
+    #[arg(skip)]
+    written_ms: Option<u64>,
 }
 
 // The arguments `[PLACE] KEY`. If clap knew that the first is optional, it would take it for the key when a flag follows it.
@@ -108,22 +111,29 @@ impl ArchiveSelection {
         let store = self.access.open(place)?;
         self.undo_command = self.access.undo_command(&store);
         if place.is_none() {
-            self.wait_for_archive(&store, period)?;
+            self.written_ms = self.wait_for_archive(&store, period)?;
         }
         Ok((store, period))
     }
 
-    /// Waits until the archive has the cluster's latest writes within `period`, and reaches its beginning.
-    fn wait_for_archive(&self, store: &Store, period: Period) -> anyhow::Result<()> {
-        let Some(name) = store.list_backup_names()?.pop() else { return Ok(()) };
+    /// Waits until the archive has the cluster's latest writes within `period`, and reaches its beginning. Returns the time of
+    /// these writes, if the cluster tells it. A slow archive may still lack them.
+    fn wait_for_archive(&self, store: &Store, period: Period) -> anyhow::Result<Option<u64>> {
+        let Some(name) = store.list_backup_names()?.pop() else { return Ok(None) };
         let (backup, now_ms) = (store.read_manifest(&name)?, local_time_ms());
         // A backup that is later than the end of the archive would be listed as a gap.
         let needed_ms = period.from_ms.max(backup.snapshot_time_ms()).min(period.to_ms);
         if needed_ms <= now_ms + STALE_ARCHIVE_MS {
             wait_for_time(store, &backup, needed_ms, now_ms)?;
         }
-        let written_ms = self.access.fetch_last_write_ms().unwrap_or(now_ms);
-        wait_for_writes(store, &backup, written_ms.min(period.to_ms), local_time_ms())
+        let written_ms = self.access.fetch_last_write_ms();
+        wait_for_writes(store, &backup, written_ms.unwrap_or(now_ms).min(period.to_ms), local_time_ms())?;
+        Ok(written_ms)
+    }
+
+    /// Warns if the search has ended before the `wanted` period does, so that it may have missed writes.
+    pub(super) fn note_unsearched_writes(&self, wanted: Period, searched: Period) {
+        describe_unsearched_writes(wanted, searched, self.written_ms, local_time_ms()).into_iter().for_each(say);
     }
 
     /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
@@ -168,7 +178,7 @@ impl ListEvents {
             describe_searched_period(events.searched),
             HumanCount(events.deletions)
         ));
-        note_stale_archive(period, events.searched);
+        self.archive.note_unsearched_writes(period, events.searched);
         Ok(())
     }
 }
@@ -181,12 +191,20 @@ pub(super) fn describe_searched_period(Period { from_ms, to_ms }: Period) -> Str
     format!("searched from {} to {} UTC", time(from_ms), time(to_ms))
 }
 
-/// Warns if the archive ends long before the `wanted` period does.
-pub(super) fn note_stale_archive(wanted: Period, searched: Period) {
-    if searched.to_ms + STALE_ARCHIVE_MS < wanted.to_ms.min(local_time_ms()) {
-        say(
+fn describe_unsearched_writes(
+    wanted: Period,
+    searched: Period,
+    written_ms: Option<u64>,
+    now_ms: u64,
+) -> Option<&'static str> {
+    if searched.to_ms + STALE_ARCHIVE_MS < wanted.to_ms.min(now_ms) {
+        Some(
             "later writes are NOT archived: see `dstore cluster status`, or start `dstore backup --follow` to catch up\n",
-        );
+        )
+    } else if written_ms.is_some_and(|written_ms| searched.to_ms < wanted.to_ms.min(written_ms)) {
+        Some("later writes are not archived yet: if the mistake was that recent, run this again\n")
+    } else {
+        None
     }
 }
 
@@ -286,4 +304,20 @@ pub(super) fn escape_glob(name: &[u8]) -> Vec<u8> {
         pattern.push(if byte == 0 { b'?' } else { byte });
     }
     pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_that_ends_before_the_last_write_says_so() {
+        let period = |to_ms| Period { from_ms: 0, to_ms };
+        let note = |wanted_ms, written_ms, now_ms| {
+            describe_unsearched_writes(period(wanted_ms), period(1_000), written_ms, now_ms).unwrap_or_default()
+        };
+        assert!(note(u64::MAX, Some(1_001), 5_000).contains("not archived yet"));
+        assert!(note(u64::MAX, None, 40_000).contains("NOT archived"));
+        assert_eq!([note(u64::MAX, Some(1_000), 5_000), note(1_000, Some(4_000), 40_000)], [""; 2]);
+    }
 }
