@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dstore_raft::Time;
+use dstore_range::{FORWARDED_REQUESTS_LEVEL, STRING_KEY_LISTS_LEVEL};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, RefusalReason, TransactionName};
 use dstore_wire::{Hint, Refused, Request, Routing};
@@ -86,8 +87,8 @@ pub(super) struct Batches {
     /// Requests that have left their batch, and will each run as a separate transaction.
     alone: VecDeque<BatchMember>,
     count: u64,
-    /// Whether all nodes support forwarding contended requests to one range's leader (feature level 10).
-    pub(super) supports_forwarding: bool,
+    /// The cluster's feature level.
+    pub(super) level: u32,
 }
 
 impl Batches {
@@ -154,10 +155,12 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) -> Option<(TransactionName, ScatterGatherRound)> {
         let reads = self.gathered.get_mut(&BatchKind::Reads).filter(|reads| !reads.is_empty())?;
-        if !self.supports_forwarding || outbox.ranges.read_states().all(|(_, replica)| replica.applied.is_some()) {
+        if self.level < FORWARDED_REQUESTS_LEVEL
+            || outbox.ranges.read_states().all(|(_, replica)| replica.applied.is_some())
+        {
             return None;
         }
-        let mut scatter = ScatterGatherRound::new(now, outbox);
+        let mut scatter = ScatterGatherRound::new(now, self.level >= STRING_KEY_LISTS_LEVEL, outbox);
         let evaluated = Vec::from_iter(
             take_batch(reads, BATCH_REQUESTS_MAX).into_iter().filter_map(|member| scatter.add(member, outbox.ranges)),
         );
@@ -452,7 +455,9 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) {
         let request = &member.inner.request;
-        if member.inner.ticket.is_some() || (self.supports_forwarding && request.routing == Routing::Direct) {
+        if member.inner.ticket.is_some()
+            || (self.level >= FORWARDED_REQUESTS_LEVEL && request.routing == Routing::Direct)
+        {
             mark!(MemberSentHome);
             let is_crowded = member.inner.ticket.is_none() && self.conflicts.is_contention_widespread();
             outbox.refuse(

@@ -142,10 +142,9 @@ impl Coordinator {
     }
 
     /// Groups the queued requests into transactions and begins them, or returns false if nothing is queued. Call it late in an event loop
-    /// iteration, so that the batches are large. `supports_forwarding` says whether all nodes can forward requests for a contended key to
-    /// that key's leader.
+    /// iteration, so that the batches are large. `level` is the cluster's feature level.
     #[inline]
-    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, supports_forwarding: bool) -> bool {
+    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, level: u32) -> bool {
         if !self.batches.has_work() && !self.shared.shared_snapshots.can_start_snapshot() {
             return false;
         }
@@ -153,7 +152,7 @@ impl Coordinator {
             let (name, deadline) = (self.batches.next_transaction_name(), now + self.shared.request_timeout);
             self.begin_transaction(now, ranges, ActiveTransaction::for_shared_snapshot(name, snapshot, work, deadline));
         }
-        self.batches.supports_forwarding = supports_forwarding;
+        self.batches.level = level;
         while let Some((number, mut scatter)) = self.batches.build_scatter_read(now, &mut self.shared.outbox(ranges)) {
             scatter.send(number, &mut self.shared.outbox(ranges));
             self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));

@@ -98,10 +98,10 @@ impl Dispatcher {
     }
 
     /// Starts transactions for the queued client requests, which run in batches. Returns false if there is no batch to start.
-    /// `supports_forwarding` says whether all nodes are new enough to forward requests for contended keys.
+    /// `level` is the cluster's feature level.
     #[inline]
-    pub fn begin_batches(&mut self, now: Time, supports_forwarding: bool) -> bool {
-        self.coordinator.begin_batches(now, self.sender.ranges_mut(), supports_forwarding)
+    pub fn begin_batches(&mut self, now: Time, level: u32) -> bool {
+        self.coordinator.begin_batches(now, self.sender.ranges_mut(), level)
     }
 
     /// Starts recovery of a transaction that has stayed unfinished for too long in a range that this node leads. `is_orphan` means that the

@@ -31,7 +31,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, FORWARDED_REQUESTS_LEVEL, NodeResources, RangeCommand, SYSTEM_RANGE};
+use dstore_range::{Event, NodeResources, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -225,7 +225,7 @@ impl<E: Engine> Node<E> {
             self.follow_ranges(now)?;
             self.gateway.dispatcher.deliver_buffered_answers(now.mono);
             self.drain_transactions(now)?;
-            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level() >= FORWARDED_REQUESTS_LEVEL) {
+            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level()) {
                 self.drain_transactions(now)?;
             }
             let has_more = self.gateway.end_turn(at!(self, now));

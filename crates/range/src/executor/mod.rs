@@ -425,9 +425,15 @@ impl Executor {
     /// rates will be too low.
     #[inline(always)]
     pub(crate) fn maybe_sample_load(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
-        if self.hot_keys.should_sample() {
+        if self.should_sample_load() {
             self.sample_load(now, work, replica);
         }
+    }
+
+    /// Counts a command, and tells whether it must be passed to [`Executor::sample_load`].
+    #[inline]
+    pub(crate) fn should_sample_load(&mut self) -> bool {
+        self.hot_keys.should_sample()
     }
 
     /// Adds `work` to the load statistics, and the first key of a single command to the hot-key counts.

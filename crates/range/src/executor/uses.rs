@@ -7,7 +7,7 @@ use dstore_kv::{KeyHash, USES_TOLD_EVERY_MS, Use};
 use dstore_raft::NodeId;
 use dstore_resp::CommandId;
 use dstore_storage::Engine;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, key};
 use dstore_transaction::messages::Action;
 use dstore_wire::eviction::{USES, Uses};
 use dstore_wire::{Batch, Now};
@@ -32,6 +32,18 @@ impl Executor {
                 uses.note_command(now_ms, command.db, command.spec, &command.args);
             }
         }
+    }
+
+    /// Marks keys as recently used, for eviction. Each is given by its database and its name.
+    pub(crate) fn record_key_accesses<'a>(
+        &self,
+        now: Now,
+        keys: impl Iterator<Item = (u8, &'a [u8])>,
+        replica: &Replica<impl Engine>,
+    ) {
+        let Some(uses) = &self.settings.state.uses else { return };
+        let now_ms = replica.corrected_wall_clock_ms(now);
+        keys.for_each(|(db, name)| uses.note(now_ms, &key::encode_buf(db, name)));
     }
 
     /// Marks the keys that a transaction has read as recently used, for eviction. Does nothing unless `action` is a Validate or a Prepare.

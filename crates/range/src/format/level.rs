@@ -22,7 +22,8 @@
 //! level 15   data directories that record the level they need
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
-//! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk
+//! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
+//!            the keys of GET and MGET across ranges in one list
 //! ```
 
 use bytes::Bytes;
@@ -102,6 +103,9 @@ const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 
 /// Once a cluster is upgraded to this feature level, its main site and its second site can exchange their roles.
 pub const SITE_SWITCH_LEVEL: u32 = 18;
+
+/// Once a cluster is upgraded to this feature level, scatter-gather reads send the keys of all their GETs and MGETs in one list.
+pub const STRING_KEY_LISTS_LEVEL: u32 = 18;
 
 /// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
 const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;

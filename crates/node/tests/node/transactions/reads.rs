@@ -1,6 +1,6 @@
 //! Reads that travel as commands. Node 3 has no replica, and node 1 leads all ranges.
 
-use super::spread::cut_cluster;
+use super::spread::{cut_cluster, cut_cluster_with};
 use super::*;
 
 scenarios! {
@@ -42,4 +42,39 @@ fn an_uncontended_read_takes_one_round_trip() {
         assert!(take_steps(cluster).is_empty(), "{lines}");
         heal(cluster);
     }
+}
+
+/// The numbers of commands and of listed keys in each step.
+fn sizes(steps: &[Step]) -> Vec<(usize, usize)> {
+    let size = |step: &Step| match &step.action {
+        Some(Action::Read(reads)) => (reads.commands.len(), reads.strings.iter().flat_map(|keys| keys.iter()).count()),
+        other => panic!("{other:?}"),
+    };
+    steps.iter().map(size).collect()
+}
+
+#[test]
+fn the_keys_of_get_and_mget_travel_in_one_list_once_all_nodes_take_that() {
+    for (level_max, expected) in [(14, [(2, 0), (3, 0)]), (dstore_node::LEVEL_MAX, [(0, 3), (1, 2)])] {
+        let cluster = &mut cut_cluster_with(NodeLimits { level_max, ..crate::driver::limits() });
+        let steps = steps_of(cluster, "MGET a z b; GET z; GET a; STRLEN z");
+        assert_eq!(sizes(&steps), expected);
+        deliver(cluster, 1, &steps);
+        assert_eq!(cluster.take_replies(3), ["*3 $1 0 $1 0 $-1", "$1 0", "$1 0", ":1"]);
+    }
+}
+
+#[test]
+fn a_listed_key_may_hold_anything() {
+    let (cluster, long) = (&mut cut_cluster(), "x".repeat(100 << 10));
+    run(cluster, 1, &format!("RPUSH list 1; SET b {long}; SET c 1 PX 1; SETRANGE d 0 {long}{long}{long}"));
+    let steps = steps_of(cluster, "MGET list b c z");
+    deliver(cluster, 1, &steps);
+    assert!(cluster.take_replies(3) == [format!("*4 $-1 ${} {long} $-1 $1 0", long.len())]);
+    heal(cluster);
+    assert!(run(cluster, 3, "GET a; GET z; GET list").starts_with("-WRONGTYPE"));
+    assert_eq!(run(cluster, 3, "HELLO 3; MGET y a"), "*2 _ $1 0");
+    // One value, and then all values together, exceed the limit of an answer.
+    assert_eq!(run(cluster, 3, "MGET d z").matches('x').count(), 3 * long.len());
+    assert_eq!(run(cluster, 3, "MGET b b b b b z").matches('x').count(), 5 * long.len());
 }
