@@ -231,6 +231,11 @@ impl User {
         if self.is_unrestricted { Ok(()) } else { self.check_selectors(spec, args, db) }
     }
 
+    /// Whether neither [`User::check`] nor [`User::refuses_options`] objects to a request.
+    pub fn allows(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> bool {
+        self.check(spec, args, db).is_ok() && self.refuses_options(spec, args, db).is_none()
+    }
+
     fn check_selectors(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
         let mut furthest = Denied::Database(0);
         for selector in self.all_selectors() {

@@ -15,6 +15,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `session` | each client's replies in order, its MULTI, and why it is blocked |
+//! | `run` | which commands and replies pass together |
 //! | `fences` | the order of messages that take different paths |
 //! | `pubsub` | subscriptions on all nodes, and messages between nodes |
 //! | `tracking` | the keys that clients cache |
@@ -38,6 +39,7 @@ mod output;
 mod permits;
 mod pubsub;
 mod reply;
+mod run;
 mod session;
 mod settings;
 pub mod shares;
@@ -54,5 +56,6 @@ pub use gateway::{Gateway, GatewayParts};
 pub use lookups::Lookups;
 pub use output::{BackupStep, OperatorRequest, Output, RdbRequest};
 pub use permits::{Permit, ThreadGate};
+pub use run::{PlainCommand, ReplyRun};
 pub use session::ClientAddress;
 pub use settings::check_setting;

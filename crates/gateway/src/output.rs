@@ -13,6 +13,8 @@ use dstore_wire::messages::Administer;
 use dstore_wire::plan::Reshape;
 use dstore_wire::{ReplyBudget, SessionId};
 
+use crate::run::ReplyRun;
+
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
 pub enum Output {
@@ -24,6 +26,13 @@ pub enum Output {
         reply: Reply,
         /// The protocol version to encode it in.
         version: ProtocolVersion,
+    },
+    /// Send several replies.
+    Replies {
+        /// The receiving session.
+        session: SessionId,
+        /// The replies.
+        run: ReplyRun,
     },
     /// Close the connection after everything before this is sent.
     Close {
@@ -164,6 +173,19 @@ impl Outbox {
         }
         self.push(Output::Reply { session, reply, version });
         bytes
+    }
+
+    /// Whether replies of this size need no charge to the node's budget.
+    #[inline]
+    pub(crate) fn is_small(&self, bytes: usize) -> bool {
+        self.budget.is_small(bytes)
+    }
+
+    /// Sends replies that are [small](Outbox::is_small) together.
+    #[inline]
+    pub(crate) fn reply_run(&mut self, session: SessionId, run: ReplyRun) {
+        self.turn_reply_bytes += run.bytes;
+        self.push(Output::Replies { session, run });
     }
 
     /// The place of the next output.

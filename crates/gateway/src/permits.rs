@@ -42,9 +42,7 @@ impl Permit {
 
     /// Whether the user may run a command.
     pub fn allows(&self, spec: &'static CommandSpec, args: &[Bytes]) -> bool {
-        self.user.as_ref().is_none_or(|user| {
-            user.check(spec, args, self.db).is_ok() && user.refuses_options(spec, args, self.db).is_none()
-        })
+        self.user.as_ref().is_none_or(|user| user.allows(spec, args, self.db))
     }
 }
 

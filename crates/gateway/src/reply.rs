@@ -53,6 +53,7 @@ pub(crate) fn joined(replies: &[Reply], version: ProtocolVersion) -> Reply {
 }
 
 /// The text of an error reply, if it is one.
+#[inline]
 pub(crate) fn error_text(reply: &Reply) -> Option<&[u8]> {
     match reply {
         Reply::Error(text) => Some(text),

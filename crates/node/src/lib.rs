@@ -81,8 +81,8 @@ pub use cluster::rollback::{History, has_passed, next_incarnation, start_count};
 pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{
-    Attempt, ClientAddress, LogIn, Permit, RdbClientState, RdbRequest, RdbStep, ServerInfo, Traffic, TurnedAway,
-    Viewer, Visitor, check_setting, shares,
+    Attempt, ClientAddress, LogIn, Permit, PlainCommand, RdbClientState, RdbRequest, RdbStep, ReplyRun, ServerInfo,
+    Traffic, TurnedAway, Viewer, Visitor, check_setting, shares,
 };
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{

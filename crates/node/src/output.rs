@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::job::{ReadDone, Reading};
 use bytes::Bytes;
 use dstore_cache::WriteBack;
-use dstore_gateway::RdbRequest;
+use dstore_gateway::{RdbRequest, ReplyRun};
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::{Incarnation, NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
@@ -27,6 +27,13 @@ pub enum Output {
         reply: Reply,
         /// The protocol version to encode it in.
         version: ProtocolVersion,
+    },
+    /// Send several replies.
+    Replies {
+        /// The receiving session.
+        session: SessionId,
+        /// The replies.
+        run: ReplyRun,
     },
     /// Close the connection after everything before this is sent.
     Close {

@@ -18,10 +18,16 @@ impl PowerHistogram {
     /// Counts `value`.
     #[inline]
     pub fn record(&mut self, value: u64) {
+        self.record_many(value, 1);
+    }
+
+    /// Counts `value` so many times, at least once.
+    #[inline]
+    pub fn record_many(&mut self, value: u64, count: u64) {
         let bucket = (u64::BITS - value.leading_zeros()) as usize;
-        self.buckets[bucket.min(self.buckets.len() - 1)] += 1;
-        self.sum = self.sum.saturating_add(value);
-        self.count += 1;
+        self.buckets[bucket.min(self.buckets.len() - 1)] += count;
+        self.sum = self.sum.saturating_add(value.saturating_mul(count));
+        self.count += count;
         self.max = self.max.max(value);
     }
 

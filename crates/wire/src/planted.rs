@@ -26,6 +26,8 @@ planted_bugs! {
     ThreadKeepsLease,
     /// An I/O thread goes on with the rights that a user had.
     ThreadKeepsRights,
+    /// A run that repeats its client's last command is admitted without a check, although the right was revoked while the run waited.
+    RunKeepsRights,
     /// An I/O thread answers a read although earlier replies of its connection are still owed.
     ThreadOvertakes,
     // The others need none.

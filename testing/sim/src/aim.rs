@@ -161,6 +161,7 @@ impl Bug {
     pub(crate) fn choose_faults(self, temper: &mut Temper) {
         let kinds: &[Kind] = match self {
             Bug::Core(CoreBug::ThreadSeesHalfEntry | CoreBug::ThreadKeepsRights | CoreBug::ThreadOvertakes) => &[],
+            Bug::Core(CoreBug::RunKeepsRights) => &[],
             Bug::Core(CoreBug::ThreadReadsAfterLease) => &[Kind::Pause],
             Bug::Core(CoreBug::ThreadKeepsLease | CoreBug::ForgetSections) => &[Kind::HandOver],
             Bug::Core(CoreBug::CountClientPause) => &[],

@@ -243,6 +243,7 @@ impl Platform for SimPlatform {
                 format!("answers call {} of link {}", request.get(), request.link().0)
             }
             Output::Reply { .. }
+            | Output::Replies { .. }
             | Output::Close { .. }
             | Output::Shutdown
             | Output::Pause { .. }

@@ -187,6 +187,17 @@ impl Sender {
         queue.sub_batch().is_none()
     }
 
+    /// Does the same for several single commands, each with the bytes of its arguments.
+    #[inline]
+    pub fn submit_all(&mut self, id: SessionId, items: impl Iterator<Item = (Item, usize)>) -> bool {
+        let queue = self.queues.own.get_or_default(id);
+        for (item, bytes) in items {
+            queue.push(item, None, bytes);
+            self.waiting_bytes += bytes;
+        }
+        queue.sub_batch().is_none()
+    }
+
     /// Groups a session's next commands for sending, if any can be sent now. Returns the id of their queue, which the caller must pass to
     /// `route_sub_batch`.
     #[inline]

@@ -122,6 +122,10 @@ impl<P: Platform> Driver<P> {
         while let Some((session, input)) = self.io.pop(key) {
             match input {
                 Input::Request(request, _) => self.handle_request(net, now, session, request),
+                Input::Run(commands, _) => {
+                    self.turn.requests += commands.len();
+                    self.try_drive(net, |node| node.handle_run(now, session, commands));
+                }
                 Input::End => self.drive(net, |node| node.end_of_input(session)),
             }
             if self.node.is_congested() {

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_net::{Application, Net, TimerId};
-use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, RdbRequest, RdbStep, SessionId};
+use dstore_node::{
+    Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, RdbRequest, RdbStep, ReplyRun, SessionId,
+};
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
 use dstore_rpc::service::Answer;
@@ -249,6 +251,7 @@ impl<P: Platform> Driver<P> {
                 }
                 Output::Close { session } if self.internal.has(session) => self.close_internal(session),
                 Output::Reply { session, reply, version } => self.reply(net, session, reply, version),
+                Output::Replies { session, run } => self.reply_run(net, session, run),
                 Output::Close { session } if self.visits.has(session) => self.answer_visit(session, None),
                 Output::Close { session } if has_threads => self.io.close(session),
                 Output::Pause { session } if has_threads => self.io.set_paused(session, true),
@@ -318,6 +321,18 @@ impl<P: Platform> Driver<P> {
         };
         if is_slow {
             // Until the client has caught up: see `Node::go_on`.
+            self.node.stall(session);
+        }
+    }
+
+    /// Only clients with a socket get runs.
+    #[inline]
+    fn reply_run(&mut self, net: &mut Net<Self>, session: SessionId, run: ReplyRun) {
+        if !self.io.are_used() {
+            for reply in run.replies {
+                self.reply(net, session, reply, run.version);
+            }
+        } else if self.io.reply_run(session, run) {
             self.node.stall(session);
         }
     }

@@ -1,7 +1,7 @@
 //! What the loop and an I/O thread tell each other. Each direction keeps its order.
 
 use dstore_net::{Delegated, TlsServer};
-use dstore_node::{Permit, SampledRead};
+use dstore_node::{Permit, PlainCommand, ReplyRun, SampledRead};
 use dstore_resp::{ProtocolVersion, Reply};
 
 use crate::clients::{Request, Share};
@@ -48,7 +48,23 @@ pub(crate) enum ClientEvent {
 pub(crate) enum Input {
     /// A request and its weight: about its bytes in memory, and never 0.
     Request(Request, u64),
+    /// Consecutive plain commands, and the sum of their weights.
+    Run(Vec<PlainCommand>, u64),
     End,
+}
+
+impl Input {
+    pub(super) fn weight(&self) -> u64 {
+        match self {
+            Input::Request(_, weight) | Input::Run(_, weight) => *weight,
+            Input::End => 0,
+        }
+    }
+}
+
+/// About the bytes of a run's replies in memory.
+pub(super) fn run_weight(run: &ReplyRun) -> usize {
+    run.bytes + size_of::<Order>()
 }
 
 /// A batch from the loop to an I/O thread.
@@ -63,6 +79,8 @@ pub(super) enum Order {
         version: ProtocolVersion,
         weight: usize,
     },
+    /// Its weight is that of [`run_weight`].
+    Replies(Key, ReplyRun),
     Ack(Key, Ack),
     /// Close a client after its output.
     Close(Key),

@@ -43,10 +43,8 @@ impl Proxy {
     }
 
     pub(super) fn push(&mut self, input: Input) {
-        match input {
-            Input::Request(_, weight) => self.received += weight,
-            Input::End => self.has_ended = true,
-        }
+        self.received += input.weight();
+        self.has_ended |= matches!(input, Input::End);
         self.inbox.push_back(input);
     }
 
@@ -56,9 +54,7 @@ impl Proxy {
 
     pub(super) fn pop(&mut self) -> Option<(SessionId, Input)> {
         let next = (self.session.filter(|_| self.has_input())?, self.inbox.pop_front()?);
-        if let (_, Input::Request(_, weight)) = next {
-            self.taken += weight;
-        }
+        self.taken += next.1.weight();
         Some(next)
     }
 

@@ -12,11 +12,11 @@ use dstore_net::{
     Application, CloseReason, ConnectionConfig, ConnectionId, Context, Decoded, Delegated, LoopConfig, Net, Protocol,
     TlsServer,
 };
-use dstore_node::{Now, Permit, ThreadReader, Traffic};
+use dstore_node::{Now, Permit, PlainCommand, ThreadReader, Traffic};
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_storage::Engine;
 
-use super::messages::{Ack, ClientEvent, Event, Events, Input, Key, Order, Orders, WINDOW_BYTES};
+use super::messages::{Ack, ClientEvent, Event, Events, Input, Key, Order, Orders, WINDOW_BYTES, run_weight};
 use crate::clients::{
     ClientLimits, Request, Requests, STUCK_AFTER, Share, log_close, unauthenticated_limits, watch_reader, write_reply,
 };
@@ -159,11 +159,14 @@ impl<E: Engine> IoThread<E> {
         self.clients[key] = Some(Box::new(client));
     }
 
-    fn reply(&mut self, net: &mut Net<Self>, key: Key, reply: (&Reply, ProtocolVersion), weight: usize) {
+    fn reply(&mut self, net: &mut Net<Self>, key: Key, (replies, version): (&[Reply], ProtocolVersion), weight: usize) {
         self.encoded += weight;
         let Some(Some(client)) = self.clients.get_mut(key) else { return };
         let config = &self.configs[usize::from(client.is_authenticated != Some(false))];
-        let unsent = write_reply(net, client.id, reply, &mut self.turn.traffic.output_bytes);
+        let mut unsent = 0;
+        for reply in replies {
+            unsent = write_reply(net, client.id, (reply, version), &mut self.turn.traffic.output_bytes);
+        }
         let is_high = client.is_high || unsent > config.output_high_bytes;
         client.encoded += weight;
         if is_high != client.is_high || client.encoded > self.parts.limits.output_high_bytes / 8 {
@@ -218,7 +221,7 @@ impl<E: Engine> IoThread<E> {
         Ok(())
     }
 
-    /// Passes a request to the loop.
+    /// Passes a request to the loop. A plain command joins the client's run, if no other event has come between.
     fn forward(&mut self, cx: &mut Context<'_, Self>, key: Key, request: Request, bytes: u64) {
         let Some(client) = self.client(key) else { return };
         let weight = bytes + (size_of::<Event>() + request.as_deref().map_or(0, size_of_val)) as u64;
@@ -226,7 +229,16 @@ impl<E: Engine> IoThread<E> {
         if !client.may_send() {
             cx.pause();
         }
-        self.tell(key, ClientEvent::Input(Input::Request(request, weight)));
+        let input = match (request.map(PlainCommand::resolve), self.events.last_mut()) {
+            (Ok(Ok(command)), Some(Event::Client(of, ClientEvent::Input(Input::Run(run, sum))))) if *of == key => {
+                *sum += weight;
+                return run.push(command);
+            }
+            (Ok(Ok(command)), _) => Input::Run(vec![command], weight),
+            (Ok(Err(args)), _) => Input::Request(Ok(args), weight),
+            (Err(bad), _) => Input::Request(Err(bad), weight),
+        };
+        self.tell(key, ClientEvent::Input(input));
     }
 }
 
@@ -238,7 +250,8 @@ impl<E: Engine> Application for IoThread<E> {
         for order in orders.0 {
             match order {
                 Order::Serve(key, socket) => self.serve(net, key, *socket),
-                Order::Reply { key, reply, version, weight } => self.reply(net, key, (&reply, version), weight),
+                Order::Reply { key, reply, version, weight } => self.reply(net, key, (&[reply], version), weight),
+                Order::Replies(key, run) => self.reply(net, key, (&run.replies, run.version), run_weight(&run)),
                 Order::Ack(key, ack) => self.ack(net, key, ack),
                 Order::Close(key) => self.client(key).into_iter().for_each(|client| net.close(client.id)),
                 Order::Abort(key) => self.client(key).into_iter().for_each(|client| net.abort(client.id)),

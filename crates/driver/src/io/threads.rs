@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dstore_net::{Application, ConnectionId, Delegated, Mailbox, Net, TlsServer};
-use dstore_node::{ClientAddress, Node, SessionId, ThreadReader};
+use dstore_node::{ClientAddress, Node, ReplyRun, SessionId, ThreadReader};
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_storage::Engine;
 use slab::Slab;
 
-use super::messages::{Events, Input, Key, Order, Orders};
+use super::messages::{Events, Input, Key, Order, Orders, run_weight};
 use super::proxy::Proxy;
 use super::thread::IoParts;
 use crate::clients::{Census, ClientLimits, STEP, Share};
@@ -228,12 +228,24 @@ impl IoThreads {
     /// Passes a reply on. True if the client has so much unsent output that its requests must wait.
     #[inline]
     pub(crate) fn reply(&mut self, session: SessionId, reply: Reply, version: ProtocolVersion) -> bool {
-        let Some(key) = self.key(session) else { return false };
+        let weight = reply.bytes_len() + size_of::<Order>();
+        self.key(session)
+            .is_some_and(|key| self.order_replies(key, weight, Order::Reply { key, reply, version, weight }))
+    }
+
+    /// The same for a run of replies.
+    #[inline]
+    pub(crate) fn reply_run(&mut self, session: SessionId, run: ReplyRun) -> bool {
+        self.key(session).is_some_and(|key| self.order_replies(key, run_weight(&run), Order::Replies(key, run)))
+    }
+
+    #[inline]
+    fn order_replies(&mut self, key: Key, weight: usize, order: Order) -> bool {
         self.ack_later(key);
-        let (proxy, weight) = (&mut self.proxies[key], reply.bytes_len() + size_of::<Order>());
+        let proxy = &mut self.proxies[key];
         let thread = &mut self.threads[proxy.thread];
         thread.unencoded += weight;
-        thread.orders.push(Order::Reply { key, reply, version, weight });
+        thread.orders.push(order);
         proxy.add_reply(weight, self.high_bytes)
     }
 

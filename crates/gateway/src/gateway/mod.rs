@@ -1,7 +1,7 @@
 //! [`Gateway`]: holds the parts, and passes events between them.
 //!
 //! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `local` to
-//! the function that answers it here, and `outcome` takes outcomes back to their session.
+//! the function that answers it here, and `outcome` takes outcomes back to their session. `runs` does both for many commands at once.
 
 mod backups;
 mod console;
@@ -12,6 +12,7 @@ mod local;
 mod outcome;
 pub(crate) mod rdb;
 mod request;
+mod runs;
 mod scripts;
 mod threads;
 

@@ -1,4 +1,6 @@
 //! The way back: outcomes become replies in request order, and blocked sessions go on.
+//!
+//! Most replies take the shorter way in `runs`. A new step that can concern them must be added there too.
 
 use std::time::Duration;
 
@@ -103,6 +105,10 @@ impl Gateway {
         let id = lane.session();
         if let Some(Done::Question(question)) = outcomes.pop_if(|done| matches!(done, Done::Question(_))) {
             self.answer_script(env, id, batch.items[outcomes.len()].clone(), &question);
+        }
+        if !is_uncertain && let Some(measured) = self.measure_reply_run(id, &batch, &outcomes) {
+            self.send_reply_run(env, id, (batch, outcomes), measured);
+            return self.resume(env, id);
         }
         if self.tracking.is_on(id) {
             let outdated = self.tracking.scripts_ended(

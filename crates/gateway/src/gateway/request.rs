@@ -1,4 +1,6 @@
 //! The way of a request: it is admitted, may have to wait, and goes to the dispatcher or to `local`.
+//!
+//! Most plain commands take the shorter way in `runs`. A new check that can concern them must be added there too.
 
 use std::time::Duration;
 
@@ -17,12 +19,10 @@ use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
-
 use crate::reply::{NO_AUTH, OrError, fail};
+use crate::run::{CHANGED_KEYS_MAX, PlainCommand};
 use crate::session::{Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
 
-/// Maximum keys that one command may change atomically, since no other client is served meanwhile. A larger [`Deletion`] runs in chunks.
-const CHANGED_KEYS_MAX: usize = 50_000;
 /// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
 /// before the commands in its body are read, as in Redis.
 const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
@@ -33,6 +33,14 @@ impl Gateway {
     /// Handles a request of a session. Replies come from [`Gateway::poll_output`] in request order: at once if this
     /// node can answer alone, else after [`Gateway::end_turn`].
     pub fn handle_request(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
+        match PlainCommand::resolve(args) {
+            Ok(command) => self.start_run(env, id, std::iter::once(command)),
+            Err(args) => self.start_or_hold(env, id, args),
+        }
+    }
+
+    /// Starts a request by itself, or adds it to the backlog of its blocked session.
+    pub(super) fn start_or_hold(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
         let Some(session) = self.sessions.get_mut(id).filter(|session| !session.is_closing()) else { return };
         session.client.active_us = env.now.wall_us;
         if self.settings.config().request_bytes_max.is_some_and(|bytes_max| bytes_of(&args) > bytes_max) {

@@ -321,6 +321,12 @@ impl PubSub {
         delivered
     }
 
+    /// Whether messages wait for a reply to this session.
+    #[inline]
+    pub(crate) fn holds_messages(&self, id: SessionId) -> bool {
+        self.subscribers.get(id).is_some_and(|subscriber| !subscriber.held.is_empty())
+    }
+
     /// Sends a session the messages that have waited for its last reply.
     #[inline]
     pub(crate) fn release(&mut self, session: &Session, out: &mut Outbox) {

@@ -37,6 +37,7 @@ pub(crate) use self::transaction::{Multi, MultiState, Step};
 pub(crate) use self::wait::Wait;
 use crate::output::{Outbox, Output};
 use crate::reply::{OrError, SYNTAX, fail};
+use crate::run::ReplyRun;
 
 /// A session's requests are no longer read when this many replies are owed. Deep enough for usual pipelines; small
 /// enough that a flood of requests costs only kilobytes.
@@ -234,6 +235,7 @@ pub(crate) enum Expects {
 
 impl Expects {
     /// Whether later requests wait for this reply, so that they run with the settings and rights of that time.
+    #[inline]
     fn is_barrier(&self) -> bool {
         match self {
             Expects::Reply | Expects::Versions { .. } => false,
@@ -564,6 +566,27 @@ impl Session {
         self.schedule.count_reply(out.turn(), bytes);
     }
 
+    /// The protocol version of the first `count` slots, if each waits for nothing but a command's reply, and they have the same version.
+    #[inline]
+    pub(crate) fn version_of_plain_replies(&self, count: usize) -> Option<ProtocolVersion> {
+        let version_of = |slot: &Slot| match slot {
+            Slot::Pending(Pending { expects: Expects::Reply, version, .. }) => *version,
+            Slot::Pending(_) | Slot::Ready(_) => None,
+        };
+        let first = version_of(self.slots.front().filter(|_| (1..=self.slots.len()).contains(&count))?)?;
+        self.slots.range(1..count).all(|slot| version_of(slot) == Some(first)).then_some(first)
+    }
+
+    /// Sends the replies of the first slots, which must be [plain](Session::version_of_plain_replies).
+    #[inline]
+    pub(crate) fn send_run(&mut self, run: ReplyRun, out: &mut Outbox) {
+        for _ in &run.replies {
+            self.pop_pending();
+        }
+        self.schedule.count_reply(out.turn(), run.bytes);
+        out.reply_run(self.id, run);
+    }
+
     /// Sends a message outside the order of replies. It is dropped during SYNC, where it would corrupt the file.
     pub(crate) fn push(&self, reply: Reply, out: &mut Outbox) {
         if !matches!(self.blocked, Some(Blocked::Rdb { .. })) {
@@ -573,12 +596,14 @@ impl Session {
 
     /// Whether the limits, divided by `divisor`, are reached. Before authentication and during a backoff only one
     /// request may wait.
+    #[inline]
     fn is_full(&self, divisor: usize) -> bool {
         self.slots.len() + self.backlog.len() >= SLOTS_MAX / divisor
             || self.bytes >= WAITING_BYTES_MAX / divisor
             || (!self.backlog.is_empty() && (!self.is_authenticated || self.blocked == Some(Blocked::Backoff)))
     }
 
+    #[inline]
     fn maybe_stop_reading(&mut self, out: &mut Outbox) {
         if self.is_full(1) && std::mem::take(&mut self.is_reading) {
             out.push(Output::Pause { session: self.id });

@@ -1,5 +1,6 @@
 //! [`MessagePaths`]: what a session has sent since its last fence.
 
+use dstore_resp::CommandSpec;
 use dstore_wire::Work;
 
 /// The paths on which a connection's messages may still travel.
@@ -25,6 +26,12 @@ impl MessagePaths {
     /// The gateway sends a message for the connection.
     pub(crate) fn note_publish(&mut self) {
         self.published = true;
+    }
+
+    /// The connection sends a [plain command](crate::PlainCommand), whose only messages are keyspace events.
+    #[inline]
+    pub(crate) fn note_plain_command(&mut self, spec: &CommandSpec) {
+        if spec.writes() { self.wrote = true } else { self.read = true }
     }
 
     #[inline]

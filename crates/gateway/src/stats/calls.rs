@@ -5,7 +5,6 @@
 //! are counted with EXEC, which has the time.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use dstore_kv::CallCount;
 use dstore_numbers::bucket_of_rank;
@@ -49,23 +48,20 @@ impl Calls {
             .get_or_insert_with(|| Box::new(Row { calls: 0, usec: 0, rejected: 0, failed: 0, histogram: [0; BUCKETS] }))
     }
 
-    /// Counts an answered command. `took` is none if its time is counted with another command.
-    pub(crate) fn note(&mut self, id: CommandId, took: Option<Duration>, failed: bool) {
+    /// Counts answered calls of a command, and how many of them failed. Each took `usec`, which is none if they are not timed.
+    pub(crate) fn note_many(&mut self, id: CommandId, usec: Option<u64>, calls: u64, failed: u64) {
         let row = self.row(id);
-        row.calls += 1;
-        row.failed += u64::from(failed);
-        if let Some(took) = took {
-            let usec = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-            row.usec = row.usec.saturating_add(usec);
-            row.histogram[bucket(usec)] += 1;
+        row.calls += calls;
+        row.failed += failed;
+        if let Some(usec) = usec {
+            row.usec = row.usec.saturating_add(usec.saturating_mul(calls));
+            row.histogram[bucket(usec)] += calls;
         }
     }
 
-    /// Counts calls that succeeded at once.
-    pub(crate) fn note_instant(&mut self, id: CommandId, calls: u64, is_timed: bool) {
-        let row = self.row(id);
-        row.calls += calls;
-        row.histogram[bucket(0)] += if is_timed { calls } else { 0 };
+    /// Counts an answered command whose time is counted with another command, or not at all.
+    pub(crate) fn note_untimed(&mut self, id: CommandId, failed: bool) {
+        self.note_many(id, None, 1, failed.into());
     }
 
     /// Counts a command that scripts have called.
@@ -194,9 +190,9 @@ mod tests {
     fn percentiles_and_the_histogram_follow_from_the_calls() {
         let mut calls = Calls::default();
         for usec in [1, 2, 3, 100, 1000] {
-            calls.note(CommandId::Get, Some(Duration::from_micros(usec)), false);
+            calls.note_many(CommandId::Get, Some(usec), 1, 0);
         }
-        calls.note(CommandId::Get, None, true);
+        calls.note_untimed(CommandId::Get, true);
         let (_, row) = calls.rows().next().unwrap();
         assert_eq!((row.calls, row.failed, row.usec), (6, 1, 1106));
         assert!((100..128).contains(&row.percentile(80.0)), "{}", row.percentile(80.0));

@@ -14,8 +14,8 @@ use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, Kind, Reply, help};
 use dstore_storage::PowerHistogram;
 use dstore_wire::overview::{Overview, Sample};
-use dstore_wire::waits::Stopwatch;
-use dstore_wire::{Command, Done, Item, Now, SessionId, Work, bytes_of};
+use dstore_wire::waits::{Stopwatch, micros};
+use dstore_wire::{Batch, Command, Done, Item, Now, SessionId, Work, bytes_of};
 
 use self::calls::Calls;
 use self::latency::Latency;
@@ -31,7 +31,7 @@ use crate::session::{Client, Library, Session};
 use crate::settings::{Config, Settings};
 
 /// COMMANDLOG keeps requests and replies of this size, and so many of each: Valkey's defaults.
-const LARGE_BYTES_MIN: usize = 1 << 20;
+pub(crate) const LARGE_BYTES_MIN: usize = 1 << 20;
 const LARGE_ENTRIES_MAX: i64 = 128;
 
 /// What CONFIG RESETSTAT resets.
@@ -77,6 +77,7 @@ impl Stats {
     }
 
     /// Counts a reply if it is an error, and tells whether it is.
+    #[inline]
     pub(crate) fn count_reply(&mut self, reply: &Reply) -> bool {
         error_text(reply).inspect(|text| self.count_errors(text, 1)).is_some()
     }
@@ -94,17 +95,66 @@ impl Stats {
 
     /// Records an answered command. True if it was slow.
     fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) -> bool {
-        let (Answered { spec, args, took, failed }, seconds) = (*call, now.wall_us / 1_000_000);
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.command_us[spec.kind() as usize].record(took_us);
-        self.counters.calls.note(spec.id, config.latency_tracking.then_some(took), failed);
-        self.latency.note(seconds, spec, took, config.latency_threshold_ms);
-        if u128::try_from(config.slow_log_slower_us).is_ok_and(|slower_us| took.as_micros() >= slower_us) {
-            let shown = redacted(spec.id, args);
-            self.slow_log.note(seconds, took_us, shown.as_deref().unwrap_or(args), client, config.slow_log_len_max);
-            return true;
+        let Answered { spec, args, took, failed } = *call;
+        let is_slow = self.record_times(now, spec, took, (1, failed.into()), config);
+        if is_slow {
+            self.log_slow(now, (spec, args), took, client, config);
         }
-        false
+        is_slow
+    }
+
+    /// Counts calls of a command that each took the same time, and how many of them failed. True if that time is slow.
+    fn record_times(
+        &mut self,
+        now: Now,
+        spec: &CommandSpec,
+        took: Duration,
+        (calls, failed): (u64, u64),
+        config: &Config,
+    ) -> bool {
+        let took_us = micros(took);
+        self.command_us[spec.kind() as usize].record_many(took_us, calls);
+        self.counters.calls.note_many(spec.id, config.latency_tracking.then_some(took_us), calls, failed);
+        self.latency.note(now.wall_us / 1_000_000, spec, took, config.latency_threshold_ms);
+        u64::try_from(config.slow_log_slower_us).is_ok_and(|slower_us| took_us >= slower_us)
+    }
+
+    fn log_slow(
+        &mut self,
+        now: Now,
+        (spec, args): (&CommandSpec, &[Bytes]),
+        took: Duration,
+        client: &Client,
+        config: &Config,
+    ) {
+        let (seconds, shown) = (now.wall_us / 1_000_000, redacted(spec.id, args));
+        self.slow_log.note(seconds, micros(took), shown.as_deref().unwrap_or(args), client, config.slow_log_len_max);
+    }
+
+    /// Records the first items of a batch and counts their replies. They must be single commands that do not block, and neither they nor
+    /// their replies may reach [`LARGE_BYTES_MIN`].
+    pub(crate) fn record_run(&mut self, now: Now, batch: &Batch, replies: &[Reply], client: &Client, config: &Config) {
+        fn command_of(item: &Item) -> &Command {
+            let Work::One(command) = &item.work else { unreachable!("a run has single commands") };
+            command
+        }
+        let are_alike = |one: &Item, other: &Item| {
+            one.arrived == other.arrived && command_of(one).spec.id == command_of(other).spec.id
+        };
+        let (items, mut replies) = (&batch.items[..replies.len()], replies.iter());
+        for alike in items.chunk_by(are_alike) {
+            let (spec, took, mut failed) = (command_of(&alike[0]).spec, now.mono.since(alike[0].arrived), 0);
+            for (item, reply) in alike.iter().zip(&mut replies) {
+                self.counters.totals.lookups.count(command_of(item), reply);
+                failed += u64::from(self.count_reply(reply));
+            }
+            if self.record_times(now, spec, took, (alike.len() as u64, failed), config) {
+                for item in alike {
+                    self.log_slow(now, (spec, &command_of(item).args), took, client, config);
+                    self.sampler.note_slow(now, item, &batch.stopwatch, client);
+                }
+            }
+        }
     }
 
     /// Records a command that the gateway has answered itself. The time stands still meanwhile, so it is slow only at a threshold of 0.
@@ -141,7 +191,7 @@ impl Stats {
                 counters.totals.lookups.count(command, reply);
                 if command.may_wait() {
                     // The time that it has waited for data says nothing about this node.
-                    return counters.calls.note(spec.id, None, failed);
+                    return counters.calls.note_untimed(spec.id, failed);
                 }
                 (spec, &command.args[..], failed)
             }
@@ -151,7 +201,7 @@ impl Stats {
                         self.note_sizes(now, command, reply, client);
                         self.counters.totals.lookups.count(command, reply);
                         let failed = self.count_reply(reply);
-                        self.counters.calls.note(command.spec.id, None, failed);
+                        self.counters.calls.note_untimed(command.spec.id, failed);
                     }
                 }
                 (CommandSpec::of(CommandId::Exec), &EXEC[..], is_refused)

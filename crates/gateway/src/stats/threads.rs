@@ -37,7 +37,7 @@ impl Stats {
         for (spec, calls) in reads.calls {
             counters.totals.commands += calls;
             counters.totals.thread_reads += calls;
-            counters.calls.note_instant(spec.id, calls, tracks_latency);
+            counters.calls.note_many(spec.id, tracks_latency.then_some(0), calls, 0);
             let times = &mut self.command_us[spec.kind() as usize];
             times.buckets[0] += calls;
             times.count += calls;

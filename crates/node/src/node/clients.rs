@@ -1,7 +1,7 @@
 //! Events from clients' connections, and when the driver should stop reading them.
 
 use bytes::Bytes;
-use dstore_gateway::{ClientAddress, RdbClientState, RdbStep};
+use dstore_gateway::{ClientAddress, PlainCommand, RdbClientState, RdbStep};
 use dstore_resp::Reply;
 use dstore_storage::Engine;
 use dstore_wire::{Now, ReplyBudget, SessionId};
@@ -33,6 +33,13 @@ impl<E: Engine> Node<E> {
     /// Handles a request of a session. Replies come from [`Node::poll_output`] in request order: now, or after [`Node::end_turn`].
     pub fn handle_request(&mut self, now: Now, id: SessionId, args: Vec<Bytes>) -> Result<(), NodeError> {
         self.gateway.handle_request(at!(self, now), id, args);
+        self.drain_gateway(now);
+        self.process.take_failure()
+    }
+
+    /// Handles consecutive requests of a session, as [`Node::handle_request`] would handle each.
+    pub fn handle_run(&mut self, now: Now, id: SessionId, commands: Vec<PlainCommand>) -> Result<(), NodeError> {
+        self.gateway.handle_run(at!(self, now), id, commands);
         self.drain_gateway(now);
         self.process.take_failure()
     }

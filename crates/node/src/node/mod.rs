@@ -411,6 +411,7 @@ impl<E: Engine> Node<E> {
         while let Some(output) = self.gateway.poll_output() {
             let output = match output {
                 FromGateway::Reply { session, reply, version } => Output::Reply { session, reply, version },
+                FromGateway::Replies { session, run } => Output::Replies { session, run },
                 FromGateway::Close { session } => Output::Close { session },
                 FromGateway::Pause { session } => Output::Pause { session },
                 FromGateway::Resume { session } => Output::Resume { session },

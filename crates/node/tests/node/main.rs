@@ -37,6 +37,7 @@ mod primary;
 mod range_operations;
 mod recovery;
 mod removals;
+mod runs;
 mod scripts;
 mod settings;
 mod sites;

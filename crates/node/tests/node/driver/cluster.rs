@@ -357,6 +357,9 @@ impl Cluster {
         let now = self.now_at(id);
         match output {
             Output::Reply { reply, version, .. } => self.machine(id).replies.push(text_of(&reply, version)),
+            Output::Replies { run, .. } => {
+                self.machine(id).replies.extend(run.replies.iter().map(|reply| text_of(reply, run.version)));
+            }
             Output::Write { range, ticket, ops } => {
                 let machine = self.machine(id);
                 machine.log.submit(ops, Box::new(|_| {})).unwrap();

@@ -216,6 +216,10 @@ impl Driver {
                 Output::Reply { session, reply, version } => {
                     self.replies.entry(session).or_default().push(text_of(&reply, version));
                 }
+                Output::Replies { session, run } => {
+                    let texts = run.replies.iter().map(|reply| text_of(reply, run.version));
+                    self.replies.entry(session).or_default().extend(texts);
+                }
                 Output::Write { range, ticket, ops } => {
                     for op in &ops {
                         if let LogOp::Append { entries, .. } = op {
