@@ -53,7 +53,9 @@ pub(crate) fn run(
                 messages.extend(wanted.messages(&happened));
             }
             let mut outcome = evaluation.into_outcome(reply);
-            outcome.messages.append(&mut messages);
+            if !messages.is_empty() {
+                outcome.messages.append(&mut messages);
+            }
             assert!(outcome.changes.is_empty() || matches!(mode, Mode::Write { .. }), "a read changes nothing");
             return Ok(outcome);
         }

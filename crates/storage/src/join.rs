@@ -25,7 +25,7 @@ pub fn join(parts: &[&[u8]]) -> Bytes {
 fn joined<const N: usize>(parts: &[&[u8]]) -> Bytes {
     let mut memory = [0; N];
     let mut end = 0;
-    for part in parts {
+    for part in parts.iter().filter(|part| !part.is_empty()) {
         memory[end..end + part.len()].copy_from_slice(part);
         end += part.len();
     }

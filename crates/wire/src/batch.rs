@@ -119,7 +119,12 @@ pub enum Done {
 
 impl Done {
     /// Its approximate size in memory.
+    #[inline]
     pub fn bytes(&self) -> usize {
+        if let Done::Reply(reply) = self { reply.bytes_len() } else { self.bytes_of_any() }
+    }
+
+    fn bytes_of_any(&self) -> usize {
         match self {
             Done::Reply(reply) => reply.bytes_len(),
             Done::Block(replies) => replies.iter().flatten().map(Reply::bytes_len).sum(),
@@ -216,6 +221,7 @@ impl Work {
     }
 
     /// Whether it runs a script, whose duration is unknown.
+    #[inline]
     pub fn runs_script(&self) -> bool {
         self.commands().iter().any(|command| command.spec.group == Group::Scripting)
     }
@@ -241,6 +247,7 @@ impl Work {
     }
 
     /// Its commands.
+    #[inline]
     pub fn commands(&self) -> &[Command] {
         match self {
             Work::One(command) => std::slice::from_ref(command),

@@ -221,37 +221,25 @@ impl Queue {
         let (start, joined) = (first.arrived.max(self.answered), self.cross_range_item_count(router, watches));
         let late_at = Time::from_nanos(first.arrived.as_nanos().saturating_add(late_after_ns));
         let mut target = if joined > 0 { Target::Coordinator } else { router.target_of(&first.work) };
-        let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
-        let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
-        while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
-            let more = work.bytes();
-            let wait = blocking_timeout(work);
-            let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
-            // A MULTI must carry the key versions that WATCH returns, so it waits for WATCH's reply.
-            let needs_versions = has_watch && transaction.is_some();
-            let is_apart =
-                || if target == Target::Coordinator { items.len() >= joined } else { router.target_of(work) != target };
-            if !items.is_empty() && (is_full || needs_versions || wait.is_some() || is_apart()) {
-                break;
-            }
-            let Some((mut item, transaction)) = self.unsent.pop_front() else { break };
-            bytes += more;
-            has_watch |= matches!(item.work, Work::Watch { .. });
-            if let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) {
-                *watched = watches.extract_if(.., |(of, _)| *of == number).map(|(_, key)| key).collect();
-                if items.is_empty()
-                    && matches!(target, Target::Range(own) if router.watches_other_range(&item.work, own))
-                {
-                    target = Target::Coordinator;
-                }
-            }
-            items.push(item);
-            if let Some(wait) = wait {
-                // A blocking command is sent alone. Its timeout starts once all earlier commands are answered.
-                (items[0].arrived, deadline) = (start, deadline + wait);
-                xread = replace_xread_with_id_lookup(&mut items[0]);
-                break;
-            }
+        let (first, transaction) = &mut self.unsent[0];
+        if attach_watched_keys(first, transaction.take(), watches)
+            && matches!(target, Target::Range(own) if router.watches_other_range(&first.work, own))
+        {
+            target = Target::Coordinator;
+        }
+        // A blocking command is sent alone. Its timeout starts once all earlier commands are answered.
+        let wait = blocking_timeout(&first.work);
+        let (count, bytes) =
+            if wait.is_some() { (1, first.work.bytes()) } else { self.measure_sub_batch(router, target, joined) };
+        let take = |(mut item, transaction)| {
+            attach_watched_keys(&mut item, transaction, watches);
+            item
+        };
+        let mut items = Vec::from_iter(self.unsent.drain(..count).map(take));
+        let (deadline, mut xread) = (start + timeout + wait.unwrap_or_default(), None);
+        if wait.is_some() {
+            items[0].arrived = start;
+            xread = replace_xread_with_id_lookup(&mut items[0]);
         }
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
         let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch: Stopwatch::new(start, late_at) });
@@ -274,6 +262,28 @@ impl Queue {
             xread,
         });
         true
+    }
+
+    /// The number of the next commands that go to `target` together, and the bytes of their arguments. The first always goes. If `target` is
+    /// the coordinator, at most `joined` do.
+    #[inline]
+    fn measure_sub_batch(&self, router: &Router, target: Target, joined: usize) -> (usize, usize) {
+        let (mut count, mut bytes, mut has_watch) = (0, 0, false);
+        for (Item { work, .. }, transaction) in self.unsent.iter().take(BATCH_ITEMS_MAX) {
+            let more = work.bytes();
+            let is_full = bytes > 0 && bytes + more > BATCH_BYTES_MAX;
+            // A MULTI must carry the key versions that WATCH returns, so it waits for WATCH's reply.
+            let needs_versions = has_watch && transaction.is_some();
+            let may_wait = matches!(work, Work::One(command) if command.may_wait());
+            let is_apart =
+                || if target == Target::Coordinator { count >= joined } else { router.target_of(work) != target };
+            if count > 0 && (is_full || needs_versions || may_wait || is_apart()) {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + more);
+            has_watch |= matches!(work, Work::Watch { .. });
+        }
+        (count, bytes)
     }
 
     /// How many of the next pipelined commands should run as one cross-range transaction; 0 if they are sent range by range.
@@ -380,6 +390,14 @@ impl Queue {
         self.unblocked = None;
         self.abandon_sub_batch(true)
     }
+}
+
+/// Moves the keys that the MULTI with the number `transaction` has watched into its item. False if the item is no such MULTI.
+#[inline]
+fn attach_watched_keys(item: &mut Item, transaction: Option<u64>, watches: &mut WatchedKeysByMulti) -> bool {
+    let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) else { return false };
+    *watched = watches.extract_if(.., |(of, _)| *of == number).map(|(_, key)| key).collect();
+    true
 }
 
 /// How long a blocking command waits for data. A command with invalid arguments fails at once.

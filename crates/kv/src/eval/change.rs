@@ -111,7 +111,7 @@ pub fn settle(
     if settling.changes_expiring {
         settling.put_expiring()?;
     }
-    settling.put_counts()
+    if settling.databases.changed.is_empty() { Ok(()) } else { settling.put_counts() }
 }
 
 pub(crate) fn put_or_delete(key: Bytes, record: Option<Bytes>) -> WriteOp {

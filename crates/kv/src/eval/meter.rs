@@ -252,6 +252,7 @@ impl<'a> Meter<'a> {
     }
 
     /// What scripts have called since the last time, if one ran.
+    #[inline]
     pub fn take_script_calls(&self) -> Option<Box<ScriptCalls>> {
         self.script_calls.take()
     }

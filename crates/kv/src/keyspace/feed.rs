@@ -224,9 +224,10 @@ impl Feeds {
     }
 
     /// Whether an operation creates, changes or ends a feed.
+    #[inline]
     pub fn is_changed_by(op: &WriteOp) -> bool {
         let (WriteOp::Put { key, .. } | WriteOp::Delete { key }) = op else { return false };
-        key.starts_with(&feed::feeds().start)
+        key.first_chunk() == Some(&feed::feeds().start)
     }
 
     /// Adds the records for the feeds to the effects of a piece of work, with versions from `first_version` on. Returns

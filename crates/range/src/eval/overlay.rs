@@ -75,6 +75,7 @@ impl Overlay {
     }
 
     /// Looks up the newest unapplied write to `key`, including range tombstones.
+    #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> OverlayLookup<'_> {
         match self.keys.get(key) {
             Some(UnappliedWrite { value: Some(value), .. }) => OverlayLookup::Value(value),

@@ -28,8 +28,16 @@ pub(crate) struct HotKeySampler {
     rng_state: u32,
     window_start: Time,
     /// The sampled keys and their counts in the current window.
-    counts: Vec<(DatabaseKey, u64)>,
-    previous_counts: Vec<(DatabaseKey, u64)>,
+    counts: Vec<CountedKey>,
+    previous_counts: Vec<CountedKey>,
+}
+
+#[derive(Clone, Debug)]
+struct CountedKey {
+    key: DatabaseKey,
+    /// The hash of the key's name. Comparing it first spares most comparisons of names.
+    hash: u32,
+    count: u64,
 }
 
 impl Default for HotKeySampler {
@@ -71,18 +79,21 @@ impl HotKeySampler {
             return;
         }
         // Counts frequent keys as in Misra and Gries, "Finding repeated elements" (1982).
-        match self.counts.iter().position(|((at, known), _)| *at == db && known == name) {
-            Some(index) => self.counts[index].1 += 1,
-            None if self.counts.len() < TRACKED_KEYS_MAX => self.counts.push(((db, Bytes::copy_from_slice(name)), 1)),
-            None => self.counts.retain_mut(|(_, count)| {
-                *count -= 1;
-                *count > 0
+        let hash = name.iter().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(*byte)));
+        match self.counts.iter().position(|known| known.hash == hash && known.key.0 == db && known.key.1 == name) {
+            Some(index) => self.counts[index].count += 1,
+            None if self.counts.len() < TRACKED_KEYS_MAX => {
+                self.counts.push(CountedKey { key: (db, Bytes::copy_from_slice(name)), hash, count: 1 });
+            }
+            None => self.counts.retain_mut(|known| {
+                known.count -= 1;
+                known.count > 0
             }),
         }
     }
 
     /// The per-key counts of the last complete window.
-    fn last_window_counts(&self, now: Time) -> &[(DatabaseKey, u64)] {
+    fn last_window_counts(&self, now: Time) -> &[CountedKey] {
         match now.since(self.window_start) {
             age if age < COUNTING_WINDOW => &self.previous_counts,
             age if age < 2 * COUNTING_WINDOW => &self.counts,
@@ -93,7 +104,7 @@ impl HotKeySampler {
     /// The hottest keys of the last complete window, unordered, each with its estimated commands per second.
     pub(crate) fn hottest_key_rates(&self, now: Time) -> impl Iterator<Item = (&DatabaseKey, u64)> {
         let per_second = |count: u64| (count * u64::from(COMMANDS_PER_SAMPLE)).div_ceil(COUNTING_WINDOW.as_secs());
-        self.last_window_counts(now).iter().map(move |(name, count)| (name, per_second(*count)))
+        self.last_window_counts(now).iter().map(move |known| (&known.key, per_second(known.count)))
     }
 }
 

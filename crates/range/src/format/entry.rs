@@ -64,11 +64,13 @@ pub enum EntryError {
 }
 
 /// The encoded length of `op` in bytes.
+#[inline]
 pub(crate) fn encoded_len(op: &WriteOp) -> usize {
     let (_, first, second) = op_tag_and_operands(op);
     OP_HEADER_BYTES + first.len() + second.len()
 }
 
+#[inline]
 fn op_tag_and_operands(op: &WriteOp) -> (u8, &[u8], &[u8]) {
     match op {
         WriteOp::Put { key, value } => (PUT_OP_TAG, key, value),

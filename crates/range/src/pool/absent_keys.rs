@@ -81,6 +81,7 @@ impl AbsentKeyVersions {
 
     /// Records that the key creations and deletions after this call belong to the log entry with the timestamp `entry`. Also stops tracking
     /// the log entries that are already applied, which are those up to the timestamp `applied`.
+    #[inline]
     pub(crate) fn begin_entry(&mut self, entry: Stamp, applied: Stamp) {
         while self.logged.front().is_some_and(|(stamp, _)| *stamp <= applied) {
             self.logged.pop_front();

@@ -149,6 +149,7 @@ impl TurnBudget {
         self.read_bytes.load(Relaxed)
     }
 
+    #[inline]
     pub fn spend(&self, bytes: u64) {
         self.read_bytes.store(self.read_bytes() + bytes, Relaxed);
     }

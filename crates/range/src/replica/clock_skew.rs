@@ -77,11 +77,10 @@ impl ClockEstimate {
 
     /// The wall-clock time for the next log entry, corrected for skew. `last` is the last timestamp of the log.
     pub fn corrected_wall_clock_ms(&self, now: Now, last: Stamp) -> u64 {
-        let own = own_wall_clock_offset_ms(now);
         let epoch = match self.skew_ms(now) {
             0 if self.heard_ms.is_empty() => return now.wall_ms(),
             0 => self.guess_wall_clock_offset_ms(now, last),
-            skew_ms => own - skew_ms,
+            skew_ms => own_wall_clock_offset_ms(now) - skew_ms,
         };
         u64::try_from(epoch.saturating_add(monotonic_ms(now.mono))).unwrap_or(0)
     }

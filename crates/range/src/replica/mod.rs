@@ -391,13 +391,19 @@ impl<E: Engine> Replica<E> {
     }
 
     fn send_after_sync(&mut self, messages: Vec<Message>, sync_us: u64) {
-        for message in messages {
+        let mut last: Option<(RaftBody, Bytes)> = None;
+        let mut messages = messages.into_iter();
+        while let Some(message) = messages.next() {
             let is_snapshot = matches!(message.body, Body::Snapshot(_));
             let to = message.to;
             let mut body = RaftBody::of(self.id(), message);
             body.log_offset = self.raft.storage().durable_offset();
             body.sync_us = sync_us;
-            let body = Bytes::from(body.encode_to_vec());
+            // Followers that keep up all get the same message.
+            let encoded = last.take().filter(|(known, _)| *known == body).map(|(_, encoded)| encoded);
+            let encoded = encoded.unwrap_or_else(|| body.encode_to_vec().into());
+            last = (messages.len() > 0).then(|| (body, encoded.clone()));
+            let body = encoded;
             if is_snapshot {
                 self.emit_event(Event::SnapshotReady(to, body));
             } else {

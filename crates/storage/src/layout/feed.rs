@@ -20,6 +20,7 @@ pub fn feed_key(data_prefix: &[u8]) -> Bytes {
 }
 
 /// The key span of all feeds.
+#[inline]
 pub fn feeds() -> Range<[u8; 2]> {
     [tag::FEED, 0]..[tag::FEED, 1]
 }

@@ -11,7 +11,6 @@
 //! [`collection`]).
 
 use bytes::{Buf, Bytes};
-use smallvec::SmallVec;
 
 use super::generation::Generation;
 use super::{chunk, collection};
@@ -85,8 +84,8 @@ const FIXED_BYTES: usize = 10;
 /// Length and chunk bits.
 const CHUNKED_BYTES: usize = 9;
 
-/// Enough for all possible fields, which take 43 bytes.
-const HEAD_BYTES_MAX: usize = 64;
+/// The length of a head with all possible fields.
+const HEAD_BYTES_MAX: usize = 43;
 
 /// The size of a value in chunks: a long string, or the listpack of a hash, which has only one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,34 +169,39 @@ impl Head {
     /// # Panics
     /// If the version is 0, or if the value is in chunks and `value` is not empty.
     pub fn encode(&self, value: &[u8]) -> Bytes {
-        join(&[&self.encode_head(value), value])
+        join(&[self.encode_head(value, &mut [0; HEAD_BYTES_MAX]), value])
     }
 
     /// Encodes a record and its key into a single allocation. The value is given in two parts.
     pub fn encode_with_key(&self, key: &[u8], [first, second]: [&[u8]; 2]) -> (Bytes, Bytes) {
-        let mut key_bytes = join(&[key, &self.encode_head(first), first, second]);
+        let mut key_bytes = join(&[key, self.encode_head(first, &mut [0; HEAD_BYTES_MAX]), first, second]);
         let record = key_bytes.split_off(key.len());
         (key_bytes, record)
     }
 
-    /// Encodes the part before `value`.
+    /// Encodes the part before `value` into the beginning of `out`, and returns that part.
     #[inline]
-    fn encode_head(&self, value: &[u8]) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
+    fn encode_head<'a>(&self, value: &[u8], out: &'a mut [u8; HEAD_BYTES_MAX]) -> &'a [u8] {
         assert!(self.version != 0, "a record needs a version");
         assert!(self.chunked.is_none() || (self.generation.is_some() && value.is_empty()), "chunks belong elsewhere");
-        let mut fixed = [0; FIXED_BYTES];
-        (fixed[0], fixed[1]) = (self.kind as u8, self.flags());
-        fixed[2..].copy_from_slice(&self.version.to_be_bytes());
-        let mut out = SmallVec::from_slice(&fixed);
-        for field in [self.expires_at_ms, self.generation, self.members_expire_from_ms].into_iter().flatten() {
-            out.extend_from_slice(&field.to_be_bytes());
+        out[..2].copy_from_slice(&[self.kind as u8, self.flags()]);
+        let mut end = 2;
+        let mut put = |field: Option<u64>| {
+            if let Some(field) = field {
+                out[end..end + 8].copy_from_slice(&field.to_be_bytes());
+                end += 8;
+            }
+        };
+        put(Some(self.version));
+        put(self.expires_at_ms);
+        put(self.generation);
+        put(self.members_expire_from_ms);
+        put(self.chunked.map(|chunked| chunked.len));
+        if let Some(Chunked { bits, .. }) = self.chunked {
+            out[end] = bits;
+            end += 1;
         }
-        if let Some(Chunked { len, bits }) = self.chunked {
-            out.extend_from_slice(&len.to_be_bytes());
-            out.push(bits);
-        }
-        assert_eq!(out.len(), self.encoded_len());
-        out
+        &out[..end]
     }
 
     /// Decodes the head of a record. The value is the rest: `record[head.encoded_len()..]`, see [`Head::value`].

@@ -97,7 +97,10 @@ fn value_of(evaluation: &Evaluation<'_>, key: &[u8], room: &mut ReplyRoom<'_>) -
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 pub(crate) fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let options = SetOptions::parse(&command.args[3..])?;
+    let options = match &command.args[3..] {
+        [] => SetOptions::default(),
+        options => SetOptions::parse(options)?,
+    };
     let new_deadline_ms = match options.ttl {
         TtlOption::Expire(form, time) => Some(deadline_ms(evaluation, command.spec, form, time)?),
         _ => None,

@@ -38,6 +38,9 @@ use crate::replica::tracking::ChangeAuthor;
 use crate::scheduler::{Scheduler, Task};
 use crate::tally::{KeyStats, KeyStatsDelta};
 
+/// A new log entry reserves room for at most so many operations.
+const RESERVED_OPS_MAX: usize = 1024;
+
 /// The writes that a leader has executed but not yet applied. Builds their log entries, lets later commands read them, and holds back their
 /// replies until they are applied.
 #[derive(Debug)]
@@ -45,6 +48,8 @@ pub(crate) struct Proposals {
     term: Term,
     pub(super) entry_bytes_max: usize,
     open: Option<OpenEntry>,
+    /// The number of operations in the last proposed entry. The next one will have about as many.
+    last_entry_ops: usize,
     overlay: Overlay,
     results: PendingResults,
     replies: ReplyBudget,
@@ -70,6 +75,7 @@ impl Proposals {
             term,
             entry_bytes_max,
             open: None,
+            last_entry_ops: 0,
             overlay: Overlay::default(),
             results: PendingResults::default(),
             replies,
@@ -364,6 +370,9 @@ impl Proposals {
         let open = self.open.as_mut().expect("the evaluation has opened an entry");
         let index = replica.state().last_index().next();
         open.next_version += versions;
+        if open.ops.capacity() == 0 {
+            open.ops.reserve(self.last_entry_ops.min(RESERVED_OPS_MAX));
+        }
         for op in effects {
             if let Some(ownership) = self.shard.as_deref_mut() {
                 if versions > 0 {
@@ -404,6 +413,7 @@ impl Proposals {
         self.adopt_raft_internal_entries(replica);
         let open = self.open.take().filter(OpenEntry::must_be_logged)?;
         self.overlay.shrink_after_entry();
+        self.last_entry_ops = open.ops.len();
         let entry = Entry { stamp: open.first_stamp, last_stamp: open.last_timestamp(), ops: open.ops };
         let position = replica.propose(entry, open.bytes);
         self.results.mark_proposed(position, open.messages);
