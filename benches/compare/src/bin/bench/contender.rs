@@ -51,6 +51,8 @@ pub(crate) struct Contender {
     name: &'static str,
     setting: String,
     processes: Processes,
+    /// The node that `redis-benchmark` talks to.
+    entry_node: usize,
     tls_port: Option<u16>,
     /// Its I/O threads spin long after the last request. So it is paused outside its turn.
     spins: bool,
@@ -84,7 +86,13 @@ impl Contender {
             let flags = Vec::from_iter(flags.iter().copied().chain(more.iter().map(String::as_str)));
             Processes::One { server: start_dstore(&scratch, program, &flags)?, _scratch: scratch }
         };
-        Ok(Contender { name, setting: String::new(), processes, tls_port, spins: false })
+        Ok(Contender { name, setting: String::new(), processes, entry_node: 0, tls_port, spins: false })
+    }
+
+    /// Makes `redis-benchmark` talk to the leader of a cluster.
+    pub(crate) fn entered_at_leader(self) -> Contender {
+        let Processes::Three(cluster) = &self.processes else { return self };
+        Contender { entry_node: cluster.leader(), ..self }
     }
 
     /// Shuts a single server down in order. Dropping it would kill it.
@@ -122,7 +130,8 @@ impl Contender {
         }
         let flags = Vec::from_iter(flags.iter().copied().chain(more.iter().map(String::as_str)));
         let server = start_redis_like(program, &scratch, &scratch.directory("data"), &flags);
-        Contender { name, setting, processes: Processes::One { server, _scratch: scratch }, tls_port, spins: false }
+        let processes = Processes::One { server, _scratch: scratch };
+        Contender { name, setting, processes, entry_node: 0, tls_port, spins: false }
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -145,8 +154,13 @@ impl Contender {
     pub(crate) fn target(&self) -> String {
         match self.tls_port {
             Some(port) => format!("-p {port} --tls --insecure"),
-            None => format!("-p {}", self.addresses()[0].port()),
+            None => format!("-p {}", self.addresses()[self.entry_node].port()),
         }
+    }
+
+    /// The process that `redis-benchmark` talks to.
+    pub(crate) fn entry_pid(&self) -> u32 {
+        self.pids()[self.entry_node]
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {

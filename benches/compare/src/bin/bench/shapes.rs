@@ -48,6 +48,8 @@ pub(crate) fn all() -> Vec<Shape> {
     vec![
         Shape::of("get", "GET cache:%k"),
         Shape::of("set", "SET cache:%k %v"),
+        Shape::of("set-ex", "SET cache:%k %v EX 86400"),
+        plain("mset", vec![[vec!["MSET"], ["cache:%k", "%v"].repeat(20)].concat()]),
         plain("mget", vec![[vec!["MGET"], vec!["cache:%k"; 20]].concat()]),
         plain("pipe-get", vec![words("GET cache:%k"); 16]),
         plain("pipe-set", vec![words("SET cache:%k %v"); 16]),

@@ -34,10 +34,15 @@ const LONG: Data = Data::Keys { count: 1_000, value_bytes: 10 << 10 };
 const HUGE: Data = Data::Keys { count: 20, value_bytes: 1 << 20 };
 const MILLION: Data = Data::Keys { count: 1_000_000, value_bytes: 1_000 };
 
+/// The tool has no test of its own for it. The value has 100 bytes.
+const SET_WITH_DEADLINE: &str = "-P 16 set key:__rand_int__ \
+    xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx ex 3600";
+
 pub(super) const ROWS: &[Row] = &[
     stock("set-c1", SHORT, "-c 1 -t set"),
     stock("set-c50", SHORT, "-t set"),
     stock("set-p16", SHORT, "-P 16 -t set"),
+    stock("set-ex-p16", SHORT, SET_WITH_DEADLINE),
     stock("get-c1", SHORT, "-c 1 -t get"),
     stock("get-c50", SHORT, "-t get"),
     stock("get-p16", SHORT, "-P 16 -t get"),
