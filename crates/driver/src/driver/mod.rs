@@ -243,15 +243,9 @@ impl<P: Platform> Driver<P> {
         while let Some(mut output) = self.node.poll_output() {
             self.platform.see(&mut output);
             match output {
-                Output::Reply { session, reply, .. } if self.visits.has(session) => {
-                    self.answer_visit(session, Some(reply))
-                }
-                Output::Reply { session, reply, .. } if self.internal.has(session) => {
-                    self.internal.reply(session, reply)
-                }
-                Output::Close { session } if self.internal.has(session) => self.close_internal(session),
-                Output::Reply { session, reply, version } => self.reply(net, session, reply, version),
+                Output::Reply { session, reply, version } => self.route_reply(net, session, reply, version),
                 Output::Replies { session, run } => self.reply_run(net, session, run),
+                Output::Close { session } if self.internal.has(session) => self.close_internal(session),
                 Output::Close { session } if self.visits.has(session) => self.answer_visit(session, None),
                 Output::Close { session } if has_threads => self.io.close(session),
                 Output::Pause { session } if has_threads => self.io.set_paused(session, true),
@@ -305,6 +299,18 @@ impl<P: Platform> Driver<P> {
             }
         }
         self.submit_writes(net);
+    }
+
+    /// Passes a reply to the web console, to a thread of this node, or to a client's socket.
+    #[inline]
+    fn route_reply(&mut self, net: &mut Net<Self>, session: SessionId, reply: Reply, version: ProtocolVersion) {
+        if self.visits.has(session) {
+            self.answer_visit(session, Some(reply));
+        } else if self.internal.has(session) {
+            self.internal.reply(session, reply);
+        } else {
+            self.reply(net, session, reply, version);
+        }
     }
 
     #[inline]
