@@ -13,8 +13,9 @@ use dstore_resp::Reply;
 use dstore_wire::messages::{AWAITED, Awaited};
 use dstore_wire::{Done, SessionId, SessionLane, planted};
 
+use super::cancel::send_unblock;
 use super::queue::SubBatchLocation;
-use super::{FinishedSubBatch, Sender, Target, send_unblock, sub_batches};
+use super::{FinishedSubBatch, Sender, Target, sub_batches};
 
 /// If a client's commands show no progress for this long, this node asks the leader whether they are still being processed. It asks after a
 /// quarter of the request timeout if that is shorter.

@@ -14,6 +14,7 @@
 //! recognizes a resend by its sequence numbers. A write from the leader's own node needs no record: if that node loses leadership, it waits
 //! until its Raft log shows whether the write committed.
 
+mod cancel;
 mod closed;
 mod contention_routes;
 mod deadlines;
@@ -22,10 +23,11 @@ mod lanes;
 mod large_answers;
 mod output;
 mod queue;
+mod retries;
 mod router;
 mod waits;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,12 +35,11 @@ use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_raft::{NodeId, Time};
 use dstore_rpc::{Cause, Code, Execution, Incarnation, Status};
-use dstore_storage::RangeId;
 use dstore_wire::large_answer::DISCARD;
-use dstore_wire::messages::{EXECUTE, UNBLOCK, Unblock};
+use dstore_wire::messages::EXECUTE;
 use dstore_wire::{
-    Batch, CLAIM_INTERVAL, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, RefusalCode, ReplyBudget,
-    ReplyTo, Request, Routing, SessionId, SessionLane, Work,
+    Batch, Command, Done, Execute, Executed, Item, NodeLimits, Origin, RefusalCode, ReplyBudget, ReplyTo, Request,
+    Routing, SessionId, SessionLane, Work,
 };
 use prost::Message as _;
 
@@ -52,15 +53,15 @@ use self::output::Outputs;
 pub(crate) use self::output::SenderOutput;
 pub use self::queue::WatchedKeysByMulti;
 use self::queue::{Queue, SubBatch, SubBatchLocation};
+use self::retries::Retries;
 use self::router::Router;
 pub(crate) use self::router::Target;
 use crate::cache::{RangeCache, Route};
 
-/// The delay before this node retries commands that found no leader. An event such as a leader change triggers the retry earlier.
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of an RPC that carries commands to a leader, after which this node resends them. It is separate from the commands' own
 /// deadline, which may be extended during the RPC.
 const LEADER_RPC_TIMEOUT: Duration = Duration::from_secs(3600);
+
 /// Commands of one client that were sent together and have finished, with their results.
 pub struct FinishedSubBatch {
     /// Identifies the session, and which of its queues sent the commands.
@@ -72,26 +73,6 @@ pub struct FinishedSubBatch {
     /// Whether it is unknown if the commands were executed. The client's connection must then close, so that the commands are never
     /// retried.
     pub is_uncertain: bool,
-}
-
-/// The client queues whose commands got no result, grouped by whether and when the commands can be retried.
-#[derive(Default)]
-struct Retries {
-    /// The client queues whose commands wait for a leader. The commands are retried at `next_at`.
-    held: Vec<SessionLane>,
-    next_at: Time,
-    due: VecDeque<SessionLane>,
-    /// The client queues whose commands may or may not have been executed. There is no way left to find out, so a retry is not safe.
-    in_doubt: VecDeque<SessionLane>,
-    /// The client queues whose commands are for a range that is down.
-    range_down: VecDeque<SessionLane>,
-}
-
-impl Retries {
-    fn hold_for_retry(&mut self, id: SessionLane, sub_batch: &mut SubBatch) {
-        sub_batch.place = SubBatchLocation::Held;
-        self.held.push(id);
-    }
 }
 
 /// Sends each session's commands to the ranges that own their keys, so that the commands execute in order and exactly once.
@@ -282,30 +263,6 @@ impl Sender {
         Some(FinishedSubBatch { lane: id, batch, outcomes, is_uncertain: false })
     }
 
-    /// Handles commands that their receiver refused, or whose outcome is unknown. Schedules a retry if that is safe.
-    pub fn handle_refusal(&mut self, now: Time, id: SessionLane, first: u64, why: RefusalCode) {
-        let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
-        let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
-        sub_batch.needs_leader |= sub_batch.place == SubBatchLocation::Here;
-        match why {
-            RefusalCode::Elsewhere => {
-                self.queues.get_or_default(id).reroute_sub_batch(now, &self.router, self.timeout);
-                return self.retries.due.push_back(id);
-            }
-            RefusalCode::Contended => {
-                self.queues.get_or_default(id).forward_to_contended_range(&self.router);
-                return self.retries.due.push_back(id);
-            }
-            RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
-            // The write may already have committed, and no record shows whether it did. A resend could run it twice.
-            RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
-                return self.retries.in_doubt.push_back(id);
-            }
-            _ => {}
-        }
-        self.retries.hold_for_retry(id, sub_batch);
-    }
-
     /// Handles the response to an RPC that was sent to a leader, or the RPC's failure. Returns the sub-batch if this completes it.
     pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<FinishedSubBatch> {
         if let Some(fetching) = self.large_answers.take_in_flight_fetch(token) {
@@ -399,140 +356,10 @@ impl Sender {
         }
     }
 
-    /// Reroutes the commands in flight to ranges that no longer exist. The commands go to the range that inherited the removed range's
-    /// first key and deduplication records.
-    pub fn reroute_removed_ranges(&mut self, now: Time) {
-        let successors = self.router.ranges.take_range_successors();
-        for (id, sub_batch) in sub_batches(&mut self.queues) {
-            let Target::Range(range) = &mut sub_batch.target else { continue };
-            let Some(successor) = successors.get(range) else { continue };
-            *range = *successor;
-            if let SubBatchLocation::Sent { token, .. } = sub_batch.place {
-                mark!(BatchRerouted);
-                self.calls.remove(&token);
-                sub_batch.maybe_executed |= sub_batch.batch.writes();
-                self.retries.hold_for_retry(id, sub_batch);
-            }
-        }
-        self.retry_held_sub_batches(now);
-    }
-
-    /// Updates a range's route, which names its leader, and schedules a resend of the commands in flight to an earlier leader. Returns the
-    /// previous route.
-    pub(crate) fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
-        let before = self.router.ranges.set_route(range, route);
-        if route.leader != before.leader {
-            self.record_leader_change_waits(now, range, before.leader.is_some());
-        }
-        if let Some((_, current)) = route.leader.filter(|_| route.leader != before.leader) {
-            self.calls.retain(|call, id| {
-                let Some(sub_batch) = self.queues.get_mut(*id).and_then(Queue::sub_batch_mut) else { return false };
-                let SubBatchLocation::Sent { token, term, .. } = sub_batch.place else { return false };
-                if token == *call && sub_batch.target == Target::Range(range) && term != current {
-                    mark!(BatchRerouted);
-                    sub_batch.maybe_executed |= sub_batch.batch.writes();
-                    self.retries.hold_for_retry(*id, sub_batch);
-                    return false;
-                }
-                token == *call
-            });
-        }
-        if route.leader != before.leader || (route.is_served_here && !before.is_served_here) {
-            self.retry_held_sub_batches(now);
-        }
-        before
-    }
-
     /// Counts a newly established connection to a peer. Requests carry this count, so that leaders can refuse delayed requests from an
     /// earlier connection.
     pub fn advance_connection_epoch(&mut self) {
         self.epoch += 1;
-    }
-
-    /// Retries the commands that wait for a leader, if the retry timer is due.
-    #[inline]
-    pub(crate) fn handle_timeout(&mut self, now: Time) {
-        if !self.retries.held.is_empty() && now >= self.retries.next_at {
-            self.retry_held_sub_batches(now);
-        }
-    }
-
-    /// Returns when this node should next retry commands that wait for a leader, or resume the download of a large response.
-    #[inline]
-    pub(crate) fn next_retry_or_fetch_at(&self, now: Time) -> Time {
-        let retry = if self.retries.held.is_empty() { Time::FAR_FUTURE } else { self.retries.next_at };
-        if self.large_answers.has_waiting_downloads() { retry.min(now + CLAIM_INTERVAL) } else { retry }
-    }
-
-    fn retry_held_sub_batches(&mut self, now: Time) {
-        self.retries.next_at = now + RETRY_INTERVAL;
-        let mut held = std::mem::take(&mut self.retries.held);
-        held.sort_unstable();
-        held.dedup();
-        held.retain(|id| self.sub_batch(*id).is_some_and(|sub_batch| sub_batch.place == SubBatchLocation::Held));
-        for sub_batch in held.iter().filter_map(|id| self.sub_batch(*id)) {
-            sub_batch.record_wait_time(now, &[]);
-        }
-        // Resend blocking commands first and in arrival order, so that they rejoin their wait queues before others write their keys.
-        held.sort_by_key(|id| {
-            self.sub_batch(*id)
-                .filter(|sub_batch| sub_batch.batch.waiting_command().is_some())
-                .map_or(Time::FAR_FUTURE, |sub_batch| sub_batch.batch.items[0].arrived)
-        });
-        self.retries.due.extend(held);
-    }
-
-    /// Takes the id of the next client queue whose commands are due to be sent, for example because they first went to the wrong range.
-    #[inline]
-    pub fn pop_lane_to_retry(&mut self) -> Option<SessionLane> {
-        self.retries.due.pop_front()
-    }
-
-    /// Cancels a client's commands in flight if they are at a range or the transaction coordinator on this node.
-    fn cancel_local_sub_batch(&mut self, id: SessionLane, sub_batch: &SubBatch) {
-        if sub_batch.place == SubBatchLocation::Here {
-            self.out.notify(sub_batch.target, ClientNotice::Leave(self.origin(id)));
-        }
-    }
-
-    /// Drops all unanswered commands of a session. Commands that are already in flight may still take effect.
-    pub fn cancel_session_work(&mut self, session: SessionId) {
-        for id in self.queues.end_parallel_run(session).into_iter().chain([session.first_lane()]) {
-            let Some(sub_batch) = self.update_queue(id, Queue::clear) else { continue };
-            self.cancel_local_sub_batch(id, &sub_batch);
-            if sub_batch.batch.waiting_command().is_some() {
-                // Notify the remote leader immediately, before it pops an element for the cancelled command.
-                self.closed.is_urgent = true;
-                if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
-                    self.closed.new.push(id.id());
-                }
-            }
-        }
-    }
-
-    /// Drops a closed session, and schedules a notice that lets the leaders delete their state for it.
-    pub fn remove_session(&mut self, id: SessionId) {
-        self.cancel_session_work(id);
-        self.closed.new.extend(self.queues.remove(id));
-    }
-
-    /// Reports closed connections to the leaders immediately if one was in a blocking command, so that no leader pops data for a client
-    /// that has left.
-    #[inline]
-    pub fn report_closed_blocked_clients(&mut self) {
-        if self.closed.is_urgent {
-            self.report_closed_connections();
-        }
-    }
-
-    /// Asks the leader to end a session's blocking command; the client is answered then. False if the session has no such command.
-    pub fn unblock(&mut self, id: SessionId, with_error: bool) -> bool {
-        let Some(queue) = self.queues.own.get_mut(id) else { return false };
-        let is_blocked = queue.unblock(with_error);
-        if let Some(sub_batch) = queue.sub_batch() {
-            send_unblock((self.node, id.first_lane()), sub_batch, &self.router.ranges, &mut self.out);
-        }
-        is_blocked
     }
 
     /// Applies `change` to a session's queue, and updates `waiting_bytes`.
@@ -546,13 +373,6 @@ impl Sender {
 
     fn sub_batch(&self, id: SessionLane) -> Option<&SubBatch> {
         self.queues.get(id)?.sub_batch()
-    }
-
-    /// Records the routing advice, such as a contended key, that came with the refusal of a client's commands.
-    pub fn apply_routing_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
-        if let Some(sub_batch) = self.queues.get_mut(id).and_then(Queue::sub_batch_mut) {
-            sub_batch.apply_routing_hint(now, hint, &mut self.router);
-        }
     }
 
     /// Records the timestamp of a commit, so that later writes get higher versions. Call it before replying to the clients of that commit.
@@ -608,16 +428,6 @@ impl Sender {
         self.queues.own.get(id).map_or(0, |queue| queue.unsent().len())
     }
 
-    /// Whether any client's commands are due to be routed again.
-    pub fn has_retries(&self) -> bool {
-        !self.retries.due.is_empty()
-    }
-
-    /// The number of client queues whose commands wait for a leader.
-    pub fn leaderless_sub_batch_count(&self) -> usize {
-        self.retries.held.len()
-    }
-
     /// The total size in bytes of all clients' commands that are queued or in flight.
     pub fn unanswered_bytes(&self) -> usize {
         self.waiting_bytes
@@ -640,18 +450,6 @@ fn begin_local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch
     )
 }
 
-/// Passes a pending CLIENT UNBLOCK to the leader or transaction coordinator at which the client's command is blocked.
-fn send_unblock((node, id): (NodeId, SessionLane), sub_batch: &SubBatch, ranges: &RangeCache, out: &mut Outputs) {
-    let Some(with_error) = sub_batch.unblocked else { return };
-    match sub_batch.target {
-        Target::Range(range) if ranges.leader(range) != Some(node) => {
-            let Some(leader) = ranges.leader(range) else { return };
-            out.send(leader, UNBLOCK.number, &Unblock { range: range.0, connection: id.id().encode(), with_error });
-        }
-        here => out.notify(here, ClientNotice::Unblock { lane: id.id(), with_error }),
-    }
-}
-
 /// Iterates over the commands in flight of every client queue, together with the queue's id.
 fn sub_batches(queues: &mut Queues) -> impl Iterator<Item = (SessionLane, &mut SubBatch)> {
     queues.iter_mut().filter_map(|(id, queue)| Some((id, queue.sub_batch_mut()?)))
@@ -659,6 +457,8 @@ fn sub_batches(queues: &mut Queues) -> impl Iterator<Item = (SessionLane, &mut S
 
 #[cfg(test)]
 mod tests {
+    use dstore_storage::RangeId;
+
     use super::*;
 
     const NOW: Time = Time::from_millis(1);
