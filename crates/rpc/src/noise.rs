@@ -6,7 +6,6 @@
 //! `snow` would draw its ephemeral keys from the operating system. Here they are given, so that simulations repeat exactly. AES-GCM and
 //! SHA-256 come from `ring`: at 6 GB/s and 0.1 us per record, it is three times as fast as the alternatives (docs/internals/rpc.md, Speed).
 
-use bytes::BytesMut;
 use snow::params::{CipherChoice, DHChoice, HashChoice, NoiseParams};
 use snow::resolvers::{CryptoResolver, DefaultResolver, RingResolver};
 use snow::types::{Cipher, Dh, Hash, Random};
@@ -137,13 +136,9 @@ fn builder<'a>(own: &'a KeyPair, prologue: &'a [u8], nonce: Nonce) -> Builder<'a
 pub(crate) struct Session(Box<TransportState>);
 
 impl Session {
-    /// Appends `plain`, encrypted, to `out`.
-    pub(crate) fn seal(&mut self, plain: &[u8], out: &mut BytesMut) {
-        let start = out.len();
-        out.resize(start + plain.len() + TAG_BYTES, 0);
-        self.0
-            .write_message(plain, &mut out[start..])
-            .expect("the record is small enough, and keys are changed in time");
+    /// Encrypts `plain` into `out`, which must be longer by [`TAG_BYTES`].
+    pub(crate) fn seal(&mut self, plain: &[u8], out: &mut [u8]) {
+        self.0.write_message(plain, out).expect("the record is small enough, and keys are changed in time");
         if self.0.sending_nonce().is_multiple_of(RECORDS_PER_KEY) {
             self.0.rekey_outgoing();
         }
@@ -190,9 +185,8 @@ pub(crate) mod tests {
     #[test]
     fn both_ends_change_their_keys_at_the_same_record() {
         let [mut dialer, mut acceptor] = sessions();
-        let (mut plain, mut record) = (Vec::new(), BytesMut::new());
+        let (mut plain, mut record) = (Vec::new(), [0; 1 + TAG_BYTES]);
         for number in 0..=RECORDS_PER_KEY {
-            record.clear();
             dialer.seal(b"x", &mut record);
             assert_eq!(acceptor.open(&record, &mut plain), Ok(1), "record {number}");
         }

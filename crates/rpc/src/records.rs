@@ -12,6 +12,8 @@
 //!
 //! Frames are packed into records as they come: a record can hold many, and a frame can extend over several.
 
+use std::collections::VecDeque;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::frame::{Decoder, Frame, FrameError};
@@ -25,6 +27,12 @@ pub(crate) const PLAIN_BYTES_MAX: usize = 32 << 10;
 
 /// Records are allocated together in pieces of at least this size.
 const ALLOCATION_BYTES_MIN: usize = 4 << 10;
+
+/// A record with at least this many frame bytes has a buffer of its own, which is used again. That saves zeroing new memory.
+pub(crate) const LONG_RECORD_BYTES_MIN: usize = 8 << 10;
+
+/// The most such buffers that a connection keeps.
+const KEPT_BUFFERS_MAX: usize = 4;
 
 const _: () = assert!(PLAIN_BYTES_MAX + TAG_BYTES <= MESSAGE_BYTES_MAX);
 
@@ -40,22 +48,38 @@ pub(crate) enum ReadError {
 /// Encrypts records.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
+    /// Memory for short records.
     buffer: BytesMut,
+    /// The buffers of the last long records, oldest first.
+    kept: VecDeque<Bytes>,
 }
 
 impl Writer {
     /// The record with these frame bytes, at most [`PLAIN_BYTES_MAX`]. `more` is how many bytes will follow soon, to allocate for them together.
     pub(crate) fn seal(&mut self, session: &mut Session, plain: &[u8], more: usize) -> Bytes {
-        let length = plain.len() + TAG_BYTES;
-        if self.buffer.capacity() < LENGTH_BYTES + length {
-            self.buffer
-                .reserve((length + more).clamp(ALLOCATION_BYTES_MIN, PLAIN_BYTES_MAX) + LENGTH_BYTES + TAG_BYTES);
+        let record_bytes = LENGTH_BYTES + plain.len() + TAG_BYTES;
+        if plain.len() >= LONG_RECORD_BYTES_MIN {
+            let sent = self.kept.pop_front_if(|oldest| oldest.is_unique());
+            let mut buffer =
+                sent.map_or_else(|| BytesMut::zeroed(LENGTH_BYTES + PLAIN_BYTES_MAX + TAG_BYTES), BytesMut::from);
+            write_record(session, plain, &mut buffer[..record_bytes]);
+            let buffer = buffer.freeze();
+            self.kept.extend((self.kept.len() < KEPT_BUFFERS_MAX).then(|| buffer.clone()));
+            return buffer.slice(..record_bytes);
         }
-        let length = u16::try_from(length).expect("callers keep to the limit");
-        self.buffer.extend_from_slice(&length.to_le_bytes());
-        session.seal(plain, &mut self.buffer);
+        if self.buffer.capacity() < record_bytes {
+            self.buffer.reserve((record_bytes + more).clamp(ALLOCATION_BYTES_MIN, 2 * LONG_RECORD_BYTES_MIN));
+        }
+        self.buffer.resize(record_bytes, 0);
+        write_record(session, plain, &mut self.buffer);
         self.buffer.split().freeze()
     }
+}
+
+fn write_record(session: &mut Session, plain: &[u8], record: &mut [u8]) {
+    let (length, sealed) = record.split_at_mut(LENGTH_BYTES);
+    length.copy_from_slice(&u16::try_from(sealed.len()).expect("callers keep to the limit").to_le_bytes());
+    session.seal(plain, sealed);
 }
 
 /// Finds the frames in received records.
@@ -169,6 +193,17 @@ mod tests {
                 assert!(reader.has_heard() && !reader.has_heard());
             }
         }
+    }
+
+    #[test]
+    fn the_buffer_of_a_long_record_is_used_again_only_after_it_was_sent() {
+        let ([mut session, _], mut writer) = (sessions(), Writer::default());
+        let mut seal = || writer.seal(&mut session, &[7; LONG_RECORD_BYTES_MIN], 0);
+        let (first, second) = (seal(), seal());
+        let address = first.as_ptr();
+        assert_ne!(second.as_ptr(), address);
+        drop(first);
+        assert_eq!(seal().as_ptr(), address);
     }
 
     #[test]

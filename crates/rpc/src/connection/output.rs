@@ -15,7 +15,7 @@ use super::requests::Requests;
 use crate::frame::{HEADER_BYTES, Header, Kind};
 use crate::metrics::Metrics;
 use crate::noise::Session;
-use crate::records::{PLAIN_BYTES_MAX, Writer};
+use crate::records::{LONG_RECORD_BYTES_MIN, PLAIN_BYTES_MAX, Writer};
 
 /// What is checked or updated when a frame leaves the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,13 +171,13 @@ impl Output {
         if !self.open {
             return None;
         }
-        if self.rest.len() >= PLAIN_BYTES_MAX {
-            let part = self.rest.split_to(PLAIN_BYTES_MAX);
+        if self.rest.len() >= LONG_RECORD_BYTES_MIN {
+            let part = self.rest.split_to(self.rest.len().min(PLAIN_BYTES_MAX));
             let session = senders.session.as_mut().expect("open means that there are keys");
             return Some(self.writer.seal(session, &part, self.rest.len()));
         }
         self.plain.clear();
-        loop {
+        while self.rest.len() < LONG_RECORD_BYTES_MIN {
             let part = self.rest.len().min(PLAIN_BYTES_MAX - self.plain.len());
             self.plain.extend_from_slice(&self.rest[..part]);
             self.rest.advance(part);
