@@ -13,7 +13,7 @@
 //! Local requests are batched once per event loop iteration, and any number of their batches may be in flight.
 //!
 //! If too many local writes abort only because another member of their batch had a conflict, they go through [`QueueId::Reserving`]
-//! instead. Its batches try-lock their keys first, and leave out the requests whose keys are taken.
+//! instead. Its batches try-lock their keys first, and leave out the requests whose keys are taken. Those on different keys overlap.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,21 +24,18 @@ use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, RefusalReason, TransactionName};
 use dstore_wire::{Hint, Refused, Request, Routing};
 
+use super::batch_size::{BATCH_REQUESTS_MAX, BatchSizeLimit};
 use super::clients::{ActiveTransaction, BatchClient, BatchFailure, BatchMember};
-use super::conflicts::ConflictStats;
+use super::conflicts::{ConflictStats, ConflictTolerance};
+use super::context::Context;
 use super::locking::BatchLocks;
 use super::outbox::{Outbox, Output};
 use super::queue::{BatchQueue, QueueId};
 use super::scatter::ScatterGatherRound;
 use crate::evaluation::Regroup;
 
-/// The maximum number of requests, and of argument bytes, that are batched into one transaction.
-const BATCH_REQUESTS_MAX: usize = 256;
+/// A batch takes no further request once the arguments of its requests have this size.
 const BATCH_ARGUMENT_BYTES_MAX: usize = 256 << 10;
-
-/// Conflicts do not shrink the batch size limit below this. Smaller batches cost more than they save; heavily contended
-/// requests are forwarded to the contended key's leader instead.
-const BATCH_REQUESTS_MIN: usize = 8;
 
 /// The maximum number of contending requests that are queued for one range. Further requests are refused as busy.
 const QUEUED_REQUESTS_MAX: usize = 16_384;
@@ -75,10 +72,11 @@ impl BatchKind {
 #[derive(Debug, Default)]
 pub(super) struct Batches {
     gathered: BTreeMap<BatchKind, VecDeque<BatchMember>>,
-    /// A batch taken from `gathered` holds at most `BATCH_REQUESTS_MAX` minus this many requests. Failed batches raise the value, because
-    /// smaller batches conflict less often.
-    size_reduction: usize,
+    /// The limit for the batches that are taken from `gathered`.
+    size_limit: BatchSizeLimit,
     conflicts: ConflictStats,
+    /// When the leaders last accepted a reserving batch.
+    reserving_confirmed_at: Time,
     queues: BTreeMap<QueueId, BatchQueue>,
     /// The queues that may be ready for their next batch.
     due: BTreeSet<QueueId>,
@@ -175,36 +173,49 @@ impl Batches {
     }
 
     /// The next transaction to begin.
-    pub(super) fn poll(&mut self, now: Time, outbox: &Outbox<'_>) -> Option<ActiveTransaction> {
+    pub(super) fn poll(&mut self, context: &Context<'_>) -> Option<ActiveTransaction> {
         if let Some(member) = self.alone.pop_front() {
             return Some(ActiveTransaction::for_unbatched_request(member));
         }
         let name = self.next_transaction_name();
-        let (members, queue, locks) =
-            self.next_batch_from_queue(now, name, outbox).or_else(|| self.next_local_batch())?;
+        let (members, queue, locks) = self.next_batch_from_queue(name, context).or_else(|| self.next_local_batch())?;
         if members.len() > 1 {
             mark!(RequestsBatched);
         }
-        Some(ActiveTransaction::for_batch(now, name, members, queue, locks))
+        Some(ActiveTransaction::for_batch(context.now, name, members, queue, locks))
     }
 
     fn next_batch_from_queue(
         &mut self,
-        now: Time,
         name: TransactionName,
-        outbox: &Outbox<'_>,
+        context: &Context<'_>,
     ) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
+        let now = context.now;
         while let Some(id) = self.due.pop_first() {
-            let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.running.is_none()) else { continue };
-            if let Some(until) = queue.delayed_until(now) {
+            // Under overload, a further batch would only wait for the same processors and disks.
+            let may_begin = |queue: &&mut BatchQueue| queue.running.is_empty() || !context.is_overloaded();
+            let Some(queue) = self.queues.get_mut(&id).filter(may_begin) else { continue };
+            if queue.running.is_empty()
+                && let Some(until) = queue.delayed_until(now)
+            {
                 self.delayed.insert(id, until);
                 continue;
             }
             self.delayed.remove(&id);
-            let members = take_batch(&mut queue.waiting, BATCH_REQUESTS_MAX - queue.size_reduction);
+            let admitted = queue.running.admit(&mut queue.waiting, queue.size_limit.get());
+            let mut members = take_batch(&mut queue.waiting, admitted);
             if !members.is_empty() {
-                queue.begin_batch(now, name, &members);
-                let locks = queue.plan_batch_locks(now, id, &members, outbox);
+                if id == QueueId::Reserving {
+                    // Waiting behind batches that succeed is no sign of a failure, so it restarts the timeout.
+                    let deadline = self.reserving_confirmed_at + context.request_timeout;
+                    members.iter_mut().for_each(|member| member.deadline = member.deadline.max(deadline));
+                }
+                if !queue.running.is_empty() {
+                    mark!(BatchesOverlap);
+                }
+                self.due.insert(id);
+                queue.begin_batch(now, id, name, &members);
+                let locks = queue.plan_batch_locks(now, id, &members, &context.outbox);
                 return Some((members, Some(id), locks));
             }
         }
@@ -213,7 +224,7 @@ impl Batches {
 
     fn next_local_batch(&mut self) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
         while let Some(mut gathered) = self.gathered.first_entry() {
-            match take_batch(gathered.get_mut(), BATCH_REQUESTS_MAX - self.size_reduction) {
+            match take_batch(gathered.get_mut(), self.size_limit.get()) {
                 members if members.is_empty() => _ = gathered.remove(),
                 members => return Some((members, None, BatchLocks::default())),
             }
@@ -239,18 +250,28 @@ impl Batches {
     /// queue, because it may be waiting for a range that the queued requests do not need.
     pub(super) fn unblock_queue(&mut self, name: TransactionName, batch: &BatchClient) {
         if let Some(id) = batch.queue {
-            self.schedule_queue(id).running.take_if(|running| *running == name);
+            self.schedule_queue(id).running.remove(name);
         }
     }
 
     /// Handles the end of a batch's attempt: each unanswered request is retried, forwarded or run as its own transaction.
     pub(super) fn handle_batch_ended(
         &mut self,
-        now: Time,
         name: TransactionName,
         mut batch: BatchClient,
-        outbox: &mut Outbox<'_>,
+        context: &mut Context<'_>,
     ) {
+        match batch.queue {
+            Some(id) => self.schedule_queue(id).size_limit.adapt(&batch, context),
+            None => self.size_limit.adapt(&batch, context),
+        }
+        if batch.is_confirmed && batch.queue == Some(QueueId::Reserving) {
+            self.reserving_confirmed_at = context.now;
+        }
+        if batch.writes && batch.queue.is_none_or(|id| id == QueueId::Reserving) {
+            self.count_conflicts(&batch, context);
+        }
+        let (now, outbox) = (context.now, &mut context.outbox);
         self.unblock_queue(name, &batch);
         if let Some(id) = batch.queue {
             if !batch.woken.is_empty() {
@@ -262,13 +283,10 @@ impl Batches {
                 self.schedule_queue(id).record_batch_ranges(std::mem::take(&mut batch.ranges));
             }
         }
-        self.adapt_batch_size_limit(&batch);
-        if batch.writes && batch.queue.is_none_or(|id| id == QueueId::Reserving) {
-            self.count_conflicts(&batch, outbox);
-        }
         let mut members = std::mem::take(&mut batch.members);
         batch.postponed.retain(|member| !member.has_left);
-        self.handle_failed_try_locks(now, &mut batch, outbox);
+        self.handle_failed_try_locks(&mut batch, context);
+        let outbox = &mut context.outbox;
         if members.extract_if(.., |member| member.has_left).count() > 0 {
             // Just retry the remaining requests: a cancelled one may have caused the failure, and the request indices in `failure` are now
             // wrong.
@@ -290,9 +308,7 @@ impl Batches {
             Some(BatchFailure::Regroup(Regroup::Fewer(count))) => {
                 members.get_mut(count).into_iter().for_each(|member| member.begins_batch = true)
             }
-            Some(BatchFailure::Refused(refusal)) => {
-                members = self.handle_refusal(now, &batch, members, refusal, outbox)
-            }
+            Some(BatchFailure::Refused(refusal)) => members = self.handle_refusal(&batch, members, refusal, context),
         }
         members.append(&mut batch.postponed);
         self.requeue_members(batch.queue, members);
@@ -300,7 +316,8 @@ impl Batches {
 
     /// Adds a batch of writes from this node's clients to the conflict statistics: how many of its requests met a conflict, and on which
     /// keys.
-    fn count_conflicts(&mut self, batch: &BatchClient, outbox: &Outbox<'_>) {
+    fn count_conflicts(&mut self, batch: &BatchClient, context: &Context<'_>) {
+        let outbox = &context.outbox;
         let (mut met, mut is_refused) =
             (Vec::from_iter(batch.postponed.iter().filter_map(|member| member.taken.clone())), false);
         if let Some(BatchFailure::Refused(Refusal { why: None, keys })) = &batch.failure {
@@ -308,51 +325,28 @@ impl Batches {
             is_refused = true;
         }
         let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { batch.size - met.len() } else { 0 };
-        self.conflicts.record_batch_conflicts(batch.size, spared, met.iter().map(|(_, key)| key));
+        let (tolerance, keys) = (ConflictTolerance::of(batch.size, context), met.iter().map(|(_, key)| key));
+        self.conflicts.record_batch_conflicts(batch.size, spared, tolerance, keys);
     }
 
     /// Handles the requests whose try-locks failed: keeps them for the next batch, or forwards them to the contended
     /// key's leader if conflicts are frequent.
-    fn handle_failed_try_locks(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
-        let taken = batch.postponed.iter().filter(|member| member.taken.is_some()).count();
-        let is_sporadic = self.conflicts.are_conflicts_sporadic(taken, batch.size);
+    fn handle_failed_try_locks(&mut self, batch: &mut BatchClient, context: &mut Context<'_>) {
+        let conflicts_max = LOCK_CONFLICTS_MAX * attempts_factor(context);
+        // Where many conflicts are tolerated, only a key that several requests share is a reason to leave.
+        let tolerated = match ConflictTolerance::of(batch.size, context) {
+            ConflictTolerance::Few => 0,
+            _ => BTreeSet::from_iter(batch.postponed.iter().filter_map(|member| member.taken.as_ref())).len(),
+        };
+        let is_sporadic = self.conflicts.are_conflicts_sporadic(batch.taken_count() - tolerated, batch.size);
         for mut member in std::mem::take(&mut batch.postponed) {
             member.refusals += u32::from(member.taken.is_some());
             match member.taken.take() {
-                Some(cause) if !is_sporadic || member.refusals >= LOCK_CONFLICTS_MAX => {
-                    self.forward_to_contended_range(now, member, cause, outbox)
+                Some(cause) if !is_sporadic || member.refusals >= conflicts_max => {
+                    self.forward_to_contended_range(context.now, member, cause, &mut context.outbox)
                 }
                 _ => batch.postponed.push(member),
             }
-        }
-    }
-
-    /// Adapts the batch size limit: half the batch's size after a failure, one more after a success.
-    fn adapt_batch_size_limit(&mut self, batch: &BatchClient) {
-        let half = batch.members.len().div_ceil(2);
-        if let Some(BatchQueue { size_reduction, .. }) = batch.queue.map(|id| self.schedule_queue(id)) {
-            if matches!(batch.failure, Some(BatchFailure::RunUnbatched | BatchFailure::Regroup(Regroup::TooMany)))
-                && half >= BATCH_REQUESTS_MIN
-            {
-                *size_reduction = (*size_reduction).max(BATCH_REQUESTS_MAX - half);
-            } else if batch.failure.is_none() {
-                *size_reduction = size_reduction.saturating_sub(1);
-            }
-            return;
-        }
-        match batch.failure {
-            None => self.size_reduction = self.size_reduction.saturating_sub(1),
-            Some(BatchFailure::RunUnbatched | BatchFailure::Regroup(Regroup::TooMany)) => {
-                self.size_reduction = self.size_reduction.max(BATCH_REQUESTS_MAX - half)
-            }
-            Some(BatchFailure::Refused(_)) => {
-                self.size_reduction = self.size_reduction.max(BATCH_REQUESTS_MAX - half.max(BATCH_REQUESTS_MIN))
-            }
-            Some(
-                BatchFailure::Regroup(Regroup::Excluded(_))
-                | BatchFailure::Regroup(Regroup::Fewer(_))
-                | BatchFailure::Regroup(Regroup::Outdated),
-            ) => {}
         }
     }
 
@@ -379,12 +373,13 @@ impl Batches {
     /// instead be forwarded, refused or run on its own.
     fn handle_refusal(
         &mut self,
-        now: Time,
         batch: &BatchClient,
         members: Vec<BatchMember>,
         Refusal { why, keys }: Refusal,
-        outbox: &mut Outbox<'_>,
+        context: &mut Context<'_>,
     ) -> Vec<BatchMember> {
+        let refusals_max = UNBATCH_AFTER_REFUSALS * attempts_factor(context);
+        let (now, outbox) = (context.now, &mut context.outbox);
         let is_repeated =
             batch.queue.is_none_or(|id| self.update_locks_after_refusal(now, id, batch, (&why, &keys), outbox));
         let (causes, mut staying) = (conflicting_key_per_member(&members, &keys, outbox), Vec::new());
@@ -404,7 +399,7 @@ impl Batches {
                     mark!(GuestDismissed);
                     outbox.answer(member.inner.request, Err(Refused::Dismissed));
                 }
-                _ if member.refusals >= UNBATCH_AFTER_REFUSALS => self.run_unbatched(member, outbox),
+                _ if member.refusals >= refusals_max => self.run_unbatched(member, outbox),
                 (Some(RefusalReason::Dismissed(_)), _) => staying.push(member),
                 (None, _) if reserves && member.refusals == 1 && is_sporadic => staying.push(member),
                 (None | Some(RefusalReason::Observed(())), Some(cause)) if is_better(&cause) => {
@@ -470,6 +465,11 @@ impl Batches {
             self.enqueue(QueueId::Home(range), member, outbox);
         }
     }
+}
+
+/// While votes are slow, locks are held for longer, and a request that leaves its batch costs more. So it gets twice the attempts.
+fn attempts_factor(context: &Context<'_>) -> u32 {
+    if context.are_votes_slow() { 2 } else { 1 }
 }
 
 /// Pops requests from the front of `waiting` until the batch is full.

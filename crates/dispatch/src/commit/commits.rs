@@ -32,6 +32,7 @@ use dstore_wire::{Outgoing, Told, planted};
 use prost::Message as _;
 
 use super::outbox::{Outbox, Output};
+use super::vote_latency::VoteLatency;
 use crate::evaluation::Evaluation;
 
 /// The assumed speed at which a transaction's writes reach its participants. They wait longer before they start to recover a large
@@ -54,6 +55,8 @@ struct Commit {
     participants: Vec<Participant>,
     /// The participants that have not answered in this phase.
     pending: Vec<Participant>,
+    /// When this node sent the Prepare messages. `None` in a recovery.
+    prepared_at: Option<Time>,
     sent_at: Time,
     /// When the commit last made progress: when it began, or when a participant last answered. The timeout for votes counts from this time.
     advanced_at: Time,
@@ -83,6 +86,7 @@ impl Commit {
             phase: Phase::Voting,
             participants,
             pending,
+            prepared_at: None,
             sent_at: now,
             advanced_at: now,
             may_forget,
@@ -103,6 +107,12 @@ impl Commit {
         self.pending.iter().map(|participant| participant.range).find(|range| {
             late >= request_timeout / 2 || self.stalled == Some(*range) || outbox.ranges.participant(*range).is_none()
         })
+    }
+
+    /// How long the participant at this place in `pending` has needed for its vote. `None` in a recovery, or if it had an election.
+    fn latency_of_vote(&self, now: Time, place: usize, outbox: &Outbox<'_>) -> Option<Duration> {
+        let has_same_leader = outbox.ranges.participant(self.pending[place].range) == Some(self.pending[place]);
+        self.prepared_at.filter(|_| has_same_leader).map(|at| now.since(at))
     }
 
     fn is_undecided(&self) -> bool {
@@ -138,6 +148,7 @@ pub(super) struct Commits {
     locked: LockBag,
     /// The outcome (true for commit) of each transaction, from its decision until all participants have applied it.
     finishing: BTreeMap<Id, bool>,
+    pub(super) vote_latency: VoteLatency,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -186,23 +197,25 @@ impl Commits {
     }
 
     /// Begins the commit by sending each participating range a Prepare message with the transaction's reads and writes in that range. The
-    /// reads, writes and Pub/Sub messages are moved out of `evaluation`.
+    /// reads, writes and Pub/Sub messages are moved out of `evaluation`. A vote is late after `timeout`, and leaders wait `extension`
+    /// longer before they begin a recovery.
     pub(super) fn prepare(
         &mut self,
         now: Time,
-        (name, timeout): (TransactionName, Duration),
+        (name, timeout, extension): (TransactionName, Duration, Duration),
         participants: Vec<Participant>,
         evaluation: &mut Evaluation,
         outbox: &mut Outbox<'_>,
     ) -> Id {
         let (id, messages) = (outbox.next_transaction_id(), std::mem::take(&mut evaluation.messages));
-        let mut commit = Commit { name, messages, ..Commit::new(now, participants, true) };
+        let mut commit = Commit { name, messages, prepared_at: Some(now), ..Commit::new(now, participants, true) };
         let bytes: u64 = evaluation.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
         for (participant, (locks, part)) in commit.participants.iter().zip(evaluation.parts.values_mut()) {
+            let timeout = timeout + Duration::from_millis(bytes / ASSUMED_BYTES_PER_MS);
             (part.participants, part.timeout_ms) =
-                (commit.participants.clone(), timeout.as_millis() as u64 + bytes / ASSUMED_BYTES_PER_MS);
+                (commit.participants.clone(), (timeout + extension).as_millis() as u64);
             part.is_revocable = outbox.has_isolation && commit.participants.len() > 1;
-            commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
+            commit.vote_time = part.is_revocable.then_some(timeout);
             (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.assumptions.is_batch);
             let held = part.held.as_deref().map_or_else(|| locks.clone(), Locks::from);
             outbox.send(*participant, (id, name), Action::Prepare(std::mem::take(part).into()));
@@ -243,8 +256,10 @@ impl Commits {
         let commit = self.all.get_mut(&id)?;
         let at = commit.pending.iter().position(|participant| participant.range == range)?;
         let is_no = planted!(self, NotLeaderCountsAsNo) && verdict == Verdict::NotLeader(());
-        commit.is_awaited |=
-            commit.phase == Phase::Voting && matches!(&verdict, Verdict::Yes(yes) if yes.continues_chain);
+        if let (Phase::Voting, Verdict::Yes(yes)) = (commit.phase, &verdict) {
+            commit.is_awaited |= yes.continues_chain;
+            commit.latency_of_vote(now, at, outbox).into_iter().for_each(|took| self.vote_latency.record(now, took));
+        }
         match (commit.phase, if is_no { Verdict::CONFLICT } else { verdict }) {
             (phase, Verdict::No(mut refusal)) if commit.is_undecided() => {
                 mark!(TransactionAborted);
@@ -273,9 +288,17 @@ impl Commits {
             _ => return None,
         }
         let is_hasty = planted!(self, CommitAtFirstYes) && commit.phase == Phase::Voting;
-        if !commit.pending.is_empty() && !is_hasty {
-            return None;
-        }
+        if commit.pending.is_empty() || is_hasty { self.end_phase(now, id, outbox) } else { None }
+    }
+
+    /// Moves a commit on after its last participant has answered. Returns the same as [`Commits::handle_answer`].
+    fn end_phase(
+        &mut self,
+        now: Time,
+        id: Id,
+        outbox: &mut Outbox<'_>,
+    ) -> Option<(TransactionName, Result<(), Refusal>)> {
+        let commit = self.all.get_mut(&id)?;
         if commit.phase == Phase::Voting && commit.must_confirm {
             commit.enter_phase(now, id, Phase::Confirming, outbox);
             return None;

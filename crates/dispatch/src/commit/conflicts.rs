@@ -6,6 +6,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 
+use super::batch_size::BATCH_REQUESTS_MIN;
+use super::context::Context;
+
 /// Batches try to lock their keys in advance while more than one in this many requests is aborted needlessly, that is, only because another
 /// request in its batch had a conflict. `NEEDLESS_ABORTS_BURST_MAX` allows for short bursts of such aborts.
 const REQUESTS_PER_TOLERATED_ABORT: usize = 4;
@@ -19,6 +22,29 @@ const TOLERATED_CONFLICT_BURST_MAX: usize = 7;
 /// How many keys of recent conflicts are remembered. Another conflict on one of them indicates a single hot key, so it does not count
 /// towards widespread contention.
 const RECENT_CONFLICT_KEYS_MAX: usize = 16;
+
+/// How many requests of a batch may conflict before that counts towards widespread contention. The values count per
+/// `WRITES_PER_TOLERATED_CONFLICT` requests. Running all writes on one node is the last resort.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ConflictTolerance {
+    Few = 1,
+    /// Votes are slow, so probably no node has time for the work of the others.
+    Most = 6,
+    /// The batch is large. Its conflicts make the next batches smaller instead.
+    All = WRITES_PER_TOLERATED_CONFLICT as isize,
+}
+
+impl ConflictTolerance {
+    pub(super) fn of(members: usize, context: &Context<'_>) -> ConflictTolerance {
+        match members > 2 * BATCH_REQUESTS_MIN {
+            // Without try-locks, only a home keeps writes from aborting each other.
+            _ if !context.outbox.has_isolation => ConflictTolerance::Few,
+            true => ConflictTolerance::All,
+            false if context.are_votes_slow() => ConflictTolerance::Most,
+            false => ConflictTolerance::Few,
+        }
+    }
+}
 
 /// Tracks how often this node's writes conflict, to decide whether they should lock their keys first or be forwarded to one leader.
 #[derive(Debug, Default)]
@@ -39,6 +65,7 @@ impl ConflictStats {
         &mut self,
         members: usize,
         spared: usize,
+        tolerance: ConflictTolerance,
         keys: impl Iterator<Item = &'a Bytes>,
     ) {
         for hash in keys.map(|key| BuildHasherDefault::<DefaultHasher>::default().hash_one(key)) {
@@ -50,7 +77,7 @@ impl ConflictStats {
         }
         self.contention = self
             .contention
-            .saturating_sub(members)
+            .saturating_sub(members * tolerance as usize)
             .min(2 * TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_TOLERATED_CONFLICT);
         // Batches try-lock their keys as long as `waste` is high. The generous cap keeps a few lucky large batches from draining it.
         self.waste = (self.waste + spared * REQUESTS_PER_TOLERATED_ABORT)
@@ -75,14 +102,15 @@ impl ConflictStats {
 
 #[cfg(test)]
 mod tests {
+    use super::ConflictTolerance::{All, Few, Most};
     use super::*;
 
     /// Returns `(should_try_lock, is_contention_widespread)` after ten batches of 32 requests, each with `count` conflicts.
-    fn after(count: usize, key: fn(usize) -> usize) -> (bool, bool) {
+    fn after(count: usize, tolerance: ConflictTolerance, key: fn(usize) -> usize) -> (bool, bool) {
         let mut conflicts = ConflictStats::default();
         for batch in 0..10 {
             let keys = Vec::from_iter((0..count).map(|at| Bytes::from(key(32 * batch + at).to_string())));
-            conflicts.record_batch_conflicts(32, 32 - count, keys.iter());
+            conflicts.record_batch_conflicts(32, 32 - count, tolerance, keys.iter());
         }
         (conflicts.should_try_lock(), conflicts.is_contention_widespread())
     }
@@ -90,8 +118,14 @@ mod tests {
     #[test]
     fn rare_conflicts_need_try_locks_frequent_ones_forwarding_and_a_hot_key_neither() {
         assert_eq!(
-            [after(2, |at| at), after(8, |at| at), after(32, |_| 0)],
+            [after(2, Few, |at| at), after(8, Few, |at| at), after(32, Few, |_| 0)],
             [(true, false), (true, true), (false, false)]
         );
+    }
+
+    #[test]
+    fn while_votes_are_slow_most_writes_must_conflict_before_they_are_forwarded() {
+        let is_widespread = |(count, tolerance)| after(count, tolerance, |at| at).1;
+        assert_eq!([(16, Most), (24, Most), (32, All)].map(is_widespread), [false, true, false]);
     }
 }

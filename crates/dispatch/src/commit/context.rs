@@ -43,6 +43,23 @@ pub(super) struct Context<'a> {
     pub(super) shared_snapshots: &'a mut SharedSnapshots,
 }
 
+impl Context<'_> {
+    /// The time that the timeouts of batches and commits get in addition while votes are slow. It is usually zero.
+    pub(super) fn timeout_extension(&self) -> Duration {
+        self.commits.vote_latency.timeout_extension(self.now, self.interval, self.election_timeout)
+    }
+
+    /// Whether votes take so long that timeouts are extended.
+    pub(super) fn are_votes_slow(&self) -> bool {
+        !self.timeout_extension().is_zero()
+    }
+
+    /// Whether votes take longer than distance or a slow disk can explain.
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.commits.vote_latency.mean(self.now) >= self.interval
+    }
+}
+
 impl CoordinatorState {
     /// The interval at which unanswered messages are resent and locks are renewed.
     pub(super) fn retry_interval(&self) -> Duration {

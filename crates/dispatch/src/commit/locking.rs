@@ -141,7 +141,7 @@ impl TransactionLocks {
         self.name
     }
 
-    fn is_try_lock(&self) -> bool {
+    pub(super) fn is_try_lock(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.is_reservation)
     }
 

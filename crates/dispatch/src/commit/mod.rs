@@ -6,6 +6,7 @@
 //! Optimistic attempts on a hot key would keep aborting each other. So contending requests are forwarded to the node that leads one of
 //! their ranges (their *home* range), whose coordinator runs them in batches.
 
+mod batch_size;
 mod batches;
 mod blocked;
 mod clients;
@@ -16,10 +17,12 @@ mod cross_range_counts;
 mod group_commit_delay;
 mod locking;
 mod outbox;
+mod overlap;
 mod queue;
 mod scatter;
 mod staging;
 mod transaction;
+mod vote_latency;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,7 +160,7 @@ impl Coordinator {
             scatter.send(number, &mut self.shared.outbox(ranges));
             self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));
         }
-        while let Some(active) = self.batches.poll(now, &self.shared.outbox(ranges)) {
+        while let Some(active) = self.batches.poll(&self.shared.context(now, ranges)) {
             self.begin_transaction(now, ranges, active);
         }
         true
@@ -327,7 +330,7 @@ impl Coordinator {
             self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, name)| *name).collect();
         for name in due {
             if let Some(batch) = self.transactions.get(&name).and_then(ActiveTransaction::batch)
-                && batch.is_slow(now, self.shared.retry_interval())
+                && batch.is_slow(&self.shared.context(now, ranges))
             {
                 self.batches.unblock_queue(name, batch);
             }
@@ -423,7 +426,7 @@ impl Coordinator {
                 self.end_shared_snapshot(now, ranges, ended);
             } else if let Some(mut batch) = active.into_batch_client() {
                 self.resolve_blocked_after_batch(now, ranges, name, &mut batch);
-                self.batches.handle_batch_ended(now, name, batch, &mut self.shared.outbox(ranges));
+                self.batches.handle_batch_ended(name, batch, &mut self.shared.context(now, ranges));
             }
         }
     }

@@ -22,6 +22,8 @@ pub(crate) enum Output {
     /// Execute a transaction's commands without committing them, then pass the result to
     /// [`Coordinator::handle_evaluation_result`](super::Coordinator::handle_evaluation_result).
     Evaluate(EvaluationRequest),
+    /// Begin to fetch the remote keys that a batch declares. Its [`Output::Evaluate`] or [`Output::CancelEvaluation`] follows.
+    FetchEarly(EvaluationRequest),
     /// Stop executing this transaction's commands. The dispatcher must not pass their result to `Coordinator::handle_evaluation_result`.
     CancelEvaluation(TransactionName),
     /// Read the next chunk of a large value from its temporary file on another thread, then call

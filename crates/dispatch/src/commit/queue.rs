@@ -1,7 +1,7 @@
-//! [`BatchQueue`]: the queue of requests that contend for the keys of one range. Its batches run one at a time, so they
-//! do not conflict with each other. The next batch starts early only if the running one is slow.
+//! [`BatchQueue`]: a queue of requests that contend for keys. Its batches do not conflict with each other: those of a home run one at a
+//! time, and reserving ones [overlap](super::overlap) only on different keys. The next batch also starts if the running one is slow.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,10 +11,12 @@ use dstore_transaction::Locks;
 use dstore_transaction::messages::TransactionName;
 use dstore_wire::waits::Cause;
 
+use super::batch_size::BatchSizeLimit;
 use super::clients::BatchMember;
 use super::group_commit_delay::{GROUP_COMMIT_WRITERS_MAX, GroupCommitDelay};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
+use super::overlap::RunningBatches;
 
 /// Identifies a request queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,19 +48,16 @@ const SINGLE_RANGE_STREAK_MAX: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct BatchQueue {
     pub(super) waiting: VecDeque<BatchMember>,
-    /// The batch from this queue that is now running. The next batch waits for it.
-    pub(super) running: Option<TransactionName>,
+    pub(super) running: RunningBatches,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
-    /// How far this queue's batch size limit is below `BATCH_REQUESTS_MAX`. The limit shrinks because large batches can time out on an
-    /// overloaded node.
-    pub(super) size_reduction: usize,
+    pub(super) size_limit: BatchSizeLimit,
     /// Additional keys for the next batch to lock, learned from conflicts.
     wanted: BTreeMap<RangeId, Locks>,
     /// Maps each key that had a recent conflict to the time at which to forget it, and whether it has conflicted more than once.
     contended: BTreeMap<Bytes, (Time, bool)>,
-    /// The ranges that the previous batch used. The next batch needs them in order to see that batch's writes.
-    ranges: Vec<RangeId>,
+    /// The ranges of the batches that have ended since the last one began. The next batch needs them in order to see their writes.
+    ranges: BTreeSet<RangeId>,
     /// How many consecutive batches from this queue have each used the keys of only one range.
     single_batches: u32,
     group_commit_delay: GroupCommitDelay,
@@ -68,7 +67,7 @@ impl BatchQueue {
     /// Expires old conflicts. True if the queue then has no requests, no running batch and no contended keys.
     pub(super) fn prune_and_check_unused(&mut self, now: Time) -> bool {
         self.contended.retain(|_, (until, _)| now < *until);
-        self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
+        self.waiting.is_empty() && self.running.is_empty() && self.contended.is_empty()
     }
 
     /// The time until which the next batch is delayed to collect more requests; none if there is no delay.
@@ -79,8 +78,11 @@ impl BatchQueue {
     }
 
     /// Marks a batch as running, and records its requests' time in the queue.
-    pub(super) fn begin_batch(&mut self, now: Time, name: TransactionName, members: &[BatchMember]) {
-        self.running = Some(name);
+    pub(super) fn begin_batch(&mut self, now: Time, id: QueueId, name: TransactionName, members: &[BatchMember]) {
+        match id {
+            QueueId::Reserving => self.running.add(name, members),
+            QueueId::Home(_) => self.running.add_exclusive(name),
+        }
         for member in members {
             member.inner.request.batch.stopwatch.note_until(now, Cause::Lock, None);
         }
@@ -96,7 +98,7 @@ impl BatchQueue {
     /// Remembers which ranges the last batch has accessed, and counts how many batches in a row have needed only one.
     pub(super) fn record_batch_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
-        self.ranges = ranges;
+        self.ranges.extend(ranges);
     }
 
     /// Records a conflict on a key, so that the next batch locks it. True if the key had another conflict within `CONTENDED_KEY_TTL`.

@@ -293,6 +293,9 @@ impl Dispatcher {
                 None => return Ok(Some(Event::Outcome(woken.request.outcome(Err(Refused::NotLeader))))),
             },
             FromCoordinator::Evaluate(request) => self.evaluations.push(request),
+            FromCoordinator::FetchEarly(request) => {
+                self.evaluations.fetch_early(now, &request, ranges.readable(), self.sender.ranges(), &self.coordinator)
+            }
             FromCoordinator::Load(name, load) => out.push_back(
                 Output::Job(new_dispatcher_job(move || Ok(load.run().map(|()| JobResult::Loaded(name))?))).into(),
             ),

@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dstore_cache::Cached;
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_raft::{NodeId, Time};
 use dstore_range::eval::{
@@ -188,6 +189,21 @@ impl Evaluations {
         }
     }
 
+    /// Begins to fetch the remote keys that a batch declares, while it waits for its try-locks.
+    pub(crate) fn fetch_early<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        request: &EvaluationRequest,
+        ranges: impl Iterator<Item = &'a Range<E>>,
+        cache: &RangeCache,
+        coordinator: &Coordinator,
+    ) {
+        let inputs = EvaluationInputs::from_current_state(now, ranges, cache, coordinator, request, self.passed);
+        if let Some((sources, _)) = inputs.filter(|(sources, _)| !sources.are_local) {
+            self.fetches.begin_round((request, false), (sources.declared_key_misses(request), 0), cache);
+        }
+    }
+
     /// Cancels a transaction's evaluation, including its background job.
     pub(crate) fn cancel(&mut self, now: Time, name: TransactionName) {
         self.new.retain(|task| task.request.name != name);
@@ -267,7 +283,13 @@ impl Evaluations {
         self.fetches.resend_and_renew_if_due(now.mono, cache);
         loop {
             let (task, pass) = if let Some((name, round)) = self.fetches.poll_finished_round() {
-                let task = self.fetching.remove(&name).expect("its round ends with it");
+                let Some(task) = self.fetching.remove(&name) else {
+                    // An early fetch has ended before its batch has the locks.
+                    if round == FetchRoundOutcome::TooMuch {
+                        self.fetches.end_evaluation(name);
+                    }
+                    continue;
+                };
                 task.record_fetch_latency(now.mono);
                 match round {
                     FetchRoundOutcome::Done => {
@@ -362,6 +384,19 @@ impl Evaluations {
                 .1
                 .clone();
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: true });
+        }
+        self.run_pass_on_loop(task, bare, engine)
+    }
+
+    /// Runs the commands of a short transaction over the current state. A batch first fetches the keys that it declares.
+    fn run_pass_on_loop<E: Engine>(
+        &mut self,
+        task: &mut Task,
+        bare: EvaluationInputs,
+        engine: &Cached<E>,
+    ) -> Result<PassStart, NodeError> {
+        if !task.has_begun && task.request.members.is_some() && self.fetches.refresh_early_fetches(&task.request) {
+            return Ok(PassStart::Ended(PassOutcome::Missed(Default::default(), 0)));
         }
         let sources = bare.with_fetched_records(&task.request, &self.fetches);
         if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {

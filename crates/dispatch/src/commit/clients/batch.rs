@@ -2,7 +2,6 @@
 //! [`BatchFailure`], the requests are batched anew.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
@@ -12,17 +11,16 @@ use dstore_transaction::messages::{Refusal, RefusalReason, Verdict};
 use dstore_transaction::{Locks, Member, Waiter};
 use dstore_wire::{Done, Origin, Refused, Told};
 
-use crate::commit::commits::Commits;
 use crate::commit::context::Context;
 use crate::commit::outbox::{Outbox, Output};
 use crate::commit::queue::QueueId;
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{BatchRequests, BatchedRequestResult, Evaluation, EvaluationRequest, Regroup};
 
-/// A batch counts as slow after one retry interval, plus one more interval for each group of this many commands. Large batches get more
+/// A batch counts as slow after one retry interval, plus one more interval for each group of this many keys. Large batches get more
 /// time because, on a saturated node, they take long even when nothing has failed.
-const SLOW_BATCH_COMMANDS_PER_INTERVAL: usize = 64;
-const SLOW_BATCH_RETRY_INTERVALS_MAX: usize = 4;
+const SLOW_BATCH_KEYS_PER_INTERVAL: usize = 64;
+const SLOW_BATCH_RETRY_INTERVALS_MAX: usize = 8;
 
 /// One request in a batched transaction, with its retry state at the coordinator.
 #[derive(Debug)]
@@ -91,11 +89,13 @@ pub(in crate::commit) struct BatchClient {
     /// The keys that the batch's commands read and wrote, by range. Filled in only when the batch fails.
     pub(in crate::commit) locks: BTreeMap<RangeId, Locks>,
     pub(in crate::commit) failure: Option<BatchFailure>,
+    /// Whether all leaders have accepted the batch. If neither this nor `failure` is set at the end, its outcome is unknown.
+    pub(in crate::commit) is_confirmed: bool,
     /// The number of requests that the batch began with.
     pub(in crate::commit) size: usize,
     /// Whether this is a batch of writes, judged by whether its first request may write.
     pub(in crate::commit) writes: bool,
-    began: Time,
+    pub(in crate::commit) began: Time,
 }
 
 impl BatchClient {
@@ -114,15 +114,14 @@ impl BatchClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         let outdated = BatchFailure::Regroup(Regroup::Outdated);
         match event {
-            Event::Begun => transaction.advance_locks(context),
-            Event::Reserved(range, reserved) => self.handle_partly_granted_locks(range, reserved, transaction, context),
-            Event::Locked => {
-                let members = Some(self.requests_to_evaluate(context.commits).into());
-                transaction.begin_evaluation(
-                    EvaluationRequest { members, ..transaction.evaluation_request(context.now) },
-                    context,
-                );
+            Event::Begun => {
+                transaction.advance_locks(context);
+                if transaction.is_reserving() {
+                    context.outbox.outputs.push_back(Output::FetchEarly(self.evaluation_request(transaction, context)));
+                }
             }
+            Event::Reserved(range, reserved) => self.handle_partly_granted_locks(range, reserved, transaction, context),
+            Event::Locked => transaction.begin_evaluation(self.evaluation_request(transaction, context), context),
             Event::Evaluated(mut evaluation) => {
                 self.update_members_from_evaluation(&mut evaluation);
                 transaction.precheck_evaluation(evaluation, context);
@@ -137,6 +136,7 @@ impl BatchClient {
                     self.members.iter().map(|member| &*member.inner.request.batch),
                     context,
                 );
+                self.is_confirmed = true;
                 self.send_results(*evaluation, &mut context.outbox);
             }
             Event::Regroup(how) => self.abort_attempt(BatchFailure::Regroup(how), transaction, context),
@@ -207,16 +207,26 @@ impl BatchClient {
         }
     }
 
-    /// Whether the batch has run longer than expected for its number of commands.
-    pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
-        let commands: usize = self.members.iter().map(|member| member.inner.request.batch.commands().count()).sum();
-        now.since(self.began)
-            >= interval * (1 + commands / SLOW_BATCH_COMMANDS_PER_INTERVAL).min(SLOW_BATCH_RETRY_INTERVALS_MAX) as u32
+    /// The number of requests that were postponed because another transaction holds one of their keys.
+    pub(in crate::commit) fn taken_count(&self) -> usize {
+        self.postponed.iter().filter(|member| member.taken.is_some()).count()
     }
 
-    fn requests_to_evaluate(&self, commits: &Commits) -> BatchRequests {
-        let all = self.members.iter().map(|member| member.inner.clone()).collect();
-        BatchRequests { all, home: self.queue.and_then(QueueId::contended_range), outcomes: commits.outcomes() }
+    /// Whether the batch has run longer than expected for its number of keys.
+    pub(in crate::commit) fn is_slow(&self, context: &Context<'_>) -> bool {
+        let commands = self.members.iter().flat_map(|member| member.inner.request.batch.commands());
+        let keys: usize = commands.map(|command| command.keys().count().max(1)).sum();
+        let intervals = (1 + keys / SLOW_BATCH_KEYS_PER_INTERVAL).min(SLOW_BATCH_RETRY_INTERVALS_MAX) as u32;
+        context.now.since(self.began) >= context.interval * intervals + context.timeout_extension()
+    }
+
+    fn evaluation_request(&self, transaction: &Transaction, context: &Context<'_>) -> EvaluationRequest {
+        let members = BatchRequests {
+            all: self.members.iter().map(|member| member.inner.clone()).collect(),
+            home: self.queue.and_then(QueueId::contended_range),
+            outcomes: context.commits.outcomes(),
+        };
+        EvaluationRequest { members: Some(members.into()), ..transaction.evaluation_request(context.now) }
     }
 
     fn has_client_tracking(&self) -> bool {

@@ -193,9 +193,7 @@ impl ActiveTransaction {
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
         match &mut self.client {
             // Break up a slow batch: all its requests may be waiting for a range that only one of them needs.
-            TransactionDriver::Batch(batch)
-                if !self.transaction.is_voting() && batch.is_slow(context.now, context.interval) =>
-            {
+            TransactionDriver::Batch(batch) if !self.transaction.is_voting() && batch.is_slow(context) => {
                 batch.abort_attempt(BatchFailure::RunUnbatched, &mut self.transaction, context)
             }
             _ => self.transaction.handle_timeout(context),

@@ -204,6 +204,11 @@ impl Transaction {
         matches!(self.phase, Phase::Backoff | Phase::Locking(_))
     }
 
+    /// Whether the transaction is a batch that waits for its try-locks. Its records are fetched meanwhile.
+    pub(super) fn is_reserving(&self) -> bool {
+        matches!(self.phase, Phase::Locking(_)) && self.locking.is_try_lock()
+    }
+
     /// Whether the transaction has sent its Prepare messages and awaits the votes. From then on, it may commit even if this node fails.
     pub(super) fn is_voting(&self) -> bool {
         matches!(self.phase, Phase::Voting(_))
@@ -383,7 +388,7 @@ impl Transaction {
             let timeout = context.election_timeout + context.request_timeout / 2 * self.was_revoked.into();
             self.phase = Phase::Voting(context.commits.prepare(
                 context.now,
-                (self.name(), timeout),
+                (self.name(), timeout, context.timeout_extension()),
                 participants,
                 &mut evaluation,
                 &mut context.outbox,
@@ -577,7 +582,7 @@ impl Transaction {
 
     /// Ends the current attempt: cancels its commands if they are still running, discards their results, and releases its locks.
     fn end_attempt(&mut self, context: &mut Context<'_>) {
-        if self.awaits_evaluation() {
+        if self.awaits_evaluation() || self.is_reserving() {
             let name = self.name();
             context
                 .outbox

@@ -88,8 +88,10 @@ impl Transaction {
             _ if is_late => self.time_out(context),
             Phase::Backoff => self.begin_attempt(context),
             Phase::Idle => self.emit(Event::Timeout),
+            // While all ranges are slow, every replica lags. A batch then waits until it counts as slow.
             &Phase::Locking(LockWait::Replica(range))
-                if self.locking.should_unlock_after_wait(range, &mut context.outbox) =>
+                if (!self.locking.is_for_cross_range_batch() || !context.are_votes_slow())
+                    && self.locking.should_unlock_after_wait(range, &mut context.outbox) =>
             {
                 self.emit(Event::Lagged)
             }

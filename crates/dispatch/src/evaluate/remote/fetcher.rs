@@ -107,6 +107,16 @@ impl Fetcher {
         self.phase = Phase::Due;
     }
 
+    /// Drops the fetched records and asks for them again, if they are from before the timestamp `at_least`. Pinned records stay, and
+    /// validation decides about them.
+    pub(super) fn refetch_if_older(&mut self, at_least: u64) {
+        let is_older = |excerpt: &mut Arc<FetchedRecords>| excerpt.applied_state().complete_to < at_least;
+        if self.phase == Phase::Idle && !self.fetch.pins && self.excerpt.take_if(is_older).is_some() {
+            mark!(FetchedEarlyAgain);
+            (self.fetch.at_least, self.phase) = (at_least, Phase::Due);
+        }
+    }
+
     /// The next fetch, if one is due.
     pub(super) fn poll(&mut self, page_bytes: u64) -> Option<Fetch> {
         (self.phase == Phase::Due).then(|| {

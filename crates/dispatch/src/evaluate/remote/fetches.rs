@@ -226,6 +226,16 @@ impl Fetches {
         self.advance_remote_reads(name);
     }
 
+    /// Drops what a batch has fetched beside its try-locks, if that is older than the grant of its range. Returns whether records are
+    /// missing now, so that the batch needs another round.
+    pub(crate) fn refresh_early_fetches(&mut self, request: &EvaluationRequest) -> bool {
+        let Some(fetching) = self.all.get_mut(&request.name) else { return false };
+        for (range, fetcher) in &mut fetching.ranges {
+            fetcher.refetch_if_older(request.at_least.get(range).copied().unwrap_or(0));
+        }
+        fetching.ranges.values().any(Fetcher::is_busy)
+    }
+
     pub(crate) fn handle_response(&mut self, from: NodeId, page: &Page) {
         let Subject { range, name, .. } = page.subject;
         if let Some(fetching) = self.all.get_mut(&name)

@@ -37,6 +37,7 @@ mod metadata_in_doubt;
 mod outlasting;
 mod protocol;
 mod reads;
+mod reservations;
 mod reshape;
 mod search;
 mod shard_requests;
