@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use dstore_bench::cap::Cap;
 use dstore_bench::report::print_ratios;
 use dstore_bench::{middle, options, turns, usage};
@@ -63,15 +63,18 @@ fn measure(cluster: &Cluster, row: &Row<'_>, round: u64) -> anyhow::Result<Figur
     let pids = Vec::from_iter(cluster.nodes().map(|node| cluster.pid(node)));
     let _caps = pids.iter().map(|pid| Cap::of_processor(*pid, NODES_PER_CORE)).collect::<anyhow::Result<Vec<_>>>()?;
     let nodes = cluster.addresses(cluster.nodes());
-    let play = |seed, during| {
-        let begun = Instant::now();
-        let crowd = Crowd { nodes: &nodes, connections: connections_per_node * nodes.len(), keys, seed };
-        crowd.play(shape, || begun.elapsed() < during).map(|latencies| (latencies, begun.elapsed().as_secs_f64()))
-    };
     let cpu = || Vec::from_iter(pids.iter().map(|pid| usage::cpu(&[*pid]).as_secs_f64()));
+    // The time counts from the first request: a thousand clients need seconds to connect to these nodes.
+    let play = |seed, during| {
+        let mut start = None;
+        let crowd = Crowd { nodes: &nodes, connections: connections_per_node * nodes.len(), keys, seed };
+        let latencies =
+            crowd.play(shape, || start.get_or_insert_with(|| (Instant::now(), cpu())).0.elapsed() < during)?;
+        let (begun, before) = start.context("no request was sent")?;
+        anyhow::Ok((latencies, begun.elapsed().as_secs_f64(), before))
+    };
     play(2 * round, WARM_UP)?;
-    let before = cpu();
-    let (latencies, took) = play(2 * round + 1, during)?;
+    let (latencies, took, before) = play(2 * round + 1, during)?;
     let busy = cpu().into_iter().zip(before).map(|(after, before)| (after - before) * f64::from(NODES_PER_CORE) / took);
     Ok(Figures {
         rate: latencies.sample_count() as f64 / took,
