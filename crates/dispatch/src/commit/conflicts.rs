@@ -23,8 +23,8 @@ const TOLERATED_CONFLICT_BURST_MAX: usize = 7;
 /// towards widespread contention.
 const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 
-/// How many requests of a batch may conflict before that counts towards widespread contention. The values count per
-/// `WRITES_PER_TOLERATED_CONFLICT` requests. Running all writes on one node is the last resort.
+/// How many of every `WRITES_PER_TOLERATED_CONFLICT` requests of a batch may conflict before the contention counts as widespread.
+/// Widespread contention sends all writes to one node, which is the last resort.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ConflictTolerance {
     Few = 1,

@@ -54,7 +54,7 @@ impl Context<'_> {
         !self.timeout_extension().is_zero()
     }
 
-    /// Whether votes take longer than distance or a slow disk can explain.
+    /// Whether votes take a whole retry interval on average. The likely cause is that nodes have more work than they can do.
     pub(super) fn is_overloaded(&self) -> bool {
         self.commits.vote_latency.mean(self.now) >= self.interval
     }

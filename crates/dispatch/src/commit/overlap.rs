@@ -1,7 +1,7 @@
 //! [`RunningBatches`]: the batches of a queue that are in flight, and which of its waiting requests may begin beside them.
 //!
 //! A batch takes a round trip for its reservations and a commit for its parts. Requests on other keys need not wait for that. But a small
-//! batch costs almost as many messages and log entries as a large one, so few requests do not overlap many.
+//! batch costs almost as many messages and log entries as a large one, so a further batch waits until it has enough requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

@@ -1,13 +1,13 @@
 //! [`VoteLatency`]: measures how long leaders take to vote, so that timeouts can tell an overloaded cluster from a failed range.
 //!
 //! A late batch is broken up, and a late commit is recovered. Both multiply the messages. If overload alone caused that, the cluster
-//! would never catch up again. So these timeouts grow with the time that the answering ranges need, as TCP's does with the round trip.
+//! would never catch up again. So these timeouts grow with the time that the answering ranges need, as TCP's timeout does.
 
 use std::time::Duration;
 
 use dstore_raft::Time;
 
-/// A new sample has one part in this many of the mean.
+/// Each new sample enters the mean with the weight 1 / `SMOOTHING`.
 const SMOOTHING: u32 = 16;
 
 /// The mean is forgotten after this time without a sample.
