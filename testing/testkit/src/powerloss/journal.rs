@@ -136,8 +136,9 @@ impl Journal {
             events.push(event);
             rest = after;
         }
-        let counted = self.get(Word::Sequence)?;
-        if counted != events.len() as u64 {
+        // The library counts a record before it publishes the new length. A kill between the two leaves the count one ahead.
+        let (counted, unpublished_max) = (self.get(Word::Sequence)?, u64::from(self.get(Word::Busy)? != 0));
+        if counted.checked_sub(events.len() as u64).is_none_or(|unpublished| unpublished > unpublished_max) {
             return Err(PowerLossError::Journal(format!("{} records, but {counted} were counted", events.len())));
         }
         Ok(events)
@@ -183,4 +184,21 @@ fn decode<'a>(bytes: &'a [u8], root: &str) -> Result<(Event, &'a [u8]), PowerLos
         _ => return Err(damaged("a record of an unknown kind")),
     };
     Ok((event, after))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_kill_inside_a_call_leaves_a_record_counted_but_unpublished() {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::create(&directory.path().join("journal")).unwrap();
+        let is_read = |(counted, busy)| {
+            journal.set(Word::Sequence, counted).unwrap();
+            journal.set(Word::Busy, busy).unwrap();
+            journal.events("/").is_ok()
+        };
+        assert_eq!([(0, 0), (0, 1), (1, 1), (1, 0), (2, 1)].map(is_read), [true, true, true, false, false]);
+    }
 }
