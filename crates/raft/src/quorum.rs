@@ -19,11 +19,17 @@ const VOTERS_ON_STACK: usize = 9;
 
 /// The largest value that a majority of `voters` has reached. For an empty set it is the maximum, so that it does not
 /// limit a configuration that is not joint.
+#[inline]
 pub(crate) fn majority_value(voters: &[NodeId], mut value: impl FnMut(NodeId) -> u64) -> u64 {
-    let n = voters.len();
-    if n == 0 {
-        return u64::MAX;
+    match voters {
+        [] => u64::MAX,
+        [only] => value(*only),
+        _ => lower_median(voters, value),
     }
+}
+
+fn lower_median(voters: &[NodeId], mut value: impl FnMut(NodeId) -> u64) -> u64 {
+    let n = voters.len();
     let mut on_stack = [0u64; VOTERS_ON_STACK];
     let mut on_heap;
     let values = if n <= VOTERS_ON_STACK {

@@ -53,12 +53,14 @@ impl Tasks {
 
     /// Polls the tasks that are ready now, but not those that become ready meanwhile. Returns false if there were none.
     pub(super) fn run_ready(&self) -> bool {
+        if self.is_idle() {
+            return false;
+        }
         let batch = std::mem::take(&mut *self.0.lock());
-        let any = !batch.is_empty();
         for runnable in batch {
             runnable.run();
         }
-        any
+        true
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -131,8 +131,10 @@ pub fn end_of_turn<A: Host>(app: &mut A, net: &mut Net<A>) {
             break;
         }
     }
-    for key in app.rpc().blocked.clone() {
-        app.rpc().pump(net, key);
+    if !app.rpc().blocked.is_empty() {
+        for key in app.rpc().blocked.clone() {
+            app.rpc().pump(net, key);
+        }
     }
     app.rpc().arm_timer(net);
     app.rpc().turn += 1;
