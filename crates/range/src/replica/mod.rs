@@ -450,6 +450,10 @@ impl<E: Engine> Replica<E> {
     /// Applies committed log entries to the storage engine, and tells Raft the new applied index. If the engine is busy, some entries may
     /// remain for a later call.
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
+        if self.is_installing_snapshot() {
+            // The snapshot includes the entries that wait. Applying them now would write older records over its data.
+            return Ok(());
+        }
         let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
         if self.state.has_apply_backlog() && !keeps_lease {
             self.unpublish_lease();
