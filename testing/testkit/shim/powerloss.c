@@ -166,7 +166,7 @@ static void append(enum kind kind, uint32_t flags, uint64_t number, uint64_t pos
         payload_bytes -= bytes;
     }
     atomic_fetch_add_explicit(&header->sequence, 1, memory_order_relaxed);
-    /* The length is what makes the record exist: after a kill before this line, at most the count includes it. */
+    /* The length is what makes the record exist: a kill just before this line leaves it counted, but absent. */
     atomic_store_explicit(&header->length, length + sizeof record + padded, memory_order_release);
 }
 
