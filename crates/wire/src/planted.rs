@@ -58,6 +58,8 @@ planted_bugs! {
     CallUnfetchedNotExecuted,
     /// A late copy of a request is executed after a newer request.
     AcceptStale,
+    /// Entries that have waited for a busy engine are applied while a snapshot is installed.
+    ApplyDuringInstall,
     /// A batch that was given up leaves its numbers to the next one.
     ReuseNumbers,
     /// WATCH records versions of logged writes while a read beside it sees the applied state.

@@ -6,7 +6,8 @@ use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
 /// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/` catch them instead.
-const SCRIPTED: [CoreBug; 29] = [
+const SCRIPTED: [CoreBug; 30] = [
+    CoreBug::ApplyDuringInstall,
     CoreBug::CacheStaleMisses,
     CoreBug::JoinFrozenMoment,
     CoreBug::SearchPastMoment,

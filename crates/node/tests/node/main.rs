@@ -42,6 +42,7 @@ mod scripts;
 mod settings;
 mod sites;
 mod slow_clients;
+mod snapshots;
 mod stale_users;
 mod sweeps;
 mod tenants;

@@ -450,7 +450,7 @@ impl<E: Engine> Replica<E> {
     /// Applies committed log entries to the storage engine, and tells Raft the new applied index. If the engine is busy, some entries may
     /// remain for a later call.
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
-        if self.is_installing_snapshot() {
+        if self.is_installing_snapshot() && !planted!(self, ApplyDuringInstall) {
             // The snapshot includes the entries that wait. Applying them now would write older records over its data.
             return Ok(());
         }

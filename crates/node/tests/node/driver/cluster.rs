@@ -52,6 +52,9 @@ pub(crate) struct Machine {
     pub(crate) readings: Vec<Reading>,
     /// The checksums that wait for the same reason.
     checksums: Vec<Output>,
+    /// Its engine takes no writes: write-backs and the installs of snapshots stay in `engine_jobs`.
+    pub(crate) engine_stands_still: bool,
+    pub(crate) engine_jobs: Vec<Output>,
     pub(crate) snapshots_received: usize,
     /// By how much its date is ahead of the truth.
     pub(crate) ahead: Duration,
@@ -196,6 +199,8 @@ impl Cluster {
             reads_stand_still: false,
             readings: Vec::new(),
             checksums: Vec::new(),
+            engine_stands_still: false,
+            engine_jobs: Vec::new(),
             snapshots_received: 0,
             ahead: Duration::ZERO,
         };
@@ -425,6 +430,9 @@ impl Cluster {
     fn work(&mut self, id: u64, output: Output) {
         let now = self.now_at(id);
         match output {
+            Output::Install { .. } | Output::WriteBack(_) if self.machines[&id].engine_stands_still => {
+                self.machine(id).engine_jobs.push(output);
+            }
             Output::Install { range, install } => {
                 let result = install.finish(&[]).map(|_| ()).map_err(|error| panic!("{error}"));
                 self.machine(id).node.handle_installed(range, result).unwrap();
@@ -628,6 +636,15 @@ impl Cluster {
         }
         for checksum in std::mem::take(&mut machine.checksums) {
             self.carry_out(id, checksum);
+        }
+        self.settle();
+    }
+
+    /// The engine of a node takes writes again.
+    pub(crate) fn resume_engine(&mut self, id: u64) {
+        self.machine(id).engine_stands_still = false;
+        for job in std::mem::take(&mut self.machine(id).engine_jobs) {
+            self.carry_out(id, job);
         }
         self.settle();
     }
