@@ -38,6 +38,12 @@ impl Catalog {
         self.plan.is_some()
     }
 
+    /// Whether a range was merged away. The id of a split's child is the number of its plan, so that plan is over.
+    fn is_gone(&self, range: RangeId) -> bool {
+        let is_over = |plan: &Plan| plan.number > range.0 && plan.open().all(|open| open.right != range.0);
+        !self.descriptors.contains_key(&range) && self.plan.as_ref().is_some_and(is_over)
+    }
+
     /// Whether a range is only where it is assigned. All others are on every node.
     fn is_placed(&self, range: RangeId) -> bool {
         self.allows_sharding()
@@ -169,7 +175,7 @@ pub(crate) fn is_redundant(members: &[&Machine]) -> bool {
 }
 
 /// Describes a node that has dropped its replica, although it votes at that entry or a later one, which `witness` has applied.
-/// The tombstone of a range that is gone names no entry.
+/// A node that knows the range to be gone may drop it at any entry.
 pub(crate) fn dropped_voter(
     machines: &[Machine],
     witness: &Machine,
@@ -178,10 +184,9 @@ pub(crate) fn dropped_voter(
 ) -> Option<String> {
     let applied = witness.applied(range)?.position.index;
     voters(&witness.members_of(range)?).into_iter().filter(|voter| is_trusted(machine_of(*voter))).find_map(|voter| {
-        let dropped = machines
-            .get(machine_of(voter))?
-            .dropped_at(range)
-            .filter(|dropped| (1..=applied.0).contains(&dropped.0))?;
-        Some(format!("n{voter} votes at entry {applied}, and has dropped its replica at entry {dropped}"))
+        let machine = machines.get(machine_of(voter))?;
+        let dropped = machine.dropped_at(range).filter(|dropped| (1..=applied.0).contains(&dropped.0))?;
+        (!Catalog::read(machine).is_gone(range))
+            .then(|| format!("n{voter} votes at entry {applied}, and has dropped its replica at entry {dropped}"))
     })
 }
