@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY};
+use dstore_range::{LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY, Tombstone};
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_wire::archive::{ArchivePosition, ArchiveRecord, ArchivedEntry};
 use dstore_wire::{Now, planted};
@@ -187,7 +187,9 @@ impl<E: Engine> Ranges<E> {
     fn decide_return(&mut self, id: RangeId, stays: impl Fn(NodeId) -> bool) {
         let reported = self.reports().get(id);
         let is_member = reported.is_some_and(|it| it.report.has(self.me()));
-        if !is_member && !self.is_assigned(id) {
+        // A merged range never returns, although the last report and this node's copy of the assignments may still name it.
+        let is_merged = matches!(Tombstone::read(self.engine(), id), Ok(Some(Tombstone::Absorbed(_))));
+        if is_merged || (!is_member && !self.is_assigned(id)) {
             self.retention.delayed.remove(&id);
             return;
         }
