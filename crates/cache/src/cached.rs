@@ -21,7 +21,7 @@ use self::accesses::{CountedView, Counters};
 pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
-use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX, is_only_scanned};
+use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX, bypasses_cache};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
 /// Larger records of indexes are pages of segments, which have a cache of their own.
@@ -30,7 +30,7 @@ const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
 /// Whether a record that was read may enter the record cache.
 fn is_cacheable(key: &[u8], value: Option<&Bytes>) -> bool {
     let bytes_max = if key.first() == Some(&tag::INDEX) { INDEX_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
-    value.is_none_or(|value| value.len() <= bytes_max)
+    key.first() != Some(&tag::RECEIPT) && value.is_none_or(|value| value.len() <= bytes_max)
 }
 
 /// An engine with a record cache and a write buffer. Clones share all three.
@@ -200,7 +200,7 @@ impl<E: Engine> Cached<E> {
     /// Loads what writes of these keys replace into the processor's caches.
     pub fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
         let state = self.state();
-        let keys = keys.filter(|key| !is_only_scanned(key));
+        let keys = keys.filter(|key| !bypasses_cache(key));
         state.buffer.preload(keys.clone());
         if state.records.is_worth_preloading() {
             state.records.preload(|load| keys.for_each(|key| load(key)));

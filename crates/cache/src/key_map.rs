@@ -1,6 +1,6 @@
 //! [`KeyMap`]: a map of encoded keys with the point lookups of a hash table, and ordered scans.
 //!
-//! The keys of user data, of request records and of the expiry index are many and long with common prefixes, so a search in an ordered
+//! The keys of user data, of receipts, of request records and of the expiry index are many and long with common prefixes, so a search in an ordered
 //! tree compares most of their bytes a dozen times. They are in [hash tables](Hashed), which sort them when a scan needs that. All other
 //! keys are few and always ordered; some are scanned many times a second.
 
@@ -24,7 +24,7 @@ pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 /// A map by encoded key, with the point lookups of a hash table, and ordered scans.
 #[derive(Clone, Debug)]
 pub struct KeyMap<V> {
-    /// User data and request records.
+    /// User data, receipts and request records.
     hashed: Hashed<V>,
     /// The records of the expiry index. They have a table of their own, so that a sweep sorts no user data.
     expiry: Hashed<V>,
@@ -171,7 +171,7 @@ enum Place {
 impl Place {
     #[inline]
     fn of(key: &[u8]) -> Place {
-        if is_users(key) || local::is_request(key) {
+        if matches!(key, [tag::USER | tag::RECEIPT, ..]) || local::is_request(key) {
             Place::Hashed
         } else if local::decode_expiry(key).is_some() {
             Place::Expiry
@@ -190,11 +190,11 @@ fn first_and_last((start, end): Bounds<'_>) -> (&[u8], &[u8]) {
     (key_or(start, &[][..]), key_or(end, &[u8::MAX][..]))
 }
 
-/// False if no user data and no request record can be within the bounds.
+/// False if no user data, receipt or request record can be within the bounds.
 fn may_have_hashed(bounds: Bounds<'_>) -> bool {
     let (first, last) = first_and_last(bounds);
     let reaches_users = last >= &[tag::USER][..] && bounds.1 != Bound::Excluded(&[tag::USER][..]);
-    first < &[tag::USER + 1][..] && (reaches_users || local::may_have_requests(first, last))
+    first < &[tag::RECEIPT + 1][..] && (reaches_users || local::may_have_requests(first, last))
 }
 
 /// None if no record of the expiry index can be within the bounds.
@@ -240,7 +240,7 @@ mod tests {
             5..9 => return local::expiry_key(range, random(state) % 12 * 900, &[b'k', random(state) as u8 % 4]),
             _ => {}
         }
-        let tag = [tag::RANGE_LOCAL, tag::USER, tag::USER, tag::USER, tag::TRANSACTION][(random(state) % 5) as usize];
+        let tag = [tag::RANGE_LOCAL, tag::USER, tag::USER, tag::USER, tag::RECEIPT][(random(state) % 5) as usize];
         let mut key = vec![tag, 0];
         key.extend_from_slice(&b"the same for all"[..(random(state) % 2 * 16) as usize]);
         key.extend((0..random(state) % 11).map(|_| [0, b'a', b'b'][(random(state) % 3) as usize]));

@@ -18,6 +18,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_storage::WriteOp;
+use dstore_storage::layout::receipt::IndexRecord;
 use dstore_storage::layout::{local, tag};
 use foldhash::SharedSeed;
 use foldhash::quality::FoldHasher;
@@ -36,11 +37,17 @@ const TABLE_BYTES: usize = 8 << 20;
 /// Fewer records than this are mostly in the processor's caches anyway.
 const PROCESSOR_CACHE_BYTES: usize = 512 << 10;
 
-/// Whether a record is the deadline of a whole key in the expiry index. These are scanned but never looked up, so they are not cached.
+/// Whether a record stays out of the cache. The deadlines of whole keys and of receipts in the expiry index are scanned, but never looked
+/// up. A receipt is seldom read again, and must not displace data.
 #[inline]
-pub(crate) fn is_only_scanned(key: &[u8]) -> bool {
-    // The key of a head ends with this terminator. If another one does so by chance, it merely stays uncached too.
-    key.first() == Some(&tag::RANGE_LOCAL) && local::decode_expiry(key).is_some() && key.ends_with(&[0, 1])
+pub(crate) fn bypasses_cache(key: &[u8]) -> bool {
+    match key.first() {
+        // The key of a head ends with this terminator. If another one does so by chance, it merely stays uncached too.
+        Some(&tag::RANGE_LOCAL) => {
+            local::decode_expiry(key).is_some() && (key.ends_with(&[0, 1]) || IndexRecord::decode(key).is_some())
+        }
+        first => first == Some(&tag::RECEIPT),
+    }
 }
 
 /// The state of the record cache, for operators.
@@ -156,7 +163,7 @@ impl RecordCache {
 
     /// Caches a record that was read.
     pub(crate) fn insert(&mut self, record: Record) {
-        if !is_only_scanned(record.key()) {
+        if !bypasses_cache(record.key()) {
             self.put(record, true);
         }
     }
@@ -164,7 +171,7 @@ impl RecordCache {
     /// Notes a record that was written or deleted. In a span that it has only in part, the cache adds no key.
     #[inline]
     pub(crate) fn update(&mut self, record: Record) {
-        if is_only_scanned(record.key()) {
+        if bypasses_cache(record.key()) {
             return;
         }
         if record.is_absent() {

@@ -42,6 +42,8 @@ pub struct ScriptCalls {
     pub logged: Vec<(u8, Bytes)>,
     /// What the scripts have flushed and deleted.
     pub erased: Vec<Erasure>,
+    /// How many requests of KV.ONCE have not run, because their receipts answered them. That count travels the same way.
+    pub replays: u64,
     /// A command that only the client's node can answer. The evaluation must be repeated with the answer: see [`Caller`](crate::Caller).
     pub question: Option<Vec<Bytes>>,
 }
@@ -148,6 +150,7 @@ impl ScriptCalls {
         other.read.iter().for_each(|name| self.note_read(name));
         other.logged.iter().for_each(|(level, line)| self.log(*level, line));
         self.has_read_more |= other.has_read_more;
+        self.replays += other.replays;
         self.erase(other.erased);
     }
 }

@@ -9,6 +9,7 @@ mod calls;
 mod erasure;
 mod limits;
 mod message;
+mod once;
 mod subscribers;
 
 pub use arguments::ArgumentReader;
@@ -17,4 +18,5 @@ pub use calls::{CallCount, ScriptCalls};
 pub use erasure::Erasure;
 pub use limits::{DATABASES, Limits};
 pub use message::Message;
+pub use once::Once;
 pub use subscribers::{Subscribed, Subscribers};

@@ -58,6 +58,8 @@ pub struct Limits {
     pub lfu_decay_time: u64,
     /// How slowly OBJECT FREQ grows with the use count.
     pub lfu_log_factor: u64,
+    /// KV.ONCE refuses new requests while the cluster's receipts have this size; 0 for no limit.
+    pub receipts_bytes_max: u64,
 }
 
 impl Default for Limits {
@@ -89,6 +91,7 @@ impl Default for Limits {
             maxmemory_samples: 5,
             lfu_decay_time: 1,
             lfu_log_factor: 10,
+            receipts_bytes_max: 4 << 30,
         }
     }
 }

@@ -38,6 +38,7 @@ impl Collector for Metrics {
         process(&mut page, snapshot)?;
         upgrade(&mut page, snapshot)?;
         clients(&mut page, snapshot)?;
+        receipts(&mut page, snapshot)?;
         databases(&mut page, &snapshot.databases)?;
         indexes(&mut page, snapshot)?;
         backups(&mut page, snapshot)?;
@@ -96,6 +97,14 @@ fn clients(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.counter("rehearsals", help, None, snapshot.rehearsals_total)?;
     page.counter("proposed_entries", "Log entries proposed", None, snapshot.entries_total)?;
     page.counter("proposed", "Payload of the log entries proposed", Some(Unit::Bytes), snapshot.entry_bytes_total)
+}
+
+fn receipts(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
+    page.gauge("receipts", "Receipts of KV.ONCE in the cluster", None, snapshot.receipts)?;
+    page.gauge("receipts_size", "Their size", Some(Unit::Bytes), snapshot.receipts_bytes)?;
+    page.gauge("receipts_limit", "The setting receipts-max-bytes", Some(Unit::Bytes), snapshot.receipts_limit_bytes)?;
+    let help = "Repeated requests of the node's clients that a receipt has answered";
+    page.counter("receipts_replayed", help, None, snapshot.receipts_replayed_total)
 }
 
 fn databases(page: &mut Page<'_>, Databases { used, shared }: &Databases) -> Result<(), Error> {

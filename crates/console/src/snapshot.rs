@@ -74,6 +74,14 @@ pub struct Snapshot {
     pub errors_total: u64,
     /// Expired keys removed since the start.
     pub expired_keys_total: u64,
+    /// The cluster's receipts of KV.ONCE.
+    pub receipts: u64,
+    /// Their size.
+    pub receipts_bytes: u64,
+    /// Their budget; 0 for none.
+    pub receipts_limit_bytes: u64,
+    /// Requests that their receipts have answered since the start.
+    pub receipts_replayed_total: u64,
     /// Batches and sweeps that had to wait for data to be read into memory.
     pub rehearsals_total: u64,
     /// Log entries proposed since the start.
@@ -333,6 +341,10 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         commands_total: stats.commands,
         errors_total: stats.errors,
         expired_keys_total: stats.expired_keys,
+        receipts: status.receipts.count,
+        receipts_bytes: status.receipts.bytes,
+        receipts_limit_bytes: status.receipts_bytes_max,
+        receipts_replayed_total: stats.replays,
         rehearsals_total: stats.rehearsals,
         entries_total: stats.entries,
         entry_bytes_total: stats.entry_bytes,

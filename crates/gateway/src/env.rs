@@ -80,6 +80,11 @@ pub trait LocalNode {
     /// Whether the cluster is known to have a feature level below this one.
     fn lacks_level(&self, level: u32) -> bool;
 
+    /// Whether this node may soon learn of that level: the cluster is new or finalizes its upgrade, or the node has just restarted.
+    fn expects_level(&self, _level: u32) -> bool {
+        false
+    }
+
     /// Whether the cluster is known to have a level from before the commands of Redis 8.
     fn lacks_redis_8(&self) -> bool {
         self.lacks_level(CommandSpec::of(CommandId::DelEx).level())
@@ -226,6 +231,8 @@ pub struct ClientCounts {
     pub commands: u64,
     /// Error replies.
     pub errors: u64,
+    /// Requests of KV.ONCE that their receipts have answered.
+    pub replays: u64,
     /// Commands that I/O threads have answered without the loop.
     pub thread_reads: u64,
     /// Bytes from and to clients.

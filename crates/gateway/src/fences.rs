@@ -44,7 +44,7 @@ struct ClosedFence {
 }
 
 /// Whether a command changes the subscriptions of its connection.
-fn changes_subscriptions(spec: &CommandSpec) -> bool {
+pub(crate) fn changes_subscriptions(spec: &CommandSpec) -> bool {
     spec.flags.has(CommandFlags::PUBSUB.with(CommandFlags::NOSCRIPT))
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn leader_publishes_for(env: Env<'_>, multi: &Multi) -> bool {
     // The gateway changes subscriptions after the leader has answered. A PUBLISH behind such a change must see it.
     let goes_with_writes = || {
         multi.any(publishes)
-            && multi.any(|spec| spec.is_evaluated() && spec.writes())
+            && (multi.once().is_some() || multi.any(|spec| spec.is_evaluated() && spec.writes()))
             && !multi.any(changes_subscriptions)
     };
     env.node.orders_messages() && (multi.any(|spec| leader_may_publish(env, spec)) || goes_with_writes())

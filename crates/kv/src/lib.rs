@@ -35,7 +35,7 @@
 //! |---|---|
 //! | `eval/` | what every command works with: the view, the context, changes, the cluster's settings |
 //! | `types/` | one folder for each type, with its records, its commands, its `handlers.rs` and its `descriptor.rs`; the table of types |
-//! | `keyspace/` | commands on keys of any type; expiry, eviction and events |
+//! | `keyspace/` | commands on keys of any type; expiry, eviction and events; the receipts of KV.ONCE |
 //! | `search/` | indexes, and searches over their documents |
 //! | `script/` | scripts and functions, which call all other commands |
 //!
@@ -52,7 +52,8 @@ mod search;
 mod types;
 
 pub use dstore_call::{
-    ArgumentReader, CallCount, Caller, Erasure, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers,
+    ArgumentReader, CallCount, Caller, Erasure, Limits, Message, Once, ScriptCalls, ScriptOptions, Subscribed,
+    Subscribers,
 };
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use dstore_search::RowSpool;
@@ -71,6 +72,7 @@ pub use eval::layer::{Bounds, Layer, scan_through};
 pub use eval::meter::{Memory, Meter, RECORD_BYTES};
 pub use eval::need::Need;
 pub use eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow, OverflowView};
+pub use eval::receipt_totals::{ClusterReceipts, ReceiptTotals};
 pub use eval::remote::{RemoteRanges, ShardRequest, ShardResponse};
 pub use eval::settings::policy::Policy;
 pub use eval::settings::quota::{DatabaseQuotas, DatabaseSet, PerDatabase, Quota};
@@ -86,6 +88,10 @@ pub use keyspace::eviction::sampling::{Candidate, KnownUses, Lap, Sample, Sampli
 pub use keyspace::eviction::{Evicted, EvictedKey, Wanted, evict};
 pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
 pub use keyspace::glob::literal_prefix;
+pub use keyspace::receipts::{
+    RECEIPT_LEVEL_UNKNOWN, ReceiptSweep, add_receipt, describe_receipt, receipt_budget_refusal, replay_receipt,
+    sweep_receipts,
+};
 pub use keyspace::sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use keyspace::waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
 pub use script::library::declares_no_writes;

@@ -103,6 +103,8 @@ pub(crate) enum JobOutput {
     Uses(dstore_kv::KnownUses, Option<Bytes>),
     /// The key counts and sizes of a range, or of the part that a split will move to a new range.
     KeyStats(Box<KeyStats>),
+    /// The receipts that a range had when its leader's term began.
+    Receipts(dstore_kv::ReceiptTotals),
     /// The definitions of the indexes.
     Catalog(dstore_kv::Catalog),
     /// The result of one step of search indexing.

@@ -64,14 +64,14 @@ pub use format::level::{
     ARCHIVE_RETENTION_LEVEL, AUTO_UPGRADE_LEVEL_MAX, BACKUP_RECORDS_LEVEL, FORWARDED_REQUESTS_LEVEL,
     JSON_AND_SEARCH_LEVEL, LEVEL_MAX, ORDERED_PUBSUB_LEVEL, QUOTAS_LEVEL, RANGE_FAULT_ISOLATION_LEVEL, REDIS_8_LEVEL,
     REPLICA_PLACEMENT_LEVEL, REPLICATED_METRICS_LEVEL, SITE_SWITCH_LEVEL, STRING_KEY_LISTS_LEVEL, decode_level,
-    level_write_op,
+    level_write_op, may_have_receipts,
 };
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{
     AbsorbedRange, FreezePoint, FrozenForMerge, LocalDescriptor, SplitChildState, SplitMergePhase,
 };
 pub use format::spans::{
-    GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE, SYSTEM_RANGE, backup_spans_of, metadata_span, spans_of,
+    GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE, SYSTEM_RANGE, backup_spans_of, is_receipt_span, metadata_span, spans_of,
 };
 pub use format::transaction_record::{id_of as transaction_of, is_prepared, key as transaction_key};
 pub use job::{FinishedJob, Job, JobPurpose, RangeJob};

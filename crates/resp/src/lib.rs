@@ -17,7 +17,8 @@ mod slot;
 
 pub use command::{
     Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DATABASES, Group, KeyFlags,
-    KeyPositions, Kind, REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, wrong_subcommand,
+    KeyPositions, Kind, REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, split_once,
+    wrong_subcommand,
 };
 pub use decode::{
     ARG_OVERHEAD_BYTES, Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder, SMALL_ARG_BYTES_MAX,

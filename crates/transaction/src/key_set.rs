@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_kv::Change;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::library::{self, Table, catalog};
-use dstore_storage::layout::{key, tag};
+use dstore_storage::layout::{key, receipt, tag};
 
 /// Maximum number of single keys.
 const KEYS_MAX: usize = 10_000;
@@ -51,7 +51,7 @@ impl KeySet {
     pub(crate) fn of_records(records: &[Bytes]) -> KeySet {
         let mut set = KeySet::default();
         if records.len() <= KEYS_MAX {
-            set.keys = records.iter().filter_map(|record| Some(record.slice(..name_of(record)?.len()))).collect();
+            set.keys = records.iter().filter_map(|record| Some(record.slice_ref(name_of(record)?))).collect();
         } else {
             records.iter().for_each(|record| set.add(record));
         }
@@ -292,11 +292,12 @@ fn has_all_of(span: &Range<Bytes>, head: &[u8]) -> bool {
     span.start[..] <= *head && *head < span.end[..] && !span.end.starts_with(head)
 }
 
-/// The record that names a key. None for internal records such as the count of scripts.
+/// The record that names a key, or the name of a receipt. None for internal records such as the count of scripts.
 pub fn name_of(data_key: &[u8]) -> Option<&[u8]> {
     match data_key {
         [tag::LIBRARY, _, _, ..] => Some(data_key),
-        _ => key::head(data_key).ok(),
+        [tag::USER, ..] => key::head(data_key).ok().or_else(|| receipt::is_name(data_key).then_some(data_key)),
+        _ => receipt::name_of(data_key),
     }
 }
 
@@ -344,6 +345,16 @@ mod tests {
             of(&[put(library::key(Table::Counts, b""))]).is_empty(),
             "or each new script would wait for the others"
         );
+    }
+
+    #[test]
+    fn a_receipt_is_locked_apart_from_its_key() {
+        let [one, other] = [b"1", b"2"].map(|id| of(&[put(receipt::encode_key(0, b"k", id, b"ann"))]));
+        let mut key = KeySet::default();
+        key.add_scanned(&member(b"k"), &behind(&key::encode(0, b"k")));
+        assert!(one.meets(&one) && !one.meets(&other) && !one.meets(&key) && !key.meets(&one));
+        let [start, end] = [b"k", b"l"].map(|name| Bytes::from(key::encode_prefix(0, name)));
+        assert_eq!(one.within(&(start..end)), one);
     }
 
     #[test]

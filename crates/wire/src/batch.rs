@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_call::Caller;
+use dstore_call::{Caller, Once};
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply};
 use dstore_storage::layout::key::{self, KeyBuf};
+use dstore_storage::layout::receipt;
 
 use crate::waits::Stopwatch;
 
@@ -25,6 +26,8 @@ pub struct Command {
     pub user: Option<Bytes>,
     /// Set for EVAL, FCALL and their variants.
     pub caller: Option<Arc<Caller>>,
+    /// Set on the first command of work that KV.ONCE makes safe to repeat.
+    pub once: Option<Arc<Once>>,
 }
 
 /// A watched key; EXEC compares its version.
@@ -138,12 +141,12 @@ impl Command {
     /// A command with all rights that replies in RESP2.
     #[inline]
     pub fn new(spec: &'static CommandSpec, args: Vec<Bytes>, db: u8) -> Command {
-        Command { spec, args, db, version: ProtocolVersion::Resp2, user: None, caller: None }
+        Command { spec, args, db, version: ProtocolVersion::Resp2, user: None, caller: None, once: None }
     }
 
     #[inline]
     fn writes(&self) -> bool {
-        self.spec.writes()
+        self.spec.writes() || self.once.is_some()
     }
 
     /// Whether it is a blocking command: one that waits if it finds no data, unless its arguments are invalid.
@@ -187,6 +190,11 @@ impl Command {
         self.keys().map(|name| key::encode_buf(self.db, name))
     }
 
+    /// The name by which transactions lock its receipt, if it has one.
+    pub fn receipt_name(&self) -> Option<&[u8]> {
+        self.once.as_ref().map(|once| receipt::routing_key(&once.receipt_key))
+    }
+
     /// Whether it reads and writes no other keys than these. SORT reads keys by patterns; MOVE and COPY write to other databases.
     pub fn names_all_keys(&self) -> bool {
         use CommandId::{Copy, Move, Sort, SortRo};
@@ -218,6 +226,12 @@ impl Work {
             Work::Block { commands, .. } => commands.iter().any(|command| command.writes() || publishes(command.spec)),
             Work::Watch { .. } => false,
         }
+    }
+
+    /// What KV.ONCE has added to it.
+    #[inline]
+    pub fn once(&self) -> Option<&Once> {
+        self.commands().first()?.once.as_deref()
     }
 
     /// Whether it runs a script, whose duration is unknown.

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use dstore_call::{Caller, ScriptCalls, ScriptOptions, Subscribers};
+use dstore_call::{Caller, Once, ScriptCalls, ScriptOptions, Subscribers};
 use dstore_raft::Time;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply, encode, resolve};
+use dstore_storage::layout::receipt;
 use prost::Message;
 
 use crate::batch::{Batch, Command, Done, Item, Tracks, Watched, Work, has_caller, publishes};
@@ -106,6 +107,8 @@ const ONE: u32 = 1;
 const BLOCK: u32 = 2;
 const WATCH: u32 = 3;
 const QUESTION: u32 = 4;
+/// Added to the kind of work that has a receipt. So a leader that does not know receipts refuses it, instead of running it without one.
+const WITH_RECEIPT: u32 = 8;
 
 /// A fetched reply up to this size is joined into one piece, so that the gateway can look into it.
 const JOINED_BYTES_MAX: usize = 64 << 10;
@@ -133,6 +136,18 @@ pub struct WireItem {
     commands: Vec<WireCommand>,
     #[prost(message, repeated, tag = "4")]
     watched: Vec<WireWatched>,
+    #[prost(message, optional, boxed, tag = "5")]
+    once: Option<Box<WireOnce>>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireOnce {
+    #[prost(bytes = "bytes", tag = "1")]
+    receipt_key: Bytes,
+    #[prost(fixed64, tag = "2")]
+    digest: u64,
+    #[prost(uint32, tag = "3")]
+    keep_s: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -227,10 +242,35 @@ fn to_wire(item: &Item) -> WireItem {
                 (WATCH, vec![WireCommand { db: (*db).into(), args: keys.clone(), ..WireCommand::default() }]);
         }
     }
+    if let Some(&Once { ref receipt_key, digest, keep_s, .. }) = item.work.once() {
+        wire.kind += WITH_RECEIPT;
+        wire.once = Some(Box::new(WireOnce { receipt_key: receipt_key.clone(), digest, keep_s }));
+    }
     wire
 }
 
+/// Decodes work that has a receipt.
+#[inline(never)]
+fn from_wire_with_receipt(mut wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option<Item> {
+    let WireOnce { receipt_key, digest, keep_s } = *wire.once.take()?;
+    receipt::name_of(&receipt_key)?;
+    wire.kind = wire.kind.checked_sub(WITH_RECEIPT)?;
+    let mut item = from_wire(wire, arrived, subscribers)?;
+    let first = match &mut item.work {
+        Work::One(command) if !command.may_wait() => command,
+        Work::Block { commands, .. } => commands.first_mut()?,
+        Work::One(_) | Work::Watch { .. } => return None,
+    };
+    // The key outlives the message, whose buffer it must not keep.
+    let receipt_key = Bytes::copy_from_slice(&receipt_key);
+    first.once = Some(Once { receipt_key, digest, keep_s, has_failed_watch: false }.into());
+    Some(item)
+}
+
 fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option<Item> {
+    if wire.once.is_some() {
+        return from_wire_with_receipt(wire, arrived, subscribers);
+    }
     let is_block = wire.kind == BLOCK;
     let version = if wire.resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
     let command = |wire: WireCommand| {
@@ -250,6 +290,7 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
             version,
             user: wire.user,
             caller,
+            once: None,
         })
     };
     let work = match wire.kind {
@@ -435,8 +476,10 @@ mod tests {
     #[test]
     fn a_batch_and_its_outcome_come_out_as_they_went_in() {
         let watched = vec![Watched { db: 1, key: Bytes::from_static(b"w"), version: 9 }];
+        let receipt_key = receipt::encode_key(3, b"k", b"id", b"ann");
+        let once = Once { receipt_key, digest: u64::MAX, keep_s: 60, has_failed_watch: false };
         let works = [
-            Work::One(command("SET k v")),
+            Work::One(Command { once: Some(once.into()), ..command("SET k v") }),
             Work::Block { watched, commands: vec![command("GET k"), command("INCR n")] },
             Work::Watch { db: 2, keys: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] },
         ];

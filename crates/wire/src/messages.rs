@@ -306,6 +306,9 @@ pub struct SnapshotOpening {
     /// Whether its spans include those of the indexes. A node below feature level 13 would refuse these.
     #[prost(bool, tag = "5")]
     pub has_sections: bool,
+    /// Whether its spans include that of the receipts of a range with a shape. A node below feature level 18 would refuse it.
+    #[prost(bool, tag = "6")]
+    pub has_receipts: bool,
 }
 
 /// The answer to a greeting.

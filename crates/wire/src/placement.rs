@@ -378,6 +378,12 @@ pub struct RangeReport {
     /// Its replicas in the policy's `far_place`. None without such a place, and from a node below feature level 18.
     #[prost(message, optional, tag = "17")]
     pub far: Option<FarReport>,
+    /// The number of its receipts of KV.ONCE.
+    #[prost(uint64, tag = "18")]
+    pub receipts: u64,
+    /// Their size.
+    #[prost(uint64, tag = "19")]
+    pub receipt_bytes: u64,
 }
 
 /// A range's replicas at the second site, as its leader sees them.

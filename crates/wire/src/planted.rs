@@ -60,6 +60,12 @@ planted_bugs! {
     AcceptStale,
     /// Entries that have waited for a busy engine are applied while a snapshot is installed.
     ApplyDuringInstall,
+    /// KV.ONCE misses a receipt that is logged but not yet applied, so a copy that follows at once runs too.
+    StaleReceipt,
+    /// A request that has changed nothing leaves no receipt, so a late copy of an empty LPOP takes an element.
+    SkipUnchangedReceipt,
+    /// Receipts are deleted before their deadline.
+    SweepReceiptsEarly,
     /// A batch that was given up leaves its numbers to the next one.
     ReuseNumbers,
     /// WATCH records versions of logged writes while a read beside it sees the applied state.
@@ -348,4 +354,6 @@ KeepWholeSections,
     KeepExpiredLease,
     /// A node deletes a log that the archive needs as soon as the range is assigned to it again.
     DeleteLogOnReturn,
+    /// The snapshot of a range with a span lacks its receipts.
+    ReceiptsStayBehind,
 }

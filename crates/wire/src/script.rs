@@ -74,6 +74,8 @@ pub(crate) struct WireCalls {
     logged: Vec<WireLine>,
     #[prost(message, repeated, tag = "7")]
     erased: Vec<WireErasure>,
+    #[prost(uint32, tag = "8")]
+    replays: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -131,6 +133,7 @@ impl WireCalls {
                 .collect(),
             read: called.read.into_iter().collect(),
             has_read_more: called.has_read_more,
+            replays: called.replays as u32,
             erased: called
                 .erased
                 .into_iter()
@@ -157,6 +160,7 @@ impl WireCalls {
             text,
         }));
         called.has_read_more = self.has_read_more;
+        called.replays = self.replays.into();
         called.logged.extend(self.logged.into_iter().map(|line| (line.level as u8, line.text)));
         called
     }

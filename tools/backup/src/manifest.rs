@@ -232,14 +232,15 @@ impl Manifest {
 }
 
 impl RangeBackup {
-    /// Returns the span of the data keys that this range owns in a multi-range backup. It is the last of the snapshot's spans; the others
-    /// hold the range's internal records.
+    /// Returns the span of the data keys that this range owns in a multi-range backup. It is the last of the snapshot's spans but for
+    /// that of the receipts; the others hold the range's internal records.
     ///
     /// # Errors
     ///
     /// The spans are invalid, or none of them has data keys.
     pub fn data_span(&self) -> Result<Range<Bytes>, String> {
-        let last = self.spans()?.iter().last().filter(|span| span.start >= [tag::USER][..]).cloned();
+        let last = self.spans()?.iter().rfind(|span| !dstore_range::is_receipt_span(span)).cloned();
+        let last = last.filter(|span| span.start >= [tag::USER][..]);
         last.ok_or_else(|| format!("range {} has no keys", self.range))
     }
 

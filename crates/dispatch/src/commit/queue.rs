@@ -162,14 +162,16 @@ impl BatchQueue {
         let is_locked =
             |range: &RangeId| id == QueueId::Home(*range) || (is_reservation && outbox.ranges.leader(*range).is_some());
         for command in members.iter().flat_map(|member| member.inner.request.batch.commands()) {
-            for key in command.data_keys() {
-                let Some(owner) = outbox.ranges.owner_of(&key).filter(is_locked) else { continue };
+            let mut lock = |key: &[u8], writes: bool| {
+                let Some(owner) = outbox.ranges.owner_of(key).filter(is_locked) else { return };
                 let locks = wanted.entry(owner).or_default();
-                locks.reads.add_record(&key);
-                if command.spec.writes() {
-                    locks.writes.add_record(&key);
+                locks.reads.add_record(key);
+                if writes {
+                    locks.writes.add_record(key);
                 }
-            }
+            };
+            command.data_keys().for_each(|key| lock(&key, command.spec.writes()));
+            command.receipt_name().into_iter().for_each(|name| lock(name, true));
         }
         let heard = |range: &RangeId| Some((*range, outbox.ranges.read_state(*range)?.heard));
         BatchLocks {

@@ -16,7 +16,7 @@ use dstore_range::eval::{
 };
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Stamp, key};
+use dstore_storage::layout::{Stamp, key, receipt};
 use dstore_transaction::messages::batch::{ForwardedRequest, Writer};
 use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
@@ -286,10 +286,10 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
             outcome => outcome?,
         };
-        // A batch may write user keys, and the new scripts that EVAL stores, but no other metadata.
+        // A batch may write user keys, receipts, and the new scripts that EVAL stores, but no other metadata.
         let is_plain = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
-                key::is_users(key) || (is_script_key(key) && !must_bump_metadata_version(change))
+                key::is_users(receipt::routing_key(key)) || (is_script_key(key) && !must_bump_metadata_version(change))
             }
             Change::Emptied { .. } => false,
         };

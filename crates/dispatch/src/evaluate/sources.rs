@@ -14,7 +14,7 @@ use dstore_range::eval::{
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::Group;
-use dstore_storage::layout::{Stamp, key};
+use dstore_storage::layout::{Stamp, key, receipt};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::ForwardedRequest;
 use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
@@ -174,14 +174,16 @@ impl EvaluationInputs {
             // For a script, fetch only headers and value lengths: only running it shows whether it needs the values.
             let takes_stub =
                 command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
-            for key in command.data_keys() {
-                if let Some(source) = self.owner_position(&key).map(|at| &self.all[at])
+            let mut add = |key: &[u8]| {
+                if let Some(source) = self.owner_position(key).map(|at| &self.all[at])
                     && let Some(range) = source.unfetched_range()
                 {
                     misses.add_range(range, source.span());
-                    misses.add_key(range, &key, takes_stub);
+                    misses.add_key(range, key, takes_stub);
                 }
-            }
+            };
+            command.data_keys().for_each(|key| add(&key));
+            command.once.iter().for_each(|once| add(&once.receipt_key));
         }
         misses
     }
@@ -259,13 +261,17 @@ impl EvaluationInputs {
         }
         data.read_spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
+        // A request of KV.ONCE has changes whenever it runs. If its receipt has answered it, its watched keys no longer matter.
+        let checks_watch = first.work.once().is_none() || !changes.is_empty();
         let removed = removed_script_and_index_keys(&changes, all_data)?;
         let mut shares = self.partition_by_range(&reads, changes).expect(MISSING_SOURCE_MESSAGE);
         if let Some((home, member)) = forwarded {
             let Some(home) = self.source_position_for_range(*home) else { return Ok(EvaluationStatus::Unavailable) };
             shares[home].1.forwarded_requests.extend(forwarded_request_record(member, &evaluation.done));
         }
-        self.add_watched_keys(&first.work, &mut shares).expect(MISSING_SOURCE_MESSAGE);
+        if checks_watch {
+            self.add_watched_keys(&first.work, &mut shares).expect(MISSING_SOURCE_MESSAGE);
+        }
         self.ensure_nonempty_read_set(first.work.commands().iter(), &mut shares);
         evaluation.staged = assumptions
             .is_staged
@@ -363,6 +369,7 @@ impl EvaluationInputs {
 
     /// The position in `all` of the range that owns an encoded key.
     pub(super) fn owner_position(&self, data_key: &[u8]) -> Option<usize> {
+        let data_key = receipt::routing_key(data_key);
         let at = self.all.partition_point(|source| source.span().end[..] <= *data_key);
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }

@@ -9,10 +9,12 @@ use crate::auth::{TurnedAway, Viewer, Visitor};
 use crate::env::Env;
 use crate::session::{ClientAddress, Session};
 
-/// Whether the console runs a command on its own account. It filters the keys of KV.SIZES by [`Viewer::listed_patterns`], which also works for
-/// patterns that are no spans. The commands inside its MULTI need the user's rights.
+/// Whether a command runs without a right of its own. KV.ONCE has the rights of the command inside it. The console runs some commands on its
+/// own account: it filters the keys of KV.SIZES by [`Viewer::listed_patterns`], which also works for patterns that are no spans, and the
+/// commands inside its MULTI need the user's rights.
 pub(super) fn needs_no_right(session: &Session, spec: &CommandSpec) -> bool {
-    session.client.is_console && matches!(spec.id, CommandId::KvSizes | CommandId::Multi | CommandId::Exec)
+    spec.id == CommandId::KvOnce
+        || (session.client.is_console && matches!(spec.id, CommandId::KvSizes | CommandId::Multi | CommandId::Exec))
 }
 
 impl Gateway {

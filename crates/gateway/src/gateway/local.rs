@@ -10,6 +10,7 @@ use dstore_wire::{Command, SessionId, Work, publishes};
 use prost::Message as _;
 
 use super::Gateway;
+use super::once::attach_receipt;
 use crate::auth::{USERS_QUESTION, audit, restricted_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, is_for_all_nodes};
 use crate::commands::server::BackupAnswer;
@@ -167,6 +168,7 @@ impl Gateway {
             }
             CommandId::ReplConf => session.client.replica_handshake.configure(args)?,
             CommandId::Multi => session.transaction.begin()?,
+            CommandId::KvOnce => Reply::OK,
             CommandId::Discard if !session.transaction.is_open() => return fail("ERR DISCARD without MULTI"),
             // UNWATCH never runs while a MULTI is open.
             CommandId::Discard | CommandId::Unwatch => {
@@ -392,17 +394,18 @@ impl Gateway {
 
     /// EXEC: the commands on data go to the range as one block; the others run here after it has succeeded.
     fn exec(&mut self, env: Env<'_>, id: SessionId) -> OrError<Option<Reply>> {
+        self.check_rights_of_once(env.now, id)?;
         let Some(session) = self.sessions.get_mut(id) else { return Ok(None) };
         let (multi, transaction, watches) = session.transaction.exec()?;
         let (mut db, is_first) = (session.client.db, session.replies_owed() == 0);
         let version = session.client.resp;
         let leader_publishes = multi.any(publishes) && leader_publishes_for(env, &multi);
-        let queued = multi.into_commands();
+        let (queued, once) = multi.into_parts();
         self.stats.count_commands(if session.client.is_console { 0 } else { queued.len() });
         let (mut commands, mut steps) = (Vec::new(), Vec::with_capacity(queued.len()));
         for (spec, args) in queued {
             let user = self.sessions.get(id).and_then(|session| restricted_user(session, spec));
-            let command = Command { spec, args, db, version, user, caller: self.caller(id, spec) };
+            let command = Command { spec, args, db, version, user, caller: self.caller(id, spec), once: None };
             if let Some(denied) = self.recheck(env.now, id, &command, true) {
                 steps.push(Step::Refused(denied.reply_in_exec()));
                 continue;
@@ -435,6 +438,9 @@ impl Gateway {
         // Behind other requests it waits for its turn, so that a PUBLISH in it does not overtake them.
         if commands.is_empty() && !watches && is_first {
             return Ok(Some(self.combine(env, id, steps, Vec::new()).0));
+        }
+        if let Some((options, session)) = once.zip(self.sessions.get(id)) {
+            attach_receipt(&mut commands, true, &options, session);
         }
         self.tracking.note_reads(id, &commands, &self.settings.limits().commands);
         self.submit(env, id, Work::Block { watched: Vec::new(), commands }, Some(transaction), Expects::Exec(steps));

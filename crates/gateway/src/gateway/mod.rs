@@ -9,6 +9,7 @@ mod cursor_reads;
 mod discovery;
 mod internal;
 mod local;
+mod once;
 mod outcome;
 pub(crate) mod rdb;
 mod request;
@@ -100,6 +101,8 @@ pub struct Gateway {
     maintenance: Maintenance,
     out: Outbox,
     next_check: Time,
+    /// Since when requests of KV.ONCE have waited for their feature level.
+    expects_level_since: Option<Time>,
 }
 
 impl Gateway {
@@ -131,6 +134,7 @@ impl Gateway {
             settings: Settings::new(identity, facts, limits),
             out: Outbox::new(replies),
             next_check: now.mono + CHECK_INTERVAL,
+            expects_level_since: None,
         }
     }
 

@@ -329,7 +329,7 @@ impl Gateway {
             Blocked::Setting(change) => self.poll_setting(env, id, change),
             Blocked::ClientQuery => self.queries.finish(id),
             Blocked::CursorRead => self.poll_cursor_read(env, id),
-            Blocked::CursorPrefetch | Blocked::Rdb { .. } => None,
+            Blocked::CursorPrefetch | Blocked::Rdb { .. } | Blocked::LevelExpected => None,
             Blocked::Sleep => Some(Reply::OK),
             Blocked::Wait(wait) => self.poll_wait(env, id, wait),
         };

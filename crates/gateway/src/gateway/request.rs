@@ -15,6 +15,7 @@ use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, byt
 
 use super::Gateway;
 use super::console::needs_no_right;
+use super::once::{check_fits_receipt, is_early_once};
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
@@ -77,7 +78,9 @@ impl Gateway {
             }
         }
         let spec = match self.admit(env, id, &args) {
+            Ok(spec) if spec.id == CommandId::KvOnce => return self.start_once(env, id, args),
             Ok(spec) => spec,
+            Err(refusal) if is_early_once(env, &args, &refusal) => return self.await_level(env, id, args),
             Err(refusal) => return self.reject(id, &args[0], refusal),
         };
         if let Some((reason, until)) = self.must_wait(env, id, spec, &args) {
@@ -98,7 +101,8 @@ impl Gateway {
             return self.answer(id, reply);
         }
         let (db, version) = (session.client.db, session.client.resp);
-        let mut command = Command { spec, args, db, version, user: restricted_user(session, spec), caller: None };
+        let mut command =
+            Command { spec, args, db, version, user: restricted_user(session, spec), caller: None, once: None };
         if !spec.is_evaluated() || script_kill::is_kill(spec.id) {
             if matches!(
                 spec.parent.unwrap_or(spec.id),
@@ -115,12 +119,18 @@ impl Gateway {
         } else if matches!(spec.id, CommandId::FtAggregate | CommandId::FtHybrid) {
             expects = Expects::Rows;
         }
-        command.caller = self.caller(id, spec);
-        if self.tracking.is_on(id) {
-            self.tracking.note_reads(id, std::slice::from_ref(&command), &self.settings.limits().commands);
-        }
-        self.show(env.now, id, &command);
+        self.announce_command(env.now, id, &mut command);
         self.submit_command(env, id, command, expects);
+    }
+
+    /// Tells tracking and the monitors of a command that goes to a range, and names the caller of a script.
+    #[inline]
+    pub(super) fn announce_command(&mut self, now: Now, id: SessionId, command: &mut Command) {
+        command.caller = self.caller(id, command.spec);
+        if self.tracking.is_on(id) {
+            self.tracking.note_reads(id, std::slice::from_ref(command), &self.settings.limits().commands);
+        }
+        self.show(now, id, command);
     }
 
     /// Submits a command as a whole, or else its first chunk.
@@ -162,7 +172,7 @@ impl Gateway {
     }
 
     /// Looks up a request's command and checks whether the client may run it.
-    fn admit(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes]) -> OrError<&'static CommandSpec> {
+    pub(super) fn admit(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes]) -> OrError<&'static CommandSpec> {
         let Some(session) = self.sessions.get(id) else { return Err(Reply::Null) };
         let spec = resolve(args).or_else(|unknown| match dstore_resp::absent(args) {
             Some(_) if !session.is_authenticated() => fail(NO_AUTH),
@@ -219,8 +229,11 @@ impl Gateway {
         {
             return fail(format!("ERR too many keys: one command may change {CHANGED_KEYS_MAX}; use several commands"));
         }
-        // For a full range on another node, its leader refuses the whole block.
-        if in_multi && spec.is_evaluated() {
+        let Some(multi) = session.transaction.multi() else { return Ok(spec) };
+        check_fits_receipt(multi, spec)?;
+        // For a full range on another node, its leader refuses the whole block. A block with an id is always left to the leader, because
+        // its receipt must answer it even if the range is full.
+        if spec.is_evaluated() && multi.once().is_none() {
             let db = session.next_db();
             self.dispatcher
                 .ranges()
@@ -242,7 +255,7 @@ impl Gateway {
     }
 
     /// Answers a request that was not admitted.
-    fn reject(&mut self, id: SessionId, name: &[u8], refusal: Reply) {
+    pub(super) fn reject(&mut self, id: SessionId, name: &[u8], refusal: Reply) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.begin_request();
         session.transaction.abort();
@@ -262,7 +275,7 @@ impl Gateway {
     }
 
     /// Why an admitted request cannot start yet, and when to look at it again.
-    fn must_wait(
+    pub(super) fn must_wait(
         &mut self,
         env: Env<'_>,
         id: SessionId,

@@ -37,6 +37,7 @@ impl Gateway {
     /// Takes in what the scripts of a session's batch have called. Their replies follow.
     pub(super) fn hear_calls(&mut self, now: Now, id: SessionId, called: Box<ScriptCalls>) {
         self.stats.count_script_calls(&called);
+        self.stats.count_replays(called.replays);
         if let Some(session) = self.sessions.get(id) {
             self.erasures.note_scripts(now, session, &called);
         }

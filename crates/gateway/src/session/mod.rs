@@ -33,7 +33,7 @@ pub(crate) use self::library::Library;
 pub(crate) use self::paths::MessagePaths;
 pub(crate) use self::replica_handshake::{RdbFilter, ReplicaHandshake};
 pub(crate) use self::table::Sessions;
-pub(crate) use self::transaction::{Multi, MultiState, Step};
+pub(crate) use self::transaction::{Multi, MultiState, OnceOptions, Step};
 pub(crate) use self::wait::Wait;
 use crate::output::{Outbox, Output};
 use crate::reply::{OrError, SYNTAX, fail};
@@ -64,6 +64,8 @@ pub(crate) enum Blocked {
     Backoff,
     /// No leader has confirmed this node's users yet: see [`crate::auth::Gate`].
     UsersUnknown,
+    /// The next request is KV.ONCE, and this node expects its feature level.
+    LevelExpected,
     /// Its change of users is not in force on all nodes yet.
     UserChange,
     /// This node lacks its change of the cluster's settings, which are these arguments of KV.SETTING. It waits until that time at most.

@@ -14,6 +14,9 @@ const MULTI_COMMANDS_MAX: usize = 100_000;
 /// The weight of a command that scans keys.
 const WALK_WEIGHT: usize = 1_000;
 
+/// A command of a MULTI, with its arguments.
+type QueuedCommand = (&'static CommandSpec, Vec<Bytes>);
+
 /// A command within a transaction.
 #[derive(Debug)]
 pub(crate) enum Step {
@@ -34,10 +37,18 @@ pub(crate) enum Step {
     Refused(Reply),
 }
 
+/// The options of KV.ONCE.
+#[derive(Clone, Debug)]
+pub(crate) struct OnceOptions {
+    pub(crate) id: Bytes,
+    /// For how long the receipt is kept.
+    pub(crate) keep_s: u32,
+}
+
 /// A MULTI that is being queued.
 #[derive(Debug, Default)]
 pub(crate) struct Multi {
-    commands: Vec<(&'static CommandSpec, Vec<Bytes>)>,
+    commands: Vec<QueuedCommand>,
     bytes: usize,
     /// Number of arguments of all commands.
     args: usize,
@@ -47,6 +58,8 @@ pub(crate) struct Multi {
     is_aborted: bool,
     /// The database that its last SELECT names.
     selected: Option<u8>,
+    /// Set if its first command is KV.ONCE.
+    once: Option<Box<OnceOptions>>,
 }
 
 impl Multi {
@@ -54,7 +67,7 @@ impl Multi {
         self.commands.iter().any(|(spec, _)| condition(spec))
     }
 
-    pub(crate) fn commands(&self) -> &[(&'static CommandSpec, Vec<Bytes>)] {
+    pub(crate) fn commands(&self) -> &[QueuedCommand] {
         &self.commands
     }
 
@@ -63,8 +76,23 @@ impl Multi {
         (self.commands.len() as i64, self.bytes)
     }
 
-    pub(crate) fn into_commands(self) -> Vec<(&'static CommandSpec, Vec<Bytes>)> {
-        self.commands
+    pub(crate) fn once(&self) -> Option<&OnceOptions> {
+        self.once.as_deref()
+    }
+
+    /// Its commands, each with the database that it will use. `db` is that of the first.
+    pub(crate) fn with_databases(&self, mut db: u8) -> impl Iterator<Item = (u8, &'static CommandSpec, &[Bytes])> {
+        self.commands.iter().map(move |(spec, args)| {
+            let used = db;
+            if spec.id == CommandId::Select {
+                db = database(&args[1]).unwrap_or(db);
+            }
+            (used, *spec, &args[..])
+        })
+    }
+
+    pub(crate) fn into_parts(self) -> (Vec<QueuedCommand>, Option<Box<OnceOptions>>) {
+        (self.commands, self.once)
     }
 }
 
@@ -129,6 +157,13 @@ impl MultiState {
             multi.commands.push((spec, args));
         }
         Reply::Simple("QUEUED")
+    }
+
+    /// Makes the open MULTI run at most once.
+    pub(crate) fn set_once(&mut self, options: OnceOptions) {
+        if let Some(multi) = &mut self.multi {
+            multi.once = Some(options.into());
+        }
     }
 
     /// A command was refused: EXEC will fail.

@@ -71,6 +71,11 @@ impl Stats {
         self.counters.totals.commands += count as u64;
     }
 
+    /// Counts requests of KV.ONCE that their receipts have answered.
+    pub(crate) fn count_replays(&mut self, count: u64) {
+        self.counters.totals.replays += count;
+    }
+
     /// Counts a request that was refused before it ran.
     pub(crate) fn count_rejected(&mut self, name: &[u8]) {
         CommandSpec::lookup(name).into_iter().for_each(|spec| self.counters.calls.reject(spec.id));

@@ -12,7 +12,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Stamp, chunk, collection, key, local};
+use dstore_storage::layout::receipt::IndexRecord;
+use dstore_storage::layout::{Stamp, chunk, collection, key, local, tag};
 use dstore_storage::{Direction, RangeId, WriteOp};
 use smallvec::SmallVec;
 
@@ -35,7 +36,7 @@ pub enum Change {
         /// The replaced head, expired or not.
         was: Option<Head>,
     },
-    /// Writes or removes a sub-record of a key, in the generation that the key's head names; or a record about scripts.
+    /// Writes or removes a sub-record of a key, in the generation that the key's head names; or a record about scripts, or a receipt.
     Sub {
         /// Its data key.
         key: Bytes,
@@ -84,6 +85,11 @@ impl Owner {
         let span = key::user_span();
         Owner { range, span: span.start.into()..span.end.into() }
     }
+
+    /// Whether it owns a data key.
+    pub fn has(&self, data_key: &[u8]) -> bool {
+        self.span.start[..] <= *data_key && *data_key < self.span.end[..]
+    }
 }
 
 /// Adds the writes for `changes` to `effects`, including the updates to the range's derived records, for an entry at
@@ -103,6 +109,7 @@ pub fn settle(
     for change in changes {
         match change {
             Change::Key { key, record, was } => settling.key(key, record, was)?,
+            Change::Sub { key, record } if key.first() == Some(&tag::RECEIPT) => settling.receipt(key, record)?,
             Change::Sub { key, record } => settling.sub(key, record),
             Change::Emptied { db: Some(db) } => settling.empty(db)?,
             Change::Emptied { db: None } => settling.empty_all()?,
@@ -183,6 +190,16 @@ impl Settling<'_> {
         self.effects.push(put_or_delete(key, record));
     }
 
+    /// Stores a receipt, and names it in the expiry index. Only the sweep removes receipts.
+    #[inline(never)]
+    fn receipt(&mut self, key: Bytes, record: Option<Bytes>) -> Result<(), ViewError> {
+        let value = record.unwrap_or_default();
+        let indexed = IndexRecord::of_receipt(&key, &value);
+        let index_key = indexed.ok_or_else(|| ViewError::corrupt(&key, CorruptReason::Receipt))?.key(self.owner.range);
+        self.effects.extend([WriteOp::Put { key, value }, WriteOp::Put { key: index_key, value: Bytes::new() }]);
+        Ok(())
+    }
+
     /// Removes a database in constant time. The sweep removes its records in the expiry index later.
     fn empty(&mut self, db: u8) -> Result<(), ViewError> {
         self.delete_owned(key::db_span(db))?;
@@ -198,7 +215,7 @@ impl Settling<'_> {
     fn empty_all(&mut self) -> Result<(), ViewError> {
         self.delete_owned(key::user_span())?;
         self.delete_span(local::count_span(self.owner.range))?;
-        self.delete_span(local::expiry_span(self.owner.range))?;
+        self.delete_span(local::key_expiry_span(self.owner.range))?;
         self.databases.empty(None);
         self.changes_expiring = true;
         Ok(())

@@ -15,6 +15,7 @@ use crate::eval::errors;
 use crate::eval::growth::Growth;
 use crate::eval::key_use::UseRecorder;
 use crate::eval::meter::Meter;
+use crate::eval::receipt_totals::ClusterReceipts;
 use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::settings::shared::Shared;
 
@@ -94,6 +95,8 @@ pub struct RangeState {
     pub growth: Option<Growth>,
     /// The node's cache for the segments of indexes.
     pub segments: SegmentCache,
+    /// The size of the cluster's receipts, which their budget limits.
+    pub receipts: Arc<ClusterReceipts>,
 }
 
 impl RangeState {
@@ -141,6 +144,8 @@ pub struct Features {
     pub has_hash_chunks: bool,
     /// KV.XMERGE.
     pub has_stream_merges: bool,
+    /// The receipts of KV.ONCE.
+    pub has_receipts: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -187,6 +192,7 @@ impl Default for Features {
             has_vector_centres: true,
             has_hash_chunks: true,
             has_stream_merges: true,
+            has_receipts: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

@@ -63,6 +63,9 @@ pub enum CorruptReason {
     /// A manifest or a journal of an index for search.
     #[error("bad record of a search index")]
     Section,
+    /// A receipt of KV.ONCE.
+    #[error("bad receipt")]
+    Receipt,
 }
 
 impl ViewError {

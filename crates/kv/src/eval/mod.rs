@@ -26,6 +26,7 @@ pub(crate) mod number;
 pub(crate) mod overflow;
 pub(crate) mod page_writes;
 pub(crate) mod pass;
+pub(crate) mod receipt_totals;
 pub(crate) mod remote;
 pub(crate) mod scan_options;
 pub(crate) mod settings;

@@ -62,6 +62,9 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Re
     if (name == "order-by-key" && !features.has_default_order) || (name == DEFAULT_DIALECT && !features.has_documents) {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
+    if name == "receipts-max-bytes" && !features.has_receipts {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
     if let Some(setting) = SearchSetting::named(&name) {
         let marker = (name != DEFAULT_DIALECT).then(|| (CONFIGURED_MARKER, "yes".to_owned()));
         if marker.is_some() && !features.has_search_of_redis_8 {

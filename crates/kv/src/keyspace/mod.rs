@@ -12,6 +12,7 @@ pub(crate) mod keys;
 pub(crate) mod object;
 pub(crate) mod position;
 pub(crate) mod random;
+pub(crate) mod receipts;
 pub(crate) mod rename;
 pub(crate) mod scan;
 mod sizes;

@@ -22,6 +22,9 @@ use crate::types::{hash, zset};
 /// A sweep stores so much of the key at which the next one goes on. Any beginning of that key will do.
 const RESUME_KEY_BYTES_MAX: usize = 256;
 
+/// The deadlines of keys are signed integers, so they are below this one. The records of receipts lie behind it.
+const KEY_DEADLINES_END_MS: u64 = i64::MAX.cast_unsigned() + 1;
+
 /// A place in the expiry index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SweepPosition {
@@ -211,21 +214,20 @@ impl Removal<'_> {
     }
 }
 
-/// The earliest deadline in the expiry index at or after `from_ms` (see [`sweep`]).
+/// The earliest deadline of a key or an orphan at or after `from_ms` (see [`sweep`]).
 ///
 /// # Errors
 /// If the view fails.
 pub fn next_deadline(view: &dyn View, range: RangeId, from_ms: u64) -> Result<Option<u64>, ViewError> {
     let mut first = None;
-    walk_index(view, range, from_ms, u64::MAX, &mut |deadline_ms, _| {
+    walk_index(view, range, from_ms, KEY_DEADLINES_END_MS, &mut |deadline_ms, _| {
         first = Some(deadline_ms);
         ControlFlow::Break(())
     })?;
     Ok(first)
 }
 
-/// Visits the index records from a position on with deadlines before `to_ms`, ordered by time. (Deadlines are signed integers, so
-/// none is `u64::MAX`.)
+/// Visits the index records from a position on with deadlines before `to_ms`, ordered by time.
 pub(crate) fn walk_index(
     view: &dyn View,
     range: RangeId,

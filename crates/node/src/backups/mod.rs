@@ -151,7 +151,7 @@ impl Backups {
             return Ok(Reply::error(NO_ROOM));
         }
         // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
-        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None));
+        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None, true));
         let applied = metadata::applied(export.reader(), range)?;
         self.open.begin(now, session, Some(export));
         Ok(numbers(&announce(range, applied)))

@@ -502,6 +502,7 @@ impl<E: Engine> Node<E> {
             }
             self.repeat_saves(now);
             self.ranges.collect_garbage()?;
+            self.ranges.count_receipts();
             self.backups.end_forbidden(&self.gateway);
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.caches.tick(&self.ranges);

@@ -219,9 +219,9 @@ impl<E: Engine> Node<E> {
 
     /// The node's current status.
     pub fn status(&self) -> Result<NodeStatus, NodeError> {
-        let ClientCounts { connections, commands, errors, lookups, .. } = self.gateway.counts();
+        let ClientCounts { connections, commands, errors, replays, lookups, .. } = self.gateway.counts();
         let status = self.view().status(&self.gateway.dispatcher, self.now, &lookups, &Totals::of(&self.ranges)?)?;
-        let stats = Stats { connections, commands, errors, ..status.stats };
+        let stats = Stats { connections, commands, errors, replays, ..status.stats };
         let (requests_held, clients) = (self.gateway.requests_held(), self.gateway.clients());
         let are_users_unconfirmed = self.gateway.are_users_unconfirmed(self.now);
         Ok(NodeStatus {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::Engine;
-use dstore_storage::layout::key;
+use dstore_storage::layout::{key, receipt};
 use dstore_transaction::Locks;
 use dstore_wire::operations::{Inspected, PartInDoubt};
 use dstore_wire::overview::Cut;
@@ -25,7 +25,7 @@ pub(super) fn parts_in_doubt(now: Time, ranges: &Ranges<impl Engine>) -> Inspect
     let mut report = Inspected { in_doubt_count: overdue.len() as u64, ..Inspected::default() };
     for (range, prepared) in overdue.into_iter().take(PARTS_MAX) {
         let Locks { reads, writes } = Locks::held_by(prepared.part);
-        let locked = BTreeSet::from_iter(reads.keys().chain(writes.keys()));
+        let locked = BTreeSet::from_iter(reads.keys().chain(writes.keys()).filter(|it| !receipt::is_name(it)));
         let named = locked.iter().filter(|it| key::is_users(it)).filter_map(|it| key::decode(it).ok());
         let keys = Vec::from_iter(named.take(KEYS_MAX).map(|it| Cut {
             db: it.db.into(),

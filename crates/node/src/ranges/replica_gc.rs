@@ -7,7 +7,7 @@ use dstore_raft::EntryId;
 use dstore_range::{
     GLOBAL_CHANGE_FEEDS_RANGE, NodeError, Range, Tombstone, read_moved_away_entry, spans_of, to_raft_entry_id,
 };
-use dstore_storage::layout::{index, key, local, tag};
+use dstore_storage::layout::{index, key, local, receipt, tag};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
 
@@ -109,7 +109,7 @@ impl<E: Engine> Ranges<E> {
         self.descriptors().ranges.get(&replica.id()).is_none_or(|it| it.generation > replica.generation())
     }
 
-    /// Deletes the keys and sections between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.
+    /// Deletes the keys, receipts and sections between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.
     fn delete_uncovered_keys(&self) -> Result<bool, NodeError> {
         let (all, with_data) = (key::user_span(), self.user_ranges().filter(|replica| replica.has_data()));
         let (mut start, end) = (Bytes::from(all.start), Bytes::from(all.end));
@@ -119,7 +119,8 @@ impl<E: Engine> Ranges<E> {
         let mut ops = Vec::new();
         for span in covered.into_iter().chain([end.clone()..end]) {
             let [manifests, contents] = index::spans(&start..&span.start);
-            for gap in [start.clone()..span.start, manifests, contents] {
+            let receipts = receipt::span(&start..&span.start);
+            for gap in [start.clone()..span.start, receipts, manifests, contents] {
                 if !gap.is_empty() && self.engine().scan(&gap.start..&gap.end, Direction::Forward)?.entry().is_some() {
                     mark!(UncoveredKeysDeleted);
                     ops.push(WriteOp::DeleteRange { start: gap.start, end: gap.end });

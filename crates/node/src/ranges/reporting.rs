@@ -61,6 +61,7 @@ pub(super) fn report_of<E: Engine>(
         while numbers.pop_if(|number| *number == 0).is_some() {}
     }
     let (scores, (reads, writes)) = (replica.eviction_score_histograms(now), replica.reads_and_writes_per_second(now));
+    let receipts = replica.receipt_totals().unwrap_or_default();
     Ok(Some(RangeReport {
         range: id.0,
         term: at.term.0,
@@ -85,6 +86,8 @@ pub(super) fn report_of<E: Engine>(
         expiring_keys,
         index_bytes: replica.search_index_bytes(),
         far: None,
+        receipts: receipts.count,
+        receipt_bytes: receipts.bytes,
     }))
 }
 

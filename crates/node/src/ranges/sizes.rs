@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range as Span;
 
 use bytes::Bytes;
-use dstore_kv::PerDatabase;
+use dstore_kv::{PerDatabase, ReceiptTotals};
 use dstore_raft::Time;
 use dstore_range::{DataSize, Range};
 use dstore_storage::{Engine, RangeId};
@@ -68,6 +68,23 @@ impl<E: Engine> Ranges<E> {
         }
         self.sizes = sizes;
         self.update_size(|total| total.bytes = sum.bytes);
+    }
+
+    /// Adds up the receipts of all ranges anew. A range counts by its last report, unless this node leads it.
+    pub(crate) fn count_receipts(&self) {
+        let figures = self.reports.iter().map(|ReportedRange { report, shape, .. }| {
+            let replica = self.get(RangeId(report.range));
+            match replica.and_then(|replica| Some((replica.span(), replica.receipt_totals()?))) {
+                Some(own) => own,
+                None => {
+                    let told = ReceiptTotals { count: report.receipts, bytes: report.receipt_bytes };
+                    (shape.as_ref().map(|shape| &shape.span), told)
+                }
+            }
+        });
+        let mut sum = ReceiptTotals::default();
+        without_overlaps(figures.collect()).for_each(|totals| sum.add(totals));
+        self.resources.pool.receipts.set(sum);
     }
 
     /// Takes in the new size of a replica. If its span has changed, the next [count](Ranges::count_sizes) does that.

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
-use dstore_range::{AppliedState, LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, spans_of, to_raft_entry_id};
+use dstore_range::{
+    AppliedState, LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, is_receipt_span, may_have_receipts, spans_of,
+    to_raft_entry_id,
+};
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::{local, tag};
 use dstore_storage::snapshot::{Export, Install, Spans};
@@ -35,7 +38,8 @@ pub(super) fn produce(
 
     let spans = spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind));
     let has_sections = has_sections(&spans, ranges.engine())? && !planted!(ranges, SectionsStayBehind);
-    let export = Export::begin(ranges.engine(), id, sent_spans(&spans, has_sections));
+    let has_receipts = may_have_receipts(range, ranges.engine())? && !planted!(ranges, ReceiptsStayBehind);
+    let export = Export::begin(ranges.engine(), id, sent_spans(&spans, has_sections, has_receipts));
     let mut applied = metadata::applied(export.reader(), range)?;
     if planted!(ranges, SnapshotAtFlushed) {
         applied = AppliedState::decode(ranges.engine().get_persisted(&AppliedState::key(range))?.as_deref())?;
@@ -52,7 +56,7 @@ pub(super) fn produce(
     if ranges.get_mut(range).is_some_and(|replica| replica.handle_snapshot_produced(to, meta)) {
         tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
         let span = shape.as_ref().map(LocalDescriptor::encode);
-        let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes, has_sections };
+        let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes, has_sections, has_receipts };
         return Ok(Some((export, opening)));
     }
     Ok(None)
@@ -64,13 +68,15 @@ pub(crate) struct IncomingSnapshot {
     range: RangeId,
     shape: Option<LocalDescriptor>,
     has_sections: bool,
+    has_receipts: bool,
     meta: SnapshotMeta,
     message: Message,
 }
 
 impl IncomingSnapshot {
     pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
-        let SnapshotOpening { raft, id, span, has_sections, .. } = SnapshotOpening::decode(body.clone()).ok()?;
+        let SnapshotOpening { raft, id, span, has_sections, has_receipts, .. } =
+            SnapshotOpening::decode(body.clone()).ok()?;
         let shape = match span {
             Some(stored) => Some(LocalDescriptor::decode(&stored)?),
             None => None,
@@ -78,7 +84,15 @@ impl IncomingSnapshot {
         let raft = RaftBody::decode(raft).ok()?;
         let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
         let Body::Snapshot(meta) = &message.body else { return None };
-        Some(IncomingSnapshot { id, range, shape, has_sections, meta: SnapshotMeta::clone(meta), message })
+        Some(IncomingSnapshot {
+            id,
+            range,
+            shape,
+            has_sections,
+            has_receipts,
+            meta: SnapshotMeta::clone(meta),
+            message,
+        })
     }
 
     /// Prepares to store the chunks, or refuses them.
@@ -101,7 +115,8 @@ impl IncomingSnapshot {
             mark!(SnapshotRefusedFull);
             return Err(refuse(Code::Overloaded, "the disk of this node is nearly full".to_owned()));
         }
-        let install = replica.begin_receiving_snapshot(self.id, sent_spans(&spans, self.has_sections), &spans);
+        let sent = sent_spans(&spans, self.has_sections, self.has_receipts);
+        let install = replica.begin_receiving_snapshot(self.id, sent, &spans);
         Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
     }
 
@@ -126,9 +141,10 @@ fn has_sections(spans: &Spans, data: &dyn Reader) -> Result<bool, EngineError> {
     Ok(data.scan(&manifests.start..&manifests.end, Direction::Forward)?.entry().is_some())
 }
 
-/// The spans that the chunks name. A node below feature level 13 neither sends nor accepts those of indexes.
-fn sent_spans(spans: &Spans, has_sections: bool) -> Spans {
+/// The spans that the chunks name. A node below feature level 13 neither sends nor accepts those of indexes, and one below 18 that of receipts.
+fn sent_spans(spans: &Spans, has_sections: bool, has_receipts: bool) -> Spans {
     let sent = spans.iter().filter(|span| has_sections || !span.start.starts_with(&[tag::INDEX]));
+    let sent = sent.filter(|span| has_receipts || !is_receipt_span(span));
     Spans::new(sent.cloned().collect()).expect("the range's own records are left")
 }
 

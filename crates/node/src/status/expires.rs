@@ -35,7 +35,7 @@ pub(super) fn count<E: Engine>(
     let counted = replica.expiring_counts()?;
     let records = if counted.is_some() { *each } else { *left };
     let mut expires = vec![Expires::default(); usize::from(DATABASES)];
-    metadata::scan(data, local::expiry_span(replica.id()), records, |index_key, _| {
+    metadata::scan(data, local::key_expiry_span(replica.id()), records, |index_key, _| {
         *left = left.saturating_sub(1);
         let (deadline_ms, data_key) = local::decode_expiry(index_key)?;
         // A longer data key is left from a deleted value, not a key of its own.

@@ -13,6 +13,7 @@ pub(crate) mod transactions;
 pub(crate) mod view;
 
 use dstore_cache::CacheStatus;
+use dstore_kv::ReceiptTotals;
 use dstore_range::{ConsistencyCheckStatus, SYSTEM_RANGE};
 use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
@@ -57,6 +58,10 @@ pub struct NodeStatus {
     pub keys: [u64; DATABASES as usize],
     /// The sizes, limits and counters of the cluster's databases.
     pub databases: Databases,
+    /// The cluster's receipts of KV.ONCE.
+    pub receipts: ReceiptTotals,
+    /// Their budget; 0 for none.
+    pub receipts_bytes_max: u64,
     /// The cluster's first indexes by name.
     pub indexes: Vec<IndexOverview>,
     /// Counters since the start.
@@ -190,6 +195,8 @@ pub struct Stats {
     pub commands: u64,
     /// Error replies.
     pub errors: u64,
+    /// Requests of KV.ONCE that their receipts have answered.
+    pub replays: u64,
     /// Log entries proposed.
     pub entries: u64,
     /// Bytes of their payloads.

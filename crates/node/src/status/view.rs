@@ -159,6 +159,10 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         (1..level).contains(&self.cluster.level())
     }
 
+    fn expects_level(&self, level: u32) -> bool {
+        self.cluster.level.is_expected(level)
+    }
+
     fn last_backup_ms(&self) -> Option<u64> {
         backup_to(self.ranges)?;
         backup_times::read(self.ranges).map(|times| times.backup_ms).map_err(|error| self.process.fail(error)).ok()
@@ -212,7 +216,11 @@ impl<E: Engine> NodeView<'_, E> {
         (stats.expired_keys, stats.evicted_keys) = (removals.expired.iter().sum(), removals.evicted.iter().sum());
         (stats.splits, stats.merges) = self.ranges.splits_and_merges();
         let backup_times = backup_times::read(self.ranges)?;
+        let mut limits = self.ranges.resources().limits.commands.clone();
+        dstore_gateway::LocalNode::shared(self).tuning.apply(&mut limits);
         Ok(NodeStatus {
+            receipts: self.ranges.resources().pool.receipts.get(),
+            receipts_bytes_max: limits.receipts_bytes_max,
             cluster: self.ranges.resources().identity.cluster,
             node: self.ranges.me().0,
             ranges: self.ranges.iter().map(|replica| self.range_status(replica)).collect::<Result<_, _>>()?,

@@ -6,6 +6,7 @@
 
 pub(crate) mod decided;
 pub(crate) mod long_work;
+mod once;
 pub(crate) mod overflow;
 pub(crate) mod overlay;
 pub(crate) mod ownership;
@@ -49,19 +50,22 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns an OOM error if `work` may grow the data while the disks are full or its database is over its quota.
+    /// Returns an OOM error if `work` may grow the data while the disks are full or its database is over its quota. A request of KV.ONCE
+    /// gets that error from its evaluation, which first looks for its receipt.
     #[inline]
     pub fn oom_error(&self, work: &Work) -> Option<Done> {
-        let state = &self.state;
-        if state.growth.is_none() && state.full.is_empty() {
+        if (self.state.growth.is_none() && self.state.full.is_empty()) || work.once().is_some() {
             return None;
         }
-        let oom = work.commands().iter().find_map(|command| state.refusal(command.spec, command.db))?;
-        let text = match work {
+        self.space_refusal(work).map(Done::Reply)
+    }
+
+    fn space_refusal(&self, work: &Work) -> Option<Reply> {
+        let oom = work.commands().iter().find_map(|command| self.state.refusal(command.spec, command.db))?;
+        Some(Reply::error(match work {
             Work::Block { .. } => format!("EXECABORT Transaction discarded because of: {oom}"),
             _ => oom,
-        };
-        Some(Done::Reply(Reply::error(text)))
+        }))
     }
 }
 
@@ -160,6 +164,16 @@ impl<'a> Evaluator<'a> {
         dstore_kv::evict(view, self.context(0, mode, None), wanted)
     }
 
+    /// Evaluates a command or a MULTI block that may write. The caller checks the watched keys.
+    #[inline]
+    pub(crate) fn evaluate_work(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+        match (work, work.once()) {
+            (Work::One(command), None) => self.evaluate_command(command, view, mode),
+            (block, None) => self.evaluate_multi(block.commands(), view, mode),
+            (work, Some(once)) => self.evaluate_once(once, work, view, mode),
+        }
+    }
+
     /// Evaluates a command.
     #[inline]
     pub(crate) fn evaluate_command(
@@ -251,14 +265,14 @@ impl<'a> Evaluator<'a> {
         view.announce(if let Work::One(command) = work { Need::of(command.spec, &command.args) } else { Need::Heads });
         let read_version = |db: u8, key: &[u8]| dstore_kv::version_of(view, db, key, at).map(drop);
         match work {
-            Work::One(command) => self.evaluate_command(command, view, mode),
+            Work::One(_) => self.evaluate_work(work, view, mode),
             Work::Watch { db, keys } => {
                 keys.iter().try_for_each(|key| read_version(*db, key))?;
                 Ok(Outcome::unchanged(Reply::Null))
             }
-            Work::Block { watched, commands } => {
+            Work::Block { watched, .. } => {
                 watched.iter().try_for_each(|watched| read_version(watched.db, &watched.key))?;
-                self.evaluate_multi(commands, view, mode)
+                self.evaluate_work(work, view, mode)
             }
         }
     }
@@ -386,11 +400,12 @@ impl KeyVersions<'_> {
 }
 
 /// Wraps `reply` as the result of a command or MULTI block. If `work` is a MULTI block, an array reply is unpacked into one reply per
-/// command.
+/// command, and a null array means that a watched key has changed.
 #[inline]
 pub fn to_item_result(work: &Work, reply: Reply) -> Done {
     match reply {
         Reply::Array(replies) if matches!(work, Work::Block { .. }) => Done::Block(Some(replies)),
+        Reply::NullArray if matches!(work, Work::Block { .. }) => Done::Block(None),
         reply => Done::Reply(reply),
     }
 }

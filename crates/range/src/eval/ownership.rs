@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_storage::layout::library::{self, Table};
-use dstore_storage::layout::{key, local, tag};
+use dstore_storage::layout::{key, local, receipt, tag};
 use dstore_storage::{Direction, RangeId, Reader, WriteOp};
 use dstore_transaction::messages::{Id, Record, WireChange};
 use dstore_transaction::{KeyBag, KeySet};
@@ -252,11 +252,14 @@ impl Ownership {
         self.shape.span.start[..] <= *start && *end <= self.shape.span.end[..]
     }
 
-    /// Fails with [`ViewError::NotHere`] unless all `changes` are to user keys in this range. Other changes need a
+    /// Fails with [`ViewError::NotHere`] unless all `changes` are to user keys or receipts in this range. Other changes need a
     /// cross-range transaction.
     pub(crate) fn check_changes_in_range(&self, changes: &[Change]) -> Result<(), ViewError> {
         let is_own = |change: &Change| match change {
-            Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key) && self.contains_key(key),
+            Change::Key { key, .. } | Change::Sub { key, .. } => {
+                let key = receipt::routing_key(key);
+                key::is_users(key) && self.contains_key(key)
+            }
             Change::Emptied { .. } => false,
         };
         changes.iter().all(is_own).then_some(()).ok_or(ViewError::NotHere)
@@ -282,6 +285,7 @@ impl Ownership {
             [tag::RANGE_LOCAL | tag::INDEX, ..] => node_view.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),
             [tag::USER, ..] if self.contains_key(data_key) => node_view.get(data_key),
+            [tag::RECEIPT, name @ ..] if self.contains_key(name) => node_view.get(data_key),
             [tag::LIBRARY, ..] => {
                 let found = node_view.get(data_key)?;
                 let version =

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dstore_cache::{Cached, EngineWrites};
 use dstore_kv::{Meter, Need, RemoteRanges, View, ViewError, Visitor};
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::layout::{Stamp, key, local, receipt};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::KeySet;
 
@@ -65,7 +65,7 @@ impl ReadSet {
 
     /// The lowest and the highest user key that was read individually. Scanned key spans do not count.
     pub fn key_bounds(&self) -> Option<(Bytes, Bytes)> {
-        let keys = || self.keys.keys().filter(|key| key::is_users(key));
+        let keys = || self.keys.keys().filter(|key| key::is_users(key) && !receipt::is_name(key));
         keys().next().cloned().zip(keys().next_back().cloned())
     }
 }

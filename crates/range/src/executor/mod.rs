@@ -80,12 +80,14 @@ impl Executor {
     pub(crate) fn new(mut limits: NodeLimits, pool: NodeResources, seed: u64) -> Executor {
         // Reserves space for the deduplication record, which shares a log entry with the batch's writes.
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
-        let mut state = RangeState { segments: pool.segments.clone(), ..RangeState::default() };
+        let mut state =
+            RangeState { segments: pool.segments.clone(), receipts: pool.receipts.clone(), ..RangeState::default() };
         state.features.has_short_cursors = false;
         state.features.has_member_pages = false;
         state.features.has_attribute_indexes = false;
         state.features.has_vector_centres = false;
         state.features.has_hash_chunks = false;
+        state.features.has_receipts = false;
         state.features.has_search_of_redis_8 = false;
         state.features.segment_format = SegmentFormat::V2;
         Executor {
@@ -119,6 +121,10 @@ impl Executor {
 
     pub(crate) fn supports_forwarding(&self) -> bool {
         self.level >= level::FORWARDED_REQUESTS_LEVEL
+    }
+
+    pub(crate) fn has_logged_receipt_level(&self) -> bool {
+        level::features_at_level(self.level).has_receipts
     }
 
     pub(crate) fn supports_stored_search_indexes(&self) -> bool {
@@ -193,6 +199,7 @@ impl Executor {
             state.features.has_attribute_indexes |= level::features_at_level(applied).has_attribute_indexes;
             state.features.has_vector_centres |= level::features_at_level(applied).has_vector_centres;
             state.features.has_hash_chunks |= level::features_at_level(applied).has_hash_chunks;
+            state.features.has_receipts |= level::features_at_level(applied).has_receipts;
             state.features.has_search_of_redis_8 |= level::features_at_level(applied).has_search_of_redis_8;
             state.features.segment_format =
                 state.features.segment_format.max(level::features_at_level(applied).segment_format);

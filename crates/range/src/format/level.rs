@@ -23,7 +23,7 @@
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
 //! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
-//!            the keys of GET and MGET across ranges in one list
+//!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE
 //! ```
 
 use bytes::Bytes;
@@ -113,6 +113,9 @@ const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
 /// A cluster must be upgraded to this feature level before it can use KV.XMERGE.
 const STREAM_MERGES_LEVEL: u32 = 18;
 
+/// A cluster must be upgraded to this feature level before it can use KV.ONCE.
+pub(crate) const RECEIPTS_LEVEL: u32 = 18;
+
 /// Once a cluster is upgraded to this feature level, the index of a dense vector set may have a centre.
 const VECTOR_CENTRES_LEVEL: u32 = 18;
 
@@ -141,6 +144,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_vector_centres: level >= VECTOR_CENTRES_LEVEL,
         has_hash_chunks: level >= HASH_CHUNKS_LEVEL,
         has_stream_merges: level >= STREAM_MERGES_LEVEL,
+        has_receipts: level >= RECEIPTS_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }
@@ -149,6 +153,15 @@ pub(crate) fn features_at_level(level: u32) -> Features {
 /// The feature level in a range's applied state.
 pub(crate) fn read_applied_level(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {
     Ok(engine.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)))
+}
+
+/// Whether a range's applied state may have receipts of KV.ONCE. Its level is always logged before the first one.
+///
+/// # Errors
+///
+/// The level cannot be read.
+pub fn may_have_receipts(range: RangeId, engine: &impl Reader) -> Result<bool, EngineError> {
+    Ok(read_applied_level(range, engine)? >= RECEIPTS_LEVEL)
 }
 
 /// Returns the operation that stores the feature level `level` under `key`.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_storage::RangeId;
-use dstore_storage::layout::{index, key, local, tag};
+use dstore_storage::layout::{index, key, local, receipt, tag};
 use dstore_storage::snapshot::Spans;
 
 use super::shape::LocalDescriptor;
@@ -27,16 +27,22 @@ pub fn metadata_span() -> Range<Bytes> {
 
 /// Returns the spans of engine keys that a backup copies from a user data range. The spans exclude change feeds, search index data, and the
 /// records about replicas, nodes and connections. After a merge, they include the part of the expiry index that is still stored under the
-/// absorbed range's id.
-pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
+/// absorbed range's id. Older programs cannot read a backup with the span of receipts, so a range with a shape lists it only if it
+/// [may have some](super::level::may_have_receipts).
+pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>, has_receipts: bool) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let level = local::level_key(range);
     let after_level = Bytes::from([&level[..], &[0]].concat());
     let mut spans = vec![local(local::expiry_span(range)), local(local::count_span(range)), level..after_level];
     match shape {
-        Some(shape) => spans.push(shape.span.clone()),
-        None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY].map(whole)),
+        Some(shape) => {
+            spans.push(shape.span.clone());
+            if has_receipts && key::is_users(&shape.span.start) {
+                spans.push(receipt::span(&shape.span.start..&shape.span.end));
+            }
+        }
+        None => spans.extend([tag::USER, tag::RECEIPT, tag::LIBRARY].map(whole)),
     }
     let annex = shape
         .and_then(LocalDescriptor::inherited_records_range_id)
@@ -46,17 +52,23 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans
     Spans::new(spans).expect("fields and tags ascend")
 }
 
-/// Returns all spans of engine keys that belong to a range: its data, its search indexes and its internal records.
+/// Whether this is the span of the receipts of a range that has a shape.
+pub fn is_receipt_span(span: &Range<Bytes>) -> bool {
+    span.start.starts_with(&[tag::RECEIPT, tag::USER])
+}
+
+/// Returns all spans of engine keys that belong to a range: its data, its receipts, its search indexes and its internal records.
 pub fn spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let mut spans = vec![local(local::span(range))];
     match shape {
         _ if range == SYSTEM_RANGE => spans.push(whole(tag::SYSTEM)),
-        None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY, tag::FEED, tag::INDEX].map(whole)),
+        None => spans.extend([tag::USER, tag::RECEIPT, tag::LIBRARY, tag::FEED, tag::INDEX].map(whole)),
         Some(shape) => {
             spans.push(shape.span.clone());
             if key::is_users(&shape.span.start) {
+                spans.push(receipt::span(&shape.span.start..&shape.span.end));
                 spans.extend(index::spans(&shape.span.start..&shape.span.end));
             }
             match shape.split_merge_partner().filter(|annex| *annex != range) {

@@ -304,15 +304,8 @@ impl Leader {
                 )?,
                 false,
             )),
-            Work::Block { watched, .. }
-                if !watch::are_watched_keys_unchanged(
-                    now,
-                    watched,
-                    (io, meter),
-                    &mut self.proposals,
-                    &self.concurrency,
-                    replica,
-                )? =>
+            Work::Block { .. }
+                if !watch::passes_watch(now, work, (io, meter), &mut self.proposals, &self.concurrency, replica)? =>
             {
                 Ok(Attempt::Done(Done::Block(None), false))
             }
@@ -355,10 +348,7 @@ impl Leader {
                 evaluator.planted = replica.planted;
                 evaluator.stale = Some(&applied);
             }
-            match work {
-                Work::One(command) => evaluator.evaluate_command(command, &view, mode),
-                block => evaluator.evaluate_multi(block.commands(), &view, mode),
-            }?
+            evaluator.evaluate_work(work, &view, mode)?
         };
         executor.check_reply_memory(&outcome.reply)?;
         if let Some(ownership) = self.proposals.ownership() {

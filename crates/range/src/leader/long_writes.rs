@@ -28,7 +28,7 @@ use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex};
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::{Batch, Claim, Done, Refused, Work, planted};
+use dstore_wire::{Batch, Claim, Done, Refused, planted};
 
 use super::proposals::Proposals;
 use super::{waking, watch};
@@ -204,22 +204,13 @@ impl BackgroundWrites {
         if let Some(refusal) = context.executor.settings().oom_error(work) {
             return Ok(Step::Refuse(refusal));
         }
-        if let Work::Block { watched, .. } = work {
-            let reading = (IoMode::Blocking, &unlimited_meter());
-            match watch::are_watched_keys_unchanged(
-                context.now,
-                watched,
-                reading,
-                proposals,
-                concurrency,
-                context.replica,
-            ) {
-                Ok(true) => {}
-                Ok(false) => return Ok(Step::Refuse(Done::Block(None))),
-                Err(ViewError::NotHere) => return Ok(Step::Return(Refused::WrongRange)),
-                Err(ViewError::Locked) => return Ok(Step::Return(Refused::Locked)),
-                Err(error) => return Err(error),
-            }
+        let reading = (IoMode::Blocking, &unlimited_meter());
+        match watch::passes_watch(context.now, work, reading, proposals, concurrency, context.replica) {
+            Ok(true) => {}
+            Ok(false) => return Ok(Step::Refuse(Done::Block(None))),
+            Err(ViewError::NotHere) => return Ok(Step::Return(Refused::WrongRange)),
+            Err(ViewError::Locked) => return Ok(Step::Return(Refused::Locked)),
+            Err(error) => return Err(error),
         }
         self.phase = Phase::Running { _handle: self.queue[0].spawn(context) };
         Ok(Step::Wait)

@@ -24,6 +24,7 @@ mod planted;
 mod portions;
 pub(crate) mod proposals;
 mod reads;
+mod receipts;
 pub(crate) mod reshape;
 pub(crate) mod results;
 mod size_counter;
@@ -38,7 +39,7 @@ mod watch;
 
 use std::sync::Arc;
 
-use dstore_kv::ViewError;
+use dstore_kv::{ReceiptTotals, ViewError};
 use dstore_raft::{NodeId, Time};
 use dstore_storage::{Engine, LogIndex, Term};
 use dstore_transaction::PreparedPart;
@@ -56,6 +57,7 @@ use self::indexing::IndexScheduler;
 use self::long_writes::{BackgroundWrites, Step};
 use self::participant::ParticipantState;
 use self::proposals::Proposals;
+use self::receipts::{ReceiptCounter, ReceiptSweeper};
 use self::reshape::SplitMergeDriver;
 use self::results::InDoubtResults;
 use self::sizes::DatabaseSizes;
@@ -81,6 +83,7 @@ pub(crate) struct Leader {
     /// While the log has unapplied entries: the applied index, and the time since which it has not advanced.
     stall: Option<(LogIndex, Time)>,
     sweeper: Sweeper,
+    receipt_sweeper: ReceiptSweeper,
     eviction: Eviction,
     access_stats_sync: AccessStatsSync,
     indexing: IndexScheduler,
@@ -106,6 +109,7 @@ impl Leader {
             proposals.reload_feeds(replica)?;
         }
         *proposals.sizes_mut() = DatabaseSizes::read(replica)?;
+        proposals.receipts = ReceiptCounter::new(pool.receipts.clone());
         proposals.indexer = indexing::load_indexer(replica)?;
         let history = unsplit::track_owned_key_span(&mut proposals, replica);
         let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), term)
@@ -123,6 +127,7 @@ impl Leader {
             deferred_finishes: DeferredCommitAcks::default(),
             stall: None,
             sweeper: Sweeper::new(now),
+            receipt_sweeper: ReceiptSweeper::new(replica)?,
             eviction: Eviction::default(),
             access_stats_sync: AccessStatsSync::default(),
             indexing: IndexScheduler::default(),
@@ -151,6 +156,10 @@ impl Leader {
 
     pub(crate) fn proposals_mut(&mut self) -> &mut Proposals {
         &mut self.proposals
+    }
+
+    pub(crate) fn receipt_totals(&self) -> ReceiptTotals {
+        self.proposals.receipts.totals()
     }
 
     pub(crate) fn absent_keys(&self) -> &AbsentKeyVersions {
@@ -341,6 +350,7 @@ impl Leader {
             .expire_commit_tickets(context.now.mono, context.executor.settings().limits.request_timeout);
         self.detect_apply_stall(context.now.mono, context.replica, context.executor);
         metadata::catch_up_metadata(&mut self.proposals, context)?;
+        self.receipt_sweeper.start_count(context);
         self.eviction.set_suspended(suspends_sweeps);
         let is_held_up = suspends_sweeps || context.replica.state().has_apply_backlog();
         if !context.replica.is_system()
@@ -351,6 +361,9 @@ impl Leader {
         {
             self.proposals.propose_entry_if_half_full(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
+            if self.receipt_sweeper.sweep(&mut self.proposals, context)? {
+                self.sweeper.schedule_bulk(&self.proposals, context);
+            }
             // The expiry sweep skips records that a background write has locked. Eviction must not count such records as deleted.
             if !self.concurrency.is_locked_by_background_write() {
                 self.eviction.record_expiry_sweep(context.now.mono, is_sweeping);
@@ -378,10 +391,14 @@ impl Leader {
         self.concurrency.blocked_clients_mut().prefetch_state_mut().mark_finished(token);
         self.eviction.mark_prefetch_finished(token);
         self.sweeper.handle_prefetch_finished(token);
+        self.receipt_sweeper.handle_prefetch_finished(token);
         self.reshaper.handle_prefetch_finished(token);
         let is_long_write = self.long_writes.oldest_write_token() == Some(token);
         match read {
             JobOutput::KeyStats(tally) => self.proposals.sizes_mut().add_snapshot_counts(token, *tally),
+            JobOutput::Receipts(totals) => {
+                self.receipt_sweeper.handle_count(token, totals, &mut self.proposals.receipts)
+            }
             JobOutput::EvictionSample(sampled) => self.eviction.store_scan_result(context.now.mono, token, *sampled),
             JobOutput::Catalog(_) | JobOutput::Indexed(_) => {
                 self.indexing.handle_job_result(token, read, &mut self.proposals.indexer, context)

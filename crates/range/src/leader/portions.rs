@@ -19,7 +19,7 @@ use bytes::Bytes;
 use dstore_kv::{Change, Changes, DatabaseSet, Outcome, PriorData, View, ViewError};
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::layout::{Stamp, key, local, receipt};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::KeySet;
 use dstore_transaction::messages::{
@@ -99,7 +99,8 @@ pub(super) fn commit_bytes_upper_bound(
     let ownership = proposals.expect_ownership();
     let is_own = |change: &Change| match change {
         Change::Key { key, .. } | Change::Sub { key, .. } => {
-            ownership.contains_key(key) && (locked.has(key) || !key::is_users(key))
+            let routed = receipt::routing_key(key);
+            ownership.contains_key(routed) && (locked.has(key) || !key::is_users(routed))
         }
         Change::Emptied { .. } => replica.id() != METADATA_RANGE && locked.is_changed_by(change),
     };

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dstore_kv::ViewError;
 use dstore_raft::NodeId;
 use dstore_storage::Engine;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, receipt};
 use dstore_transaction::messages::{
     Action, Answer, Followers, Id, Part, Participant, Record, Refusal, RefusalReason, Step, Subject, Verdict, Versions,
     WireKeys,
@@ -256,6 +256,10 @@ impl Leader {
         }
         if versions::has_stale_versions(&part, proposals) {
             return Ok(Response::Now(RefusalReason::Overtaken(()).into()));
+        }
+        // The coordinator's node may learn of an upgrade before this range has logged the level that its receipts need.
+        if !executor.has_logged_receipt_level() && part.changes.iter().any(|it| receipt::name_of(&it.key).is_some()) {
+            return Ok(CONFLICT_RESPONSE);
         }
         feeds::create_or_renew_change_feeds(now, &part, proposals, concurrency, replica)?;
         let Some((effect_bytes, feed_records)) =

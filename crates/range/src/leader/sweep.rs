@@ -81,6 +81,14 @@ impl Sweeper {
         self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
 
+    /// Brings the next sweep forward as far as replication allows. Called when more has expired than one sweep can delete.
+    pub(super) fn schedule_bulk(&mut self, proposals: &Proposals, context: &Context<'_, impl Engine>) {
+        if proposals.uncommitted_counts(context.replica).sealed_entries <= BULK_SWEEP_UNCOMMITTED_MAX {
+            self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
+        }
+        self.schedule_soon(context.now.mono);
+    }
+
     /// Makes the next expiry sweep start at `from_ms` or earlier, so that it does not miss newly written expiry times as early as
     /// `from_ms`.
     pub(super) fn rewind_expiry_cursor(&mut self, from_ms: u64) {
@@ -137,10 +145,8 @@ impl Sweeper {
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
                 self.prefetches.reset_attempts();
                 self.from = resume;
-                if sweep.more
-                    && proposals.uncommitted_counts(context.replica).sealed_entries <= BULK_SWEEP_UNCOMMITTED_MAX
-                {
-                    self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
+                if sweep.more {
+                    self.schedule_bulk(proposals, context);
                 }
                 let pool = context.executor.node_resources();
                 pool.removed_key_counts().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);

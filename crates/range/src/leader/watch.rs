@@ -1,9 +1,9 @@
 //! Looks up key versions for WATCH and EXEC on the leader, including unapplied writes.
 
-use dstore_kv::{Meter, ViewError};
+use dstore_kv::{Meter, View, ViewError};
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_wire::{Now, Watched, planted};
+use dstore_wire::{Now, Watched, Work, planted};
 
 use super::proposals::Proposals;
 use crate::concurrency::ConcurrencyManager;
@@ -28,15 +28,21 @@ pub(super) fn with_key_versions<T>(
     read(KeyVersions { view, absent: Some(concurrency.absent_key_versions()), at, seen, meter })
 }
 
-/// Whether every watched key still has the version that WATCH saw.
-pub(super) fn are_watched_keys_unchanged(
+/// Whether every watched key of a MULTI still has the version that WATCH saw. A MULTI that has a receipt passes anyway: it has run before.
+pub(super) fn passes_watch(
     now: Now,
-    watched: &[Watched],
+    work: &Work,
     reading: (IoMode, &Meter<'_>),
     proposals: &mut Proposals,
     concurrency: &ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Result<bool, ViewError> {
+    let Work::Block { watched, .. } = work else { return Ok(true) };
+    if let Some(once) = work.once().filter(|_| !watched.is_empty())
+        && proposals.view(reading.0, replica).restricted_to(proposals.ownership()).get(&once.receipt_key)?.is_some()
+    {
+        return Ok(true);
+    }
     for Watched { db, key, version } in watched {
         let current = with_key_versions(now, reading, proposals, concurrency, replica, |versions| {
             versions.version_for_watch_check(*db, key, *version)

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use dstore_kv::{SegmentCache, UseTable};
+use dstore_kv::{ClusterReceipts, SegmentCache, UseTable};
 use dstore_rpc::Identity;
 use dstore_transaction::messages::{Id, Part};
 use dstore_wire::{NodeLimits, ReplyBudget};
@@ -38,6 +38,8 @@ pub struct NodeResources {
     pub replies: ReplyBudget,
     /// The total data size of the cluster, if the key space is split into ranges. The node keeps it up to date.
     pub size: Arc<ClusterSize>,
+    /// The totals of the cluster's receipts of KV.ONCE. The node keeps them up to date.
+    pub receipts: Arc<ClusterReceipts>,
     /// When and how often keys were accessed, for eviction. The node grows the table.
     pub uses: Arc<UseTable>,
     /// The cache for search index segments, shared by the node's ranges. The node sets its capacity.
@@ -81,6 +83,7 @@ impl NodeResources {
         NodeResources {
             replies,
             size: Arc::default(),
+            receipts: Arc::default(),
             turn: turn.into(),
             log_cache: log_cache.into(),
             uses: Arc::default(),

@@ -24,6 +24,7 @@ use crate::error::NodeError;
 use crate::eval::Attempt;
 use crate::eval::decided::DecidedTransactions;
 use crate::executor::{Executor, prefetch, searches};
+use crate::format::level::RECEIPTS_LEVEL;
 use crate::job::{FinishedJob, JobOutput, PrefetchedReply, Token};
 use crate::leader::Leader;
 use crate::leader::gateways::delete_client_dedup_records;
@@ -48,6 +49,11 @@ impl<E: Engine> Range<E> {
         self.executor.record_batch_accesses(now, task.batch(), &self.replica);
         self.executor.sample_pipeline_bounds(now, &task.request);
         if !task.batch().only_reads() || task.request.routing == Routing::ToHome {
+            // A gateway sends KV.ONCE only at its feature level, of which this node may hear a moment later.
+            if !self.executor.has_logged_receipt_level() && task.batch().items.iter().any(|it| it.work.once().is_some())
+            {
+                self.raise_feature_level(now, RECEIPTS_LEVEL)?;
+            }
             self.write(now, task, None)
         } else if self.has_valid_lease(now) {
             self.read(now, task, None)
@@ -406,6 +412,7 @@ impl<E: Engine> Range<E> {
             | JobOutput::Records(_)
             | JobOutput::Written(_)
             | JobOutput::KeyStats(_)
+            | JobOutput::Receipts(_)
             | JobOutput::EvictionSample(_)
             | JobOutput::Catalog(_)
             | JobOutput::Indexed(_)

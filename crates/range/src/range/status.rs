@@ -1,6 +1,6 @@
 //! [`ReplicaStatus`]: the state of a replica as plain data, for the cluster controller and for operators.
 
-use dstore_kv::{DatabaseSet, IndexStatus, PerDatabase, Shared};
+use dstore_kv::{DatabaseSet, IndexStatus, PerDatabase, ReceiptTotals, Shared};
 use dstore_raft::{Configuration, EntryId, NodeId, Time};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Term};
 use dstore_wire::indexes::IndexOverview;
@@ -117,6 +117,11 @@ impl<E: Engine> Range<E> {
             counts: replica.counts(),
             commit_us: &replica.commit_latency().took_us,
         }
+    }
+
+    /// On the leader: the number and size of the range's receipts of KV.ONCE.
+    pub fn receipt_totals(&self) -> Option<ReceiptTotals> {
+        self.leader.as_ref().map(|leader| leader.receipt_totals())
     }
 
     /// On the leader: the total size of the range's search index segments.

@@ -248,6 +248,12 @@ fn get_keys(args: &[Bytes], describe: impl Fn(KeyFlags, &Bytes) -> Reply) -> Rep
     let Some(spec) = found else {
         return Reply::error("ERR Invalid command specified");
     };
+    if spec.id == CommandId::KvOnce
+        && let (_, inner @ [name, ..]) = super::split_once(args)
+        && !name.eq_ignore_ascii_case(spec.full_name.as_bytes())
+    {
+        return get_keys(inner, describe);
+    }
     let reads_streams = matches!(spec.id, CommandId::XRead | CommandId::XReadGroup);
     if !reads_streams && !spec.keys.iter().any(|keys| keys.are_any()) {
         return Reply::error("ERR The command has no key arguments");

@@ -37,6 +37,7 @@ pub use self::flags::{Categories, CommandFlags, KeyFlags, Traits};
 pub use self::group::{Answerer, Group};
 pub use self::introspect::{answer_command, help};
 pub use self::key_positions::KeyPositions;
+pub use self::keys::split_once;
 pub use self::kind::Kind;
 pub use self::resolve::{resolve, wrong_subcommand};
 pub use self::table::{COMMAND_COUNT, CommandId, CommandSpec, REDIS_VERSION};

@@ -59,6 +59,9 @@ const FIELD_RETIRED: u8 = 0x11;
 const FIELD_EXPIRING: u8 = 0x12;
 const FIELD_EVICTIONS: u8 = 0x13;
 
+/// Added to the deadline of a receipt in the expiry index. Deadlines of keys are signed integers, so they are all lower.
+pub(super) const RECEIPT_DEADLINE_OFFSET: u64 = 1 << 63;
+
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
 
@@ -279,6 +282,11 @@ pub fn expiry_bound(range: RangeId, deadline_ms: u64) -> Vec<u8> {
 /// The key span of a range's expiry index.
 pub fn expiry_span(range: RangeId) -> Range<Vec<u8>> {
     prefix(range, FIELD_EXPIRY)..prefix(range, FIELD_EXPIRY + 1)
+}
+
+/// The part of it that names keys and orphans. The records of [receipts](super::receipt) follow.
+pub fn key_expiry_span(range: RangeId) -> Range<Vec<u8>> {
+    prefix(range, FIELD_EXPIRY)..expiry_bound(range, RECEIPT_DEADLINE_OFFSET)
 }
 
 /// The deadline and data key in an index record's key; none if it is not one.

@@ -7,7 +7,7 @@
 //! 0x01 | range id (u64 BE) | field ...                        range-local           [`local`]
 //! 0x02 | table | id                                            system                [`system`]
 //! 0x03 | db (u8) | escaped user key | 0x00 0x01 | sub ...     user data             [`key`], [`head`], [`Generation`]
-//! 0x04 | ...                                                  transactions, reserved
+//! 0x04 | name                                                 receipts of KV.ONCE   [`receipt`]
 //! 0x05 | table | name                                         scripts and functions [`library`]
 //! 0x06 | ...                                                  change feed           [`feed`]
 //! ```
@@ -29,6 +29,7 @@ pub mod index;
 pub mod key;
 pub mod library;
 pub mod local;
+pub mod receipt;
 mod released;
 mod stamp;
 pub mod system;

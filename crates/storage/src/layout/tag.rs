@@ -6,8 +6,10 @@ pub const RANGE_LOCAL: u8 = 0x01;
 pub const SYSTEM: u8 = 0x02;
 /// User data.
 pub const USER: u8 = 0x03;
-/// Locks, transaction records, request ids. Reserved.
-pub const TRANSACTION: u8 = 0x04;
+/// The receipts of KV.ONCE.
+pub const RECEIPT: u8 = 0x04;
+/// The former name of [`RECEIPT`].
+pub const TRANSACTION: u8 = RECEIPT;
 /// Scripts, functions and settings.
 pub const LIBRARY: u8 = 0x05;
 /// Changes, for clients that watch prefixes.

@@ -7,7 +7,7 @@ use dstore_node::{AppliedState, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, S
 use dstore_raft::Configuration;
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, local, system};
+use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, local, receipt, system};
 use dstore_storage::{Bytes, RangeId, WriteOp};
 
 /// The maximum number of bytes shown of a value, unless the user asks for whole values.
@@ -101,6 +101,13 @@ pub(crate) fn format_storage_key(bytes: &[u8]) -> String {
             }
             (None, None) => format!("{name} sub {}", quote_truncated(user.sub, usize::MAX)),
         };
+    }
+    if let Some(name) = receipt::name_of(bytes).and_then(receipt::decode_name) {
+        let [key, id, user] = [&name.key[..], name.id, name.user].map(|text| quote_truncated(text, usize::MAX));
+        return format!("receipt {id} of user {user} at db{} {key}", name.db);
+    }
+    if let Some(record) = receipt::IndexRecord::decode(bytes) {
+        return format!("expiry at {} of {}", time(record.deadline_ms), format_storage_key(&record.receipt_key()));
     }
     if let Some((deadline_ms, data_key)) = local::decode_expiry(bytes) {
         return format!("expiry at {} of {}", time(deadline_ms), format_expiring_key(data_key));

@@ -1,8 +1,8 @@
 //! [`MultiRangeRestore`]: restores the backup and the archived logs of a cluster with several ranges.
 //!
 //! The old cluster's ranges (the *source* ranges) split and merge as their logs are replayed. The new cluster's ranges (the *targets*) are
-//! fixed: either one range for all keys, or the ranges assigned to this node. User keys are copied unchanged. Records whose keys contain a
-//! range id, such as key counts and the expiry index, are rewritten for the targets.
+//! fixed: either one range for all keys, or the ranges assigned to this node. User keys and receipts are copied unchanged. Records whose keys
+//! contain a range id, such as key counts and the expiry index, are rewritten for the targets.
 //!
 //! During a split or merge, two source ranges may hold an expiry record for the same key. Only writes by the range that owns the key are
 //! replayed, so deleting the other copy does not remove the restored record.
@@ -19,7 +19,7 @@ use dstore_node::{
     AUTO_UPGRADE_LEVEL_MAX, Entry, LEVEL_MAX, LocalDescriptor, SplitMergePhase, USER_RANGE, decode_level,
 };
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Stamp, key, local, tag};
+use dstore_storage::layout::{Stamp, key, local, receipt, tag};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
@@ -140,7 +140,9 @@ impl<'a> MultiRangeRestore<'a> {
         (added, has_failed): (&AtomicU64, &AtomicBool),
     ) -> Result<BTreeMap<Bytes, Bytes>, RestoreError> {
         let (range, span) = (RangeId(stored.range), stored.data_span().map_err(RestoreError::Damaged)?);
-        let spans = Spans::new(vec![span.clone()]).map_err(|error| RestoreError::Damaged(error.to_string()))?;
+        let receipts = key::is_users(&span.start).then(|| receipt::span(&span.start..&span.end));
+        let spans = Spans::new([span.clone()].into_iter().chain(receipts).collect())
+            .map_err(|error| RestoreError::Damaged(error.to_string()))?;
         let (mut stage, mut batch, mut records) = (self.engine.stage(&spans)?, Vec::new(), BTreeMap::new());
         store.read_range_records::<RestoreError>(stored, |key, value| {
             added.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
@@ -174,9 +176,9 @@ impl<'a> MultiRangeRestore<'a> {
         for op in entry.ops {
             let (WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. }) = &op;
             match &op {
-                _ if self.source_range_mut(range)?.span.contains(key) => {
+                _ if self.source_range_mut(range)?.span.contains(&key.slice_ref(receipt::routing_key(key))) => {
                     // Always keep a `DeleteRange`: it may start outside the restored keys and still cover some.
-                    if op.key().is_none_or(|key| self.targets.range_of_key(key).is_some()) {
+                    if op.key().is_none_or(|key| self.targets.range_of_key(receipt::routing_key(key)).is_some()) {
                         batch.push(op);
                     }
                 }
@@ -253,7 +255,7 @@ impl<'a> MultiRangeRestore<'a> {
         for (_, (target, _)) in
             self.targets.0.iter().filter(|(start, (_, end))| **start < owned.end && owned.start < *end)
         {
-            let index = local::expiry_span(*target);
+            let index = local::key_expiry_span(*target);
             let mut cursor = self.engine.scan(&index.start..&index.end, Direction::Forward)?;
             while let Some((key, _)) = cursor.entry() {
                 batch.extend(self.targets.translate_expiry_index_write(&owned, key, None));

@@ -175,7 +175,9 @@ impl BatchClient {
     ) {
         let taken = BTreeSet::from_iter(taken);
         self.postponed.extend(self.members.extract_if(.., |member| {
-            let key = member.inner.request.batch.data_keys().find_map(|key| taken.get(&key[..]));
+            let batch = &member.inner.request.batch;
+            let taken_receipt = || batch.commands().find_map(|command| taken.get(command.receipt_name()?));
+            let key = batch.data_keys().find_map(|key| taken.get(&key[..])).or_else(taken_receipt);
             member.taken = key.map(|key| (range, key.clone()));
             member.taken.is_some()
         }));

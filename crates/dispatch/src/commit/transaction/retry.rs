@@ -1,8 +1,10 @@
 //! What a transaction does when an attempt is refused or makes no progress: it retries, backs off or fails.
 
+use std::sync::Arc;
+
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, RefusalReason};
-use dstore_wire::Done;
+use dstore_wire::{Done, Work};
 
 use super::{Event, IMMEDIATE_RETRIES_MAX, Phase, RETRY_BACKOFF, StallCause, Transaction};
 use crate::commit::context::Context;
@@ -16,7 +18,7 @@ impl Transaction {
                 self.was_revoked = context.outbox.ranges.participant(RangeId(range)).is_some();
                 self.emit(Event::Obstructed(StallCause::Range(RangeId(range))))
             }
-            Some(RefusalReason::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
+            Some(RefusalReason::WatchedKeyChanged(())) => self.handle_failed_watch(context),
             Some(RefusalReason::TooLarge(())) => {
                 self.fail("ERR the changes are too large for one log entry; nothing was done")
             }
@@ -56,6 +58,22 @@ impl Transaction {
                 }
             }
         }
+    }
+
+    /// Fails a MULTI whose watched key has changed. With KV.ONCE, an earlier copy of the MULTI may have changed it after this evaluation.
+    /// So one more attempt looks for the receipt, and runs nothing.
+    fn handle_failed_watch(&mut self, context: &mut Context<'_>) {
+        if self.first_item().work.once().is_none() {
+            return self.emit(Event::Failed(Done::Block(None)));
+        }
+        let mut item = self.first_item().clone();
+        if let Work::Block { commands, .. } = &mut item.work
+            && let Some(once) = &mut commands[0].once
+        {
+            Arc::make_mut(once).has_failed_watch = true;
+        }
+        self.work = self.work.with_items(vec![item]);
+        self.begin_attempt(context);
     }
 
     /// Ends the attempt, and begins the next one after a delay.

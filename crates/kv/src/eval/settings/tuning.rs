@@ -39,7 +39,7 @@ const fn within(allowed: &RangeInclusive<u64>) -> NumberForm {
     NumberForm::Integer(*allowed.start() as i64, *allowed.end() as i64)
 }
 
-const ROWS: [Row; 16] = [
+const ROWS: [Row; 17] = [
     row!("hash-max-listpack-entries", "hash-max-ziplist-entries", hash_max_listpack_entries, COUNT),
     row!("hash-max-listpack-value", "hash-max-ziplist-value", hash_max_listpack_value, SIZE),
     row!(
@@ -61,6 +61,7 @@ const ROWS: [Row; 16] = [
     row!("maxmemory-samples", "", maxmemory_samples, NumberForm::Clamped(1, 64)),
     row!("lfu-decay-time", "", lfu_decay_time, NumberForm::Integer(0, i32::MAX as i64)),
     row!("lfu-log-factor", "", lfu_log_factor, NumberForm::Integer(0, i32::MAX as i64)),
+    row!("receipts-max-bytes", "", receipts_bytes_max, SIZE),
 ];
 
 /// The values that were set; the others are as in [`Limits`].

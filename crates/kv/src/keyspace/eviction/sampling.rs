@@ -237,12 +237,11 @@ fn visit_index(
     from: &[u8],
     visit: &mut HeadVisitor<'_>,
 ) -> Result<Option<Bytes>, ViewError> {
-    let (index, mut stopped_at) = (local::expiry_span(owner.range), Ok(None));
+    let (index, mut stopped_at) = (local::key_expiry_span(owner.range), Ok(None));
     view.scan(from.max(&index.start)..&index.end, Direction::Forward, &mut |index_key, _| {
         // Just after a split, the index still names keys of the child.
-        let is_own = |data_key: &[u8]| (&owner.span.start[..]..&owner.span.end[..]).contains(&data_key);
         let is_wanted =
-            |data_key: &[u8]| is_own(data_key) && key::is_head(data_key) == Ok(true) && databases.has(data_key[1]);
+            |data_key: &[u8]| owner.has(data_key) && key::is_head(data_key) == Ok(true) && databases.has(data_key[1]);
         let Some((deadline_ms, data_key)) = local::decode_expiry(index_key).filter(|(_, it)| is_wanted(it)) else {
             return ControlFlow::Continue(());
         };

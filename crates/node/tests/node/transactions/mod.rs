@@ -34,6 +34,7 @@ mod isolation;
 mod large;
 mod memory;
 mod metadata_in_doubt;
+mod once;
 mod outlasting;
 mod protocol;
 mod reads;

@@ -72,6 +72,16 @@ impl Proposals {
         Ok(fits)
     }
 
+    /// Adds the deletions of expired receipts to the log entry being built. Validation need not hear of them: a request that has still seen
+    /// a deleted receipt gets the reply of its first run, which is always right.
+    pub(in crate::leader) fn append_receipt_sweep(
+        &mut self,
+        effects: Vec<WriteOp>,
+        replica: &mut Replica<impl Engine>,
+    ) {
+        self.append_effects(effects.into_iter(), 0, replica);
+    }
+
     /// The number of operations in the current log entry.
     pub(in crate::leader) fn open_entry_op_count(&self) -> u64 {
         self.open.as_ref().map_or(0, |open| open.ops.len() as u64)

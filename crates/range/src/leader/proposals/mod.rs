@@ -18,6 +18,7 @@ use dstore_transaction::name_of;
 use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
 
 use super::open_entry::OpenEntry;
+use super::receipts::ReceiptCounter;
 use super::results::{PendingResult, PendingResults};
 use super::sizes::DatabaseSizes;
 use super::unsplit;
@@ -67,6 +68,7 @@ pub(crate) struct Proposals {
     prepared_versions: Option<FeedVersions>,
     sizes: DatabaseSizes,
     pub(super) indexer: Indexer,
+    pub(super) receipts: ReceiptCounter,
 }
 
 impl Proposals {
@@ -87,6 +89,7 @@ impl Proposals {
             prepared_versions: None,
             sizes: DatabaseSizes::default(),
             indexer: Indexer::default(),
+            receipts: ReceiptCounter::default(),
         }
     }
 
@@ -383,6 +386,7 @@ impl Proposals {
                     ownership.apply_op(&op);
                 }
             }
+            self.receipts.apply_op(&op, replica.state().range_and_spans());
             replica.state_mut().client_tracking_mut().record_key_writer(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);
             let is_missed = planted!(replica, MissDeletedRange) && matches!(op, WriteOp::DeleteRange { .. });

@@ -38,4 +38,5 @@ groups! {
     backups,
     stream_merge,
     sync,
+    once,
 }

@@ -1,0 +1,218 @@
+//! The receipts of KV.ONCE: how a request finds its receipt, gets one, and how expired ones are deleted.
+//!
+//! ```text
+//!  receipt  deadline ms (u64) | digest (u64) | reply ...                 one reply for a command, or one for each command of a MULTI
+//!  reply    length (u32) | RESP2 | length (u32) | RESP3                  the second length is 0 if both are equal
+//! ```
+//!
+//! A receipt is valid until the sweep deletes it, and is never rewritten. So a lookup does not depend on the time, and the sweep needs
+//! neither the receipt nor its lock.
+
+use std::ops::ControlFlow;
+
+use bytes::{Buf, Bytes};
+use dstore_call::{Limits, Once};
+use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, encode};
+use dstore_script::sha1_hex;
+use dstore_storage::layout::receipt::{self, IndexRecord};
+use dstore_storage::layout::{Stamp, tag};
+use dstore_storage::{Direction, WriteOp};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::eval::change::{Change, Owner};
+use crate::eval::context::{Outcome, RangeState};
+use crate::eval::error::{CorruptReason, ViewError};
+use crate::eval::errors;
+use crate::eval::meter::Meter;
+use crate::eval::view::View;
+
+/// The largest reply that a receipt stores, in RESP2.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// A receipt names so much of its request's smallest key. A longer key may then lie in another range than its receipt.
+const KEY_BYTES_MAX: usize = 512;
+
+/// One sweep deletes receipts until their names have about this size.
+const SWEPT_BYTES_MAX: usize = 128 << 10;
+
+/// The error of a node that has not yet heard that the cluster has the feature level of KV.ONCE.
+pub const RECEIPT_LEVEL_UNKNOWN: &str = "NOQUORUM not executed: a node still waits for the feature level of KV.ONCE";
+
+const OTHER_REQUEST: &str = "ERR not executed: this id of KV.ONCE was used for another request on the same key";
+const REPLY_TOO_LARGE: &str = "ERR not executed: KV.ONCE stores replies of up to 1 MiB, and this one would be larger";
+const BUDGET_FULL: &str = "OOM not executed: the receipts of KV.ONCE have reached 'receipts-max-bytes'";
+
+/// The beginnings of the errors by which a command is refused before it runs.
+const REFUSALS: [&str; 5] = ["NOSCRIPT ", "NOPERM ", "OOM ", "ERR Function not found", errors::NO_REDIS_8];
+
+/// Describes the receipt of a command, or of the commands of a MULTI, each with its database. The id must have at most 255 bytes.
+pub fn describe_receipt<'a>(
+    (user, id): (&[u8], &[u8]),
+    keep_s: u32,
+    is_multi: bool,
+    commands: impl Iterator<Item = (u8, &'static CommandSpec, &'a [Bytes])>,
+) -> Once {
+    let (mut digest, mut smallest, mut first_db) = (u64::from(is_multi), None, None);
+    for (db, spec, args) in commands {
+        digest = add_to_digest(digest, db, spec, args);
+        smallest = smallest.into_iter().chain(spec.keys(args).map(|name| (db, &name[..]))).min();
+        first_db.get_or_insert(db);
+    }
+    let (db, name) = smallest.unwrap_or((first_db.unwrap_or(0), b""));
+    let receipt_key = receipt::encode_key(db, &name[..name.len().min(KEY_BYTES_MAX)], id, user);
+    Once { receipt_key, digest, keep_s, has_failed_watch: false }
+}
+
+/// A script has the same digest by its text and by its SHA-1, because clients change from one to the other after NOSCRIPT.
+fn add_to_digest(digest: u64, db: u8, spec: &CommandSpec, args: &[Bytes]) -> u64 {
+    let (name, script) = match spec.id {
+        CommandId::Eval => ("evalsha", Some(sha1_hex(&args[1]).into_bytes())),
+        CommandId::EvalRo => ("evalsha_ro", Some(sha1_hex(&args[1]).into_bytes())),
+        CommandId::EvalSha | CommandId::EvalShaRo => (spec.full_name, Some(args[1].to_ascii_lowercase())),
+        _ => (spec.full_name, None),
+    };
+    let rest = &args[if script.is_some() || spec.parent.is_some() { 2 } else { 1 }..];
+    let shape = ((rest.len() as u64) << 8 | u64::from(db)).to_be_bytes();
+    let words = [&shape[..], name.as_bytes()].into_iter().chain(script.as_deref());
+    words.chain(rest.iter().map(|arg| &arg[..])).fold(digest, |digest, word| xxh3_64_with_seed(word, digest))
+}
+
+/// The reply for a request that has a receipt: the stored one, or an error if that is of another request. None without a receipt.
+///
+/// # Errors
+/// If the view fails, or the meter has run out.
+pub fn replay_receipt(
+    once: &Once,
+    (is_multi, version): (bool, ProtocolVersion),
+    view: &dyn View,
+    meter: &Meter<'_>,
+) -> Result<Option<Reply>, ViewError> {
+    let Some(stored) = view.get(&once.receipt_key)? else { return Ok(None) };
+    meter.count_record(0)?;
+    let corrupt = || ViewError::corrupt(&once.receipt_key, CorruptReason::Receipt);
+    let (digest, mut replies) = decode_receipt(stored, version).ok_or_else(corrupt)?;
+    if digest != once.digest {
+        return Ok(Some(Reply::error(OTHER_REQUEST)));
+    }
+    meter.note_script(|calls| calls.replays += 1);
+    Ok(if is_multi { Some(Reply::Array(replies)) } else { Some(replies.pop().unwrap_or(Reply::Null)) })
+}
+
+/// The digest of a receipt, and its replies in one protocol.
+fn decode_receipt(mut stored: Bytes, version: ProtocolVersion) -> Option<(u64, Vec<Reply>)> {
+    let (_deadline_ms, digest) = (stored.try_get_u64().ok()?, stored.try_get_u64().ok()?);
+    let mut replies = Vec::new();
+    while !stored.is_empty() {
+        let (resp2, resp3) = (take_piece(&mut stored)?, take_piece(&mut stored)?);
+        replies.push(Reply::Encoded(if version == ProtocolVersion::Resp2 || resp3.is_empty() { resp2 } else { resp3 }));
+    }
+    Some((digest, replies))
+}
+
+fn take_piece(stored: &mut Bytes) -> Option<Bytes> {
+    let len = stored.try_get_u32().ok()? as usize;
+    (len <= stored.len()).then(|| stored.split_to(len))
+}
+
+/// The error for a new request while the receipts fill their budget.
+pub fn receipt_budget_refusal(state: &RangeState, limits: &Limits) -> Option<Reply> {
+    let is_full = limits.receipts_bytes_max > 0 && state.receipts.get().bytes >= limits.receipts_bytes_max;
+    is_full.then(|| Reply::error(BUDGET_FULL))
+}
+
+/// Adds a receipt to the outcome of a request that has run at `stamp`, also if it has changed nothing or has failed. A request that was
+/// refused gets none. If the reply is too large to store, the outcome becomes an error without changes.
+pub fn add_receipt(once: &Once, is_multi: bool, stamp: Stamp, outcome: &mut Outcome) {
+    // EVAL caches its script even if it is then refused.
+    let is_of_library = |change: &Change| matches!(change, Change::Sub { key, .. } if key.starts_with(&[tag::LIBRARY]));
+    let has_no_effect = outcome.changes.iter().all(is_of_library) && outcome.messages.is_empty();
+    let replies = match &outcome.reply {
+        Reply::Array(replies) if is_multi => &replies[..],
+        _ if is_multi => return,
+        Reply::Error(text) if has_no_effect && REFUSALS.iter().any(|it| text.starts_with(it.as_bytes())) => return,
+        reply => std::slice::from_ref(reply),
+    };
+    match encode_receipt(stamp.ms() + u64::from(once.keep_s) * 1000, once.digest, replies) {
+        Some(record) => outcome.changes.push(Change::Sub { key: once.receipt_key.clone(), record: Some(record) }),
+        None => {
+            *outcome = Outcome { needs_time: outcome.needs_time, ..Outcome::unchanged(Reply::error(REPLY_TOO_LARGE)) }
+        }
+    }
+}
+
+/// None if the replies are too large.
+fn encode_receipt(deadline_ms: u64, digest: u64, replies: &[Reply]) -> Option<Bytes> {
+    // A reply's size in memory is at most this multiple of its encoded size. So a huge reply is refused before it is encoded.
+    if replies.iter().map(Reply::bytes_len).sum::<usize>() > size_of::<Reply>() * REPLY_BYTES_MAX {
+        return None;
+    }
+    let (mut record, mut resp2_bytes) = (Vec::with_capacity(64), 0);
+    record.extend_from_slice([deadline_ms, digest].map(u64::to_be_bytes).as_flattened());
+    for reply in replies {
+        let resp2 = push_piece(&mut record, reply, ProtocolVersion::Resp2);
+        resp2_bytes += resp2.len();
+        if resp2_bytes > REPLY_BYTES_MAX {
+            return None;
+        }
+        let resp3 = push_piece(&mut record, reply, ProtocolVersion::Resp3);
+        if record[resp2.clone()] == record[resp3] {
+            record.truncate(resp2.end);
+            record.extend_from_slice(&0u32.to_be_bytes());
+        }
+    }
+    Some(record.into())
+}
+
+/// Appends an encoded reply behind its length. Returns where the reply is.
+fn push_piece(record: &mut Vec<u8>, reply: &Reply, version: ProtocolVersion) -> std::ops::Range<usize> {
+    let start = record.len() + size_of::<u32>();
+    record.resize(start, 0);
+    encode(reply, version, record);
+    let len = (record.len() - start) as u32;
+    record[start - size_of::<u32>()..start].copy_from_slice(&len.to_be_bytes());
+    start..record.len()
+}
+
+/// The result of [`sweep_receipts`].
+#[derive(Debug, Default)]
+#[must_use]
+pub struct ReceiptSweep {
+    /// Deletes expired receipts and their index records.
+    pub effects: Vec<WriteOp>,
+    /// The last index record that was visited. The next sweep may begin there, unless an earlier one is written meanwhile.
+    pub last: Option<Bytes>,
+    /// Whether more may be due.
+    pub more: bool,
+}
+
+/// Finds up to `records_max` receipts that have expired by `now_ms`, from the index record `from` on.
+///
+/// # Errors
+/// If the view fails.
+pub fn sweep_receipts(
+    view: &dyn View,
+    owner: &Owner,
+    now_ms: u64,
+    from: &[u8],
+    records_max: usize,
+) -> Result<ReceiptSweep, ViewError> {
+    let (first, end) = (receipt::index_bound(owner.range, 0), receipt::index_bound(owner.range, now_ms + 1));
+    let (mut sweep, start) = (ReceiptSweep::default(), from.max(&first));
+    if start >= &end[..] {
+        return Ok(sweep);
+    }
+    let (mut records, mut bytes) = (0, 0);
+    view.scan(start..&end, Direction::Forward, &mut |index_key, _| {
+        let key = Bytes::copy_from_slice(index_key);
+        // Just after a split, the index still names receipts of the child.
+        if let Some(record) = IndexRecord::decode(index_key).filter(|record| owner.has(record.name)) {
+            sweep.effects.extend([record.receipt_key(), key.clone()].map(|key| WriteOp::Delete { key }));
+        }
+        records += 1;
+        bytes += index_key.len();
+        sweep.last = Some(key);
+        sweep.more = records >= records_max || bytes >= SWEPT_BYTES_MAX;
+        if sweep.more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(sweep)
+}

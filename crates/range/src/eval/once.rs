@@ -1,0 +1,48 @@
+//! Evaluates a request of KV.ONCE: it is answered from its receipt, or runs and leaves one.
+//!
+//! The receipt comes before every other reason to refuse the request, such as a changed WATCH or a full database. Otherwise a repeat would
+//! be told "not executed" about a request that has run.
+
+use dstore_kv::{Mode, Once, Outcome, RECEIPT_LEVEL_UNKNOWN, View, ViewError};
+use dstore_resp::Reply;
+use dstore_wire::{Work, planted};
+
+use super::Evaluator;
+
+impl Evaluator<'_> {
+    /// Evaluates `work`, whose first command has `once`.
+    #[inline(never)]
+    pub(super) fn evaluate_once(
+        &mut self,
+        once: &Once,
+        work: &Work,
+        view: &dyn View,
+        mode: Mode,
+    ) -> Result<Outcome, ViewError> {
+        let Mode::Write { stamp, .. } = mode else { panic!("a request with a receipt writes") };
+        let (settings, is_multi) = (self.settings, matches!(work, Work::Block { .. }));
+        if !settings.state.features.has_receipts {
+            return Ok(Outcome::unchanged(Reply::error(RECEIPT_LEVEL_UNKNOWN)));
+        }
+        let receipts = view;
+        #[cfg(feature = "planted")]
+        let receipts = self.stale.filter(|_| planted!(self, StaleReceipt)).unwrap_or(receipts);
+        let reply = dstore_kv::replay_receipt(once, (is_multi, work.commands()[0].version), receipts, self.meter)?
+            .or_else(|| once.has_failed_watch.then_some(Reply::NullArray))
+            .or_else(|| settings.space_refusal(work))
+            .or_else(|| dstore_kv::receipt_budget_refusal(&settings.state, &settings.limits.commands));
+        if let Some(reply) = reply {
+            return Ok(Outcome::unchanged(reply));
+        }
+        let mut outcome = match work {
+            Work::One(command) => self.evaluate_command(command, view, mode),
+            block => self.evaluate_multi(block.commands(), view, mode),
+        }?;
+        let is_skipped = planted!(self, SkipUnchangedReceipt) && outcome.changes.is_empty();
+        // A script that waits for the gateway's answer will run again.
+        if !self.meter.has_question() && !is_skipped {
+            dstore_kv::add_receipt(once, is_multi, stamp, &mut outcome);
+        }
+        Ok(outcome)
+    }
+}
