@@ -61,7 +61,7 @@ impl Bug {
     /// the course of the seeds that are known to catch it.
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
-        if self != Bug::Core(CoreBug::KeepMergedPage) && !self.needs_archiver() {
+        if self != Bug::Core(CoreBug::KeepMergedPage) && !self.needs_archiver() && !self.needs_retriers() {
             limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
         }
     }
@@ -120,6 +120,12 @@ impl Bug {
                     | CoreBug::KeepExpiredLease
             )
         )
+    }
+
+    /// Whether it shows only if clients use KV.ONCE.
+    pub(crate) fn needs_retriers(self) -> bool {
+        use CoreBug::{ReceiptsStayBehind, SkipUnchangedReceipt, StaleReceipt, SweepReceiptsEarly};
+        matches!(self, Bug::Core(StaleReceipt | SkipUnchangedReceipt | SweepReceiptsEarly | ReceiptsStayBehind))
     }
 
     /// Whether it shows only if rights are revoked.

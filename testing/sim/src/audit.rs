@@ -3,6 +3,7 @@
 //! - a database's key count equals the number of its head records;
 //! - each head with a deadline, its own or that of fields, has its record in the expiry index, and each such record has
 //!   its head, except after FLUSHDB or a merge, which leave stale records to the sweep. The index of an absorbed range counts too;
+//! - each receipt of KV.ONCE has exactly one record in the expiry index, and each such record has its receipt;
 //! - a range with a span stores the size of each database;
 //! - the expiry index names no key outside of the range's span, unless a split is deleting such records;
 //! - each sub-record either belongs to its head's generation, and as a chunk lies within the value's length; or it is
@@ -18,6 +19,7 @@ use dstore_kv::PerDatabase;
 use dstore_node::{LocalDescriptor, SplitMergePhase};
 use dstore_storage::RangeId;
 use dstore_storage::layout::head::Head;
+use dstore_storage::layout::receipt::IndexRecord;
 use dstore_storage::layout::{Generation, chunk, key, local};
 
 use crate::replica::Replica;
@@ -31,6 +33,8 @@ struct Books<'a> {
     /// The expiry index: deadlines of heads by data key, and orphaned generations.
     deadlines: BTreeSet<(&'a [u8], u64)>,
     orphans: BTreeSet<(&'a [u8], Generation)>,
+    /// Receipts minus their index records, by name, deadline and size.
+    receipts: BTreeMap<(&'a [u8], u64, u32), i64>,
     /// Key counts per database.
     counts: BTreeMap<u8, u64>,
     /// Those of keys with an expiry, if the range has counted them.
@@ -101,7 +105,11 @@ impl<'a> Books<'a> {
     fn enter(&mut self, range: RangeId, record: &'a Bytes, value: &Bytes) -> Result<(), String> {
         let damaged = |what: &str| format!("{} is no {what}", printed(record));
         let counts = local::count_span(range);
-        if let Some((deadline_ms, data_key)) = local::decode_expiry(record) {
+        if let Some(IndexRecord { name, deadline_ms, bytes }) = IndexRecord::of_receipt(record, value) {
+            *self.receipts.entry((name, deadline_ms, bytes)).or_default() += 1;
+        } else if let Some(IndexRecord { name, deadline_ms, bytes }) = IndexRecord::decode(record) {
+            *self.receipts.entry((name, deadline_ms, bytes)).or_default() -= 1;
+        } else if let Some((deadline_ms, data_key)) = local::decode_expiry(record) {
             let decoded = key::decode(data_key).map_err(|error| format!("{}: {error}", printed(data_key)))?;
             let (head, sub) = data_key.split_at(data_key.len() - decoded.sub.len());
             if sub.is_empty() {
@@ -156,6 +164,9 @@ impl<'a> Books<'a> {
                 let data_key = printed(data_key);
                 return Err(format!("the index says that {data_key} expires at {deadline_ms}, its head {of_head:?}"));
             }
+        }
+        if let Some(((name, deadline_ms, _), _)) = self.receipts.iter().find(|(_, surplus)| **surplus != 0) {
+            return Err(format!("the receipt {} until {deadline_ms} does not match the index", printed(name)));
         }
         self.balance_sub_records()
     }

@@ -14,7 +14,7 @@ use dstore_node::{History, next_incarnation, ranges_in, spans_of, stored_descrip
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
-use dstore_storage::layout::{key, local};
+use dstore_storage::layout::{key, local, receipt};
 use dstore_storage::{Caching, Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader};
 
 use crate::asker::Asker;
@@ -27,7 +27,7 @@ use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
 use crate::random::Random;
 use crate::replica::Replica;
 use crate::time::{Clock, Moment};
-use crate::workload::FLOODED_DB;
+use crate::workload::{FLOODED_DB, retrier};
 
 /// The keys of a range. None for the system range, and in a cluster without cuts.
 pub type Span = Option<Range<Bytes>>;
@@ -649,7 +649,7 @@ impl Machine {
     }
 
     /// Whether a range's expiry index is empty: no key expires, and there are no orphans. If it `may_be_stale`, it may name deleted keys
-    /// of flooders. The sweep drops such a record at its deadline, and theirs is a day away.
+    /// of flooders. The sweep drops such a record at its deadline, and theirs is a day away. So is that of the lasting receipts of retriers.
     pub fn is_swept(&self, range: RangeId, may_be_stale: bool) -> bool {
         let (index, data) = (local::expiry_span(range), self.data());
         let is_stale = |index_key: &[u8]| {
@@ -658,8 +658,12 @@ impl Machine {
                     && data.get(data_key).expect("memory does not fail").is_none()
             })
         };
+        let is_lasting = |index_key: &[u8]| {
+            let name = receipt::IndexRecord::decode(index_key).and_then(|record| receipt::decode_name(record.name));
+            name.is_some_and(|name| name.id.starts_with(retrier::LASTING.as_bytes()))
+        };
         let mut cursor = data.scan(&index.start[..]..&index.end[..], Direction::Forward).expect("memory does not fail");
-        while cursor.entry().is_some_and(|(index_key, _)| may_be_stale && is_stale(index_key)) {
+        while cursor.entry().is_some_and(|(key, _)| is_lasting(key) || (may_be_stale && is_stale(key))) {
             cursor.advance().expect("memory does not fail");
         }
         cursor.entry().is_none()

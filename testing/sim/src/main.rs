@@ -85,6 +85,9 @@ struct Arguments {
     /// Whether a client archives the logs, so that the nodes keep them. By default the seed decides.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     archiver: Option<String>,
+    /// Whether some clients repeat their writes with KV.ONCE. By default the seed decides.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    retriers: Option<String>,
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
@@ -114,6 +117,7 @@ impl Arguments {
         narrow.searchers = self.searchers.as_deref().map(|when| when == "always");
         narrow.seekers = self.seekers.as_deref().map(|when| when == "always");
         narrow.archiver = self.archiver.as_deref().map(|when| when == "always");
+        narrow.retriers = self.retriers.as_deref().map(|when| when == "always");
         narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }

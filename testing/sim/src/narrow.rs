@@ -32,6 +32,8 @@ pub struct Narrow {
     pub seekers: Option<bool>,
     /// The same for an archiver.
     pub archiver: Option<bool>,
+    /// The same for clients that repeat their writes with KV.ONCE.
+    pub retriers: Option<bool>,
     /// Number of I/O threads of each node; the seed decides if not set.
     pub io_threads: Option<usize>,
 }
@@ -51,6 +53,7 @@ impl Default for Narrow {
             searchers: None,
             seekers: None,
             archiver: None,
+            retriers: None,
             io_threads: None,
         }
     }
@@ -90,6 +93,7 @@ impl Narrow {
             ("searchers", self.searchers),
             ("seekers", self.seekers),
             ("archiver", self.archiver),
+            ("retriers", self.retriers),
         ] {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }

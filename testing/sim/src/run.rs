@@ -126,6 +126,8 @@ pub struct Outcome {
     pub list_searches: ListSearches,
     /// Numbers of log entries that the archiver has read, and of cuts of logs that were checked against its position.
     pub archived: (u64, u64),
+    /// Number of replies to repeated requests of KV.ONCE that were compared with the first reply.
+    pub repeats: usize,
     /// The history of the registers, for another checker.
     pub registers: String,
     /// Number of faults drawn.
@@ -181,6 +183,9 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let has_upgrade = choose_level(&options, !temper.is_calm() && outage.is_none(), &mut limits);
+    if outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX && has_retriers(&options, &habits) {
+        (habits.retriers, habits.clear_permille) = (4, 0);
+    }
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
     let mut settings = ClusterSettings {
@@ -250,6 +255,17 @@ fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -
         limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX + 1;
     }
     has_upgrade
+}
+
+/// Whether some clients repeat their writes with KV.ONCE.
+fn has_retriers(options: &Options, habits: &Habits) -> bool {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return bug.needs_retriers();
+    }
+    // No other choice depends on the remainder by 47. The seeds that tests name have other remainders.
+    let by_seed = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 47, 23..33) && habits.clear_permille == 0;
+    options.narrow.retriers.unwrap_or(by_seed)
 }
 
 /// Adds the clients that no outage has: those that read their replies late, and the archiver.
@@ -654,6 +670,7 @@ fn judge(mut world: World) -> Outcome {
         timed,
         list_searches: world.recorder.list_searches,
         archived: world.archived(),
+        repeats: world.recorder.retries.repeats,
         registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]

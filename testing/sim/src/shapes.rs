@@ -1,7 +1,7 @@
 //! Checks which keys the replicas of one node own: during splits, merges and moves, and at rest.
 
 use dstore_node::{LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE};
-use dstore_storage::layout::{index, key, local, tag};
+use dstore_storage::layout::{index, key, local, receipt, tag};
 use dstore_storage::{Log, RangeId};
 
 use crate::machine::{Machine, Shapes};
@@ -53,10 +53,11 @@ fn leftover(machine: &Machine, shapes: &Shapes) -> Option<String> {
     });
     if shapes.contains_key(&METADATA_RANGE) {
         records.extend(machine.records(&[tag::FEED]..&[tag::FEED + 1]));
-        let keys = [tag::USER, tag::INDEX].into_iter().flat_map(|tag| machine.records(&[tag]..&[tag + 1]));
+        let keys =
+            [tag::USER, tag::RECEIPT, tag::INDEX].into_iter().flat_map(|tag| machine.records(&[tag]..&[tag + 1]));
         let is_owned =
             |key: &[u8]| shapes.values().flatten().any(|it| (&it.span.start[..]..&it.span.end[..]).contains(&key));
-        records.extend(keys.filter(|(key, _)| !is_owned(index::mirrored(key).unwrap_or(key))));
+        records.extend(keys.filter(|(key, _)| !is_owned(index::mirrored(key).unwrap_or(receipt::routing_key(key)))));
     }
     if let Some((key, _)) = records.first() {
         return Some(format!("the record {} belongs to no range", key.escape_ascii()));

@@ -202,6 +202,25 @@ fn nodes_keep_the_logs_that_an_archiver_lacks_and_it_gets_the_lease() {
     }
 }
 
+#[test]
+fn repeated_writes_run_once_with_and_without_moves() {
+    for moves in [false, true] {
+        let narrow = Narrow { retriers: Some(true), moves: Some(moves), ..Narrow::default() };
+        let (options, mut repeats) = (Options { narrow, ..options(1, epoch()) }, 0);
+        fleet::run(&options, 6, 2, |seed, outcome| {
+            assert_good(seed, options.narrow.arguments().trim(), &outcome);
+            repeats += outcome.repeats;
+            true
+        });
+        assert!(repeats >= 200, "only {repeats} repeats were compared");
+    }
+}
+
+#[test]
+fn the_log_of_a_merged_range_stays_for_the_archive_while_a_node_has_old_news_of_the_range() {
+    assert_all_good(933_652_499, 1, Narrow::default());
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -7,7 +7,7 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher, contender, flooder, searcher, seeker, tenant, trimmer, watcher};
+use super::{banker, cacher, contender, flooder, retrier, searcher, seeker, tenant, trimmer, watcher};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
@@ -78,6 +78,10 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.flooders > 0 {
         workloads.insert(0, between(flooder::GROUPS.into_iter().map(|group| (flooder::DB, group.to_owned()))));
+    }
+    if habits.retriers > 0 {
+        let keys = retrier::COUNTERS.into_iter().chain([retrier::QUEUE]);
+        workloads.insert(0, between(keys.map(|name| (retrier::DB, name.to_owned()))));
     }
     if habits.tenant.is_some() {
         workloads.insert(0, tenant::GROUPS.map(|group| encode_prefix(tenant::DB, group.as_bytes()).into()).into());

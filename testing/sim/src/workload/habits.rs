@@ -84,6 +84,8 @@ pub struct Habits {
     pub pausers: Vec<super::Pause>,
     /// Number of clients that ask for the lease on the backups. The first one also archives.
     pub archivers: usize,
+    /// Number of clients that repeat their writes with KV.ONCE. None if databases are cleared.
+    pub retriers: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// The clients that time their requests during an outage.
@@ -93,12 +95,14 @@ pub struct Habits {
 }
 
 impl Habits {
-    /// The number of pollers, probers, pausers, archivers and tenants.
+    /// The number of pollers, probers, pausers, archivers, tenants, and retriers with their auditor.
     pub(crate) fn clients_with_tasks(&self) -> usize {
         self.pollers.len()
             + self.probes.len()
             + self.pausers.len()
             + self.archivers
+            + self.retriers
+            + usize::from(self.retriers > 0)
             + usize::from(self.tenant.is_some())
     }
 
@@ -168,6 +172,7 @@ impl Habits {
             tenant: None,
             pausers: Vec::new(),
             archivers: 0,
+            retriers: 0,
             pollers: Vec::new(),
             probes: Vec::new(),
             transactions_max: usize::MAX,

@@ -10,7 +10,8 @@
 //! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
-//! [`Pauser`]s read their replies late. An [`Archiver`] follows the logs. Their results are checked separately.
+//! [`Pauser`]s read their replies late. An [`Archiver`] follows the logs. [`Retrier`]s repeat writes with KV.ONCE.
+//! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -33,6 +34,7 @@ mod producer;
 mod publisher;
 mod recorder;
 mod request;
+pub(crate) mod retrier;
 mod scan;
 mod searcher;
 mod seeker;
@@ -62,6 +64,7 @@ pub use prober::{Probe, Prober, Reach};
 pub use producer::{Produce, Producer};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
+pub use retrier::{Retrier, Retry};
 pub use searcher::{Search, Searcher};
 pub use seeker::{ListSearches, Seek, Seeker};
 pub use sightings::Sightings;

@@ -25,6 +25,7 @@ pub struct Recorder {
     pub(super) polls: super::poller::Polls,
     pub(super) revocations: super::warden::Revocations,
     pub(super) contest: super::contender::Contest,
+    pub(crate) retries: super::retrier::Retries,
     pub(crate) archive: super::archiver::Archive,
     /// The highest acknowledged value of the searchers' counter. None if clients may clear its database.
     pub(crate) ticks: Option<i64>,

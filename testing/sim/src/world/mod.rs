@@ -39,8 +39,8 @@ use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
     Archiver, Archiving, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits,
-    Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher,
-    Seek, Seeker, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
+    Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Retrier, Retry,
+    Search, Searcher, Seek, Seeker, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -229,6 +229,8 @@ fn clients_with_tasks(habits: &Habits, founders: &[MachineId], random: &mut Rand
     clients.extend(habits.pausers.iter().map(pauser));
     let archiver = |number| Archiver::new(random.fork(), founders.to_vec(), Archiving::new(number > 0));
     clients.extend((0..habits.archivers).map(archiver).map(Connected::new));
+    let retrier = |_| Connected::new(Retrier::new(random.fork(), founders.to_vec(), Retry::default()));
+    clients.extend((0..habits.retriers).map(retrier));
     clients
 }
 
@@ -391,6 +393,11 @@ impl World {
         if habits.flooders > 0 {
             let (random, machine) = (self.timing.fork(), self.members()[0]);
             self.clients.push(Connected::new(Flooder::at_once(random, self.now, machine, Flood::removing())));
+            self.wake_client(self.clients.len() - 1);
+        }
+        if habits.retriers > 0 {
+            let (random, machine) = (self.timing.fork(), self.members()[0]);
+            self.clients.push(Connected::new(Retrier::at_once(random, self.now, machine, Retry::auditing())));
             self.wake_client(self.clients.len() - 1);
         }
     }
