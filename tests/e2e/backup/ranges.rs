@@ -142,6 +142,37 @@ pub(crate) fn back_up(cluster: &Cluster) -> String {
 }
 
 #[test]
+fn a_request_of_kv_once_is_not_run_again_after_a_restore() {
+    for (name, cuts) in [("backup-receipts", None), ("backup-receipts-ranges", Some(CUTS))] {
+        let plan = Plan::new(name).flags(&FILES).flags(&PATIENT);
+        let mut cluster = cuts.into_iter().fold(plan, Plan::cuts).start();
+        let send = |address, id: &str| {
+            let script = "return redis.call('incr', KEYS[1]) + redis.call('incr', KEYS[2])";
+            let across: u64 = query(address, &["KV.ONCE", id, "EVAL", script, "2", "i", "r"]);
+            [across, query(address, &["KV.ONCE", id, "INCR", "q"]), query(address, &["KV.ONCE", id, "INCR", "a"])]
+        };
+        let address = cluster.address(0);
+        query::<()>(address, &["SET", EXPIRING[0], "", "EX", "5000"]);
+        let first = redis::cmd("KV.ONCE").arg(&["first", "EX", "1", "DEL", "i", "r"]).clone();
+        until("the new cluster has its feature level", || first.exec(&mut connect(address)).ok());
+        assert_eq!(send(address, "in the backup"), [2, 1, 1]);
+        let following = Following(follow(&path(&cluster, "backups"), &address.to_string()));
+        assert_eq!(send(address, "in the archive"), [4, 2, 2]);
+        cuts.into_iter().for_each(|_| split(address, "q"));
+        let point = next_point(&cluster);
+        assert_eq!(send(address, "later"), [6, 3, 3]);
+        following.stop();
+        cluster.kill_all();
+
+        let node = restore(&cluster, &["--to", &point]);
+        let receipts = || query::<String>(node.address(), &["INFO", "stats"]).contains("dstore_receipts:6\r");
+        until("the receipts are counted", || receipts().then_some(()));
+        let replies = ["new", "in the archive", "in the backup", "later"].map(|id| send(node.address(), id));
+        assert_eq!(replies, [[6, 3, 3], [4, 2, 2], [2, 1, 1], [8, 4, 4]]);
+    }
+}
+
+#[test]
 fn money_adds_up_in_every_backup_and_at_every_restored_time() {
     let mut cluster = Plan::new("backup-ranges").flags(&FILES).flags(&PATIENT).cuts(CUTS).start();
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));

@@ -7,6 +7,7 @@ mod differential;
 mod examples;
 mod languages;
 mod messages;
+mod retries;
 mod scans;
 mod script_results;
 mod slow_clients;

@@ -18,7 +18,7 @@ use dstore_testkit::skipped::skipped;
 use dstore_testkit::{npm, python};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
-fn script(name: &str) -> Command {
+pub(super) fn script(name: &str) -> Command {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = here.join("e2e/commands/stock").join(name);
     if name.ends_with(".js") {

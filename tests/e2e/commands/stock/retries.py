@@ -1,0 +1,83 @@
+"""Writes with redis-py until stdin ends. Arguments: "once" or "plain", and the ports of the nodes.
+
+Prints "ready", then the numbers of rounds, of doubled writes, of lost writes and elements, and of errors.
+"""
+
+import sys
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import redis
+
+sys.path.append(str(Path(__file__).parents[4] / "examples"))
+sys.dont_write_bytecode = True
+from once import use_once  # noqa: E402
+
+MODE, PORTS = sys.argv[1], sys.argv[2:]
+is_over = threading.Event()
+
+
+def connect(port):
+    client = redis.Redis(port=int(port), decode_responses=True, protocol=2 + PORTS.index(port) % 2)
+    return use_once(client) if MODE == "once" else client
+
+
+def check_replies_keep_their_types(client):
+    assert client.set("py:text", "1") is True and client.incrbyfloat("py:text", 0.5) == 1.5
+    assert client.xgroup_create("py:stream", MODE, mkstream=True) is True
+    assert client.blpop("py:none", 0.01) is None and client.get("py:text") == "1.5"
+    for transaction in (True, False):
+        pipe = client.pipeline(transaction)
+        assert pipe.get("py:text").set("py:text", "1").incrbyfloat("py:text", 0.5).execute() == ["1.5", True, 1.5]
+
+    own_id = ("KV.ONCE", "own", "INCR", "py:own")
+    assert [client.execute_command(*own_id) for _ in range(2)] == [1, 1]
+    replies = client.pipeline(transaction=False).lpop("py:text").incr("py:own").execute(raise_on_error=False)
+    assert str(replies[0]).startswith("WRONGTYPE") and replies[1] == 2
+
+    def add_one(pipe):
+        value = float(pipe.get("py:text"))
+        pipe.multi()
+        pipe.set("py:text", value + 1)
+
+    assert client.transaction(add_one, "py:text") == [True]
+
+
+def work(port):
+    client, calls, errors, popped = connect(port), Counter(), 0, []
+    one, first, last, queue, piped = (f"{key}:py:{MODE}:{port}" for key in ("i", "a", "z", "q", "p"))
+    script = client.register_script("redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])")
+    writes = [
+        ([one], lambda: client.incr(one)),
+        ([first, last], lambda: client.pipeline().incr(first).incr(last).execute()),
+        ([first, last], lambda: script([first, last])),
+        ([piped, piped], lambda: client.pipeline(transaction=False).incr(piped).incr(piped).execute()),
+        ([], lambda: client.rpush(queue, 2 * rounds, 2 * rounds + 1)),
+        ([], lambda: popped.append(client.lpop(queue))),
+    ]
+    rounds = 0
+    while not is_over.wait(0.005):
+        for counters, write in writes:
+            calls.update(counters)
+            try:
+                write()
+            except redis.RedisError as error:
+                print(repr(error), file=sys.stderr)
+                errors += 1
+        rounds += 1
+    elements = Counter(popped + client.lrange(queue, 0, -1))
+    surplus = [int(client.get(key) or 0) - count for key, count in calls.items()]
+    surplus += [elements[str(element)] - 1 for element in range(2 * rounds)]
+    return rounds, sum(max(it, 0) for it in surplus), sum(max(-it, 0) for it in surplus), errors
+
+
+if MODE == "once":
+    check_replies_keep_their_types(connect(PORTS[0]))
+with ThreadPoolExecutor(len(PORTS)) as pool:
+    results = pool.map(work, PORTS)
+    print("ready", flush=True)
+    sys.stdin.read()
+    is_over.set()
+    print(*map(sum, zip(*results, strict=True)))
