@@ -37,6 +37,13 @@ const HASH_FIELDS: usize = 20;
 pub enum Verb {
     /// SET of a value of so many bytes under a random key.
     Set(usize),
+    /// The same with KV.ONCE and a random id of 32 bytes.
+    SetOnce {
+        /// The size of the value.
+        bytes: usize,
+        /// For how long the receipt is kept.
+        keep_s: usize,
+    },
     /// GET of a random key.
     Get,
     /// GET of a key by Zipf's law, as most data is read: few keys often, most seldom.
@@ -175,7 +182,7 @@ struct Run {
 impl Run {
     fn new(load: Load, during: Duration, seed: u64) -> Run {
         let value = match load.verb {
-            Verb::Set(bytes) | Verb::Fill(bytes) => noise(bytes, seed),
+            Verb::Set(bytes) | Verb::SetOnce { bytes, .. } | Verb::Fill(bytes) => noise(bytes, seed),
             _ => Vec::new(),
         };
         Run {
@@ -212,6 +219,14 @@ impl Run {
         let mut random_key = || key(self.random.choose(keys));
         match self.load.verb {
             Verb::Set(_) => pack(output, &[b"SET", random_key().as_bytes(), &self.value]),
+            Verb::SetOnce { keep_s, .. } => {
+                let (key, keep_s) = (random_key(), keep_s.to_string());
+                let id = format!("{:016x}{:016x}", self.random.next_u64(), self.random.next_u64());
+                pack(
+                    output,
+                    &[b"KV.ONCE", id.as_bytes(), b"EX", keep_s.as_bytes(), b"SET", key.as_bytes(), &self.value],
+                );
+            }
             Verb::Get => pack(output, &[b"GET", random_key().as_bytes()]),
             Verb::GetZipf => {
                 let number = self.zipf.sample_key_index(self.random.next_u64());

@@ -20,6 +20,7 @@ mod idle;
 mod keys;
 mod large;
 mod moves;
+mod once;
 mod search;
 mod shapes;
 mod single;
@@ -32,11 +33,12 @@ mod volume;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 20] = [
+const BENCHMARKS: [(&str, Benchmark); 21] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
     ("archive", archive::run),
+    ("once", once::run),
     ("commands", commands::run),
     ("large", large::run),
     ("volume", volume::run),
