@@ -61,8 +61,12 @@ async function useOnce(client) {
   const names = (/** @type {string} */ category) => client.call("COMMAND", "LIST", "FILTERBY", "ACLCAT", category);
   const writes = new Set([...(await names("write")), "eval", "evalsha", "fcall"]);
   for (const name of await names("blocking")) writes.delete(name);
-  const isWrite = (/** @type {Command} */ { name, args }) =>
-    writes.has(name.toLowerCase()) || writes.has(`${name}|${String(args[0]).slice(0, 20)}`.toLowerCase());
+
+  function isWrite(/** @type {Command} */ { name, args }) {
+    const words = [name, ...args.slice(0, 8)].map((arg) => (typeof arg === "string" ? arg.slice(0, 20).toLowerCase() : ""));
+    if (words[0] === "xreadgroup") return !words.includes("block");
+    return writes.has(name.toLowerCase()) || writes.has(`${words[0]}|${words[1]}`);
+  }
 
   const sendCommand = client.sendCommand.bind(client);
   /** @type {WeakMap<Command, () => string>} For each command that was seen: why it must not be sent now, if so. */

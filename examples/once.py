@@ -17,13 +17,14 @@ import redis  # type: ignore[import-not-found]
 
 # For how long a write is repeated. This must be well below the ten minutes for which its receipt is kept.
 PATIENCE_S = 60
+LOST_WATCH = "The connection with the WATCH was lost. The transaction may have run."
 
 Args = tuple[Any, ...]
 
 
 def text(name: str | bytes) -> str:
-    """The name of a command, in lower case."""
-    return (name.decode() if isinstance(name, bytes) else name).lower()
+    """A word of a command, in lower case."""
+    return (name.decode("latin-1") if isinstance(name, bytes) else name).lower()
 
 
 def is_temporary(error: Exception) -> bool:
@@ -60,8 +61,14 @@ def use_once(client: Any) -> Any:
     # After NOSCRIPT, redis-py loads the script and calls it again. That call must keep the id.
     refused = threading.local()
 
+    def is_write(args: Args) -> bool:
+        words = [text(arg[:20]) if isinstance(arg, str | bytes) else "" for arg in args[:9]]
+        if words[0] == "xreadgroup":
+            return "block" not in words
+        return text(args[0]) in writes or " ".join(words[:2]) in writes
+
     def with_id(args: Args, options: dict[str, Any], once_id: str) -> tuple[Args, dict[str, Any]]:
-        if text(args[0]) not in writes or text(args[0]) == "kv.once":
+        if not is_write(args) or text(args[0]) == "kv.once":
             return args, options
         return ("KV.ONCE", once_id, *args[0].split(), *args[1:]), {**options, "inner": args[0]}
 
@@ -70,7 +77,7 @@ def use_once(client: Any) -> Any:
         return parse(reply, **options) if parse else reply
 
     def execute_command_once(*args: Any, **options: Any) -> Any:
-        if text(args[0]) not in writes:
+        if not is_write(args):
             return execute_command(*args, **options)
         refused_args, refused_id = vars(refused).pop("call", (None, None))
         once_id = refused_id if args == refused_args else uuid.uuid4().hex
@@ -84,21 +91,17 @@ def use_once(client: Any) -> Any:
     def pipeline_once(*args: Any, **options: Any) -> Any:
         pipe = pipeline(*args, **options)
         execute = pipe.execute
-        # The attempts of a transaction with WATCH share one id, because one that seemed to fail may have run.
-        watched_id: str | None = None
 
         def execute_once(raise_on_error: bool = True) -> Any:
-            nonlocal watched_id
             commands, scripts = pipe.command_stack, pipe.scripts
-            used = [text(args[0]) for args, _ in commands]
-            if writes.isdisjoint(used):
+            if not any(is_write(args) for args, _ in commands):
                 return execute(raise_on_error)
             is_multi = pipe.transaction or pipe.explicit_transaction
-            multi_id, watched_id = watched_id or uuid.uuid4().hex, None
-            marker: list[Any] = [(("KV.ONCE", multi_id), {})] if is_multi and used[0] != "kv.once" else []
+            has_own_id = text(commands[0][0][0]) == "kv.once"
+            marker: list[Any] = [(("KV.ONCE", uuid.uuid4().hex), {})] if is_multi and not has_own_id else []
             wrapped = commands if is_multi else [with_id(args, options, uuid.uuid4().hex) for args, options in commands]
             # Outside of a MULTI, commands such as BLPOP and PUBLISH have no id.
-            may_repeat = is_multi or all(name in writes or name in reads for name in used)
+            may_repeat = is_multi or all(is_write(args) or text(args[0]) in reads for args, _ in commands)
 
             def send() -> Any:
                 pipe.command_stack, pipe.scripts, pipe.explicit_transaction = marker + wrapped, scripts, is_multi
@@ -114,11 +117,11 @@ def use_once(client: Any) -> Any:
                 return repeat(send) if may_repeat else send()
             try:
                 return send()
-            except redis.RedisError as error:
-                if not isinstance(error, redis.WatchError) and not is_temporary(error):
-                    raise
-                watched_id = multi_id
-                raise redis.WatchError(str(error)) from error
+            except redis.WatchError as error:
+                # redis-py reports a lost connection as a conflict, and applications would then run the transaction again.
+                if "occurred while watching" in str(error):
+                    raise redis.ConnectionError(LOST_WATCH) from error
+                raise
 
         pipe.execute = execute_once
         return pipe

@@ -44,6 +44,17 @@ def check_replies_keep_their_types(client):
 
     assert client.transaction(add_one, "py:text") == [True]
 
+    def lose_connection(pipe):
+        client.client_kill_filter(_id=pipe.client_id())
+        pipe.multi()
+        pipe.incr("py:own")
+
+    try:
+        client.transaction(lose_connection, "py:own")
+        raise AssertionError("the transaction was repeated without its WATCH")
+    except redis.ConnectionError as error:
+        assert "may have run" in str(error)
+
 
 def work(port):
     client, calls, errors, popped = connect(port), Counter(), 0, []
