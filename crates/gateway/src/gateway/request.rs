@@ -201,16 +201,8 @@ impl Gateway {
                 spec.full_name
             ));
         }
-        if in_multi && spec.flags.has(CommandFlags::NO_MULTI) {
-            return fail("ERR Command not allowed inside a transaction");
-        }
-        // In Redis it removes replies from EXEC's array, which clients then cannot parse.
-        if in_multi && spec.id == CommandId::ClientReply {
-            return fail("ERR CLIENT REPLY is not allowed inside a transaction");
-        }
-        // Its reply waits for the system range, which a command inside EXEC cannot do.
-        if in_multi && spec.id == CommandId::BgSave {
-            return fail("ERR BGSAVE is not allowed inside a transaction");
+        if in_multi {
+            check_allowed_in_multi(spec)?;
         }
         // An older leader would refuse the whole batch, with the connection's other commands.
         let level = spec.needed_level(args);
@@ -413,5 +405,17 @@ impl Gateway {
         let Some(session) = self.sessions.get(id) else { return };
         let line = self.client_view().describe(now, id, None);
         self.auth.log_refusal(now, session, &line, refusal, self.settings.config());
+    }
+}
+
+/// Refuses the commands that cannot be queued in a MULTI.
+fn check_allowed_in_multi(spec: &CommandSpec) -> OrError<()> {
+    match spec.id {
+        _ if spec.flags.has(CommandFlags::NO_MULTI) => fail("ERR Command not allowed inside a transaction"),
+        // In Redis it removes replies from EXEC's array, which clients then cannot parse.
+        CommandId::ClientReply => fail("ERR CLIENT REPLY is not allowed inside a transaction"),
+        // Its reply waits for the system range, which a command inside EXEC cannot do.
+        CommandId::BgSave => fail("ERR BGSAVE is not allowed inside a transaction"),
+        _ => Ok(()),
     }
 }

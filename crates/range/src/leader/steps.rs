@@ -22,9 +22,10 @@ use prost::Message as _;
 
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::portions::quota_state_if_stricter;
-
+use super::proposals::Proposals;
 use super::{Leader, deferred_finishes, feeds, locking, portions, reads, validation, versions};
 use crate::context::Context;
+use crate::executor::Executor;
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::replica::commits::UncommittedWriteCounts;
@@ -249,17 +250,8 @@ impl Leader {
         if let Some(refusal) = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency, replica) {
             return Ok(refusal);
         }
-        if let Some(quota_state) = quota_state_if_stricter(&part.assumptions, part.assumptions.is_staged, executor)
-            .filter(|_| !part.changes.is_empty())
-        {
-            return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
-        }
-        if versions::has_stale_versions(&part, proposals) {
-            return Ok(Response::Now(RefusalReason::Overtaken(()).into()));
-        }
-        // The coordinator's node may learn of an upgrade before this range has logged the level that its receipts need.
-        if !executor.has_logged_receipt_level() && part.changes.iter().any(|it| receipt::name_of(&it.key).is_some()) {
-            return Ok(CONFLICT_RESPONSE);
+        if let Some(refusal) = refuse_changes(&part, proposals, executor) {
+            return Ok(refusal);
         }
         feeds::create_or_renew_change_feeds(now, &part, proposals, concurrency, replica)?;
         let Some((effect_bytes, feed_records)) =
@@ -291,6 +283,22 @@ impl Leader {
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
         Ok(if planted!(replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
     }
+}
+
+/// Returns the refusal of a transaction whose changes this range cannot take, although its reads are valid.
+fn refuse_changes(part: &Part, proposals: &Proposals, executor: &Executor) -> Option<Response> {
+    if let Some(quota_state) = quota_state_if_stricter(&part.assumptions, part.assumptions.is_staged, executor)
+        .filter(|_| !part.changes.is_empty())
+    {
+        return Some(Response::Now(RefusalReason::OverQuota(quota_state).into()));
+    }
+    if versions::has_stale_versions(part, proposals) {
+        return Some(Response::Now(RefusalReason::Overtaken(()).into()));
+    }
+    // The coordinator's node may learn of an upgrade before this range has logged the level that its receipts need.
+    let lacks_level =
+        !executor.has_logged_receipt_level() && part.changes.iter().any(|it| receipt::name_of(&it.key).is_some());
+    lacks_level.then_some(CONFLICT_RESPONSE)
 }
 
 /// Builds the record that a range stores for a prepared transaction. It omits what was needed only to accept the Prepare, such as the

@@ -1,11 +1,44 @@
 //! What an operator asks of a [`Cluster`].
 
-use dstore_node::{Administer, Administered, Check, Move, Remove, Reshape, ReshapeKind, SYSTEM_RANGE};
+use bytes::Bytes;
+use dstore_node::{Administer, Administered, Check, Join, Move, Remove, Reshape, ReshapeKind, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 
 use super::cluster::Cluster;
 
 impl Cluster {
+    /// Asks the leader of the system range, again and again, until it is done. Errors come back.
+    pub(crate) fn have(&mut self, administer: &Administer) -> Administered {
+        for _ in 0..6000 {
+            if let Some(leader) = self.leader(SYSTEM_RANGE) {
+                let answer = self.administer(leader, administer);
+                if !answer.pending && answer.peer_address.is_empty() {
+                    return answer;
+                }
+            }
+            self.pass(1);
+        }
+        panic!("not in a minute: {administer:?}");
+    }
+
+    pub(crate) fn ask_to_join(&mut self, id: u64, address: &str) -> Administered {
+        self.ask_to_join_with(id, address, &[])
+    }
+
+    /// The same with the token of an invitation.
+    pub(crate) fn ask_to_join_with(&mut self, id: u64, address: &str, token: &[u8]) -> Administered {
+        let join = Join {
+            node: id,
+            incarnation: 1,
+            peer_address: address.to_owned(),
+            version: String::new(),
+            level: dstore_node::LEVEL_MAX,
+            key: Bytes::copy_from_slice(&[id as u8; 32]),
+            token: Bytes::copy_from_slice(token),
+        };
+        self.have(&Administer { join: Some(join), ..Administer::default() })
+    }
+
     pub(crate) fn remove(&mut self, node: u64, force: bool) -> Administered {
         self.have(&Administer { remove: Some(Remove { node, force, ..Remove::default() }), ..Administer::default() })
     }
