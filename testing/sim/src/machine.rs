@@ -648,9 +648,9 @@ impl Machine {
         records
     }
 
-    /// Whether a range's expiry index is empty: no key expires, and there are no orphans. If it `may_be_stale`, it may name deleted keys
-    /// of flooders. The sweep drops such a record at its deadline, and theirs is a day away. So is that of the lasting receipts of retriers.
-    pub fn is_swept(&self, range: RangeId, may_be_stale: bool) -> bool {
+    /// The first record in a range's expiry index that the sweep must remove. If the index `may_be_stale`, it may name deleted keys of
+    /// flooders. The sweep drops such a record at its deadline, and theirs is a day away. So is that of the lasting receipts of retriers.
+    pub fn first_unswept(&self, range: RangeId, may_be_stale: bool) -> Option<Vec<u8>> {
         let (index, data) = (local::expiry_span(range), self.data());
         let is_stale = |index_key: &[u8]| {
             local::decode_expiry(index_key).is_some_and(|(_, data_key)| {
@@ -666,7 +666,7 @@ impl Machine {
         while cursor.entry().is_some_and(|(key, _)| is_lasting(key) || (may_be_stale && is_stale(key))) {
             cursor.advance().expect("memory does not fail");
         }
-        cursor.entry().is_none()
+        cursor.entry().map(|(key, _)| key.to_vec())
     }
 
     /// How far a range is applied in the engine, without the write buffer.

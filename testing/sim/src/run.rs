@@ -49,6 +49,10 @@ pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 /// Maximum time until the splits, merges and moves in progress are complete at all members.
 pub const RESHAPES_MAX: Moment = 60 * SECOND;
 
+/// More time for each request of the retriers. A split or merge copies the index record of its receipt and then deletes the old one; with
+/// the smallest chunks and a slow network, each of the two handles 40 records in a second.
+const RECEIPT_RESHAPE_MAX: Moment = 50 * MILLI;
+
 /// Lower seeds have cuts, churn, moves and I/O threads only on request: tests rely on their course.
 const CUTS_SEED_MIN: u64 = 1_000_000;
 
@@ -183,9 +187,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let has_upgrade = choose_level(&options, !temper.is_calm() && outage.is_none(), &mut limits);
-    if outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX && has_retriers(&options, &habits) {
-        (habits.retriers, habits.clear_permille) = (4, 0);
-    }
+    add_retriers(&options, outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX, &mut habits);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
     let mut settings = ClusterSettings {
@@ -222,8 +224,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     }
     let faults_until = temper.faults_until;
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
-    let odd_error_ms = temper.odd_clock.map_or(0, |_| ODD_CLOCK_ERROR_MS);
-    let clock_error_ms = temper.wall_error_us.unsigned_abs().div_ceil(1000) + odd_error_ms;
+    let clock_error_ms = clock_error_ms(&temper);
     let is_cut = settings.is_sharded();
     let mut world = World::new(settings, temper, &habits, &mut random, (options.epoch, options.narrow));
     if dates_are_bounded {
@@ -243,6 +244,11 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     judge(world)
 }
 
+/// By how much the date of a node may be wrong.
+fn clock_error_ms(temper: &Temper) -> u64 {
+    temper.wall_error_us.unsigned_abs().div_ceil(1000) + temper.odd_clock.map_or(0, |_| ODD_CLOCK_ERROR_MS)
+}
+
 /// Sets the feature level at which the nodes begin. Returns whether they are upgraded later, as in half of the seeds with a trimmer.
 fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -> bool {
     #[cfg(feature = "planted")]
@@ -257,7 +263,14 @@ fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -
     has_upgrade
 }
 
-/// Whether some clients repeat their writes with KV.ONCE.
+/// Adds clients that repeat their writes with KV.ONCE, if the run `allows` them and the seed wants them. No flush may reset their counters.
+fn add_retriers(options: &Options, allows: bool, habits: &mut Habits) {
+    if allows && has_retriers(options, habits) {
+        (habits.retriers, habits.clear_permille) = (4, 0);
+    }
+}
+
+/// Whether a seed wants retriers.
 fn has_retriers(options: &Options, habits: &Habits) -> bool {
     #[cfg(feature = "planted")]
     if let Some(bug) = options.planted {
@@ -621,7 +634,8 @@ fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: 
 
 /// [`reach`] for splits, merges and moves. The minute for which the planner pins the neighbours of a merge does not count.
 fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
-    let (began, mut bound) = (world.now, RESHAPES_MAX);
+    let requests = world.recorder.retries.request_count() as Moment;
+    let (began, mut bound) = (world.now, RESHAPES_MAX + requests * RECEIPT_RESHAPE_MAX);
     world.wait(began + bound, World::ranges_are_settled);
     if world.now >= began + bound && !world.has_failed() && world.awaits_merge_pin() {
         bound += dstore_node::MERGE_PIN_MS * MILLI;

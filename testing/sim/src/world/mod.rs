@@ -6,6 +6,7 @@
 
 mod event;
 mod faults;
+mod leftovers;
 mod machines;
 mod members;
 mod moves;
@@ -22,16 +23,14 @@ use std::time::Instant;
 use bytes::Bytes;
 use dstore_node::{SYSTEM_RANGE, USER_RANGE};
 use dstore_storage::RangeId;
-use dstore_storage::layout::local;
 
-use crate::audit::{audit, leftover};
+use crate::audit::audit;
 use crate::indexes;
 use crate::machine::{ClusterSettings, Machine, Membership, draw_clock};
 use crate::mover::place_of;
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::network::{Arrival, End, Machine as MachineId, Network, StreamId};
-use crate::peers::node_of;
 use crate::placement::Catalog;
 use crate::process::{Input, Surroundings};
 use crate::random::Random;
@@ -423,43 +422,9 @@ impl World {
         }) && self.ranges_are_settled()
     }
 
-    /// Whether all members have removed everything expired and orphaned.
-    pub fn is_swept(&self) -> bool {
-        let members = self.written_members();
-        self.ranges()
-            .into_iter()
-            .filter(|range| *range != SYSTEM_RANGE)
-            .all(|range| members.iter().all(|member| member.is_swept(range, self.index_may_be_stale)))
-    }
-
     /// Whether all documents are in segments, and no member has had to repair an index.
     pub fn indexes_are_at_rest(&self) -> bool {
         self.members().into_iter().all(|member| indexes::are_at_rest(&self.machines[member]))
-    }
-
-    /// Whether no transaction holds locks, and no running member has left a record of one.
-    pub fn transactions_are_over(&self) -> bool {
-        self.leftover_transaction().is_none()
-    }
-
-    /// Describes the first transaction record that must still be removed.
-    fn leftover_transaction(&self) -> Option<String> {
-        if !self.settings.is_sharded() {
-            return None;
-        }
-        let members = self.written_members();
-        let running: Vec<u64> =
-            members.iter().filter(|member| member.is_up()).map(|member| node_of(member.id).0).collect();
-        for range in self.ranges() {
-            let span = local::transaction_span(range);
-            for member in &members {
-                let records = member.records(&span.start[..]..&span.end[..]);
-                if let Some(what) = records.iter().find_map(|(key, value)| leftover(range, key, value, &running)) {
-                    return Some(format!("range {range} at {}: {what}", member.name()));
-                }
-            }
-        }
-        None
     }
 
     /// Compares replicas at the same position byte by byte, and audits one of them.
@@ -533,7 +498,9 @@ impl World {
                 text += &format!("\n    {} has {:?}", machine.name(), machine.shapes());
             }
         }
-        for what in [self.leftover_transaction(), self.unfinished_reshape()].into_iter().flatten() {
+        for what in
+            [self.leftover_transaction(), self.unfinished_reshape(), self.unswept_record()].into_iter().flatten()
+        {
             text += &format!("\n    {what}");
         }
         text
