@@ -221,6 +221,11 @@ fn the_log_of_a_merged_range_stays_for_the_archive_while_a_node_has_old_news_of_
     assert_all_good(933_652_499, 1, Narrow::default());
 }
 
+#[test]
+fn a_clock_that_is_an_hour_ahead_dates_nothing_after_a_delayed_report() {
+    assert_all_good(837_415_175, 1, Narrow { retriers: Some(true), outage: Some(false), ..Narrow::default() });
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -12,6 +12,9 @@ use dstore_wire::Now;
 /// milliseconds.
 pub const CLOCK_SKEW_MS_MAX: i64 = 2000;
 
+/// Of two clocks that disagree, the earlier one may be behind the log by their difference divided by this, and is still trusted.
+const GAP_TO_TOLERANCE_RATIO: u64 = 10;
+
 /// An estimate of the voters' wall clocks, against which this node's clock skew is measured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockEstimate {
@@ -86,11 +89,14 @@ impl ClockEstimate {
     }
 
     /// Returns the offset of the clock to trust when two voters disagree and no third has reported its time. Picks the earliest clock that
-    /// is not behind the log's last timestamp by more than the tolerated skew. An early clock is the safer guess, because timestamps can
-    /// jump forward once a third voter reports, but can never go back.
+    /// is not far behind the log's last timestamp. An early clock is the safer guess, because timestamps can jump forward once a third
+    /// voter reports, but can never go back.
     fn guess_wall_clock_offset_ms(&self, now: Now, last: Stamp) -> i64 {
         let own = own_wall_clock_offset_ms(now);
-        let logged = i64::try_from(last.ms()).unwrap_or(i64::MAX / 2) - monotonic_ms(now.mono) - CLOCK_SKEW_MS_MAX;
+        // The log can be seconds ahead of a right clock: a node that strays knows the others' dates only to within a message's delay.
+        let gap_ms = self.heard_ms.iter().map(|other| other.abs_diff(own)).max().unwrap_or(0);
+        let tolerance_ms = CLOCK_SKEW_MS_MAX.max((gap_ms / GAP_TO_TOLERANCE_RATIO).cast_signed());
+        let logged = i64::try_from(last.ms()).unwrap_or(i64::MAX / 2) - monotonic_ms(now.mono) - tolerance_ms;
         let others =
             self.heard_ms.iter().copied().filter(|other| other.abs_diff(own) > CLOCK_SKEW_MS_MAX.unsigned_abs());
         others.chain([own]).filter(|epoch| *epoch >= logged).min().unwrap_or(own)

@@ -306,6 +306,16 @@ mod tests {
     }
 
     #[test]
+    fn a_log_that_is_seconds_ahead_does_not_speak_for_a_clock_that_is_an_hour_ahead() {
+        let mut nodes = [machine(1, 9 * HOUR_MS), machine(2, 8 * HOUR_MS)];
+        exchange_reports(&mut nodes, 0, 10);
+        for ahead_ms in [2500, 60_000] {
+            assert!(nodes[0].date_ms(100, 8 * HOUR_MS + ahead_ms).abs_diff(8 * HOUR_MS + 100) < 200);
+            assert_eq!(nodes[1].date_ms(100, 8 * HOUR_MS + ahead_ms), 8 * HOUR_MS + 100);
+        }
+    }
+
+    #[test]
     fn absurd_dates_do_no_harm() {
         let mut node = machine(1, HOUR_MS);
         for (date_ms, sent_ms, heard_ms) in
