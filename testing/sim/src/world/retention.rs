@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_node::{SYSTEM_RANGE, Tombstone};
+use dstore_raft::EntryId;
 use dstore_storage::layout::{local, system};
+use dstore_storage::log::RangeStatus;
 use dstore_storage::{Log, LogOp, RangeId};
 use dstore_wire::archive::ArchiveRecord;
 use prost::Message as _;
@@ -21,8 +23,8 @@ pub(super) struct RetentionCheck {
     bound: BTreeSet<MachineId>,
     /// When each range first had a log anywhere.
     first_seen: BTreeMap<RangeId, Moment>,
-    /// The index before the first entry of each log, and its last committed one, after the last turn of its node.
-    extents: BTreeMap<(MachineId, RangeId), (u64, u64)>,
+    /// The status of each log after the last turn of its node.
+    logs: BTreeMap<(MachineId, RangeId), RangeStatus>,
     /// The number of cuts that were judged.
     judged: u64,
 }
@@ -68,8 +70,7 @@ impl World {
         for range in log.ranges() {
             self.retention.first_seen.entry(range).or_insert(self.now);
             if let Some(status) = log.status(range) {
-                let committed = status.hard_state.commit.min(status.last.index);
-                self.retention.extents.insert((number, range), (status.begin.index.0, committed.0));
+                self.retention.logs.insert((number, range), status);
             }
         }
     }
@@ -79,12 +80,15 @@ impl World {
         let Some((indexes, point_at)) = &self.recorder.archive.position else { return };
         let is_new = self.retention.first_seen.get(&range).is_some_and(|at| at > point_at);
         let Some(archived) = indexes.get(&range.0).copied().or(is_new.then_some(0)) else { return };
-        let (begin, committed) = self.retention.extents.get(&(number, range)).copied().unwrap_or_default();
+        let status = self.retention.logs.get(&(number, range));
+        let begin = status.map_or(0, |status| status.begin.index.0);
         let is_excused = || machine.node_status().is_none_or(|status| status.backups.urgent_returns_total > 0);
         let last_deleted = match (op, machine.record(&local::retired_key(range)).as_deref().map(Tombstone::decode)) {
             (LogOp::TruncatePrefix { index, .. }, _) => index.0,
             (LogOp::RemoveRange { .. }, Some(Tombstone::Absorbed(Some(seal)))) => seal.0,
-            (LogOp::RemoveRange { .. }, Some(Tombstone::Departed(_))) if !is_excused() => committed,
+            (LogOp::RemoveRange { .. }, Some(Tombstone::Departed(entry))) if !is_excused() => {
+                status.map_or(0, |status| last_committed(status, entry))
+            }
             _ => return,
         };
         self.retention.judged += 1;
@@ -95,4 +99,10 @@ impl World {
             ));
         }
     }
+}
+
+/// The last entry of a log that is certainly committed, given the committed entry `known`. The stored commit index may lag far behind.
+fn last_committed(status: &RangeStatus, known: EntryId) -> u64 {
+    let bound = if status.last.term.0 == known.term.0 { known.index.0 } else { status.hard_state.commit.0 };
+    bound.min(status.last.index.0)
 }
