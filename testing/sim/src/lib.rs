@@ -43,6 +43,7 @@ pub mod process;
 pub mod random;
 pub mod replica;
 pub mod run;
+mod settle;
 pub mod shapes;
 pub mod shrink;
 pub mod sockets;

@@ -22,42 +22,13 @@ use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::outage::Outage;
 use crate::random::Random;
+use crate::settle::settle;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
 use crate::workload::{Habits, ListSearches, Pause, Role, Tenancy, all_places, draw_cuts};
 use crate::world::World;
 
-/// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
-/// reconnections, plus the longest timeout of a client.
-pub const RECOVERY_MAX: Moment = 60 * SECOND;
-
-/// After that, the members must reach their target within this time: some may need the data first, one after the other.
-pub const MEMBERS_MAX: Moment = 180 * SECOND;
-
-/// Maximum time for the last reads, and then for the replicas to become equal.
-pub const CONVERGENCE_MAX: Moment = 30 * SECOND;
-
-/// Maximum time until everything expired or replaced is removed, in addition to the longest lifetime of a token and the
-/// differences between clocks.
-pub const SWEEP_MAX: Moment = 20 * SECOND;
-
-/// More time for each trimmer. It leaves thousands of records; with small entries and a slow disk, 40 are swept in a second.
-const TRIMMER_SWEEP_MAX: Moment = 300 * SECOND;
-
-/// Maximum time after the last reads until the records of transactions are removed.
-pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
-
-/// Maximum time until the splits, merges and moves in progress are complete at all members.
-pub const RESHAPES_MAX: Moment = 60 * SECOND;
-
-/// More time for each request of the retriers. A split or merge copies the index record of its receipt and then deletes the old one; with
-/// the smallest chunks and a slow network, each of the two handles 40 records in a second.
-const RECEIPT_RESHAPE_MAX: Moment = 50 * MILLI;
-
 /// Lower seeds have cuts, churn, moves and I/O threads only on request: tests rely on their course.
 const CUTS_SEED_MIN: u64 = 1_000_000;
-
-/// Time after a request's timeout until nothing of it is in progress any more.
-const SETTLING: Moment = SECOND;
 
 /// A small entry size that still fits every block of the clients, but a sweep of at most seven records.
 const ENTRY_BYTES_SMALL: usize = 2 << 20;
@@ -531,37 +502,6 @@ fn has_cuts(options: &Options) -> bool {
     options.narrow.cuts.unwrap_or(options.seed >= CUTS_SEED_MIN && options.seed % 11 < 4)
 }
 
-/// After the faults: waits until clients, members and replicas have come to rest, and compares the replicas.
-fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_error_ms: u64) {
-    let timeout = request_timeout + SETTLING;
-    // A deadline set by one clock may be compared with another.
-    let sweep_max =
-        SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI + habits.trimmers as Moment * TRIMMER_SWEEP_MAX;
-    // Each step runs only if the previous one succeeded.
-    let _ = reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
-        && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
-        && settle_ranges(world, "splits, merges and moves do not end")
-        && {
-            world.reshape_once_more();
-            settle_ranges(world, "a last split and merge do not succeed")
-        }
-        && {
-            // Operations of clients that have left take effect now or never.
-            world.run(world.now + timeout, |_| false);
-            world.read_everything(habits);
-            reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
-        }
-        && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
-        && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
-        && (habits.searchers + habits.seekers == 0
-            || reach(world, CONVERGENCE_MAX, World::indexes_are_at_rest, "an index was repaired, or is not built"))
-        && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
-        && {
-            world.compare_replicas();
-            true
-        };
-}
-
 /// The clocks that pauses stop. Read-index must be right with any. A lease must be right if the date shows the pause.
 fn stopped_clocks(options: &Options, clocks_lie: bool) -> Option<Stopped> {
     #[cfg(feature = "planted")]
@@ -624,36 +564,6 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
     // Sometimes so little that writes leave tombstones.
     limits.commands.rewritten_page_bytes_max = *Random::new(!seed.rotate_left(11)).pick(&[1 << 20, 1 << 20, 1_000]);
     limits
-}
-
-/// Continues until `done`. False, with a failure recorded, if that takes longer than `bound` or an error occurred.
-fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
-    world.wait(world.now + bound, done);
-    has_reached(world, bound, done, otherwise)
-}
-
-/// [`reach`] for splits, merges and moves. The minute for which the planner pins the neighbours of a merge does not count.
-fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
-    let requests = world.recorder.retries.request_count() as Moment;
-    let (began, mut bound) = (world.now, RESHAPES_MAX + requests * RECEIPT_RESHAPE_MAX);
-    world.wait(began + bound, World::ranges_are_settled);
-    if world.now >= began + bound && !world.has_failed() && world.awaits_merge_pin() {
-        bound += dstore_node::MERGE_PIN_MS * MILLI;
-        world.wait(began + bound, World::ranges_are_settled);
-    }
-    has_reached(world, bound, World::ranges_are_settled, otherwise)
-}
-
-fn has_reached(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
-    if world.has_failed() {
-        return false;
-    }
-    if !done(world) {
-        let situation = world.situation();
-        world.failures.push(format!("{otherwise} within {} s without faults: {situation}", bound / SECOND));
-        return false;
-    }
-    true
 }
 
 fn judge(mut world: World) -> Outcome {

@@ -1,0 +1,101 @@
+//! The end of a run: once the faults are over, the cluster must come to rest, each step within a bound of simulated time.
+
+use crate::time::{MILLI, Moment, SECOND};
+use crate::workload::Habits;
+use crate::world::World;
+
+/// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
+/// reconnections, plus the longest timeout of a client.
+const RECOVERY_MAX: Moment = 60 * SECOND;
+
+/// More time if there are seekers. Through a node without a replica, one of their blocks fetches a vector set in 130 pages of 4 KB, and
+/// may be evaluated five times. On slow links that takes over a minute, and the creation of an index waits behind its locks.
+const SEEKER_RECOVERY_MAX: Moment = 120 * SECOND;
+
+/// After that, the members must reach their target within this time: some may need the data first, one after the other.
+const MEMBERS_MAX: Moment = 180 * SECOND;
+
+/// Maximum time for the last reads, and then for the replicas to become equal.
+const CONVERGENCE_MAX: Moment = 30 * SECOND;
+
+/// Maximum time until everything expired or replaced is removed, in addition to the longest lifetime of a token and the
+/// differences between clocks.
+const SWEEP_MAX: Moment = 20 * SECOND;
+
+/// More time for each trimmer. It leaves thousands of records; with small entries and a slow disk, 40 are swept in a second.
+const TRIMMER_SWEEP_MAX: Moment = 300 * SECOND;
+
+/// Maximum time after the last reads until the records of transactions are removed.
+const TRANSACTIONS_MAX: Moment = 10 * SECOND;
+
+/// Maximum time until the splits, merges and moves in progress are complete at all members.
+const RESHAPES_MAX: Moment = 60 * SECOND;
+
+/// More time for each request of the retriers. A split or merge copies the index record of its receipt and then deletes the old one; with
+/// the smallest chunks and a slow network, each of the two handles 40 records in a second.
+const RECEIPT_RESHAPE_MAX: Moment = 50 * MILLI;
+
+/// Time after a request's timeout until nothing of it is in progress any more.
+const SETTLING: Moment = SECOND;
+
+/// After the faults: waits until clients, members and replicas have come to rest, and compares the replicas.
+pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_error_ms: u64) {
+    let timeout = request_timeout + SETTLING;
+    // A deadline set by one clock may be compared with another.
+    let sweep_max =
+        SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI + habits.trimmers as Moment * TRIMMER_SWEEP_MAX;
+    let recovery_max = RECOVERY_MAX + if habits.seekers > 0 { SEEKER_RECOVERY_MAX } else { 0 };
+    // Each step runs only if the previous one succeeded.
+    let _ = reach(world, recovery_max, World::clients_are_done, "clients do not succeed")
+        && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
+        && settle_ranges(world, "splits, merges and moves do not end")
+        && {
+            world.reshape_once_more();
+            settle_ranges(world, "a last split and merge do not succeed")
+        }
+        && {
+            // Operations of clients that have left take effect now or never.
+            world.run(world.now + timeout, |_| false);
+            world.read_everything(habits);
+            reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
+        }
+        && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
+        && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
+        && (habits.searchers + habits.seekers == 0
+            || reach(world, CONVERGENCE_MAX, World::indexes_are_at_rest, "an index was repaired, or is not built"))
+        && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
+        && {
+            world.compare_replicas();
+            true
+        };
+}
+
+/// Continues until `done`. False, with a failure recorded, if that takes longer than `bound` or an error occurred.
+fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
+    world.wait(world.now + bound, done);
+    has_reached(world, bound, done, otherwise)
+}
+
+/// [`reach`] for splits, merges and moves. The minute for which the planner pins the neighbours of a merge does not count.
+fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
+    let requests = world.recorder.retries.request_count() as Moment;
+    let (began, mut bound) = (world.now, RESHAPES_MAX + requests * RECEIPT_RESHAPE_MAX);
+    world.wait(began + bound, World::ranges_are_settled);
+    if world.now >= began + bound && !world.has_failed() && world.awaits_merge_pin() {
+        bound += dstore_node::MERGE_PIN_MS * MILLI;
+        world.wait(began + bound, World::ranges_are_settled);
+    }
+    has_reached(world, bound, World::ranges_are_settled, otherwise)
+}
+
+fn has_reached(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
+    if world.has_failed() {
+        return false;
+    }
+    if !done(world) {
+        let situation = world.situation();
+        world.failures.push(format!("{otherwise} within {} s without faults: {situation}", bound / SECOND));
+        return false;
+    }
+    true
+}
