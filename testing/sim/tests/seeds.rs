@@ -226,6 +226,11 @@ fn a_clock_that_is_an_hour_ahead_dates_nothing_after_a_delayed_report() {
     assert_all_good(837_415_175, 1, Narrow { retriers: Some(true), outage: Some(false), ..Narrow::default() });
 }
 
+#[test]
+fn a_script_that_no_batch_can_take_does_not_go_back_and_forth_between_two_homes() {
+    assert_all_good(847_249_102, 1, Narrow { archiver: Some(true), moves: Some(true), ..Narrow::default() });
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -54,6 +54,8 @@ pub(super) struct SubBatch {
     pub(super) unblocked: Option<bool>,
     /// After these commands conflicted with other requests, the range whose leader is suggested to coordinate the retry.
     contended: Option<RangeId>,
+    /// Whether a home has handed these commands back. They then go to no home again, which could hand them back without end.
+    has_left_home: bool,
     bytes: usize,
     /// The client's blocking XREAD, set aside until a lookup has replaced each `$` with the stream's last id: see
     /// [`replace_xread_with_id_lookup`].
@@ -257,6 +259,7 @@ impl Queue {
             needs_leader: false,
             unblocked: self.unblocked.take(),
             contended: None,
+            has_left_home: false,
             sent_to: None,
             bytes,
             xread,
@@ -331,6 +334,7 @@ impl Queue {
             deadline: sub_batch.deadline.max(now + timeout),
             maybe_executed: false,
             is_recorded: false,
+            has_left_home: sub_batch.has_left_home || sub_batch.routing == Routing::ToHome,
             bytes: sub_batch.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
             ..sub_batch
         });
@@ -340,7 +344,8 @@ impl Queue {
     /// combines the competing requests for the key into one transaction. If there is no such leader, they go to this node's coordinator.
     pub(super) fn forward_to_contended_range(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
-        let home = router.forward_target(&sub_batch.batch, sub_batch.contended.take());
+        let home =
+            router.forward_target(&sub_batch.batch, sub_batch.contended.take()).filter(|_| !sub_batch.has_left_home);
         (sub_batch.target, sub_batch.routing) =
             home.map_or((Target::Coordinator, Routing::Returned), |home| (Target::Range(home), Routing::ToHome));
         (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (SubBatchLocation::Held, false, false);
