@@ -48,6 +48,8 @@ pub struct SimPlatform {
     pub witnessed: Option<Witnessed>,
     /// The operations that have deleted log entries since this was reset.
     pub log_cuts: Vec<LogOp>,
+    /// The number of writes to the log since this was reset.
+    pub log_writes: u32,
     /// The range whose consensus messages are lost.
     pub muted: Option<RangeId>,
     /// The only node that these messages do not reach; all nodes if none.
@@ -78,6 +80,7 @@ impl SimPlatform {
             shapes_logged: None,
             witnessed: None,
             log_cuts: Vec::new(),
+            log_writes: 0,
             muted: None,
             muted_for: None,
             loses_appointments: false,
@@ -213,6 +216,7 @@ impl Platform for SimPlatform {
             Output::Checksum { range, .. } => format!("sums up range {range}"),
             Output::Write { range, ticket, ops } => {
                 self.see_shapes(ops);
+                self.log_writes += 1;
                 let is_cut = |op: &&LogOp| !matches!(op, LogOp::Append { .. } | LogOp::SetHardState { .. });
                 self.log_cuts.extend(ops.iter().filter(is_cut).cloned());
                 format!("writes {ticket} of range {range}: {}", Ops(ops))

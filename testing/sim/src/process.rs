@@ -27,6 +27,9 @@ use crate::sockets::{self, Sockets, Wire};
 use crate::time::{Clock, Moment, seconds};
 use crate::trace::Trace;
 
+/// A turn with more writes to the log retries something without pause. Simulated time stands still meanwhile, so no timeout would notice.
+const TURN_WRITES_MAX: u32 = 5_000;
+
 /// The core as used in the simulation.
 pub type Core = Node<Arc<MemoryEngine>>;
 
@@ -266,6 +269,8 @@ impl Process {
             Err(error) => return Err(error.into()),
         };
         let platform = self.event_loop.app().platform_mut();
+        let writes = std::mem::take(&mut platform.log_writes);
+        assert!(writes <= TURN_WRITES_MAX, "the loop of {} spins: {writes} writes to the log in one turn", self.name);
         for note in platform.take_notes() {
             around.trace.note(around.moment, format_args!("{} {note}", self.name));
         }
