@@ -468,6 +468,11 @@ fn the_release_restores_backups_and_opens_restored_data_until_the_upgrade_is_fin
     for data in restore_both_ways(&cluster, &new, &backup, "final") {
         assert_is_fenced(&cluster, &data);
     }
+
+    let once = redis::cmd("KV.ONCE").arg(&["id", "INCR", "counter"]).clone();
+    until("KV.ONCE runs", || once.exec(&mut connect(address)).ok());
+    run(dstore(&["backup", "--connect", &address.to_string()]).arg(&backup), b"");
+    refused(&run_to_end(&mut restore, b""), "it has format 3");
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
 
-use dstore_storage::layout::{key, local};
+use dstore_storage::layout::{key, local, tag};
 use dstore_storage::snapshot::{Records, Stage};
 use dstore_storage::{EngineError, RangeId, WriteOp};
 use siphasher::sip::SipHasher13;
@@ -38,6 +38,8 @@ pub(crate) struct ChunkProgress {
     /// The number of user keys read so far. `keys_total` is the expected total, taken from the key counters stored in the range.
     pub(crate) keys: u64,
     pub(crate) keys_total: u64,
+    /// Whether a receipt of KV.ONCE was read.
+    pub(crate) has_receipts: bool,
     /// Why a chunk could not be stored.
     pub(crate) failure: Option<StoreError>,
 }
@@ -90,6 +92,8 @@ impl Chunker {
     fn add_record_to_progress(&self, key: &[u8], value: &[u8]) {
         if key::is_users(key) {
             lock(&self.progress).keys += u64::from(key::is_head(key).unwrap_or(false));
+        } else if key.starts_with(&[tag::RECEIPT]) {
+            lock(&self.progress).has_receipts = true;
         } else if local::count_span(self.range).contains(&key.to_vec()) {
             lock(&self.progress).keys_total += local::decode_count(value).unwrap_or(0);
         }

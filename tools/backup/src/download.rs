@@ -75,7 +75,10 @@ impl BackupDownload {
         }
         let sum = install.finish(&[]).map_err(|error| recorded_store_error_or(&progress, error))?;
         let mut progress = lock(&progress);
-        let spans = spans.iter().map(|span| [to_hex(&span.start), to_hex(&span.end)]);
+        // A backup without receipts keeps the format that older releases know.
+        let has_receipts = progress.has_receipts;
+        let spans = spans.iter().filter(|span| has_receipts || !dstore_range::is_receipt_span(span));
+        let spans = spans.map(|span| [to_hex(&span.start), to_hex(&span.end)]);
         Ok(RangeBackup {
             range: range.0,
             start: to_hex(start),

@@ -20,6 +20,9 @@ pub(crate) const FORMAT_SINGLE_RANGE: u32 = 1;
 /// The format version of a multi-range backup. The fields are those of a single-range backup, but a replay of the logs must end at a
 /// restore point: consistent log positions of all ranges.
 pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
+/// The stored format version of a multi-range backup with receipts of KV.ONCE, whose spans older releases would take for damage. In
+/// memory it has [`FORMAT_MULTI_RANGE`], since both continue the same archive.
+const FORMAT_WITH_RECEIPTS: u32 = 3;
 /// The limit for log indexes, timestamps and sizes in a manifest. Real values are far lower; the limit keeps additions
 /// from overflowing.
 const MANIFEST_NUMBER_MAX: u64 = 1 << 62;
@@ -100,7 +103,9 @@ pub(crate) fn is_cluster_id(id: &str) -> bool {
 
 impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut text = serde_json::to_vec(self).expect("texts and numbers have a JSON form");
+        let has_receipts = self.uses_restore_points() && self.ranges.iter().any(RangeBackup::has_receipt_span);
+        let stored = Manifest { format: if has_receipts { FORMAT_WITH_RECEIPTS } else { self.format }, ..self.clone() };
+        let mut text = serde_json::to_vec(&stored).expect("texts and numbers have a JSON form");
         let sum = to_hex(&sha256(&text));
         text.extend_from_slice(format!("\n{sum}\n").as_bytes());
         text
@@ -118,13 +123,16 @@ impl Manifest {
             format: u32,
         }
         let form: FormatHeader = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        if ![FORMAT_SINGLE_RANGE, FORMAT_MULTI_RANGE].contains(&form.format) {
+        if ![FORMAT_SINGLE_RANGE, FORMAT_MULTI_RANGE, FORMAT_WITH_RECEIPTS].contains(&form.format) {
             return Err(format!(
-                "it has format {}, and this version of dstore knows formats up to {FORMAT_MULTI_RANGE}",
+                "it has format {}, and this version of dstore knows formats up to {FORMAT_WITH_RECEIPTS}",
                 form.format
             ));
         }
-        let manifest: Manifest = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        let mut manifest: Manifest = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        if manifest.format == FORMAT_WITH_RECEIPTS {
+            manifest.format = FORMAT_MULTI_RANGE;
+        }
         let numbers = |range: &RangeBackup| [range.index, range.stamp, range.keys, range.records, range.bytes];
         if !is_cluster_id(&manifest.cluster)
             || manifest.ranges.iter().flat_map(numbers).any(|number| number > MANIFEST_NUMBER_MAX)
@@ -244,6 +252,10 @@ impl RangeBackup {
         last.ok_or_else(|| format!("range {} has no keys", self.range))
     }
 
+    fn has_receipt_span(&self) -> bool {
+        self.spans().is_ok_and(|spans| spans.iter().any(dstore_range::is_receipt_span))
+    }
+
     /// The count, size and checksum of the records.
     pub fn record_totals_and_checksum(&self) -> SpanSum {
         SpanSum { records: self.records, bytes: self.bytes, crc32c: self.crc32c }
@@ -304,6 +316,15 @@ mod tests {
     }
 
     #[test]
+    fn only_receipts_give_a_backup_of_several_ranges_format_3() {
+        let mut backup = Manifest { format: FORMAT_MULTI_RANGE, ..manifest() };
+        assert!(backup.encode().starts_with(b"{\"format\":2,"));
+        backup.ranges[0].spans.push(["0403".to_owned(), "0404".to_owned()]);
+        assert!(backup.encode().starts_with(b"{\"format\":3,"));
+        assert_eq!(Manifest::decode(&backup.encode()), Ok(backup));
+    }
+
+    #[test]
     fn a_backup_of_a_recovered_range_names_another_archive() {
         let mut recovered = manifest();
         recovered.ranges[0].term += 2 * TERMS_SKIPPED_ON_RECOVERY;
@@ -315,7 +336,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        let error = Manifest::decode(&Manifest { format: 3, ..manifest() }.encode()).unwrap_err();
-        assert_eq!(error, "it has format 3, and this version of dstore knows formats up to 2");
+        let error = Manifest::decode(&Manifest { format: 4, ..manifest() }.encode()).unwrap_err();
+        assert_eq!(error, "it has format 4, and this version of dstore knows formats up to 3");
     }
 }
