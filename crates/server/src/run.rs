@@ -32,6 +32,7 @@ use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::allocator;
 use crate::backups::Backups;
 use crate::bootstrap::{self, Bootstrapped};
 use crate::exit::{EXIT_FATAL, end, exit_code};
@@ -70,7 +71,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         config,
         PLACES_BESIDE_CLIENTS + WATCHERS_MAX + config.io_threads * io_threads::DESCRIPTORS,
     )?;
-    let huge_pages = HugePages::put_off();
+    let huge_pages = HugePages::put_off(tight_memory_bytes(config));
     config.node.clients_max = shares.clients;
     kubernetes::fit_listeners(config);
     let dir = DataDir::open(&config.data_dir)?;
@@ -279,8 +280,13 @@ fn end_soon(fatal: &Fatal) {
     let _ = std::thread::Builder::new().name("end".to_owned()).spawn(wait);
 }
 
-/// Starts to watch the free space on the disk. The same thread reports failed syncs of background work, and decides about
-/// huge pages.
+/// The size of the process above which it saves memory at the cost of speed: halfway from its budget to its bound.
+fn tight_memory_bytes(config: &Config) -> u64 {
+    config.node.memory_bytes_max as u64 / 8 * 9 + (64 << 20)
+}
+
+/// Starts to watch the free space on the disk. The same thread reports failed syncs of background work, decides about
+/// huge pages, and returns freed memory.
 fn watch_space(
     config: &Config,
     dir: &DataDir,
@@ -292,14 +298,15 @@ fn watch_space(
     let rooms = [dir.log_dir(), dir.engine_dir()];
     let watch =
         Watch::new(dir.path(), &rooms, config.space, log.clone()).context("cannot tell how much room there is")?;
-    let failures = mailbox.clone();
+    let (failures, purged_above) = (mailbox.clone(), tight_memory_bytes(config));
     let note = move |now, level| {
         if let Err(error) = log.check_disk() {
             // Mail is refused only by a loop that has ended.
             let _ = failures.post(Mail::Durable(Vec::new(), Err(error)));
         }
         reclaimer.note(now, level);
-        huge_pages.allow_if_large();
+        huge_pages.follow_size();
+        allocator::purge_above(purged_above);
     };
     Watcher::start(watch, note, mailbox).context("cannot start the thread that watches the disk")
 }
