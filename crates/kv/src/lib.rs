@@ -58,6 +58,7 @@ pub use dstore_call::{
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use dstore_search::RowSpool;
 pub use dstore_search::{SegmentCache, SegmentFormat};
+pub use eval::arena::Arena;
 pub use eval::block::Block;
 pub use eval::change::{Change, Changes, Owner, expiring_counts, key_count, settle};
 pub use eval::context::{Context, Features, Mode, Outcome, RangeState};

@@ -326,7 +326,9 @@ impl Evaluation<'_> {
 
     /// Replaces the head record of a slot.
     fn put_head(&mut self, slot: &Slot, head: Head, value: [&[u8]; 2]) {
-        let (key, record) = head.encode_with_key(&slot.data_key, value);
+        let copy = |encoded: &[u8]| self.context.meter.copy_to_arena(&slot.data_key, &[encoded, value[0], value[1]]);
+        let (key, record) =
+            head.lend_encoded(value[0], copy).unwrap_or_else(|| head.encode_with_key(&slot.data_key, value));
         let was = slot.stored.as_ref().map(|record| record.head);
         self.changes.push(Change::Key { key, record: Some(record), was });
     }

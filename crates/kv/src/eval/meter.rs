@@ -7,14 +7,17 @@
 //! Its owner may also limit the memory of replies, changes and messages: [`Meter::with_memory`].
 //!
 //! It also carries the protocol of the reply, the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
+//! Its owner may lend it an [`Arena`] for the written records.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dstore_call::{Caller, ScriptCalls};
 use dstore_resp::ProtocolVersion;
 use dstore_search::RowSpool;
 
+use crate::eval::arena::Arena;
 use crate::eval::error::ViewError;
 use crate::eval::overflow::Overflow;
 use crate::eval::page_writes::PageWrites;
@@ -73,6 +76,7 @@ pub struct Meter<'a> {
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
     pub(crate) page_writes: PageWrites,
+    arena: RefCell<Option<Arena>>,
 }
 
 impl<'a> Meter<'a> {
@@ -101,12 +105,26 @@ impl<'a> Meter<'a> {
             shown_version: Cell::new(0),
             miss_bytes: Cell::new(0),
             page_writes: PageWrites::default(),
+            arena: RefCell::new(None),
         }
     }
 
     /// The same meter, which asks `memory` whether to continue while the result grows.
     pub fn with_memory(self, memory: &'a dyn Memory) -> Meter<'a> {
         Meter { memory, ..self }
+    }
+
+    /// Sets the arena for written records, and returns the previous one. Only a single command may have one: in a MULTI or script, a few
+    /// surviving records could keep many blocks alive, which nothing counts.
+    #[inline]
+    pub fn replace_arena(&self, arena: Option<Arena>) -> Option<Arena> {
+        self.arena.replace(arena)
+    }
+
+    /// Copies a key and the parts of its record into the arena. None if there is none, or if they are too long for it.
+    #[inline]
+    pub(crate) fn copy_to_arena(&self, key: &[u8], parts: &[&[u8]]) -> Option<(Bytes, Bytes)> {
+        self.arena.borrow_mut().as_mut()?.copy(key, parts)
     }
 
     /// See [`Memory::overflow`].

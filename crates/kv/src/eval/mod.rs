@@ -1,5 +1,6 @@
 //! What every command works with: the view of the data, the context, the changes, and common arguments. It knows no command.
 
+pub(crate) mod arena;
 pub(crate) mod arguments;
 pub(crate) mod block;
 pub(crate) mod catalog;

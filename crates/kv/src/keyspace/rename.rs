@@ -18,7 +18,9 @@ use crate::eval::number::parse_int;
 use crate::eval::stop::Stop;
 use crate::eval::value::{Record, chunk_bits};
 use crate::eval::walk::walk;
+use crate::types::collection::copy_scanned;
 use crate::types::collection::records::Records;
+use crate::types::list;
 
 /// SWAPDB rewrites both databases in one write, which is built in memory. These limits are for both together.
 const SWAPPED_KEYS_MAX: u64 = 50_000;
@@ -178,7 +180,8 @@ fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot) -> Result<()
     let (record, expires_at_ms) = (from.live().expect("the caller has looked"), from.expires_at_ms());
     let view = evaluation.view;
     if record.head.kind != Kind::String {
-        return evaluation.copy_collection(to, record, expires_at_ms);
+        let copy_records = if record.head.kind == Kind::List { list::copy_records } else { copy_scanned };
+        return evaluation.copy_collection(to, record, copy_records, expires_at_ms);
     }
     let same_chunks = record.chunks().zip(record.head.chunked);
     let Some((chunks, chunked)) = same_chunks.filter(|(chunks, _)| chunk_bits(to.data_key()) <= chunks.bits) else {

@@ -179,6 +179,15 @@ impl Head {
         (key_bytes, record)
     }
 
+    /// Passes the encoded part before `value` to `take`, without an allocation.
+    ///
+    /// # Panics
+    /// As [`Head::encode`].
+    #[inline]
+    pub fn lend_encoded<T>(&self, value: &[u8], take: impl FnOnce(&[u8]) -> T) -> T {
+        take(self.encode_head(value, &mut [0; HEAD_BYTES_MAX]))
+    }
+
     /// Encodes the part before `value` into the beginning of `out`, and returns that part.
     #[inline]
     fn encode_head<'a>(&self, value: &[u8], out: &'a mut [u8; HEAD_BYTES_MAX]) -> &'a [u8] {

@@ -1,23 +1,38 @@
 //! [`Changed`]: the records of one collection that a command has written or removed.
 //!
-//! Every read of the command looks here first, and mostly in vain. The keys share a long prefix, which makes a search in their tree
-//! costly. So a small Bloom filter answers for most absent keys.
+//! Every read of the command looks here first, and mostly in vain. The keys share a long prefix, which makes comparing them costly. So a
+//! small Bloom filter answers for most absent keys, and a few changes are searched by the eight bytes behind that prefix.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::Unbounded;
+use std::ops::RangeBounds;
 
 use bytes::Bytes;
 use dstore_storage::Direction;
+use smallvec::SmallVec;
 
-use crate::eval::change::Change;
+use crate::eval::change::{Change, Changes};
 use crate::eval::layer::{Bounds, Layer};
 
-/// Changed records in the order of their keys.
-#[derive(Default)]
+/// More changes are kept in a tree, because an insertion into a vector moves half of it.
+const FEW_MAX: usize = 96;
+
+/// Changed records in the order of their keys. A record of `None` stands for a removal.
 pub(super) struct Changed {
-    /// `None` stands for a removal.
-    records: BTreeMap<Bytes, Option<Bytes>>,
+    /// The length of the beginning that all keys share. It has at least eight bytes.
+    prefix_len: usize,
+    /// Invariant: one of `few` and `many` is empty.
+    few: SmallVec<[Entry; 1]>,
+    many: BTreeMap<Bytes, Option<Bytes>>,
     /// Has the bit of every key that was ever inserted.
     filter: [u64; 4],
+}
+
+struct Entry {
+    /// See [`Changed::word_of`].
+    word: u64,
+    key: Bytes,
+    record: Option<Bytes>,
 }
 
 /// The word and the bit of a key in the filter. They depend on the key's end, where the records of a collection differ.
@@ -29,37 +44,87 @@ fn filter_bit(key: &[u8]) -> (usize, u64) {
 }
 
 impl Changed {
+    #[inline]
+    pub(super) fn new(prefix_len: usize) -> Changed {
+        Changed { prefix_len, few: SmallVec::new(), many: BTreeMap::new(), filter: [0; 4] }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.few.is_empty() && self.many.is_empty()
+    }
+
+    /// The first eight bytes behind the prefix, as a number in their order. Fewer are followed by zeros.
+    #[inline]
+    fn word_of(&self, key: &[u8]) -> u64 {
+        let rest = &key[self.prefix_len..];
+        let last = key.last_chunk().map_or(0, |last| u64::from_be_bytes(*last));
+        let padded = || last.checked_shl(64 - 8 * rest.len() as u32).unwrap_or(0);
+        rest.first_chunk().map_or_else(padded, |first| u64::from_be_bytes(*first))
+    }
+
+    /// The position of a key among the few changes, or where it belongs.
+    #[inline]
+    fn search(&self, word: u64, key: &[u8]) -> Result<usize, usize> {
+        self.few.binary_search_by(|entry| entry.word.cmp(&word).then_with(|| entry.key[..].cmp(key)))
     }
 
     #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
         let (word, bit) = filter_bit(key);
-        if self.filter[word] & bit == 0 { None } else { self.records.get(key) }
+        if self.filter[word] & bit == 0 {
+            None
+        } else if self.few.is_empty() {
+            self.many.get(key)
+        } else {
+            self.search(self.word_of(key), key).ok().map(|at| &self.few[at].record)
+        }
     }
 
     /// Returns whether this is the first change of the record.
     pub(super) fn insert(&mut self, key: Bytes, record: Option<Bytes>) -> bool {
         let (word, bit) = filter_bit(&key);
         self.filter[word] |= bit;
-        self.records.insert(key, record).is_none()
+        if !self.many.is_empty() || self.few.len() == FEW_MAX {
+            return self.as_tree().insert(key, record).is_none();
+        }
+        let word = self.word_of(&key);
+        let found = self.search(word, &key);
+        match found {
+            Ok(at) => self.few[at] = Entry { word, key, record },
+            Err(at) => self.few.insert(at, Entry { word, key, record }),
+        }
+        found.is_err()
+    }
+
+    fn as_tree(&mut self) -> &mut BTreeMap<Bytes, Option<Bytes>> {
+        if !self.few.is_empty() {
+            self.many = self.few.drain(..).map(|entry| (entry.key, entry.record)).collect();
+        }
+        &mut self.many
     }
 
     /// Takes out the written records with wanted keys. Removals stay.
     pub(super) fn take_written(&mut self, is_wanted: impl Fn(&Bytes) -> bool) -> impl Iterator<Item = (Bytes, Bytes)> {
-        let taken = self.records.extract_if(.., move |key, record| record.is_some() && is_wanted(key));
+        let taken = self.as_tree().extract_if(.., move |key, record| record.is_some() && is_wanted(key));
         taken.filter_map(|(key, record)| Some((key, record?)))
     }
 
-    pub(super) fn into_changes(self) -> impl Iterator<Item = Change> {
-        self.records.into_iter().map(|(key, record)| Change::Sub { key, record })
+    pub(super) fn append_to(self, changes: &mut Changes) {
+        if self.many.is_empty() {
+            changes.extend(self.few.into_iter().map(|Entry { key, record, .. }| Change::Sub { key, record }));
+        } else {
+            changes.extend(self.many.into_iter().map(|(key, record)| Change::Sub { key, record }));
+        }
     }
 }
 
 impl Layer for Changed {
     fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
-        let mut records = self.records.range::<[u8], _>(bounds);
+        let is_before = |entry: &Entry| !RangeBounds::<[u8]>::contains(&(bounds.0, Unbounded), &entry.key[..]);
+        let is_until_end = |entry: &Entry| RangeBounds::<[u8]>::contains(&(Unbounded, bounds.1), &entry.key[..]);
+        let few = self.few.get(self.few.partition_point(is_before)..self.few.partition_point(is_until_end));
+        let few = few.unwrap_or_default().iter().map(|entry| (&entry.key, &entry.record));
+        let mut records = few.chain(self.many.range::<[u8], _>(bounds));
         let (key, record) = match direction {
             Direction::Forward => records.next(),
             Direction::Backward => records.next_back(),
@@ -69,5 +134,36 @@ impl Layer for Changed {
 
     fn hides(&self, _: &[u8]) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound::{Excluded, Included};
+
+    use super::*;
+
+    #[test]
+    fn few_and_many_changes_are_found_and_ordered_as_in_a_tree() {
+        const PREFIX: &[u8] = b"a prefix of keys";
+        // Keys of all lengths around a word's, many of which differ only by zeros at their ends.
+        let key_of = |number: usize| {
+            let rest = (0..number % 11).map(|at| [0, 0, 255][((number * 7919) >> at) % 3]);
+            Bytes::from_iter(PREFIX.iter().copied().chain(rest))
+        };
+        let (mut changed, mut tree) = (Changed::new(PREFIX.len()), BTreeMap::new());
+        for number in 0..1_000 {
+            let (key, record) = (key_of(number), (number % 3 > 0).then(|| Bytes::from(number.to_string())));
+            assert_eq!(changed.insert(key.clone(), record.clone()), tree.insert(key, record).is_none());
+            for other in (0..40).map(|step| key_of(number + step * 13)) {
+                assert_eq!(changed.get(&other), tree.get(&other));
+                for bounds in [(Excluded(&other[..]), Unbounded), (Included(PREFIX), Included(&other[..]))] {
+                    let within = || tree.range::<[u8], _>(bounds).map(|(key, record)| (key, record.as_ref()));
+                    assert_eq!(changed.nearest(bounds, Direction::Forward), within().next());
+                    assert_eq!(changed.nearest(bounds, Direction::Backward), within().next_back());
+                }
+            }
+        }
+        assert!(tree.len() > FEW_MAX);
     }
 }

@@ -436,8 +436,9 @@ impl Counts {
     fn path_from(&self, root: &Bytes, records: &Records<'_>, place: &[u8]) -> Result<Option<Path>, ViewError> {
         let (mut steps, mut node) = (SmallVec::new(), ROOT);
         for level in (1..=self.levels).rev() {
-            let stored = if node == ROOT { root.clone() } else { read(records, Table::Boundaries, node)? };
-            let (index, boundary, child) = child_of(&stored, level > 1, place).ok_or_else(|| corrupt(node))?;
+            let below = (node != ROOT).then(|| read(records, Table::Boundaries, node)).transpose()?;
+            let stored = below.as_ref().unwrap_or(root);
+            let (index, boundary, child) = child_of(stored, level > 1, place).ok_or_else(|| corrupt(node))?;
             steps.push((node, index));
             if level == 1 {
                 return Ok(Some(Path { place: stored.slice_ref(boundary), steps }));
@@ -496,6 +497,22 @@ impl Counts {
             node = child;
         }
         Ok(None)
+    }
+
+    /// Copies a collection that consists of these counts and the records of their `table`. See [`Records::copy_to`].
+    pub(crate) fn copy_with<'a>(
+        &self,
+        (records, table): (&Records<'a>, Table),
+        data_key: &[u8],
+        generation: u64,
+    ) -> Result<Records<'a>, ViewError> {
+        // For many records a scan pays for its start. In a remote range it saves a round trip.
+        if self.levels != 1 || records.may_be_remote() {
+            return records.copy_to(data_key, generation);
+        }
+        let (root, row) = (ROOT.to_be_bytes(), Row { boundaries: read(records, Table::Boundaries, ROOT)?, before: 0 });
+        let counts = [Table::Counts, Table::Boundaries].map(|table| (table, &root[..]));
+        records.copy_listed_to(data_key, generation, row.places().map(|place| (table, place)).chain(counts))
     }
 
     /// Total number of elements.

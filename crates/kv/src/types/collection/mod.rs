@@ -99,6 +99,22 @@ pub(crate) fn parts(slot: &Slot, record: &Record, evaluation: &Evaluation<'_>) -
     }
 }
 
+/// Copies the records of the collection with a given head into a new generation of the key at a data key.
+pub(crate) type CopyRecords = for<'a> fn(&Record, Records<'a>, &[u8], u64) -> Result<Records<'a>, Stop>;
+
+/// The [`CopyRecords`] for any type. It scans them.
+pub(crate) fn copy_scanned<'a>(
+    head: &Record,
+    records: Records<'a>,
+    data_key: &[u8],
+    generation: u64,
+) -> Result<Records<'a>, Stop> {
+    if members::has_layout(head.head.kind, head.behind_head()) {
+        return Ok(records.copy_to(data_key, generation)?);
+    }
+    copy_rehashed(&records, records.empty_at(data_key, generation))
+}
+
 /// Copies the records of a collection without a layout. Its members get new places, since their hashes depend on the generation.
 fn copy_rehashed<'a>(records: &Records<'_>, copies: Records<'a>) -> Result<Records<'a>, Stop> {
     let mut table = MemberTable::empty(copies, false);
@@ -120,6 +136,7 @@ impl<'a> Evaluation<'a> {
         &mut self,
         slot: Slot,
         record: &Record,
+        copy_records: CopyRecords,
         expires_at_ms: Option<u64>,
     ) -> Result<(), Stop> {
         if let Some((chunks, chunked)) = record.chunks().zip(record.head.chunked) {
@@ -129,12 +146,7 @@ impl<'a> Evaluation<'a> {
         let version = self.next_version();
         if let Some(generation) = record.head.generation {
             let records = Records::new(self.view, record.data_key(), generation);
-            let copies = if members::has_layout(record.head.kind, record.behind_head()) {
-                records.copy_to(slot.data_key(), version)?
-            } else {
-                copy_rehashed(&records, Records::new(self.view, slot.data_key(), version))?
-            };
-            copies.store(&mut self.changes);
+            copy_records(record, records, slot.data_key(), version)?.store(&mut self.changes);
         }
         let value = record.value(self.view)?;
         let generation = record.head.generation.map(|_| version);

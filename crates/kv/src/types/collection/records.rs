@@ -132,10 +132,15 @@ impl<'a> Records<'a> {
             key: RefCell::new(prefix),
             prefix_len,
             generation,
-            changed: Changed::default(),
+            changed: Changed::new(prefix_len),
             added_bytes: 0,
             has_spilled: false,
         }
+    }
+
+    /// The records of another generation, in the same view.
+    pub(super) fn empty_at(&self, data_key: &[u8], generation: u64) -> Records<'a> {
+        Records::new(self.view, data_key, generation)
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -350,16 +355,21 @@ impl<'a> Records<'a> {
         self.change(key, Some(record));
     }
 
-    /// Writes a record that consists of these parts. It shares one allocation with its key.
+    /// Writes a record that consists of these parts. It shares its memory with its key.
     pub(crate) fn put_parts(&mut self, table: Table, rest: &[u8], parts: &[&[u8]]) {
-        let (key, record) = {
-            let key = self.at(table, rest);
-            let mut all = SmallVec::<[&[u8]; 12]>::from_slice(&[&key]);
+        let (key, record) = self.copy(&self.at(table, rest), parts);
+        self.change(key, Some(record));
+    }
+
+    /// Copies a key and the parts of its record: into the meter's arena, or else into one allocation.
+    #[inline]
+    fn copy(&self, key: &[u8], parts: &[&[u8]]) -> (Bytes, Bytes) {
+        self.view.meter().and_then(|meter| meter.copy_to_arena(key, parts)).unwrap_or_else(|| {
+            let mut all = SmallVec::<[&[u8]; 12]>::from_slice(&[key]);
             all.extend_from_slice(parts);
             let mut record = join(&all);
             (record.split_to(key.len()), record)
-        };
-        self.change(key, Some(record));
+        })
     }
 
     /// Removes an existing record.
@@ -427,13 +437,16 @@ impl<'a> Records<'a> {
 
     /// Writes a record whose key, without the part up to the generation, is `rest`: see [`Records::each`].
     pub(crate) fn put_at(&mut self, rest: &[u8], record: &[u8]) {
-        let mut record = join(&[&self.key.get_mut()[..self.prefix_len], rest, record]);
-        self.change(record.split_to(self.prefix_len + rest.len()), Some(record));
+        let key = self.key.get_mut();
+        key.truncate(self.prefix_len);
+        key.extend_from_slice(rest);
+        let (key, record) = self.copy(&self.key.borrow(), &[record]);
+        self.change(key, Some(record));
     }
 
     /// Copies all records into a new generation of the key at `data_key`.
     pub(crate) fn copy_to(&self, data_key: &[u8], generation: u64) -> Result<Records<'a>, ViewError> {
-        let mut copies = Records::new(self.view, data_key, generation);
+        let mut copies = self.empty_at(data_key, generation);
         self.each(&mut |rest, record| {
             copies.put_at(rest, record);
             copies.maybe_spill(&[]);
@@ -443,8 +456,24 @@ impl<'a> Records<'a> {
         Ok(copies)
     }
 
+    /// As [`Records::copy_to`], if these are all its records. The record cache answers their lookups, which a scan would pass by.
+    pub(crate) fn copy_listed_to<'k>(
+        &self,
+        data_key: &[u8],
+        generation: u64,
+        listed: impl Iterator<Item = (Table, &'k [u8])>,
+    ) -> Result<Records<'a>, ViewError> {
+        let mut copies = self.empty_at(data_key, generation);
+        for (table, rest) in listed {
+            copies.put_parts(table, rest, &[&self.get(table, rest)?.ok_or_else(|| self.corruption())?]);
+            copies.maybe_spill(&[]);
+        }
+        copies.maybe_spill_rest();
+        Ok(copies)
+    }
+
     /// Adds the command's changes to `changes`.
     pub(crate) fn store(self, changes: &mut Changes) {
-        changes.extend(self.changed.into_changes());
+        self.changed.append_to(changes);
     }
 }

@@ -68,6 +68,7 @@ pub(crate) struct Hash<'a> {
     chunk_generation: Option<u64>,
 }
 
+#[allow(clippy::large_enum_variant)] // a box would cost each command an allocation
 enum Fields<'a> {
     /// All fields in a listpack, with this many entries per field: two, or three with deadlines.
     Small {

@@ -290,3 +290,15 @@ impl<'a> List<'a> {
         }
     }
 }
+
+/// Copies the records of the large list with this head into a new generation of the key at `data_key`.
+pub(crate) fn copy_records<'a>(
+    head: &Record,
+    records: Records<'a>,
+    data_key: &[u8],
+    generation: u64,
+) -> Result<Records<'a>, Stop> {
+    let stored = Bytes::copy_from_slice(head.behind_head().get(1..).unwrap_or_default());
+    let (large, _) = Large::decode(records, &stored).ok_or_else(|| Record::corrupt(head.data_key()))?;
+    large.copy_records(data_key, generation)
+}

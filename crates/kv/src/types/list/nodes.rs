@@ -113,6 +113,11 @@ impl<'a> Large<'a> {
         Some((large, u64::from_be_bytes(*len)))
     }
 
+    /// Copies its records into a new generation of the key at `data_key`.
+    pub(super) fn copy_records(&self, data_key: &[u8], generation: u64) -> Result<Records<'a>, Stop> {
+        Ok(self.counts.copy_with((&self.records, Table::Nodes), data_key, generation)?)
+    }
+
     fn end(&mut self, end: End) -> &mut Small {
         match end {
             End::Front => &mut self.front,
