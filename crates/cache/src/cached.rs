@@ -21,7 +21,7 @@ use self::accesses::{CountedView, Counters};
 pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
-use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX, bypasses_cache};
+use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
 /// Larger records of indexes are pages of segments, which have a cache of their own.
@@ -197,16 +197,6 @@ impl<E: Engine> Cached<E> {
         state.records.is_worth_preloading().then(|| Preloader(state))
     }
 
-    /// Loads what writes of these keys replace into the processor's caches.
-    pub fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
-        let state = self.state();
-        let keys = keys.filter(|key| !bypasses_cache(key));
-        state.buffer.preload(keys.clone());
-        if state.records.is_worth_preloading() {
-            state.records.preload(|load| keys.for_each(|key| load(key)));
-        }
-    }
-
     /// What the cache holds now.
     pub fn cache_status(&self) -> CacheStatus {
         self.state().records.status()
@@ -252,10 +242,7 @@ impl<E: Engine> Cached<E> {
     fn buffer_together(&self, ops: impl Iterator<Item = WriteOp>) {
         let State { records, buffer, .. } = &mut *self.state_mut();
         let mut written = 0;
-        buffer.add(ops, |record| {
-            written += 1;
-            records.update(record);
-        });
+        buffer.add(ops.inspect(|_| written += 1), records);
         self.shared.counters.count_writes(written);
     }
 

@@ -65,9 +65,10 @@ impl<V> KeyMap<V> {
         }
     }
 
-    /// Makes the processor load the entries of these keys of user data, many at once.
-    pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        self.hashed.preload(keys);
+    /// Makes the processor load the entries of these keys, many at once.
+    pub fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
+        self.hashed.preload(keys.clone().filter(|key| key.first() != Some(&tag::RANGE_LOCAL)));
+        self.expiry.preload(keys.filter(|key| key.first() == Some(&tag::RANGE_LOCAL)));
     }
 
     /// The value of `key`; inserts `new` if it is absent.

@@ -46,7 +46,7 @@ mod write_buffer;
 pub use cached::{Accesses, Cached, EngineWrites, Misses, Pinned, Preloader, WriteBack};
 pub use key_map::KeyMap;
 pub use record_cache::{CacheStatus, DataInCache};
-pub use write_buffer::WriteBufferLimits;
+pub use write_buffer::{PRELOADED_OPS, WriteBufferLimits};
 
 #[cfg(test)]
 mod tests {

@@ -27,7 +27,7 @@ use smallvec::SmallVec;
 use self::coverage::Coverage;
 pub use self::coverage::DataInCache;
 use self::invalidations::Invalidations;
-pub(crate) use self::record::{Record, VALUE_BYTES_MAX};
+pub(crate) use self::record::{Record, VALUE_BYTES_MAX, load_lines};
 use self::table::{Evicted, Table};
 
 /// The cache has a table for each part of this size. Each grows by itself: growing one of a million records would stop the
@@ -130,12 +130,24 @@ impl RecordCache {
     /// the other, each lookup would wait for memory by itself; in these short loops, the processor waits for many at once.
     /// `keys` passes each key to its argument.
     pub(crate) fn preload(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
+        self.preload_with(keys, Record::load);
+    }
+
+    /// The same for records that are about to be replaced, whose values are not read.
+    pub(crate) fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
+        if self.is_worth_preloading() {
+            self.preload_with(|load| keys.for_each(|key| load(key)), Record::load_key);
+        }
+    }
+
+    #[inline]
+    fn preload_with(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8])), load: impl Fn(&Record) -> u8) {
         let mut places = SmallVec::<[(usize, u32); 64]>::new();
         keys(&mut |key| places.push(self.locate(key)));
         black_box(places.iter().fold(false, |all, (table, hash)| all ^ self.tables[*table].load_slots(*hash)));
         let mut found = SmallVec::<[&Record; 64]>::new();
         found.extend(places.iter().filter_map(|(table, hash)| self.tables[*table].guess(*hash)));
-        black_box(found.iter().fold(0, |all, record| all ^ record.load()));
+        black_box(found.iter().fold(0, |all, record| all ^ load(record)));
     }
 
     /// The cached value of a key: `Some(None)` if it is known to be absent, `None` if the cache cannot tell.

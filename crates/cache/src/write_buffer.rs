@@ -11,16 +11,18 @@
 mod layer;
 mod merged;
 
-use std::ops::Range;
+use std::hint::black_box;
+use std::ops::{BitXor, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_storage::{EngineError, WriteOp};
+use smallvec::SmallVec;
 
 use self::layer::Layer;
 pub(crate) use self::merged::Layers;
-use crate::record_cache::Record;
+use crate::record_cache::{Record, RecordCache, bypasses_cache, load_lines};
 
 /// Operations are written back after so long, however often they are replaced.
 pub(crate) const STAYS_SECONDS_MAX: usize = 10;
@@ -28,6 +30,12 @@ pub(crate) const STAYS_SECONDS_MAX: usize = 10;
 /// At a limited rate, batches are sized for so many pauses a second. A larger batch, such as one long value, gets a longer pause.
 const PACED_BATCHES_PER_SECOND: u64 = 20;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The processor loads so many operations together, with what they replace. Many more would push each other out of its caches.
+pub const PRELOADED_OPS: usize = 32;
+
+/// Fewer operations are not preloaded: they are one write and the applied position.
+const PRELOADED_OPS_MIN: usize = 3;
 
 /// How much the write buffer takes. The batch that is being written back may hold as much again.
 #[derive(Clone, Copy, Debug)]
@@ -84,11 +92,6 @@ impl WriteBuffer {
         Layers::new([&self.active, &self.outgoing])
     }
 
-    /// Makes the processor load the operations that writes of these keys replace.
-    pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        self.active.preload(keys);
-    }
-
     /// See [`Cached::make_room`](crate::Cached::make_room).
     #[inline]
     pub(crate) fn make_room(&mut self, records: usize, bytes: usize) -> Result<bool, EngineError> {
@@ -103,26 +106,41 @@ impl WriteBuffer {
         Ok(self.limits.records > 0)
     }
 
-    /// Adds puts and deletes, and passes the record of each to `cache`.
-    pub(crate) fn add(&mut self, ops: impl Iterator<Item = WriteOp>, mut cache: impl FnMut(Record)) {
+    /// Adds puts and deletes, and notes them in the cache.
+    pub(crate) fn add(&mut self, mut ops: impl Iterator<Item = WriteOp>, cache: &mut RecordCache) {
         let (active, limits) = (Arc::make_mut(&mut self.active), self.limits);
-        let mut is_full = false;
-        for op in ops {
-            // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
-            let record = match op {
-                // It is written back at once, and copying all of a very long value would stop the loop.
-                WriteOp::Put { key, value } if active.bytes() + value.len() > limits.bytes => {
-                    is_full = true;
-                    cache(Record::elsewhere(&key));
-                    active.add((key, Some(value)));
-                    continue;
-                }
-                WriteOp::Put { key, value } => Record::new(&key, Some(&value)),
-                WriteOp::Delete { key } => Record::new(&key, None),
-                WriteOp::DeleteRange { .. } => panic!("a range deletion cannot be buffered"),
-            };
-            active.add(record.share());
-            cache(record);
+        let (mut group, mut is_full) = (SmallVec::<[WriteOp; PRELOADED_OPS]>::new(), false);
+        loop {
+            group.extend(ops.by_ref().take(PRELOADED_OPS));
+            let is_last = group.len() < PRELOADED_OPS;
+            if group.len() >= PRELOADED_OPS_MIN {
+                let values =
+                    group.iter().map(|op| if let WriteOp::Put { value, .. } = op { load_lines(value) } else { 0 });
+                black_box(values.fold(0, BitXor::bitxor));
+                let keys = group.iter().filter_map(WriteOp::key);
+                active.preload(keys.clone());
+                cache.preload_replaced(keys.filter(|key| !bypasses_cache(key)));
+            }
+            for op in group.drain(..) {
+                // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
+                let record = match op {
+                    // It is written back at once, and copying all of a very long value would stop the loop.
+                    WriteOp::Put { key, value } if active.bytes() + value.len() > limits.bytes => {
+                        is_full = true;
+                        cache.update(Record::elsewhere(&key));
+                        active.add((key, Some(value)));
+                        continue;
+                    }
+                    WriteOp::Put { key, value } => Record::new(&key, Some(&value)),
+                    WriteOp::Delete { key } => Record::new(&key, None),
+                    WriteOp::DeleteRange { .. } => panic!("a range deletion cannot be buffered"),
+                };
+                active.add(record.share());
+                cache.update(record);
+            }
+            if is_last {
+                break;
+            }
         }
         if is_full || active.len() > limits.records || active.written_bytes() > limits.written_bytes {
             self.maybe_rotate();

@@ -38,8 +38,9 @@ impl PlainCommand {
     }
 }
 
+/// Whether a command may be a [`PlainCommand`].
 #[inline]
-fn is_plain(spec: &CommandSpec) -> bool {
+pub(crate) fn is_plain(spec: &CommandSpec) -> bool {
     spec.is_evaluated()
         && spec.group != Group::Scripting
         && !spec.flags.has(CommandFlags::BLOCKING)

@@ -297,7 +297,8 @@ impl Batch {
         Arc::new(Batch { first: self.first, items, stopwatch: self.stopwatch.share() })
     }
 
-    /// The blocking command in it, if any. Such a command is alone in its batch.
+    /// Its first command, if that is a blocking one. Only this command can wait: a later one that finds nothing ends the batch, and comes
+    /// again as the first.
     #[inline]
     pub fn waiting_command(&self) -> Option<&Command> {
         match &self.items.first()?.work {
@@ -306,9 +307,15 @@ impl Batch {
         }
     }
 
-    /// The same if it takes an element from a list or a sorted set, as BLPOP does. Such a blocking pop may wait at a home.
+    /// The same if it is a [blocking pop](is_blocking_pop), which may wait at a home.
     pub fn blocking_pop(&self) -> Option<&Command> {
-        self.waiting_command().filter(|command| matches!(command.spec.group, Group::List | Group::SortedSet))
+        self.waiting_command().filter(|command| is_blocking_pop(command.spec))
+    }
+
+    /// The items before the first blocking command.
+    pub fn items_before_waiting(&self) -> &[Item] {
+        let waits = |item: &Item| matches!(&item.work, Work::One(command) if command.may_wait());
+        &self.items[..self.items.iter().position(waits).unwrap_or(self.items.len())]
     }
 
     /// Whether any item may change data.
@@ -356,6 +363,12 @@ pub fn joining<'a>(items: impl IntoIterator<Item = &'a Item>) -> impl Iterator<I
         bytes += item.work.bytes();
         bytes <= JOINING_BYTES_MAX && item.work.may_join()
     })
+}
+
+/// Whether a command waits for an element of a list or a sorted set, and takes it, as BLPOP does.
+#[inline]
+pub fn is_blocking_pop(spec: &CommandSpec) -> bool {
+    spec.flags.has(CommandFlags::BLOCKING) && matches!(spec.group, Group::List | Group::SortedSet)
 }
 
 /// Whether a command is PUBLISH or SPUBLISH. A range runs these only within a block, and logs it like one that writes.

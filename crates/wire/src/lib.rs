@@ -44,7 +44,8 @@ pub mod upgrade;
 pub mod waits;
 
 pub use batch::{
-    Batch, Command, Done, Item, Tracks, Watched, Work, array_of, bytes_of, has_caller, joining, publishes,
+    Batch, Command, Done, Item, Tracks, Watched, Work, array_of, bytes_of, has_caller, is_blocking_pop, joining,
+    publishes,
 };
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Hint};

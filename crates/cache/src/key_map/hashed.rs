@@ -24,7 +24,7 @@ use super::{Bounds, pick};
 const LOOKAHEAD_MS: u64 = 2_000;
 
 /// A table with room for fewer keys is mostly in the processor's caches anyway.
-const PRELOADED_KEYS_MIN: usize = 4096;
+const PRELOADED_KEYS_MIN: usize = 2048;
 
 /// See the [module](self).
 #[derive(Debug)]
@@ -95,16 +95,23 @@ impl<V> Hashed<V> {
         }
         let hashes: SmallVec<[u64; 64]> = keys.map(|key| self.table.hasher().hash_one(key)).collect();
         let found = hashes.iter().filter_map(|hash| self.table.raw_entry().from_hash(*hash, |_| true));
-        black_box(found.fold(0, |all, (key, _)| all ^ key.len()));
+        black_box(found.fold(0, |all, (key, _)| all ^ key.last().copied().unwrap_or(0)));
     }
 
+    /// Replaces the key, so that it does not keep the memory of an earlier value.
     #[inline]
     pub(super) fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
         let order = self.order_mut();
-        if order.covers(key) && !order.keys.contains(key) {
-            order.keys.insert(key.clone());
+        if order.covers(key) {
+            order.keys.replace(key.clone());
         }
-        self.table.entry(key.clone()).or_insert(new)
+        match self.table.raw_entry_mut().from_key(key) {
+            RawEntryMut::Occupied(mut entry) => {
+                entry.insert_key(key.clone());
+                entry.into_mut()
+            }
+            RawEntryMut::Vacant(entry) => entry.insert(key.clone(), new).1,
+        }
     }
 
     /// Replaces the key too, so that the memory of the old value is freed if the old key shares it.

@@ -125,14 +125,26 @@ impl Record {
         self.block.len() + self.block.len() / 8 + BLOCK_OVERHEAD_BYTES
     }
 
-    /// Reads a byte of each line, so that the processor loads them together instead of one after the other. The result means nothing.
+    /// As [`Record::load`], for the ends of its key.
+    #[inline]
+    pub(super) fn load_key(&self) -> u8 {
+        self.key().first().zip(self.key().last()).map_or(0, |(first, last)| first ^ last)
+    }
+
+    /// See [`load_lines`].
     #[inline]
     pub(super) fn load(&self) -> u8 {
-        let loaded = &self.block[..self.block.len().min(LOADED_BYTES_MAX)];
-        let (mut all, mut at) = (loaded.last().copied().unwrap_or(0), 0);
-        while let Some(byte) = loaded.get(at) {
-            (all, at) = (all ^ byte, at + LINE_BYTES);
-        }
-        all
+        load_lines(&self.block)
     }
+}
+
+/// Reads a byte of each line, so that the processor loads them together instead of one after the other. The result means nothing.
+#[inline]
+pub(crate) fn load_lines(bytes: &[u8]) -> u8 {
+    let loaded = &bytes[..bytes.len().min(LOADED_BYTES_MAX)];
+    let (mut all, mut at) = (loaded.last().copied().unwrap_or(0), 0);
+    while let Some(byte) = loaded.get(at) {
+        (all, at) = (all ^ byte, at + LINE_BYTES);
+    }
+    all
 }

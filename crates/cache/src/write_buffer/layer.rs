@@ -50,7 +50,7 @@ impl Layer {
     }
 
     /// See [`KeyMap::preload`].
-    pub(super) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
+    pub(super) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
         self.records.preload(keys);
     }
 

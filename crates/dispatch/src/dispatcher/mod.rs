@@ -101,6 +101,7 @@ impl Dispatcher {
     /// `level` is the cluster's feature level.
     #[inline]
     pub fn begin_batches(&mut self, now: Time, level: u32) -> bool {
+        self.sender.set_feature_level(level);
         self.coordinator.begin_batches(now, self.sender.ranges_mut(), level)
     }
 

@@ -22,7 +22,7 @@ impl Sender {
         for id in self.queues.end_parallel_run(session).into_iter().chain([session.first_lane()]) {
             let Some(sub_batch) = self.update_queue(id, Queue::clear) else { continue };
             self.cancel_local_sub_batch(id, &sub_batch);
-            if sub_batch.batch.waiting_command().is_some() {
+            if sub_batch.batch.items_before_waiting().len() < sub_batch.batch.items.len() {
                 // Notify the remote leader immediately, before it pops an element for the cancelled command.
                 self.closed.is_urgent = true;
                 if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {

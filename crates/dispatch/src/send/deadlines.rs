@@ -137,7 +137,7 @@ impl Sender {
     }
 
     /// Fails each of a client's commands in flight with the error `text`. If their outcome is unknown (`is_uncertain`), only the first
-    /// command gets the error, because the connection then closes.
+    /// command gets the error, because the connection then closes. A blocking command that is not the first is queued again, and goes on waiting.
     pub(super) fn fail_sub_batch(
         &mut self,
         id: SessionLane,
@@ -145,7 +145,12 @@ impl Sender {
         is_uncertain: bool,
     ) -> Option<FinishedSubBatch> {
         let uses_numbers = !planted!(self, ReuseNumbers);
-        let sub_batch = self.update_queue(id, |queue| queue.abandon_sub_batch(uses_numbers))?;
+        let sub_batch = self.update_queue(id, |queue| {
+            if !is_uncertain {
+                queue.cut_sub_batch_at_blocking_command();
+            }
+            queue.abandon_sub_batch(uses_numbers)
+        })?;
         self.cancel_local_sub_batch(id, &sub_batch);
         let outcomes =
             vec![Done::Reply(Reply::error(text)); if is_uncertain { 1 } else { sub_batch.batch.items.len() }];

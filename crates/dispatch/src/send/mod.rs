@@ -34,12 +34,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_raft::{NodeId, Time};
+use dstore_range::PIPELINED_BLOCKING_POPS_LEVEL;
 use dstore_rpc::{Cause, Code, Execution, Incarnation, Status};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::EXECUTE;
 use dstore_wire::{
     Batch, Command, Done, Execute, Executed, Item, NodeLimits, Origin, RefusalCode, ReplyBudget, ReplyTo, Request,
-    Routing, SessionId, SessionLane, Work,
+    Routing, SessionId, SessionLane, Work, is_blocking_pop,
 };
 use prost::Message as _;
 
@@ -122,7 +123,7 @@ impl Sender {
             timeout: limits.request_timeout,
             late_after_ns: 0,
             follower_reads: limits.follower_reads,
-            router: Router { ranges, homes: Default::default() },
+            router: Router::new(ranges),
             queues: Queues::default(),
             waiting_bytes: 0,
             calls: BTreeMap::new(),
@@ -147,6 +148,17 @@ impl Sender {
     #[inline]
     pub fn ranges_mut(&mut self) -> &mut RangeCache {
         &mut self.router.ranges
+    }
+
+    /// Takes the cluster's feature level.
+    #[inline]
+    pub(crate) fn set_feature_level(&mut self, level: u32) {
+        self.router.feature_level = level;
+    }
+
+    /// The cluster's feature level, as of the end of the last turn.
+    pub fn feature_level(&self) -> u32 {
+        self.router.feature_level
     }
 
     #[inline]
@@ -405,6 +417,27 @@ impl Sender {
     #[inline]
     pub fn blocking_command(&self, id: SessionId) -> Option<&Command> {
         self.sub_batch(id.first_lane())?.batch.waiting_command()
+    }
+
+    /// Whether a session has nothing in flight, and its last queued command is a blocking pop that may be sent with further commands.
+    pub fn may_extend_blocking_pop(&self, id: SessionId) -> bool {
+        let idle = self.queues.own.get(id).filter(|queue| queue.sub_batch().is_none());
+        let Some((Item { work, .. }, _)) = idle.and_then(|queue| queue.unsent().back()) else { return false };
+        self.router.feature_level >= PIPELINED_BLOCKING_POPS_LEVEL
+            && matches!(work, Work::One(command) if is_blocking_pop(command.spec))
+            && self.router.target_of(work) != Target::Coordinator
+    }
+
+    /// Whether a session's last two queued commands go to the same receiver.
+    pub fn have_last_two_one_target(&self, id: SessionId) -> bool {
+        let items = self.queues.own.get(id).into_iter().flat_map(|queue| queue.unsent().iter().rev());
+        let mut targets = items.map(|(item, _)| self.router.target_of(&item.work));
+        targets.next() == targets.next()
+    }
+
+    /// Takes a session's last command back, unless all have been sent.
+    pub fn take_last_unsent(&mut self, id: SessionId) -> Option<Item> {
+        self.update_queue(id.first_lane(), Queue::take_last_unsent)
     }
 
     /// A session's unsent command, if there is exactly one and it would execute on this node.

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::Wait;
 use dstore_raft::{NodeId, Time};
+use dstore_range::PIPELINED_BLOCKING_POPS_LEVEL;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::waits::Stopwatch;
-use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of};
+use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of, is_blocking_pop};
 
 use super::fences::LastPublisher;
 use super::router::{Router, Target};
@@ -67,7 +68,8 @@ impl SubBatch {
     /// to, and says whether a blocking command has already waited.
     pub(super) fn apply_routing_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
-            let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
+            let mut items = self.batch.items.clone();
+            items[0].has_waited = true;
             self.batch = self.batch.with_items(items);
         }
         let Some(data_key) = &hint.contended else { return };
@@ -229,10 +231,9 @@ impl Queue {
         {
             target = Target::Coordinator;
         }
-        // A blocking command is sent alone. Its timeout starts once all earlier commands are answered.
+        // The timeout of a blocking command starts once all earlier commands are answered.
         let wait = blocking_timeout(&first.work);
-        let (count, bytes) =
-            if wait.is_some() { (1, first.work.bytes()) } else { self.measure_sub_batch(router, target, joined) };
+        let (count, bytes) = self.measure_sub_batch(router, target, joined);
         let take = |(mut item, transaction)| {
             attach_watched_keys(&mut item, transaction, watches);
             item
@@ -268,19 +269,26 @@ impl Queue {
     }
 
     /// The number of the next commands that go to `target` together, and the bytes of their arguments. The first always goes. If `target` is
-    /// the coordinator, at most `joined` do.
+    /// the coordinator, at most `joined` do. A blocking command goes alone, unless it is a pop for a range: that mostly finds an element.
     #[inline]
     fn measure_sub_batch(&self, router: &Router, target: Target, joined: usize) -> (usize, usize) {
-        let (mut count, mut bytes, mut has_watch) = (0, 0, false);
+        let (mut count, mut bytes, mut has_watch, mut has_lone) = (0, 0, false, false);
+        let pipelines_pops = router.feature_level >= PIPELINED_BLOCKING_POPS_LEVEL && target != Target::Coordinator;
         for (Item { work, .. }, transaction) in self.unsent.iter().take(BATCH_ITEMS_MAX) {
             let more = work.bytes();
             let is_full = bytes > 0 && bytes + more > BATCH_BYTES_MAX;
             // A MULTI must carry the key versions that WATCH returns, so it waits for WATCH's reply.
             let needs_versions = has_watch && transaction.is_some();
-            let may_wait = matches!(work, Work::One(command) if command.may_wait());
+            if let Work::One(command) = work
+                && command.may_wait()
+            {
+                // Reads stay apart from a pop, which would make their outcome uncertain after a failure.
+                let writes = || self.unsent.range(..count.max(1)).any(|(item, _)| item.work.writes());
+                has_lone |= !(pipelines_pops && is_blocking_pop(command.spec) && writes());
+            }
             let is_apart =
                 || if target == Target::Coordinator { count >= joined } else { router.target_of(work) != target };
-            if count > 0 && (is_full || needs_versions || may_wait || is_apart()) {
+            if count > 0 && (is_full || needs_versions || has_lone || is_apart()) {
                 break;
             }
             (count, bytes) = (count + 1, bytes + more);
@@ -343,12 +351,26 @@ impl Queue {
     /// Reroutes commands that were [refused because of a conflict](dstore_wire::RefusalCode::Contended). They go to the leader that
     /// combines the competing requests for the key into one transaction. If there is no such leader, they go to this node's coordinator.
     pub(super) fn forward_to_contended_range(&mut self, router: &Router) {
+        // A coordinator takes a blocking command only alone.
+        self.cut_sub_batch_at_blocking_command();
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home =
             router.forward_target(&sub_batch.batch, sub_batch.contended.take()).filter(|_| !sub_batch.has_left_home);
         (sub_batch.target, sub_batch.routing) =
             home.map_or((Target::Coordinator, Routing::Returned), |home| (Target::Range(home), Routing::ToHome));
         (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (SubBatchLocation::Held, false, false);
+    }
+
+    /// Ends the sub-batch before its first blocking command, or behind it if that is its first command. The others, which must not have
+    /// run, return to the queue.
+    pub(super) fn cut_sub_batch_at_blocking_command(&mut self) {
+        let Some(sub_batch) = &mut self.sub_batch else { return };
+        let (items, rest) = sub_batch.batch.items.split_at(sub_batch.batch.items_before_waiting().len().max(1));
+        if !rest.is_empty() {
+            rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
+            sub_batch.bytes -= rest.iter().map(|item| item.work.bytes()).sum::<usize>();
+            sub_batch.batch = sub_batch.batch.with_items(items.to_vec());
+        }
     }
 
     /// Completes and returns the commands in flight, provided that they begin at sequence number `first`. Commands that have no result in
@@ -373,6 +395,13 @@ impl Queue {
         }
         self.answered = now;
         Some(batch)
+    }
+
+    /// Takes the last command that is not sent yet.
+    pub(super) fn take_last_unsent(&mut self) -> Option<Item> {
+        let (item, _) = self.unsent.pop_back()?;
+        self.bytes -= item.work.bytes();
+        Some(item)
     }
 
     pub(super) fn requeue(&mut self, item: Item) {
@@ -466,7 +495,8 @@ pub(super) mod tests {
     /// Queues the commands in `lines`, and returns the range, first sequence number and length of each resulting sub-batch. Range 2 starts
     /// at the key `h`, and range 3 at the key `p`.
     fn sub_batches(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
-        let mut router = Router { ranges: crate::cache::RangeCache::new(RangeId(1)), homes: Default::default() };
+        let mut router = Router::new(crate::cache::RangeCache::new(RangeId(1)));
+        router.feature_level = PIPELINED_BLOCKING_POPS_LEVEL;
         let (mut queue, mut sub_batches) = (Queue::default(), Vec::new());
         for (range, name) in [(2, b"h"), (3, b"p")] {
             router.ranges.update_span(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
@@ -504,7 +534,13 @@ pub(super) mod tests {
 
     #[test]
     fn unanswered_items_keep_their_numbers_and_a_blocking_command_travels_alone() {
-        let lines = ["GET a", "GET a", "GET a", "BLPOP a 0", "GET a"];
+        let lines = ["GET a", "GET a", "GET a", "XREAD BLOCK 0 STREAMS a 0", "GET a"];
         assert_eq!(sub_batches(&lines, 2), [(1, 1, 3), (1, 3, 1), (1, 4, 1), (1, 5, 1)]);
+    }
+
+    #[test]
+    fn blocking_pops_travel_with_the_other_commands_of_their_range() {
+        let lines = ["RPUSH a x", "BLPOP a 0", "BZPOPMIN b 0", "GET a", "BLPOP a z 0", "GET z", "BLPOP z 0", "GET z"];
+        assert_eq!(sub_batches(&lines, 9), [(1, 1, 4), (1, 5, 1), (3, 6, 1), (3, 7, 2)]);
     }
 }

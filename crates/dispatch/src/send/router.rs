@@ -30,9 +30,15 @@ pub(crate) enum Target {
 pub(super) struct Router {
     pub(super) ranges: RangeCache,
     pub(super) homes: ContentionRoutes,
+    /// The cluster's feature level, which tells what all leaders take.
+    pub(super) feature_level: u32,
 }
 
 impl Router {
+    pub(super) fn new(ranges: RangeCache) -> Router {
+        Router { ranges, homes: ContentionRoutes::default(), feature_level: 0 }
+    }
+
     /// The range that owns all keys of a command or MULTI block; else the coordinator. A search is routed by the key
     /// prefixes of its index, and KV.SIZES by its start key. Other commands without keys go to the coordinator.
     #[inline]

@@ -9,6 +9,7 @@ mod cursor_reads;
 mod discovery;
 mod internal;
 mod local;
+mod lookahead;
 mod once;
 mod outcome;
 pub(crate) mod rdb;

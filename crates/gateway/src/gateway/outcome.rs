@@ -106,6 +106,7 @@ impl Gateway {
         if let Some(Done::Question(question)) = outcomes.pop_if(|done| matches!(done, Done::Question(_))) {
             self.answer_script(env, id, batch.items[outcomes.len()].clone(), &question);
         }
+        self.end_lookahead(id, &batch.items[..outcomes.len()]);
         if !is_uncertain && let Some(measured) = self.measure_reply_run(id, &batch, &outcomes) {
             self.send_reply_run(env, id, (batch, outcomes), measured);
             return self.resume(env, id);
@@ -207,7 +208,10 @@ impl Gateway {
                 let Some(reply) = self.poll_setting(env, id, change) else { return };
                 reply
             }
-            (Expects::Reply | Expects::Unblocked | Expects::Exec(_) | Expects::Setting, Done::Reply(reply)) => reply,
+            (
+                Expects::Reply | Expects::Unblocked | Expects::Ahead | Expects::Exec(_) | Expects::Setting,
+                Done::Reply(reply),
+            ) => reply,
             (Expects::Chunk(mut deletion), Done::Reply(reply)) => {
                 let Some(reply) = deletion.handle_reply(reply) else { return self.submit_chunk(env, id, deletion) };
                 reply

@@ -351,7 +351,7 @@ impl Gateway {
         loop {
             let id = match self.dispatcher.sender.pop_lane_to_retry() {
                 Some(id) => id,
-                None => self.form_next()?,
+                None => self.form_next(now.mono)?,
             };
             if let Some(request) = self.dispatcher.send_sub_batch(now.mono, id) {
                 return Some(request);
@@ -360,10 +360,14 @@ impl Gateway {
     }
 
     /// The next lane with a new sub-batch.
-    fn form_next(&mut self) -> Option<SessionLane> {
+    fn form_next(&mut self, now: Time) -> Option<SessionLane> {
         loop {
-            let session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
+            let mut session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
             let id = session.id();
+            if session.has_backlog() {
+                self.send_ahead(now, id);
+                session = self.sessions.get_mut(id)?;
+            }
             if let Some(lane) = self.dispatcher.sender.form_sub_batch(id, &mut session.transaction.watched) {
                 if !session.client.is_half_closed || self.dispatcher.sender.blocking_command(id).is_none() {
                     return Some(lane);

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_wire::{Batch, Command, Done, Item, SessionId, Tracks, Work, planted};
 
@@ -36,12 +37,18 @@ impl Gateway {
     /// Whether a session's plain commands start at once, and nobody wants to see them one by one.
     #[inline]
     fn takes_runs(&self, env: Env<'_>, session: &Session) -> bool {
-        let may_wait = self.auth.is_in_doubt(env.now.mono)
+        session.is_ordinary() && self.may_skip_checks(env.now.mono, session)
+    }
+
+    /// Whether nothing on this node holds a session's plain commands back, or shows them.
+    #[inline]
+    pub(super) fn may_skip_checks(&self, now: Time, session: &Session) -> bool {
+        let may_wait = self.auth.is_in_doubt(now)
             || self.handover.is_some()
-            || self.sessions.are_writes_paused(env.now.mono)
+            || self.sessions.are_writes_paused(now)
             || (session.paths.published && !self.pubsub.is_unused());
         let listens = self.tracking.is_on(session.id()) || self.pubsub.is_subscriber(session.id());
-        session.is_ordinary() && !may_wait && !listens && self.monitors.is_empty()
+        !may_wait && !listens && self.monitors.is_empty()
     }
 
     /// Queues commands for their ranges. Stops at the first that is not admitted, and returns it.

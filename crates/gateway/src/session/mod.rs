@@ -127,6 +127,13 @@ enum Slot {
     Pending(Pending),
 }
 
+impl Slot {
+    #[inline]
+    fn is_ahead(&self) -> bool {
+        matches!(self, Slot::Pending(Pending { expects: Expects::Ahead, .. }))
+    }
+}
+
 /// What only waits for earlier replies.
 #[derive(Debug)]
 pub(crate) enum Ready {
@@ -150,6 +157,8 @@ pub(crate) enum Expects {
     Reply,
     /// The reply of a blocking command.
     Unblocked,
+    /// The reply of a command that was sent ahead, behind a blocking pop. Such slots are the last ones.
+    Ahead,
     /// The rows of an aggregation, which may open a cursor.
     Rows,
     /// The result of a change of users, and the request without its passwords, for the audit log.
@@ -170,7 +179,8 @@ impl Expects {
     fn is_barrier(&self) -> bool {
         match self {
             Expects::Reply | Expects::Versions { .. } => false,
-            Expects::Rows | Expects::Unblocked | Expects::Users { .. } | Expects::Setting | Expects::Chunk(_) => true,
+            Expects::Rows | Expects::Unblocked | Expects::Ahead => true,
+            Expects::Users { .. } | Expects::Setting | Expects::Chunk(_) => true,
             Expects::Exec(steps) => steps.iter().any(|step| matches!(step, Step::Here(_) | Step::Users { .. })),
         }
     }
@@ -218,6 +228,8 @@ pub(crate) struct Session {
     phase: Phase,
     blocked: Option<Blocked>,
     backlog: VecDeque<Vec<Bytes>>,
+    /// Whether the backlog was dropped after commands were sent ahead, so that these must not return to it.
+    has_dropped_backlog: bool,
     /// The error for invalid input that came behind the backlog.
     protocol_error: Option<Reply>,
     /// Replies still owed, in request order.
@@ -248,6 +260,7 @@ impl Session {
             phase: Phase::Open,
             blocked: None,
             backlog: VecDeque::new(),
+            has_dropped_backlog: false,
             protocol_error: None,
             slots: VecDeque::new(),
             bytes: 0,
@@ -313,14 +326,21 @@ impl Session {
 
     /// Whether its next command would start at once, by itself, count as a use of its keys, and get a reply.
     pub(crate) fn is_ordinary(&self) -> bool {
-        let starts =
-            self.is_authenticated && self.phase == Phase::Open && self.blocked.is_none() && self.backlog.is_empty();
-        let is_admitted = !self.login.is_provisional;
-        starts
-            && is_admitted
-            && !self.transaction.is_open()
-            && self.reply_mode == ReplyMode::On
-            && !self.client.no_touch
+        self.blocked.is_none() && self.backlog.is_empty() && self.has_ordinary_modes()
+    }
+
+    /// The same but for the barrier of its last command, which is a blocking one.
+    pub(crate) fn is_ordinary_behind_barrier(&self) -> bool {
+        matches!(self.slots.back(), Some(Slot::Pending(Pending { expects: Expects::Unblocked, .. })))
+            && self.blocked == Some(Blocked::Barrier)
+            && !self.client.is_half_closed
+            && self.has_ordinary_modes()
+    }
+
+    #[inline]
+    fn has_ordinary_modes(&self) -> bool {
+        let is_admitted = self.is_authenticated && self.phase == Phase::Open && !self.login.is_provisional;
+        is_admitted && !self.transaction.is_open() && self.reply_mode == ReplyMode::On && !self.client.no_touch
     }
 
     pub(crate) fn has_backlog(&self) -> bool {
@@ -374,9 +394,36 @@ impl Session {
         Some(Ok(args))
     }
 
+    /// Takes the first request of the backlog although the session is blocked, if `accept` returns something for it.
+    pub(crate) fn take_held_if<T>(&mut self, accept: impl FnOnce(&[Bytes]) -> Option<T>) -> Option<(T, Vec<Bytes>)> {
+        let (accepted, args) = (accept(self.backlog.front()?)?, self.backlog.pop_front()?);
+        self.bytes -= bytes_of(&args);
+        self.has_dropped_backlog = false;
+        Some((accepted, args))
+    }
+
+    /// The number of its commands that were [sent ahead](Expects::Ahead).
+    #[inline]
+    pub(crate) fn slots_ahead(&self) -> usize {
+        self.slots.iter().rev().take_while(|slot| slot.is_ahead()).count()
+    }
+
+    /// Returns the last command that was sent ahead to the backlog.
+    pub(crate) fn take_back(&mut self, args: Vec<Bytes>) {
+        let Some(Slot::Pending(Pending { expects: Expects::Ahead, request_bytes, .. })) = self.slots.pop_back() else {
+            panic!("no command was sent ahead");
+        };
+        self.bytes -= request_bytes;
+        if !self.has_dropped_backlog {
+            self.bytes += bytes_of(&args);
+            self.backlog.push_front(args);
+        }
+    }
+
     pub(crate) fn drop_backlog(&mut self) {
         self.bytes -= self.backlog.drain(..).map(|args| bytes_of(&args)).sum::<usize>();
         self.protocol_error = None;
+        self.has_dropped_backlog = true;
     }
 
     /// Begins the next request: decides whether it gets a reply.
@@ -484,7 +531,7 @@ impl Session {
             panic!("an outcome came that no reply waits for");
         };
         self.bytes -= pending.request_bytes;
-        if pending.expects.is_barrier() {
+        if pending.expects.is_barrier() && !self.slots.front().is_some_and(Slot::is_ahead) {
             self.blocked = None;
         }
         pending

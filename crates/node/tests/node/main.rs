@@ -45,6 +45,7 @@ mod slow_clients;
 mod snapshots;
 mod stale_users;
 mod sweeps;
+mod temporary_keys;
 mod tenants;
 mod thread_reads;
 mod transactions;

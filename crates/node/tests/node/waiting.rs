@@ -60,6 +60,62 @@ fn a_client_waits_as_long_as_it_has_said_and_its_other_requests_behind_it() {
 }
 
 #[test]
+fn a_pipeline_of_blocking_pops_takes_one_log_entry_while_there_are_elements() {
+    let mut driver = Driver::new();
+    let (client, other) = (driver.connect(), driver.connect());
+    driver.settle(other, "RPUSH q 1");
+    for line in ["BLPOP q 0", "RPUSH q 2 3", "BLMOVE q to LEFT LEFT 0", "BRPOP q 0", "BLPOP q 0", "SET after 1"] {
+        driver.request(client, line);
+    }
+    driver.end_turn();
+    assert_eq!(driver.submitted.len(), 1);
+    driver.sync_one();
+    assert_eq!(driver.replies(client), "*2 $1 q $1 1 | :2 | $1 2 | *2 $1 q $1 3");
+    assert_eq!(driver.settle(other, "EXISTS after"), ":0", "the fourth pop waits, and the SET behind it");
+    assert_eq!(driver.settle(other, "RPUSH q 4"), ":1");
+    assert_eq!(driver.replies(client), "*2 $1 q $1 4 | +OK");
+}
+
+#[test]
+fn commands_behind_a_waiting_pop_get_the_rights_and_the_pause_of_their_own_time() {
+    let mut driver = Driver::new();
+    let (client, admin) = (driver.connect(), driver.connect());
+    assert_eq!(driver.run(admin, "ACL SETUSER worker on nopass ~* +@all"), "+OK");
+    assert_eq!(driver.run(client, "AUTH worker any"), "+OK");
+    for line in ["BLPOP q 0.5", "SET a 1", "DEL a", "BLPOP q 0.5", "SET b 1"] {
+        driver.request(client, line);
+    }
+    driver.end_turn();
+    assert_eq!(driver.run(admin, "ACL SETUSER worker -del"), "+OK");
+    driver.pass(600);
+    driver.sync_all();
+    let replies = driver.replies(client);
+    assert!(replies.starts_with("*-1 | +OK | -NOPERM"), "{replies}");
+
+    assert_eq!(driver.run(admin, "CLIENT PAUSE 2000 WRITE"), "+OK");
+    driver.pass(600);
+    driver.sync_all();
+    assert_eq!([driver.replies(client), driver.run(admin, "EXISTS a b")], ["*-1", ":1"]);
+    assert_eq!(driver.run(admin, "CLIENT UNPAUSE"), "+OK");
+    driver.pass(100);
+    driver.sync_all();
+    assert_eq!(driver.replies(client), "+OK");
+}
+
+#[test]
+fn the_timeout_of_a_pipelined_pop_begins_when_it_is_the_next_command() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    (0..2).for_each(|_| driver.request(client, "BLPOP q 0.5"));
+    driver.end_turn();
+    for (ms, expected) in [(400, ""), (200, "*-1"), (400, ""), (200, "*-1")] {
+        driver.pass(ms);
+        driver.sync_all();
+        assert_eq!(driver.replies(client), expected);
+    }
+}
+
+#[test]
 fn whoever_waits_is_listed_as_blocked_and_its_command_is_not_slow() {
     let mut driver = Driver::new();
     let (client, other) = (waiting(&mut driver, "BLPOP q 0"), driver.connect());
@@ -226,4 +282,23 @@ fn a_blocked_claim_gets_what_becomes_idle_or_is_released() {
     }
     driver.settle(client, "XNACK x g FAIL IDS 1 1");
     assert!(driver.replies(second).ends_with(" :2"));
+}
+
+#[test]
+fn a_pause_holds_the_command_behind_a_pop_that_is_sent_again_after_a_long_wait() {
+    let mut cluster = Cluster::of_three();
+    let leader = cluster.leader(USER_RANGE).unwrap();
+    let node = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
+    let (client, admin, pusher) = (cluster.connect(node), cluster.connect(node), cluster.connect(leader));
+    ["BLPOP q 0", "SET after 1"].into_iter().for_each(|line| cluster.send(node, client, line));
+    cluster.pass(1_000);
+    cluster.machine(node).away = true;
+    cluster.break_calls(node);
+    assert_eq!(cluster.request(leader, pusher, "RPUSH q 1"), ":1");
+    cluster.send(node, admin, "CLIENT PAUSE 100000 WRITE");
+    cluster.back(node);
+    cluster.pass(200);
+    let replies = cluster.take_replies(node);
+    assert!(replies.len() == 2 && replies.contains(&"*2 $1 q $1 1".to_owned()), "{replies:?}");
+    assert_eq!(cluster.request(leader, pusher, "EXISTS after"), ":0");
 }

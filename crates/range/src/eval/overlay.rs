@@ -5,7 +5,7 @@
 //! Once an entry is applied, its writes are removed from the overlay.
 
 use bytes::Bytes;
-use dstore_cache::KeyMap;
+use dstore_cache::{KeyMap, PRELOADED_OPS};
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
@@ -125,12 +125,15 @@ impl Overlay {
     /// Removes the writes `ops` of log entry `index`, once the engine has applied them. Keeps newer writes to the same
     /// keys.
     pub(crate) fn remove_applied(&mut self, index: LogIndex, ops: &[WriteOp]) {
-        for op in ops {
-            match op {
-                WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
-                    self.keys.remove_if(key, |write| write.index == index);
+        for group in ops.chunks(PRELOADED_OPS) {
+            self.keys.preload(group.iter().filter_map(WriteOp::key));
+            for op in group {
+                match op {
+                    WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
+                        self.keys.remove_if(key, |write| write.index == index);
+                    }
+                    WriteOp::DeleteRange { .. } => self.range_tombstones.retain(|range| range.index != index),
                 }
-                WriteOp::DeleteRange { .. } => self.range_tombstones.retain(|range| range.index != index),
             }
         }
     }

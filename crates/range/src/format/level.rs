@@ -23,7 +23,7 @@
 //! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
 //! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
-//!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE
+//!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE; blocking pops within a batch
 //! ```
 
 use bytes::Bytes;
@@ -106,6 +106,9 @@ pub const SITE_SWITCH_LEVEL: u32 = 18;
 
 /// Once a cluster is upgraded to this feature level, scatter-gather reads send the keys of all their GETs and MGETs in one list.
 pub const STRING_KEY_LISTS_LEVEL: u32 = 18;
+
+/// The feature level from which a blocking pop is sent to a leader together with the other commands of its pipeline.
+pub const PIPELINED_BLOCKING_POPS_LEVEL: u32 = 18;
 
 /// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
 const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;

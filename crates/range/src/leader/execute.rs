@@ -235,7 +235,7 @@ impl Leader {
             }
             bytes += run.done.last().map_or(0, Done::bytes);
             // Never stop before a command that already ran: it would be resent, perhaps to a range that cannot detect the duplicate.
-            if context.executor.must_end_batch(bytes)
+            if (context.executor.must_end_batch(bytes) || waking::has_outdated_followers(task.batch(), context))
                 && !record.is_some_and(|record| record.covers_sequence_number(first + at as u64 + 1))
             {
                 break;
@@ -338,7 +338,9 @@ impl Leader {
         executor: &mut Executor,
     ) -> Result<Attempt, ViewError> {
         let mode = self.proposals.next_evaluation_mode(now, replica);
-        let mut outcome = {
+        let has_arena = matches!(work, Work::One(_)) && !work.runs_script();
+        meter.replace_arena(has_arena.then(|| std::mem::take(self.proposals.arena_mut())));
+        let outcome = {
             let view = self.proposals.view(io, replica).restricted_to(self.proposals.ownership());
             #[cfg(feature = "planted")]
             let applied = replica.state().view(io);
@@ -348,8 +350,12 @@ impl Leader {
                 evaluator.planted = replica.planted;
                 evaluator.stale = Some(&applied);
             }
-            evaluator.evaluate_work(work, &view, mode)?
+            evaluator.evaluate_work(work, &view, mode)
         };
+        if let Some(arena) = meter.replace_arena(None) {
+            *self.proposals.arena_mut() = arena;
+        }
+        let mut outcome = outcome?;
         executor.check_reply_memory(&outcome.reply)?;
         if let Some(ownership) = self.proposals.ownership() {
             ownership.check_changes_in_range(&outcome.changes)?;
@@ -357,6 +363,7 @@ impl Leader {
         if self.concurrency.blocks_changes(&outcome.changes) && !planted!(replica, IgnoreLocks) {
             return Ok(Attempt::Locked);
         }
+        self.proposals.note_new_generations(&outcome.changes);
         let Some(has_changed) = self.proposals.append(now, &mut outcome, io, &mut self.concurrency, replica)? else {
             return Ok(Attempt::EntryFull);
         };

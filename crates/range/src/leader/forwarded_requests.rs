@@ -22,7 +22,7 @@ use dstore_storage::{Engine, RangeId, Term, WriteOp};
 use dstore_transaction::messages::batch::{ForwardedRequest, Ticket, Tickets};
 use dstore_transaction::messages::{Id, Part, RefusalReason, Subject};
 use dstore_transaction::{Member, Waiter, Waiters};
-use dstore_wire::{Batch, Now, Origin, Refused, Request, Routing, joining, planted};
+use dstore_wire::{Batch, Command, Now, Origin, Refused, Request, Routing, joining, planted};
 
 use super::Leader;
 use super::proposals::Proposals;
@@ -260,7 +260,12 @@ pub(super) fn find_key_with_forwarded_waiter(
     concurrency: &ConcurrencyManager,
     scheduler: &Scheduler,
 ) -> Option<(Bytes, RangeId)> {
-    if !concurrency.blocked_clients().has_forwarded_requests() || !batch.writes() || !batch.may_join() {
+    if !concurrency.blocked_clients().has_forwarded_requests() {
+        return None;
+    }
+    // Only these commands would be forwarded.
+    let items = batch.items_before_waiting();
+    if !items.iter().any(|item| item.work.writes()) || joining(items).count() < items.len() {
         return None;
     }
     // If the first client blocked on this key runs BLMOVE, its push could wake a forwarded request, so check its destination list too.
@@ -273,7 +278,7 @@ pub(super) fn find_key_with_forwarded_waiter(
             .forwarding_range_of_key(&blocking_move_destination(first.task.batch())?)
             .filter(|home| *home == own)
     };
-    batch.data_keys().find_map(|key| {
+    items.iter().flat_map(|item| item.work.commands()).flat_map(Command::data_keys).find_map(|key| {
         concurrency
             .blocked_clients()
             .forwarding_range_of_key(&key)

@@ -17,6 +17,7 @@ mod indexing;
 mod locking;
 mod long_writes;
 mod metadata;
+mod new_generations;
 mod open_entry;
 mod participant;
 #[cfg(feature = "planted")]

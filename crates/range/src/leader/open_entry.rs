@@ -3,9 +3,12 @@
 //! To batch writes, the entry may stay open for several event loop iterations. Its timestamp advances in each iteration, past all earlier
 //! timestamps and key versions, so that later commands see the current time.
 
+use dstore_kv::Arena;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;
 use dstore_wire::Outgoing;
+
+use super::new_generations::NewGenerations;
 
 #[derive(Debug, Default)]
 pub(super) struct OpenEntry {
@@ -29,6 +32,9 @@ pub(super) struct OpenEntry {
     pub(super) untagged: usize,
     /// The positions of the operations that evict keys.
     pub(super) evictions: Vec<std::ops::Range<u64>>,
+    pub(super) new_generations: NewGenerations,
+    /// The memory for the records of single commands.
+    pub(super) arena: Arena,
 }
 
 impl OpenEntry {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dstore_kv::ViewError;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::Engine;
-use dstore_wire::{Command, Done, Refused, Work, planted};
+use dstore_wire::{Batch, Command, Done, Refused, Work, planted};
 
 use super::proposals::Proposals;
 use super::{Leader, locking};
@@ -157,15 +157,27 @@ impl Leader {
     }
 }
 
+/// Whether a batch begins with a blocking command that has waited for long, perhaps at an earlier leader. The commands behind it were
+/// admitted before that wait, so the client's node must admit them again.
+#[inline]
+pub(super) fn has_outdated_followers(batch: &Batch, context: &Context<'_, impl Engine>) -> bool {
+    batch.waiting_command().is_some()
+        && context.now.mono.since(batch.items[0].arrived) > context.executor.settings().limits.request_timeout
+}
+
 /// Makes a client wait because its blocking command, the first in `task`, found no data. If the command's timeout has already passed, sends
 /// the timeout reply `nothing` instead.
 pub(super) fn block_client(
-    task: Task,
+    mut task: Task,
     nothing: Reply,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) {
+    // The client's node resends the other commands once this one is answered.
+    if let [first, _, ..] = &task.batch().items[..] {
+        task.request.batch = task.batch().with_items(vec![first.clone()]);
+    }
     if let Some((task, nothing)) =
         concurrency.blocked_clients_mut().block(context.now.mono, task, nothing, context.scheduler)
     {

@@ -451,10 +451,6 @@ impl<E: Engine> StateMachine<E> {
         };
         let applied = WriteOp::Put { key: AppliedState::key(self.owner.range), value: batch.applied.encode() };
         if !batch.has_range_deletion && engine.make_room(batch.ops + extra_ops.len() + 1, batch.bytes)? {
-            if batch.ops > 1 {
-                let ops = self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);
-                engine.preload_replaced(ops.filter_map(WriteOp::key));
-            }
             let ops = self.unapplied.drain(..batch.entries).flat_map(on_applied);
             engine.buffer(ops.chain(extra_ops).chain(std::iter::once(applied)));
             return Ok(());

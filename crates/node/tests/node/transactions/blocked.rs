@@ -301,3 +301,16 @@ fn clients_keep_their_order_when_one_transaction_fills_both_their_keys() {
     all.sort();
     assert_eq!(all[..3], ["*2 $1 a *1 $1 4", "*2 $1 z *1 $1 3", "*2 $1 z *2 $1 1 $1 2"]);
 }
+
+#[test]
+fn a_pipelined_pop_does_not_overtake_a_client_that_waits_at_a_home() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 2, "BLPOP a z 0");
+    cluster.pass(10 * ELECTION_TIMEOUT);
+    begin(cluster, 3, "RPUSH z 1 2; BLPOP z 0; BLPOP z 0; LLEN z");
+    assert_eq!(replies(cluster, 2, 1), ["*2 $1 z $1 1"]);
+    assert_eq!(replies(cluster, 3, 2), [":2", "*2 $1 z $1 2"]);
+    assert_eq!(run(cluster, 1, "RPUSH z 3 4"), ":2");
+    assert_eq!(replies(cluster, 3, 2), ["*2 $1 z $1 3", ":1"]);
+    assert_nothing_is_left(cluster);
+}

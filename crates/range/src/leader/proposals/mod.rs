@@ -9,8 +9,10 @@
 mod background;
 mod timestamps;
 
+use std::ops::Range;
+
 use dstore_cache::Cached;
-use dstore_kv::{Feeds, Indexer, Mode, Outcome, PriorData, ViewError};
+use dstore_kv::{Arena, Change, Feeds, Indexer, Mode, Outcome, PriorData, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
@@ -168,6 +170,19 @@ impl Proposals {
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
     }
 
+    /// The memory for the records of the next command, which has got its mode.
+    #[inline]
+    pub(super) fn arena_mut(&mut self) -> &mut Arena {
+        &mut self.open.as_mut().expect("the evaluation has opened an entry").arena
+    }
+
+    /// Remembers the collections that a command has created on the event loop. Call it before its changes are appended.
+    #[inline]
+    pub(super) fn note_new_generations(&mut self, changes: &[Change]) {
+        let open = self.open.as_mut().expect("the evaluation has opened an entry");
+        open.new_generations.note(changes, open.stamp, open.ops.len());
+    }
+
     /// Makes the leader propose the log entry being built even if it has no writes, so that its timestamp becomes durable. Otherwise, a key
     /// that a client has seen as expired could reappear under a leader with a slower clock.
     pub(crate) fn ensure_timestamp_is_logged(&mut self, now: Now, replica: &Replica<impl Engine>) {
@@ -241,8 +256,11 @@ impl Proposals {
         if let Some(bug) = replica.planted {
             super::planted::inject_bug(bug, replica.id(), stamp, &mut effects);
         }
+        let (orphans, deletions) = self.delete_new_orphans(&mut effects);
         let mut delta = None;
         self.compute_size_delta(&mut effects, &mut delta, replica)?;
+        // These deletions count only for sizes: they replace longer operations, and no feed or index needs them.
+        let deletions = if orphans.is_empty() { Vec::new() } else { effects.drain(deletions).collect() };
         let (versions, bytes) =
             self.add_feed_and_index_records(&mut effects, outcome.versions_used, replica, concurrency);
         if bytes > self.entry_bytes_max {
@@ -256,7 +274,9 @@ impl Proposals {
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
         self.update_sizes_and_indexer(delta.as_ref());
         concurrency.record_logged_writes(stamp, &effects);
+        effects.extend(deletions);
         let open = self.append_effects(effects.drain(..), versions, replica);
+        open.new_generations.mark_dropped(orphans);
         open.carries_time |= outcome.needs_time;
         open.untagged = outcome.messages.len();
         if !outcome.messages.is_empty() {
@@ -267,6 +287,17 @@ impl Proposals {
             self.reload_feeds(replica)?;
         }
         Ok(Some(has_changed))
+    }
+
+    /// Makes `effects` delete the records of a replaced collection if all of them are in the open entry. Returns their positions in that
+    /// entry, and those of the deletions in `effects`.
+    #[inline]
+    fn delete_new_orphans(&self, effects: &mut Vec<WriteOp>) -> (Vec<usize>, Range<usize>) {
+        let open = self.open.as_ref().expect("the evaluation has opened an entry");
+        let (positions, first) = (open.new_generations.take_orphans(effects, &open.ops), effects.len());
+        let keys = positions.iter().filter_map(|at| open.ops[*at].key());
+        effects.extend(keys.map(|key| WriteOp::Delete { key: key.clone() }));
+        (positions, first..effects.len())
     }
 
     /// Links the newest Pub/Sub messages to command `at` of `task`, so that its client receives them after the command's reply. Call this
@@ -415,7 +446,13 @@ impl Proposals {
             return None;
         }
         self.adopt_raft_internal_entries(replica);
-        let open = self.open.take().filter(OpenEntry::must_be_logged)?;
+        let mut open = self.open.take().filter(OpenEntry::must_be_logged)?;
+        // Evictions are marked by their positions, which must not move.
+        if open.evictions.is_empty() {
+            let dropped = std::mem::take(&mut open.new_generations).take_dropped(&mut open.ops);
+            open.bytes -= dropped.iter().map(entry::encoded_len).sum::<usize>();
+            self.overlay.remove_applied(replica.state().last_index().next(), &dropped);
+        }
         self.overlay.shrink_after_entry();
         self.last_entry_ops = open.ops.len();
         let entry = Entry { stamp: open.first_stamp, last_stamp: open.last_timestamp(), ops: open.ops };
