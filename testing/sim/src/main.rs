@@ -88,6 +88,9 @@ struct Arguments {
     /// Whether some clients repeat their writes with KV.ONCE. By default the seed decides.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     retriers: Option<String>,
+    /// Whether the clients that exchange jobs send pipelines. By default the seed decides.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    pipelines: Option<String>,
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
@@ -117,6 +120,7 @@ impl Arguments {
         narrow.searchers = self.searchers.as_deref().map(|when| when == "always");
         narrow.seekers = self.seekers.as_deref().map(|when| when == "always");
         narrow.archiver = self.archiver.as_deref().map(|when| when == "always");
+        narrow.pipelines = self.pipelines.as_deref().map(|when| when == "always");
         narrow.retriers = self.retriers.as_deref().map(|when| when == "always");
         narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)

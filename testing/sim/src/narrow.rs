@@ -34,6 +34,8 @@ pub struct Narrow {
     pub archiver: Option<bool>,
     /// The same for clients that repeat their writes with KV.ONCE.
     pub retriers: Option<bool>,
+    /// Whether the clients that exchange jobs send pipelines; the seed decides if not set.
+    pub pipelines: Option<bool>,
     /// Number of I/O threads of each node; the seed decides if not set.
     pub io_threads: Option<usize>,
 }
@@ -54,6 +56,7 @@ impl Default for Narrow {
             seekers: None,
             archiver: None,
             retriers: None,
+            pipelines: None,
             io_threads: None,
         }
     }
@@ -94,6 +97,7 @@ impl Narrow {
             ("seekers", self.seekers),
             ("archiver", self.archiver),
             ("retriers", self.retriers),
+            ("pipelines", self.pipelines),
         ] {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }

@@ -30,6 +30,9 @@ use crate::world::World;
 /// Lower seeds have cuts, churn, moves and I/O threads only on request: tests rely on their course.
 const CUTS_SEED_MIN: u64 = 1_000_000;
 
+/// The workers of lower seeds send no pipelines.
+const PIPELINES_SEED_MIN: u64 = 20_000_000;
+
 /// A small entry size that still fits every block of the clients, but a sweep of at most seven records.
 const ENTRY_BYTES_SMALL: usize = 2 << 20;
 
@@ -241,6 +244,17 @@ fn add_retriers(options: &Options, allows: bool, habits: &mut Habits) {
     }
 }
 
+/// Whether the workers of a seed send pipelines.
+fn pipelines_jobs(options: &Options) -> bool {
+    #[cfg(feature = "planted")]
+    if options.planted.is_some() {
+        return options.narrow.pipelines == Some(true);
+    }
+    // No other choice depends on the remainder by 53. The seeds that tests name are lower, or have other remainders.
+    let by_seed = options.seed >= PIPELINES_SEED_MIN && matches!(options.seed % 53, 25..41);
+    options.narrow.pipelines.unwrap_or(by_seed)
+}
+
 /// Whether a seed wants retriers.
 fn has_retriers(options: &Options, habits: &Habits) -> bool {
     #[cfg(feature = "planted")]
@@ -357,6 +371,7 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.searchers = if options.narrow.searchers.unwrap_or(has_searchers) { 3 } else { 0 };
     let has_seekers = has_searchers && options.seed % 23 >= 18;
     habits.seekers = if options.narrow.seekers.unwrap_or(has_seekers) { 4 } else { 0 };
+    habits.pipelines_jobs = pipelines_jobs(options);
     if has_producers(options) && habits.clear_permille == 0 {
         (habits.workers, habits.producers) = (5, 2);
     }

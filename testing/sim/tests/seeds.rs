@@ -217,6 +217,13 @@ fn repeated_writes_run_once_with_and_without_moves() {
 }
 
 #[test]
+fn pipelined_blocking_pops_deliver_each_job_once_in_one_range_and_in_several() {
+    for cuts in [false, true] {
+        assert_all_good(1, 8, Narrow { pipelines: Some(true), cuts: Some(cuts), ..Narrow::default() });
+    }
+}
+
+#[test]
 fn the_log_of_a_merged_range_stays_for_the_archive_while_a_node_has_old_news_of_the_range() {
     assert_all_good(933_652_499, 1, Narrow::default());
 }

@@ -54,6 +54,8 @@ pub struct Habits {
     pub timeout: Moment,
     /// Number of workers, which exchange jobs. None if databases are cleared.
     pub workers: usize,
+    /// Whether they send pipelines.
+    pub pipelines_jobs: bool,
     /// Number of clients that push jobs across ranges. If there are any, the workers only take.
     pub producers: usize,
     /// Number of clients that follow changes. None if databases are cleared.
@@ -157,6 +159,7 @@ impl Habits {
             leave_permille: *random.pick(&[0, 10, 40]),
             timeout: *random.pick(&[2 * SECOND, 7 * SECOND, 20 * SECOND]),
             workers: 0,
+            pipelines_jobs: false,
             producers: 0,
             watchers: 0,
             cachers: 0,

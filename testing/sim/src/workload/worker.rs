@@ -1,5 +1,5 @@
 //! [`Worker`]: a client that exchanges jobs with others through lists: RPUSH, BLPOP, BLMOVE, LPOP; and through a sorted set,
-//! with the token as the score: ZADD, BZPOPMIN, ZPOPMIN.
+//! with the token as the score: ZADD, BZPOPMIN, ZPOPMIN. Some workers send pipelines, which may also make and delete a temporary copy of the set.
 
 use std::collections::VecDeque;
 
@@ -16,6 +16,12 @@ use crate::time::{MILLI, Moment};
 /// Number of steps that must succeed after the faults.
 pub(super) const RECOVERY_STEPS: u32 = 3;
 
+/// Maximum steps in a pipeline.
+const PIPELINED_STEPS_MAX: u64 = 4;
+
+/// The key of the temporary copy. Only the audit of the stored records looks at it.
+const COPY: &str = "work-scored-copy";
+
 /// The task of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Task {
@@ -31,8 +37,9 @@ enum Task {
 #[derive(Debug)]
 pub struct Work {
     task: Task,
-    /// The index of the current request.
-    asked: usize,
+    /// The indexes of the steps that wait for a reply; none for a command on [`COPY`].
+    asked: VecDeque<Option<usize>>,
+    sends_pipelines: bool,
     /// Whether it leaves the pushing to producers.
     only_takes: bool,
 }
@@ -43,12 +50,17 @@ pub type Worker = Caller<Work>;
 impl Work {
     /// Works until the end of the faults, and a little longer.
     pub fn busy() -> Work {
-        Work { task: Task::Work, asked: 0, only_takes: false }
+        Work { task: Task::Work, asked: VecDeque::new(), sends_pipelines: false, only_takes: false }
     }
 
     /// The same, but only waits for the jobs of producers.
     pub fn taking() -> Work {
         Work { only_takes: true, ..Work::busy() }
+    }
+
+    /// The same work, with several steps at a time if `sends_pipelines`.
+    pub fn with_pipelines(self, sends_pipelines: bool) -> Work {
+        Work { sends_pipelines, ..self }
     }
 
     /// Reads the remaining jobs after all others are done.
@@ -75,15 +87,37 @@ impl Work {
 
 impl Errand for Work {
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
-        let step = self.step(random, recorder);
-        let wait = if let Step::Take { wait_ms, .. } = &step { wait_ms * MILLI } else { 0 };
-        let request = encode(&step);
-        self.asked = recorder.jobs.begin(now, step);
-        (request, wait)
+        let is_pipeline = self.sends_pipelines && self.task == Task::Work;
+        let (mut requests, mut wait) = (Vec::new(), 0);
+        self.asked.clear();
+        for _ in 0..if is_pipeline { random.between(1, PIPELINED_STEPS_MAX) } else { 1 } {
+            let step = self.step(random, recorder);
+            wait += if let Step::Take { wait_ms, .. } = &step { wait_ms * MILLI } else { 0 };
+            requests.extend(encode(&step));
+            self.asked.push_back(Some(recorder.jobs.begin(now, step)));
+            if is_pipeline && random.one_in(4) {
+                for args in [&["COPY", SCORED, COPY, "REPLACE"][..], &["DEL", COPY]] {
+                    requests.extend(request::encode(args));
+                    self.asked.push_back(None);
+                }
+            }
+        }
+        (requests, wait)
+    }
+
+    fn awaits_more(&self) -> bool {
+        !self.asked.is_empty()
     }
 
     fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
-        let done = recorder.jobs.get(self.asked);
+        let Some(asked) = self.asked.pop_front().flatten() else {
+            return match reply {
+                Reply::Integer(0 | 1) => Ok(()),
+                Reply::Error(text) if refusal(text).is_some() => Ok(()),
+                _ => Err(format!("a command on {COPY} was answered with {reply:?}")),
+            };
+        };
+        let done = recorder.jobs.get(asked);
         let invoked = done.invoked;
         let outcome = outcome(&done.step, reply)
             .map_err(|what| format!("{what}: {:?} was answered with {reply:?}", done.step))?;
@@ -91,7 +125,7 @@ impl Errand for Work {
             return Ok(());
         }
         let is_refused = outcome == Outcome::Refused;
-        recorder.jobs.end(now, self.asked, outcome);
+        recorder.jobs.end(now, asked, outcome);
         match &mut self.task {
             _ if is_refused => {}
             Task::Recover(since, left) if invoked >= *since => {

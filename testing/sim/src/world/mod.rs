@@ -184,11 +184,11 @@ fn visitors(
     ]: [usize; 12],
     founders: &[MachineId],
     cache: fn() -> Cache,
-    trims_hash: bool,
+    habits: &Habits,
     random: &mut Random,
 ) -> Vec<Connected> {
     let mut others = Vec::new();
-    let work = if producers > 0 { Work::taking } else { Work::busy };
+    let work = || if producers > 0 { Work::taking() } else { Work::busy() }.with_pipelines(habits.pipelines_jobs);
     let worker = |random: Random| Connected::new(Worker::new(random, founders.to_vec(), work()));
     others.extend((0..workers).map(|_| worker(random.fork())));
     let watcher = |random: Random| Connected::new(Watcher::new(random, founders.to_vec(), Watch::blank()));
@@ -199,7 +199,8 @@ fn visitors(
     others.extend((0..publishers).map(|_| publisher(random.fork())));
     let banker = |random: Random| Connected::new(Banker::new(random, founders.to_vec(), Bank::default()));
     others.extend((0..bankers).map(|_| banker(random.fork())));
-    let trimmer = |random: Random| Connected::new(Trimmer::new(random, founders.to_vec(), Trim::new(trims_hash)));
+    let trimmer =
+        |random: Random| Connected::new(Trimmer::new(random, founders.to_vec(), Trim::new(habits.trims_hash)));
     others.extend((0..trimmers).map(|_| trimmer(random.fork())));
     let contender = |random: Random| Connected::new(Contender::new(random, founders.to_vec(), Contend::default()));
     others.extend((0..contenders).map(|_| contender(random.fork())));
@@ -269,7 +270,7 @@ impl World {
         let client = |_| Connected::new(Client::new(random.fork(), habits.clone(), founders.clone()));
         let mut clients: Vec<Connected> = (0..clients).map(client).collect();
         let cache = if settings.has_moves { Cache::roaming } else { Cache::blank };
-        clients.extend(visitors(others, &founders, cache, habits.trims_hash, random));
+        clients.extend(visitors(others, &founders, cache, habits, random));
         clients.extend(clients_with_tasks(habits, &founders, random));
         let mut world = World {
             now: 0,
