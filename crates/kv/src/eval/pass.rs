@@ -7,7 +7,7 @@ use crate::eval::value::{Chunks, Record};
 use crate::eval::view::{UNREAD_SHARE, View};
 
 /// The longest range whose chunks are looked up, which the record cache serves. A longer one is scanned, so that it evicts nothing.
-const LOOKED_UP_BYTES_MAX: usize = 16 << 20;
+pub(crate) const LOOKED_UP_BYTES_MAX: usize = 16 << 20;
 
 /// Stands for the bytes that no chunk stores.
 static ZEROS: [u8; 4 << 10] = [0; _];

@@ -72,10 +72,17 @@ fn bitop_combines_long_strings_of_different_lengths() {
         [a & b & c, a | b | c, a ^ b ^ c, a & !(b | c), !a & (b | c), a & (b | c), (a ^ b ^ c) & !(a & b & c)]
     }));
     for (number, name) in ["and", "or", "xor", "diff", "diff1", "andor", "one"].into_iter().enumerate() {
-        store.run(&words(&format!("bitop {name} out a b c")));
-        let expected = Bytes::from_iter(results.iter().map(|result| result[number]));
-        assert!(store.run(&words("get out")) == Reply::Bulk(expected), "{name}");
+        // The first destination has the last result, and is changed in place. The second is new.
+        for out in ["out", name] {
+            store.run(&words(&format!("bitop {name} {out} a b c")));
+            let expected = Bytes::from_iter(results.iter().map(|result| result[number]));
+            assert!(store.run(&words(&format!("get {out}"))) == Reply::Bulk(expected), "{name} into {out}");
+        }
     }
+    store.run(&words("bitop not out b"));
+    assert!(store.run(&words("get out")) == Reply::Bulk(sources[1].iter().map(|byte| !byte).collect()));
+    store.run(&words(&format!("bitop or out {}", ["a b c"; 30].join(" "))));
+    assert!(store.run(&words("get out")) == store.run(&words("get or")));
 }
 
 #[test]
