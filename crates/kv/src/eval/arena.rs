@@ -14,7 +14,7 @@ const BLOCK_BYTES_MAX: usize = 16 << 10;
 /// A longer record would waste much of a block, and gains little from it.
 const RECORD_BYTES_MAX: usize = 2 << 10;
 
-/// See the [module](self).
+/// Consecutive memory for the records that commands write to one log entry.
 #[derive(Debug, Default)]
 pub struct Arena {
     /// The unused rest of the current block.

@@ -215,8 +215,8 @@ impl Merge {
     }
 }
 
-/// Combines the first bytes of `source` into those of `result`. The vectors are explicit, because the compiler does not vectorize a loop
-/// that its PGO profile lacks.
+/// Combines the first bytes of `source` into those of `result`. The vectors are explicit, because a release build has failed to vectorize
+/// the plain loop.
 fn merge(result: &mut [u8], source: &[u8], how: Merge) {
     let len = result.len().min(source.len());
     let ((results, result_rest), (sources, source_rest)) = (result[..len].as_chunks_mut(), source[..len].as_chunks());
