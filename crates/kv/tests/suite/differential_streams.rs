@@ -137,6 +137,20 @@ fn trimming_many_nodes_removes_what_redis_removes() {
 }
 
 #[test]
+fn a_trim_that_removes_no_entry_still_removes_an_empty_node() {
+    let server = RedisServer::start().unwrap();
+    let mut pair = Pair { theirs: server.connect(), ours: Store::new(1_000_000) };
+    pair.ours.limits.stream_node_max_entries = 3;
+    pair.theirs.pipeline(&[&words("config set stream-node-max-entries 3")]);
+    (1..=6).for_each(|ms| _ = pair.both(&words(&format!("xadd x {ms} a 1"))));
+    for line in ["xdel x 3", "xtrim x MINID ~ 3 DELREF", "xtrim x MAXLEN ~ 1"] {
+        let (theirs, ours) = pair.both(&words(line));
+        assert_eq!(theirs, ours, "{line}");
+        pair.compare_key("x", line);
+    }
+}
+
+#[test]
 fn valkey_takes_a_payload_without_its_extras() {
     let server = RedisServer::start_valkey();
     let mut pair = Pair { theirs: server.connect(), ours: Store::new(1_000_000) };

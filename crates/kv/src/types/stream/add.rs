@@ -203,9 +203,13 @@ fn choose_id(last: StreamId, wanted: Option<Wanted>, now_ms: u64) -> Result<Stre
 pub(crate) fn xtrim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = Options::parse(command.args, false, evaluation.context.limits)?;
     let Some(mut stream) = Stream::read(evaluation, &command.args[1])? else { return Ok(Reply::Integer(0)) };
+    let nodes = stream.nodes();
     let removed = options.trim(&mut stream)?;
     if removed > 0 {
         stream.store(evaluation)?;
+    } else if stream.nodes() < nodes {
+        // An earlier trim has left a node without entries.
+        stream.store_unchanged(evaluation)?;
     }
     Ok(count_of(removed))
 }
