@@ -180,3 +180,14 @@ fn no_request_breaks_evaluation() {
         }
     }
 }
+
+#[test]
+fn a_key_that_is_too_long_is_refused_before_its_records_copy_it() {
+    let (mut store, mut generator) = (Store::new(1_000_000), Generator::new(1));
+    for name in ["rpush", "sadd", "hset", "zadd"] {
+        let mut request = vec![Bytes::from(name), vec![b'k'; VALUE_BYTES_MAX].into()];
+        request.extend((0..3_000).map(|number| Bytes::from(format!("{number:0100}"))));
+        step(&mut store, &mut generator, &request);
+    }
+    assert!(store.data.0.is_empty());
+}

@@ -333,7 +333,7 @@ impl<'a> Hash<'a> {
         if listpack.read().as_bytes().len() <= bytes_max {
             return Ok(());
         }
-        let (mut table, mut builder) = (MemberTable::create(evaluation, self.slot.data_key()), Builder::default());
+        let (mut table, mut builder) = (MemberTable::create(evaluation, &self.slot)?, Builder::default());
         self.version = Some(table.records.generation());
         let mut next_rank = (!self.outgrown && evaluation.context.state.features.has_redis_8).then_some(0);
         self.each_stored(&mut |name, field| {

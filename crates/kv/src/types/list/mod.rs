@@ -152,6 +152,8 @@ impl<'a> List<'a> {
         if !listpack.is_too_large() {
             return Ok(());
         }
+        // Each node would have a copy of the key.
+        evaluation.check_key(&self.slot)?;
         let generation = evaluation.next_version();
         self.version = Some(generation);
         let mut large = Large::new(Records::new(evaluation.view, self.slot.data_key(), generation));

@@ -246,7 +246,7 @@ impl<'a> Set<'a> {
 
     /// Begins the table for a small set that has become too large, and gives the members to its builder.
     fn enlarge(&mut self, evaluation: &mut Evaluation<'a>, builder: &mut Builder<'_>) -> Result<MemberTable<'a>, Stop> {
-        let table = MemberTable::create(evaluation, self.slot.data_key());
+        let table = MemberTable::create(evaluation, &self.slot)?;
         self.version = Some(table.records.generation());
         self.each(&mut |member| {
             builder.push(&table, member, &[]);

@@ -194,7 +194,7 @@ impl<'a> SortedSet<'a> {
         each_member: impl FnOnce(&mut Visit<'_>) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
         let (builder, limits) = (Builder::spilling(evaluation), evaluation.context.limits);
-        let mut large = Large::create(evaluation, self.slot.data_key());
+        let mut large = Large::create(evaluation, &self.slot)?;
         let counted = |visit: &mut Visit<'_>| {
             each_member(&mut |member, score| {
                 self.len += 1;
@@ -221,7 +221,7 @@ impl<'a> SortedSet<'a> {
         }
         let has_pages = evaluation.context.state.features.has_member_pages;
         let builder = if has_pages { Builder::spilling(evaluation) } else { Builder::default() };
-        let mut large = Large::create(evaluation, self.slot.data_key());
+        let mut large = Large::create(evaluation, &self.slot)?;
         self.version = Some(large.table.records.generation());
         large.fill(builder, |visit| members.iter().try_for_each(|(member, score)| visit(member, *score)))?;
         self.members = Members::Large(large);

@@ -142,9 +142,9 @@ fn boundary(before: &[u8], behind: &[u8]) -> Vec<u8> {
 
 impl<'a> Large<'a> {
     /// Creates an empty one, in a new generation.
-    pub(super) fn create(evaluation: &mut Evaluation<'a>, data_key: &[u8]) -> Large<'a> {
+    pub(super) fn create(evaluation: &mut Evaluation<'a>, slot: &Slot) -> Result<Large<'a>, Stop> {
         let counts = Counts { late: Late::new(evaluation.context.state.features.has_late_counts), ..Counts::default() };
-        Large { table: MemberTable::create(evaluation, data_key), counts, detached: Detached::default() }
+        Ok(Large { table: MemberTable::create(evaluation, slot)?, counts, detached: Detached::default() })
     }
 
     /// Stores the head and the changed records.

@@ -51,7 +51,8 @@ pub use self::offline::members_in_record;
 use self::page::{HEADER_BYTES, Page, Prefix, SHORT_BYTES_MAX};
 use super::records::{Records, Table};
 use crate::eval::error::ViewError;
-use crate::eval::evaluation::Evaluation;
+use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::eval::view::View;
 
@@ -121,10 +122,11 @@ impl Found<'_> {
 }
 
 impl<'a> MemberTable<'a> {
-    /// An empty table in a new generation.
-    pub(crate) fn create(evaluation: &mut Evaluation<'a>, data_key: &[u8]) -> MemberTable<'a> {
-        let records = Records::new(evaluation.view, data_key, evaluation.next_version());
-        MemberTable::empty(records, evaluation.context.state.features.has_member_pages)
+    /// An empty table in a new generation. A key that is too long fails at once, since each record would have a copy of it.
+    pub(crate) fn create(evaluation: &mut Evaluation<'a>, slot: &Slot) -> Result<MemberTable<'a>, Stop> {
+        evaluation.check_key(slot)?;
+        let records = Records::new(evaluation.view, slot.data_key(), evaluation.next_version());
+        Ok(MemberTable::empty(records, evaluation.context.state.features.has_member_pages))
     }
 
     pub(crate) fn empty(records: Records<'a>, has_pages: bool) -> MemberTable<'a> {
