@@ -7,6 +7,8 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
+use std::path::Path;
+
 use dstore_e2e::connect;
 use dstore_e2e::load::Load;
 use dstore_testkit::powerloss::{Choose, Fault, PowerLoss, Seeded, Style};
@@ -73,13 +75,20 @@ fn no_acknowledged_write_is_lost_and_no_block_is_half_there() {
 }
 
 /// Loads a node whose syncs are lies for files below `part`, cuts the power, and gives what was found to be missing.
-fn lost_when_syncs_lie(part: &str, acknowledgements: usize) -> String {
+///
+/// The load goes on until `is_due` accepts the data directory.
+fn lost_when_syncs_lie(part: &str, is_due: impl Fn(&Path) -> bool) -> String {
     let mut node = Node::new();
     node.power.only_in(part).unwrap();
     let mut load = Load::new(4, 1);
     let mut server = node.start().unwrap();
     node.power.inject(Fault::SyncsLie).unwrap();
-    load.write(server.address(), acknowledgements, || server.kill()).unwrap();
+    let data = node.scratch.path().join("data");
+    load.write(server.address(), 500, || {
+        until("the power cut is due", || is_due(&data).then_some(()));
+        server.kill();
+    })
+    .unwrap();
     node.power.cut(Style::Worst, 1).unwrap();
     node.power.clear_faults().unwrap();
     match node.start() {
@@ -91,13 +100,15 @@ fn lost_when_syncs_lie(part: &str, acknowledgements: usize) -> String {
 
 #[test]
 fn the_same_check_fails_when_fdatasync_lies() {
-    println!("as it should be: {}", lost_when_syncs_lie("", 500));
-    println!("as it should be: {}", lost_when_syncs_lie("/data/log", 500));
+    println!("as it should be: {}", lost_when_syncs_lie("", |_| true));
+    println!("as it should be: {}", lost_when_syncs_lie("/data/log", |_| true));
 }
 
 #[test]
 fn the_same_check_fails_when_the_engines_syncs_lie_and_the_log_was_cut() {
-    println!("as it should be: {}", lost_when_syncs_lie("/data/data", 20_000));
+    // A range keeps its log for several flushes, so no number of writes guarantees a cut.
+    let was_log_cut = |data: &Path| !data.join("log/00000000000000000001.log").exists();
+    println!("as it should be: {}", lost_when_syncs_lie("/data/data", was_log_cut));
 }
 
 #[test]
