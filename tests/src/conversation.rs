@@ -225,7 +225,8 @@ impl Conversation {
             }
             14 if !in_multi => {
                 let skip = Request { answered: false, ..words("CLIENT REPLY SKIP") };
-                requests.extend([skip, Request { answered: false, args: self.on_data() }]);
+                requests.push(skip);
+                push_on_data(Request { answered: false, args: self.on_data() }, requests);
             }
             15..18 if self.collections.is_none() => requests.push(words(self.generator.random.pick(&OTHERS))),
             _ => self.command(requests),
@@ -243,7 +244,7 @@ impl Conversation {
             // Redis removes what has expired when it is looked at.
             requests.push(self.all_keys("EXISTS"));
         }
-        requests.push(request);
+        push_on_data(request, requests);
     }
 
     /// A request about all keys that there are.
@@ -294,6 +295,19 @@ impl Conversation {
     fn some_keys(&mut self) -> Vec<Bytes> {
         let keys = if self.collections.is_some() { &collections::KEYS[..] } else { &KEYS };
         (0..=self.generator.random.below(3)).map(|_| Bytes::from(self.generator.random.pick(keys))).collect()
+    }
+}
+
+/// Appends a request. If a BITFIELD lengthens a string and then fails by overflow, Redis's WATCH misses the change, and ours does not.
+/// So a BITFIELD that may fail is followed by one that flips a bit twice, which both servers notice.
+fn push_on_data(request: Request, requests: &mut Vec<Request>) {
+    let may_fail = request.is("BITFIELD") && request.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"fail"));
+    let key = request.args.get(1).filter(|_| may_fail).cloned();
+    requests.push(request);
+    if let Some(key) = key {
+        let mut flips = Request::words("BITFIELD KEY INCRBY u1 0 1 INCRBY u1 0 1");
+        flips.args[1] = key;
+        requests.push(flips);
     }
 }
 
