@@ -10,6 +10,7 @@ mod table;
 mod template;
 mod values;
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
@@ -35,6 +36,9 @@ const TRAINING_TURN: Duration = Duration::from_millis(80);
 /// How often the worst rows are measured in a full run.
 const ROUNDS: usize = 3;
 
+/// How often the rows near their bound are measured after that.
+const DECIDING_ROUNDS: usize = 6;
+
 /// No row is measured again after this time, so that a run ends within fifteen minutes.
 const REPEATS_END: Duration = Duration::from_secs(13 * 60);
 
@@ -56,15 +60,14 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let (begun, mut results) = (Instant::now(), Results::default());
     let all = chosen(&suite, |row| words.is_empty() || words.iter().any(|word| row.matches(word)));
     measure_round(&all, budget, None, &mut results);
-    let worst = results.worst();
-    for _ in 1..rounds {
-        measure_round(
-            &chosen(&suite, |row| worst.contains(&row.name)),
-            budget,
-            Some(begun + REPEATS_END),
-            &mut results,
-        );
-    }
+    let repeat = |names: BTreeSet<String>, rounds, results: &mut Results| {
+        let datasets = chosen(&suite, |row| names.contains(&row.name));
+        for _ in 0..rounds {
+            measure_round(&datasets, budget, Some(begun + REPEATS_END), results);
+        }
+    };
+    repeat(results.worst(), rounds.saturating_sub(1), &mut results);
+    repeat(results.undecided(), if rounds > 1 { DECIDING_ROUNDS } else { 0 }, &mut results);
     let path = options::text("PICTURE").map_or_else(|| target_directory().join(suite.picture), Into::into);
     println!("measured for {:.0?}; the picture goes to {}", begun.elapsed(), path.display());
     results.print(suite.mean_bound);

@@ -1,6 +1,6 @@
 //! [`Results`]: the samples of all rows, their medians, and the printed table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_bench::report::print_ratios;
 
@@ -10,6 +10,8 @@ use super::table::Row;
 /// Rows above this share of their bound are measured again, and at least so many rows.
 const REPEATED_SHARE_MIN: f64 = 0.8;
 const REPEATED_ROWS_MIN: usize = 30;
+/// A row's factor moves by this much between rounds, so a few rounds do not tell on which side of its bound it is.
+const NOISE_FACTOR: f64 = 1.5;
 
 /// See the [module](self).
 #[derive(Default)]
@@ -67,10 +69,17 @@ impl Results {
     }
 
     /// The names of the rows to measure again.
-    pub(super) fn worst(&self) -> Vec<String> {
+    pub(super) fn worst(&self) -> BTreeSet<String> {
         let ranked = self.medians().into_iter().enumerate();
         let worst = ranked.filter(|(rank, row)| *rank < REPEATED_ROWS_MIN || row.share_of_bound() > REPEATED_SHARE_MIN);
         worst.map(|(_, row)| row.name.to_owned()).collect()
+    }
+
+    /// The names of the rows that are near their bound, on either side.
+    pub(super) fn undecided(&self) -> BTreeSet<String> {
+        let near =
+            self.medians().into_iter().filter(|row| (1.0 / NOISE_FACTOR..NOISE_FACTOR).contains(&row.share_of_bound()));
+        near.map(|row| row.name.to_owned()).collect()
     }
 
     pub(super) fn print(&self, mean_bound: f64) {
