@@ -67,6 +67,16 @@ impl ModuleName {
     pub const SUGGESTIONS: ModuleName = ModuleName(*b"trietype0");
     /// The values of VADD.
     pub const VECTOR_SET: ModuleName = ModuleName(*b"vectorset");
+    /// The values of BF.ADD.
+    pub const BLOOM_FILTER: ModuleName = ModuleName(*b"MBbloom--");
+    /// The values of CF.ADD.
+    pub const CUCKOO_FILTER: ModuleName = ModuleName(*b"MBbloomCF");
+    /// The values of CMS.INCRBY.
+    pub const COUNT_MIN: ModuleName = ModuleName(*b"CMSk-TYPE");
+    /// The values of TOPK.ADD.
+    pub const TOP_K: ModuleName = ModuleName(*b"TopK-TYPE");
+    /// The values of TDIGEST.ADD.
+    pub const T_DIGEST: ModuleName = ModuleName(*b"TDIS-TYPE");
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
     pub(crate) const ARRAY: ModuleName = ModuleName(*b"array    ");
 
@@ -84,6 +94,16 @@ impl ModuleName {
             rest = after;
         }
         if rest.is_empty() { Some(ModuleName(*name)) } else { None }
+    }
+
+    /// Whether it names a Bloom or cuckoo filter.
+    pub fn is_filter(self) -> bool {
+        matches!(self, ModuleName::BLOOM_FILTER | ModuleName::CUCKOO_FILTER)
+    }
+
+    /// Whether it names a type of [`SketchValue`](crate::SketchValue).
+    pub fn is_sketch(self) -> bool {
+        self.is_filter() || matches!(self, ModuleName::COUNT_MIN | ModuleName::TOP_K | ModuleName::T_DIGEST)
     }
 
     /// Nine characters of six bits stand above ten bits of version.

@@ -4,6 +4,7 @@
 //!   sorted sets so, and we do too, byte for byte. [`Intset`] and [`IntsetBuf`]: a sorted set of integers.
 //! - [`PayloadReader`], and [`ValueWriter`] with [`seal_payload`]: DUMP payloads.
 //! - [`FileReader`] and [`FileWriter`]: files.
+//! - [`SketchValue`]: Bloom filters and the other probabilistic types.
 //!
 //! A value passes through as a sequence of [`Element`]s, so a collection of any size needs no copy of itself.
 //!
@@ -35,6 +36,7 @@ mod lzf;
 mod module;
 mod payload;
 mod score;
+mod sketch;
 mod stream_payload;
 mod value;
 mod vector_set;
@@ -53,6 +55,10 @@ pub use listpack::{Entries, Entry, Listpack, ListpackError, Position, Text};
 pub use module::{ModuleParts, ModuleWriter};
 pub use payload::{PayloadReader, dump_string, seal_payload};
 pub use score::ScoreText;
+pub use sketch::{
+    BloomHeader, BloomSubFilter, Centroid, CountMinHeader, CountMinValue, CuckooHeader, FilterHeader, FilterValue,
+    SketchValue, TDigestValue, TopKEntry, TopKHeader, TopKValue,
+};
 pub use stream_payload::without_stream_extras;
 pub use value::{
     Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamExtras, StreamId, StreamNode, StreamNodeBuf,

@@ -52,6 +52,7 @@ pub use self::write::{Dialect, Packing, Shape, ValueWriter};
 use crate::codec::{Input, Stop};
 use crate::error::{ModuleName, RdbError};
 use crate::listpack::Entry;
+use crate::sketch::FilterHeader;
 
 /// From this version on the numbers of types from 22 on are Valkey's.
 pub(crate) const VALKEY_VERSION_MIN: u16 = 80;
@@ -215,8 +216,10 @@ impl ModuleReader {
             Some(name) => name,
             None => *self.name.insert(ModuleName::from_id(input.length()?)),
         };
+        // Each sub-filter is one string, but a filter need not fit into one value.
+        let string_bytes_max = if name.is_filter() { FilterHeader::BYTES_MAX as usize } else { input.string_bytes_max };
         loop {
-            let mut ahead = *input;
+            let mut ahead = Input { string_bytes_max, ..*input };
             match ahead.length()? {
                 0 => self.is_over = true,
                 1 | 2 => drop(ahead.length()?),
@@ -225,7 +228,7 @@ impl ModuleReader {
                 5 => drop(ahead.string()?),
                 _ => return Err(RdbError::Malformed("a part of a module's value in no known form").into()),
             }
-            *input = ahead;
+            input.bytes = ahead.bytes;
             if self.is_over {
                 return Ok(Some(name));
             }

@@ -1,0 +1,110 @@
+//! The probabilistic types of Redis 8, which this project calls *sketches*: Bloom and cuckoo filters, count-min sketches, top-k and t-digest.
+//!
+//! Each is the [value of a module](crate::ModuleParts). [`SketchValue`] reads and writes it as a whole, and checks that its parts fit
+//! together. The formats were learnt from the output of RedisBloom 2.8.
+
+mod bloom;
+mod count_min;
+mod cuckoo;
+mod filter;
+mod t_digest;
+mod top_k;
+
+pub use self::bloom::{BloomHeader, BloomSubFilter};
+pub use self::count_min::{CountMinHeader, CountMinValue};
+pub use self::cuckoo::CuckooHeader;
+pub use self::filter::{FilterHeader, FilterValue};
+pub use self::t_digest::{Centroid, TDigestValue};
+pub use self::top_k::{TopKEntry, TopKHeader, TopKValue};
+use crate::error::{ModuleName, RdbError};
+use crate::module::{ModuleParts, ModuleWriter};
+use crate::payload::seal_payload;
+
+/// The RDB type of a module's value.
+const MODULE_TYPE: u8 = 7;
+/// The RDB version that a payload claims: that of Redis 7.0.
+const RDB_VERSION: u16 = 10;
+/// The version of the encoding of both filters. That of the other sketches is 0.
+const FILTER_VERSION: u16 = 4;
+
+const INVALID: RdbError = RdbError::Malformed("the parts of a sketch do not fit together");
+
+/// A whole sketch of any type.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum SketchValue {
+    /// A Bloom or cuckoo filter.
+    Filter(FilterValue),
+    /// A count-min sketch.
+    CountMin(CountMinValue),
+    /// The most frequent items.
+    TopK(TopKValue),
+    /// A t-digest.
+    TDigest(TDigestValue),
+}
+
+impl SketchValue {
+    /// The type of the sketch that begins with these bytes, from its RDB type on. None for other values.
+    pub fn name_of(value: &[u8]) -> Option<ModuleName> {
+        Some(parts_of(value, 0).ok()?.name()).filter(|name| name.is_sketch())
+    }
+
+    /// Reads a value, from its RDB type on. Bytes behind it are ignored.
+    ///
+    /// # Errors
+    /// It is no valid sketch in a known encoding, or its strings together exceed `string_bytes_max`.
+    pub fn decode(value: &[u8], string_bytes_max: usize) -> Result<SketchValue, RdbError> {
+        let mut parts = parts_of(value, string_bytes_max)?;
+        let sketch = match (parts.name(), parts.version()) {
+            (ModuleName::BLOOM_FILTER, FILTER_VERSION) => SketchValue::Filter(bloom::read(&mut parts)?),
+            (ModuleName::CUCKOO_FILTER, FILTER_VERSION) => SketchValue::Filter(cuckoo::read(&mut parts)?),
+            (ModuleName::COUNT_MIN, 0) => SketchValue::CountMin(CountMinValue::read(&mut parts)?),
+            (ModuleName::TOP_K, 0) => SketchValue::TopK(TopKValue::read(&mut parts)?),
+            (ModuleName::T_DIGEST, 0) => SketchValue::TDigest(TDigestValue::read(&mut parts)?),
+            _ => return Err(RdbError::Malformed("a sketch in an unknown encoding")),
+        };
+        parts.end().map(|()| sketch)
+    }
+
+    /// The payload for RESTORE.
+    pub fn dump(&self) -> Vec<u8> {
+        let parts = match self {
+            SketchValue::Filter(FilterValue { header: FilterHeader::Bloom(header), bytes }) => {
+                bloom::write(header, bytes)
+            }
+            SketchValue::Filter(FilterValue { header: FilterHeader::Cuckoo(header), bytes }) => {
+                cuckoo::write(header, bytes)
+            }
+            SketchValue::CountMin(sketch) => sketch.write(),
+            SketchValue::TopK(sketch) => sketch.write(),
+            SketchValue::TDigest(sketch) => sketch.write(),
+        };
+        let mut payload = parts.finish();
+        payload.insert(0, MODULE_TYPE);
+        seal_payload(&mut payload, RDB_VERSION);
+        payload
+    }
+}
+
+fn parts_of(value: &[u8], string_bytes_max: usize) -> Result<ModuleParts<'_>, RdbError> {
+    let parts = value.strip_prefix(&[MODULE_TYPE]).ok_or(RdbError::Malformed("not the value of a module"))?;
+    ModuleParts::new(parts, string_bytes_max)
+}
+
+/// Reads an integer that must fit a narrower type.
+fn narrow<T: TryFrom<u64>>(parts: &mut ModuleParts<'_>) -> Result<T, RdbError> {
+    T::try_from(parts.integer()?).map_err(|_| INVALID)
+}
+
+fn write_integers<const N: usize>(parts: &mut ModuleWriter, integers: [u64; N]) {
+    for integer in integers {
+        parts.integer(integer);
+    }
+}
+
+/// Takes the next field of a packed header.
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    let (field, rest) = bytes.split_first_chunk()?;
+    *bytes = rest;
+    Some(*field)
+}
