@@ -236,7 +236,10 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
             "user default on nopass sanitize-payload ~* &* alldbs +@all",
             "user default on nopass sanitize-payload ~* &* +@all",
         ),
-        ("user a +@all -@bloom -FT.synadd -arset -cluster|meet (+ts.get ~k +get +@topk)", "user a +@all (~k +get)"),
+        (
+            "user a +@all -@timeseries -FT.synadd -arset -cluster|meet (+ts.get ~k +get +@timeseries)",
+            "user a +@all (~k +get)",
+        ),
         ("user\ta\u{a0}on ~k\t+get # reads", "user a on ~k +get"),
         (" 1) \"user a on\"\n10) \"user b off\"", "user a on\nuser b"),
     ] {

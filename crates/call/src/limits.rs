@@ -60,6 +60,22 @@ pub struct Limits {
     pub lfu_log_factor: u64,
     /// KV.ONCE refuses new requests while the cluster's receipts have this size; 0 for no limit.
     pub receipts_bytes_max: u64,
+    /// The error rate of a Bloom filter that is created without one, as the bits of an `f64`.
+    pub bloom_error_rate_bits: u64,
+    /// The capacity of a Bloom filter that is created without one.
+    pub bloom_capacity: u64,
+    /// The same for its expansion. With 0, it does not scale.
+    pub bloom_expansion: u32,
+    /// The capacity of a cuckoo filter that is created without one.
+    pub cuckoo_capacity: u64,
+    /// The same for the size of its buckets.
+    pub cuckoo_bucket_size: u8,
+    /// The same for the fingerprints that an insertion may move.
+    pub cuckoo_iterations_max: u16,
+    /// The same for its expansion.
+    pub cuckoo_expansion: u16,
+    /// A cuckoo filter with this many sub-filters takes no more items.
+    pub cuckoo_sub_filters_max: u32,
 }
 
 impl Default for Limits {
@@ -92,6 +108,14 @@ impl Default for Limits {
             lfu_decay_time: 1,
             lfu_log_factor: 10,
             receipts_bytes_max: 4 << 30,
+            bloom_error_rate_bits: 0.01_f64.to_bits(),
+            bloom_capacity: 100,
+            bloom_expansion: 2,
+            cuckoo_capacity: 1024,
+            cuckoo_bucket_size: 2,
+            cuckoo_iterations_max: 20,
+            cuckoo_expansion: 1,
+            cuckoo_sub_filters_max: 32,
         }
     }
 }

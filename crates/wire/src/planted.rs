@@ -356,4 +356,6 @@ KeepWholeSections,
     DeleteLogOnReturn,
     /// The snapshot of a range with a span lacks its receipts.
     ReceiptsStayBehind,
+    /// The changed pages of a sketch are not stored.
+    LoseSketchPages,
 }

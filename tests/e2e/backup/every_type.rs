@@ -16,7 +16,9 @@ use super::{FILES, dstore};
 
 /// Commands for one type, without their key.
 struct Sample {
-    /// Writes the word that replaces `WORD` into the value.
+    /// Creates the value, if writing does not.
+    create: Option<&'static str>,
+    /// Writes the word that replaces `WORD` into the value, or its length in place of `LENGTH`.
     write: &'static str,
     /// Reads the whole value.
     read: &'static str,
@@ -33,8 +35,19 @@ fn sample(kind: Kind) -> Sample {
         Kind::Json => ("JSON.SET $ [1,\"WORD\"]", "JSON.GET"),
         Kind::Suggestions => ("FT.SUGADD WORD 2 PAYLOAD note", "FT.SUGGET ap WITHSCORES WITHPAYLOADS"),
         Kind::VectorSet => ("VADD VALUES 2 3 4 WORD SETATTR {\"n\":1}", "VSIM VALUES 2 1 0 WITHSCORES WITHATTRIBS"),
+        Kind::BloomFilter => ("BF.ADD WORD", "BF.SCANDUMP 1"),
+        Kind::CuckooFilter => ("CF.ADD WORD", "CF.SCANDUMP 1"),
+        Kind::CountMin => ("CMS.INCRBY WORD 3", "DUMP"),
+        Kind::TopK => ("TOPK.ADD WORD", "TOPK.LIST WITHCOUNT"),
+        Kind::TDigest => ("TDIGEST.ADD LENGTH", "TDIGEST.BYRANK 0 1 2"),
     };
-    Sample { write, read }
+    let create = match kind {
+        Kind::CountMin => Some("CMS.INITBYDIM 500 3"),
+        Kind::TopK => Some("TOPK.RESERVE 3"),
+        Kind::TDigest => Some("TDIGEST.CREATE"),
+        _ => None,
+    };
+    Sample { create, write, read }
 }
 
 /// Runs `line` with `key` as its first argument.
@@ -49,7 +62,11 @@ fn call(client: &mut Client, key: &str, line: &str) -> Reply {
 /// Writes `word` into one key of each type. Each key is named after its type.
 fn write_all(client: &mut Client, word: &str) {
     for kind in Kind::ALL {
-        call(client, kind.name(), &sample(*kind).write.replace("WORD", word));
+        let Sample { create, write, .. } = sample(*kind);
+        if let Some(create) = create.filter(|_| call(client, kind.name(), "EXISTS") == Reply::Integer(0)) {
+            call(client, kind.name(), create);
+        }
+        call(client, kind.name(), &write.replace("WORD", word).replace("LENGTH", &word.len().to_string()));
     }
 }
 
@@ -75,7 +92,13 @@ fn assert_console_shows(address: SocketAddr, word: &str) {
         assert!(start["types"][kind.name()]["name"].is_string(), "{kind:?} has no label: {start}");
         let page = post("data/value", json!({ "db": 0, "key": kind.name() }));
         assert_eq!(page["type"], kind.name());
-        assert!(page["len"].as_u64() > Some(0) && page.to_string().contains(word), "{page}");
+        // Only a top-k sketch keeps its items. The others show their parameters, or quantiles.
+        let shown = match kind {
+            Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin => "Property",
+            Kind::TDigest => "Quantile",
+            _ => word,
+        };
+        assert!(page["len"].as_u64() > Some(0) && page.to_string().contains(shown), "{page}");
     }
 }
 
@@ -123,4 +146,38 @@ fn every_type_is_copied_exported_imported_undone_and_shown() {
     }
     assert_eq!(read_all(client, ""), original, "undo of a change");
     assert_eq!(read_all(client, "copied:"), original, "undo of a deletion");
+}
+
+#[test]
+fn filters_beyond_the_size_of_a_value_move_in_chunks() {
+    let scratch = Scratch::in_memory("large-filters");
+    let start = |name: &str| Dstore::on(&scratch.directory(name)).flags(&FILES).start(&scratch).unwrap();
+    let (node, other) = (start("node"), start("other"));
+    let address = node.address().to_string();
+    let tool = |args: &[&str]| run(dstore(args).args(["--connect", &address]).current_dir(scratch.path()), b"");
+    let client = &mut Client::connect(node.address(), PATIENCE).unwrap();
+    let items = Vec::from_iter((0..300).map(|item| item.to_string())).join(" ");
+    call(client, "bloom", &format!("BF.INSERT CAPACITY 2000000 ITEMS {items}"));
+    call(client, "cuckoo", &format!("CF.INSERT CAPACITY 2000000 ITEMS {items}"));
+    call(client, "empty", "CF.RESERVE 2000000 BUCKETSIZE 3");
+    call(client, "bloom", "PEXPIREAT 4102444800000");
+    let read = |client: &mut Client| {
+        ["bloom", "cuckoo", "empty"].map(|key| [call(client, key, "DUMP"), call(client, key, "PEXPIRETIME")])
+    };
+    let original = read(client);
+
+    tool(&["backup", "backups"]);
+    tool(&["export", "dump.rdb"]);
+    client.call(&[b"FLUSHALL"]).unwrap();
+    tool(&["import", "dump.rdb"]);
+    assert!(read(client) == original, "export and import");
+
+    call(client, "bloom", "BF.ADD another");
+    call(client, "cuckoo", "DEL");
+    let summary = tool(&["undo", "backups", "--at", "2", "--overwrite"]);
+    assert!(summary.contains(" 1 already as they were"), "{summary}");
+    assert!(read(client) == original, "undo");
+
+    tool(&["export", &format!("redis://{}", other.address())]);
+    assert!(read(&mut Client::connect(other.address(), PATIENCE).unwrap()) == original, "export into a server");
 }

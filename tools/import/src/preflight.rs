@@ -11,6 +11,10 @@ use crate::client::Client;
 use crate::connection::{Connection, info_field};
 use crate::report::ImportReport;
 
+/// Settings that change what the same commands do.
+const COMPARED_SETTINGS: &str = "notify-keyspace-events maxmemory-policy bf-error-rate bf-initial-size bf-expansion-factor \
+    cf-initial-size cf-bucket-size cf-max-iterations cf-expansion-factor cf-max-expansions";
+
 /// The channel on which Sentinels find each other, at every server that they watch.
 pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 /// The message that tells the operator to stop Sentinel before the cutover. Pausing writes also blocks Sentinel's PUBLISH and the PING
@@ -167,9 +171,12 @@ pub(crate) fn report_uncopied_scripts_and_config(
             ));
         }
     }
-    for name in ["notify-keyspace-events", "maxmemory-policy"] {
+    // Servers print the same fraction with more or fewer zeros.
+    let is_same_number =
+        |one: &[u8], other: &[u8]| parse_number::<f64>(one).is_some_and(|one| parse_number(other) == Some(one));
+    for name in COMPARED_SETTINGS.split(' ') {
         if let Some(value) = source.config_get(name)?
-            && cluster.config_get(name)?.is_some_and(|ours| ours != value)
+            && cluster.config_get(name)?.is_some_and(|ours| ours != value && !is_same_number(&ours, &value))
         {
             report.print_message(&format!(
                 "not copied: the setting {name}, which is \"{}\" at the source",

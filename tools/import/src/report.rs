@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
+use dstore_resp::CommandSpec;
 use dstore_transfer::command::{Command, Key, format_key_name};
 
 use crate::connection::Connection;
@@ -155,6 +156,7 @@ impl ImportReport {
         let is_about_keys = (name.starts_with(b"JSON.")
             || name == b"KV.VRESTORE"
             || name.starts_with(b"FT.SUG")
+            || CommandSpec::lookup(&name).is_some_and(CommandSpec::is_of_sketches)
             || !name.contains(&b'.'))
             && command.written_keys().is_some_and(|keys| !keys.is_empty());
         if is_about_keys {

@@ -77,7 +77,7 @@ impl PendingRdbValue<'_> {
         if is_mark || self.kind == Kind::Module {
             return self.skip_value_and_report("the import uses this key itself".to_owned(), reader, feed, output);
         }
-        let large_bytes = LARGE_VALUE_BYTES_MIN.min(output.applier().value_bytes_max() / 2);
+        let large_bytes = large_value_bytes(output);
         let (mut bytes, mut large, mut is_set) = (0, None, false);
         loop {
             match next_rdb_event(reader)? {
@@ -151,11 +151,19 @@ impl PendingRdbValue<'_> {
             }
         }
         let payload = std::mem::take(reader.value_bytes());
-        if module_value::decode(&payload, output.applier().string_bytes_max())?.is_some() {
-            return self.restore_command_for_rdb_value(payload, output).map(Some);
+        match module_value::decode(&payload, output.applier().string_bytes_max())? {
+            Some(value) if value.needs_pieces(large_value_bytes(output)) => {
+                drop(payload);
+                output.put(self.key.build_command("DEL", &[]))?;
+                value.pieces(self.key, &mut |command| output.put(command))?;
+                self.emit_key_expiry_command(output).map(|()| None)
+            }
+            Some(_) => self.restore_command_for_rdb_value(payload, output).map(Some),
+            None => {
+                output.refuse(self.key, &why);
+                Ok(None)
+            }
         }
-        output.refuse(self.key, &why);
-        Ok(None)
     }
 
     /// Copies a vector set without its HNSW graph. RESTORE creates it, and KV.VRESTORE adds the other elements of a large one.
@@ -285,11 +293,19 @@ impl PendingRdbValue<'_> {
     }
 }
 
+/// The size from which a value is written in pieces.
+fn large_value_bytes(output: &dyn LargeValueSink) -> usize {
+    LARGE_VALUE_BYTES_MIN.min(output.applier().value_bytes_max() / 2)
+}
+
 fn unsupported_module_message(name: ModuleName) -> String {
     match name {
         ModuleName::JSON => "it is JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET".to_owned(),
         ModuleName::SUGGESTIONS => "its suggestions are too many, or have an unknown encoding".to_owned(),
         ModuleName::VECTOR_SET => "it is a vector set in an unknown encoding".to_owned(),
+        _ if name.is_sketch() => {
+            format!("it is a sketch of the type {name} that is too large, or has an unknown encoding")
+        }
         _ => format!("the cluster has no values of the type {name}"),
     }
 }

@@ -33,7 +33,7 @@ const OF_NODE: &str = "timeout slowlog-log-slower-than slowlog-max-len latency-m
 const ADVICE: [(&str, &str); 9] = [
     ("save appendfsync", "every acknowledged write is on disk. For copies, use dstore backup or dstore export"),
     ("replicaof cluster-enabled", "nodes form a cluster with the settings peers and cluster_secret_file"),
-    ("loadmodule", "NOT in effect. There are no modules"),
+    ("loadmodule", "NOT in effect. JSON, search and Bloom's types are built in, and other modules cannot be loaded"),
     ("tls-ciphers tls-ciphersuites", "NOT in effect. A node takes AES-GCM and ChaCha20, with forward secrecy"),
     ("tls-auth-clients-user", "NOT in effect. A client logs in with AUTH"),
     ("tls-key-file-pass", "the key must have no password; openssl pkey removes it"),

@@ -24,12 +24,17 @@ pub(crate) fn redis_version(env: Env<'_>) -> &'static str {
     if env.node.lacks_redis_8() { REDIS_7_VERSION } else { REDIS_VERSION }
 }
 
-/// The version that JSON and search have in Redis 8.8.
+/// The version that JSON, search and the sketches have in Redis 8.8.
 const MODULE_VERSION: i64 = 80_800;
 
 /// The modules of Redis whose commands work, with their versions. Libraries look for them before they use JSON or search.
 fn modules(env: Env<'_>) -> impl Iterator<Item = (&'static str, i64)> {
-    let all = [(CommandId::FtSearch, MODULE_VERSION), (CommandId::JsonSet, MODULE_VERSION), (CommandId::VAdd, 1)];
+    let all = [
+        (CommandId::FtSearch, MODULE_VERSION),
+        (CommandId::JsonSet, MODULE_VERSION),
+        (CommandId::BfAdd, MODULE_VERSION),
+        (CommandId::VAdd, 1),
+    ];
     all.into_iter().filter_map(move |(id, version)| {
         let spec = CommandSpec::of(id);
         spec.module().filter(|_| !env.node.lacks_level(spec.level())).map(|name| (name, version))

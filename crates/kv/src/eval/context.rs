@@ -146,6 +146,8 @@ pub struct Features {
     pub has_stream_merges: bool,
     /// The receipts of KV.ONCE.
     pub has_receipts: bool,
+    /// Bloom filters and the other sketches, with their settings and ACL categories.
+    pub has_sketches: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -167,6 +169,7 @@ impl Features {
             13 => self.has_sections,
             14 => self.has_vector_sets,
             18 => self.has_stream_merges,
+            19 => self.has_sketches,
             // A group of commands with another level needs its arm here.
             _ => false,
         }
@@ -193,6 +196,7 @@ impl Default for Features {
             has_hash_chunks: true,
             has_stream_merges: true,
             has_receipts: true,
+            has_sketches: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

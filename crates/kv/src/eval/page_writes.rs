@@ -1,6 +1,6 @@
 //! [`PageWrites`]: bounds what the pages of hashes, sets and sorted sets add to the log entry of one command, MULTI or script.
 //!
-//! The chunk of a hash counts as a page, and so do the records that replace it.
+//! The chunk of a hash counts as a page, and so do the records that replace it. The pages of sketches count too, against a limit of their own.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -63,7 +63,7 @@ pub(crate) fn of_command(
         match verb(command, one) {
             Some((kind, name)) => one.tell(kind, name, &mut happened),
             None if one.record.is_none() => one.tell(b'g', "del", &mut happened),
-            None if !one.was_there && command.spec.id == CommandId::VAdd => {
+            None if !one.was_there && (command.spec.id == CommandId::VAdd || command.spec.is_of_sketches()) => {
                 if one.had_expired {
                     one.push(b'x', "expired", &mut happened);
                 }
@@ -334,6 +334,7 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         | CommandId::XAutoClaim => {
             return None;
         }
+        _ if spec.is_of_sketches() => return None,
         _ => spec.full_name,
     };
     Some((kind, name))

@@ -1,22 +1,29 @@
 //! The types of values, and the table through which generic code reaches them.
 //!
-//! Each type has a folder with its records, its commands, its `handlers.rs` and its `descriptor.rs`. `collection` and `payload` have what the types
-//! share. `bits`, `geo` and `hyperloglog` are commands on strings and sorted sets.
+//! Each type has a folder with its records, its commands, its `handlers.rs` and its `descriptor.rs`. `collection`, `sketch` and `payload` have
+//! what the types share. `bits`, `geo` and `hyperloglog` are commands on strings and sorted sets.
 
 pub(crate) mod bits;
+mod bloom;
 pub(crate) mod collection;
+mod count_min;
+mod cuckoo;
 pub(crate) mod descriptor;
 pub(crate) mod geo;
 pub(crate) mod hash;
 pub(crate) mod hyperloglog;
 pub(crate) mod json;
 pub(crate) mod list;
+mod murmur;
 pub(crate) mod payload;
 pub(crate) mod removals;
 pub(crate) mod set;
+mod sketch;
 pub(crate) mod stream;
 pub(crate) mod string;
 mod suggestions;
+mod t_digest;
+mod top_k;
 mod vector_set;
 pub(crate) mod zset;
 
@@ -57,4 +64,9 @@ types! {
     Json => json,
     Suggestions => suggestions,
     VectorSet => vector_set,
+    BloomFilter => bloom,
+    CuckooFilter => cuckoo,
+    CountMin => count_min,
+    TopK => top_k,
+    TDigest => t_digest,
 }

@@ -32,6 +32,7 @@ mod scripts;
 mod search_extras;
 mod search_settings;
 mod shortcuts;
+mod sketches;
 mod stream_merges;
 mod streams;
 mod support;

@@ -24,6 +24,7 @@
 //! level 17   sections of search indexes that store their definition and keep deadlines apart; new requests and settings of search
 //! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
 //!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE; blocking pops within a batch
+//! level 19   sketches: Bloom and cuckoo filters, count-min sketches, top-k and t-digest
 //! ```
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
-pub const LEVEL_MAX: u32 = 18;
+pub const LEVEL_MAX: u32 = 19;
 
 /// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
 /// upgrade.
@@ -128,6 +129,9 @@ const HASH_CHUNKS_LEVEL: u32 = 18;
 /// Once a cluster is upgraded to this feature level, its search indexes are rebuilt in segment format 3.
 const SEGMENT_FORMAT_3_LEVEL: u32 = 18;
 
+/// A cluster must be upgraded to this feature level before it can store sketches, such as Bloom filters.
+const SKETCHES_LEVEL: u32 = 19;
+
 /// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features_at_level(level: u32) -> Features {
     Features {
@@ -148,6 +152,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_hash_chunks: level >= HASH_CHUNKS_LEVEL,
         has_stream_merges: level >= STREAM_MERGES_LEVEL,
         has_receipts: level >= RECEIPTS_LEVEL,
+        has_sketches: level >= SKETCHES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }

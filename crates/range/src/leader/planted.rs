@@ -28,6 +28,9 @@ pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &m
                 |op| !matches!(op, WriteOp::Delete { key } if collection_table_of(key) == Some(MEMBER_PAGES_TABLE)),
             );
         }
+        Planted::LoseSketchPages => {
+            effects.retain(|op| op.key().is_none_or(|key| collection_table_of(key) != Some(SKETCH_PAGES_TABLE)));
+        }
         Planted::OrphansUnnamed => effects.retain(|op| !schedules_orphan_cleanup(op) && !removes_chunk(op)),
         Planted::LoseLateCounts => effects.iter_mut().for_each(drop_deferred_counts),
         _ => {}
@@ -56,6 +59,8 @@ fn decode_main_record(key: &[u8], value: &[u8]) -> Option<Head> {
 /// The ids of the tables in which a large collection stores its members. `dstore_kv` defines the format.
 const MEMBERS_TABLE: u8 = 1;
 const MEMBER_PAGES_TABLE: u8 = 35;
+/// The same for the pages of a sketch.
+const SKETCH_PAGES_TABLE: u8 = 38;
 
 /// Returns the table id, such as `MEMBERS_TABLE`, in the storage key of a large collection's record.
 fn collection_table_of(key: &[u8]) -> Option<u8> {

@@ -144,6 +144,16 @@ bit_set! {
         JSON = "@json",
         /// Works on indexes.
         SEARCH = "@search",
+        /// Works on Bloom filters.
+        BLOOM = "@bloom",
+        /// Works on cuckoo filters.
+        CUCKOO = "@cuckoo",
+        /// Works on count-min sketches.
+        CMS = "@cms",
+        /// Works on top-k sketches.
+        TOPK = "@topk",
+        /// Works on t-digests.
+        TDIGEST = "@tdigest",
     }
 }
 

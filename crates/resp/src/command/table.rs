@@ -78,8 +78,16 @@ impl CommandSpec {
         if self.is_of_vector_sets() {
             return Some("vectorset");
         }
+        if self.is_of_sketches() {
+            return Some("bf");
+        }
         let modules = [(Categories::JSON, "ReJSON"), (Categories::SEARCH, "search")];
         modules.into_iter().find(|(category, _)| self.own_categories.has(*category)).map(|(_, name)| name)
+    }
+
+    /// Whether it works on one of the probabilistic types, such as Bloom filters.
+    pub fn is_of_sketches(&self) -> bool {
+        (CommandId::BfAdd..=CommandId::TDigestTrimmedMean).contains(&self.id)
     }
 
     /// Redis has no category for these commands.

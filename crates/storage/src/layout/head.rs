@@ -40,6 +40,16 @@ pub enum Kind {
     Suggestions = 0x08,
     /// Named vectors with attributes.
     VectorSet = 0x09,
+    /// A Bloom filter.
+    BloomFilter = 0x0A,
+    /// A cuckoo filter.
+    CuckooFilter = 0x0B,
+    /// A count-min sketch.
+    CountMin = 0x0C,
+    /// The most frequent items, with a sketch of the others.
+    TopK = 0x0D,
+    /// A t-digest.
+    TDigest = 0x0E,
 }
 
 impl Kind {
@@ -54,6 +64,11 @@ impl Kind {
         Kind::Json,
         Kind::Suggestions,
         Kind::VectorSet,
+        Kind::BloomFilter,
+        Kind::CuckooFilter,
+        Kind::CountMin,
+        Kind::TopK,
+        Kind::TDigest,
     ];
 
     /// The name `TYPE` answers.
@@ -68,7 +83,17 @@ impl Kind {
             Kind::Json => "ReJSON-RL",
             Kind::Suggestions => "trietype0",
             Kind::VectorSet => "vectorset",
+            Kind::BloomFilter => "MBbloom--",
+            Kind::CuckooFilter => "MBbloomCF",
+            Kind::CountMin => "CMSk-TYPE",
+            Kind::TopK => "TopK-TYPE",
+            Kind::TDigest => "TDIS-TYPE",
         }
+    }
+
+    /// Whether it is one of the probabilistic types.
+    pub fn is_sketch(self) -> bool {
+        matches!(self, Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest)
     }
 }
 
@@ -265,7 +290,12 @@ impl Head {
             | Kind::Stream
             | Kind::Json
             | Kind::Suggestions
-            | Kind::VectorSet => self.generation.map(collection::generation),
+            | Kind::VectorSet
+            | Kind::BloomFilter
+            | Kind::CuckooFilter
+            | Kind::CountMin
+            | Kind::TopK
+            | Kind::TDigest => self.generation.map(collection::generation),
         }
     }
 

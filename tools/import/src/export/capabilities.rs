@@ -27,11 +27,18 @@ const RDB_VERSION_8_8: u16 = 14;
 const RDB_TYPE_STREAM_WITH_EXTRAS: u8 = 27;
 
 /// The types of modules: the reply of TYPE, a read that only a server with the type knows, and a name for messages.
-const MODULE_TYPES: [(&str, &str, &str); 3] = [
-    ("ReJSON-RL", "JSON.TYPE", "JSON documents"),
-    (VECTOR_SET_TYPE, "VCARD", "vector sets"),
-    ("trietype0", "FT.SUGLEN", "suggestions"),
+const MODULE_TYPES: [(&str, &[&str], &str); 8] = [
+    ("ReJSON-RL", &["JSON.TYPE", PROBE_KEY], "JSON documents"),
+    (VECTOR_SET_TYPE, &["VCARD", PROBE_KEY], "vector sets"),
+    ("trietype0", &["FT.SUGLEN", PROBE_KEY], "suggestions"),
+    ("MBbloom--", SKETCH_PROBE, "Bloom filters"),
+    ("MBbloomCF", SKETCH_PROBE, "cuckoo filters"),
+    ("CMSk-TYPE", SKETCH_PROBE, "count-min sketches"),
+    ("TopK-TYPE", SKETCH_PROBE, "top-k sketches"),
+    ("TDIS-TYPE", SKETCH_PROBE, "t-digests"),
 ];
+/// One module has all sketches. Valkey's module lacks this command, and its Bloom filters have another encoding.
+const SKETCH_PROBE: &[&str] = &["CF.EXISTS", PROBE_KEY, "item"];
 pub(super) const VECTOR_SET_TYPE: &str = "vectorset";
 
 /// Why the target cannot hold a value.
@@ -86,7 +93,7 @@ impl TargetCapabilities {
         let has_stream_extras = takes_redis && takes(sample_string(RDB_VERSION_8_8))?;
         let mut missing_types = Vec::new();
         for (name, command, description) in MODULE_TYPES {
-            if target.call_if_supported(&[command, PROBE_KEY])?.is_none() {
+            if target.call_if_supported(command)?.is_none() {
                 missing_types.push((name, description));
             }
         }

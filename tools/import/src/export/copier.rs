@@ -14,10 +14,12 @@ use bytes::Bytes;
 use dstore_rdb::{Element, Event, FileReader};
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::module_value;
 use dstore_transfer::old_value::STRING_BYTES_MAX;
 use dstore_transfer::pages::{CopyDestination, PageReader, PageSource};
 use dstore_transfer::pieces::{CommandBuilder, CommandSink};
 use dstore_transfer::reply::{parse_integer, parse_string, unexpected_reply_error};
+use dstore_transfer::types::sketch::is_filter;
 use dstore_transfer::types::string::emit_append_commands;
 use tempfile::{SpooledTempFile, spooled_tempfile_in};
 
@@ -43,6 +45,8 @@ const DUMPED_VECTOR_SET_LEN_MAX: i64 = 50_000;
 /// How often a large value is built again after the target has failed.
 const STAGING_ATTEMPTS_MAX: usize = 10;
 const RDB_TYPE_MODULE: u8 = 7;
+/// The beginning of a payload that tells its type, with the id of a module. No payload is shorter.
+const TYPE_BYTES_MAX: usize = 10;
 
 /// Connections to the cluster and to the target.
 pub(super) struct KeyCopier {
@@ -195,17 +199,18 @@ impl KeyCopier {
             Route::Pages => return self.write_in_pieces(item, None),
             Route::Dump(span) => span,
         };
-        let (bytes, mut type_number) = (usize::try_from(span.end - span.start)?, [0]);
+        let bytes = usize::try_from(span.end - span.start)?;
+        let mut payload = vec![0; TYPE_BYTES_MAX];
         file.seek(SeekFrom::Start(span.start))?;
-        file.read_exact(&mut type_number)?;
-        // A conversion may enlarge a payload. The value of a module cannot be divided.
+        file.read_exact(&mut payload)?;
+        // A conversion may enlarge a payload. Among the values of modules, only a filter can be divided.
         if bytes >= LARGE_PAYLOAD_BYTES.min(self.capabilities.argument_bytes_max / 4)
-            && type_number != [RDB_TYPE_MODULE]
+            && (payload[0] != RDB_TYPE_MODULE || is_filter(&payload))
         {
             return self.write_in_pieces(item, Some((file, span)));
         }
-        let mut payload = vec![type_number[0]; bytes];
-        file.read_exact(&mut payload[1..])?;
+        payload.resize(bytes, 0);
+        file.read_exact(&mut payload[TYPE_BYTES_MAX..])?;
         let mut command = item.key.build_command("RESTORE", &[item.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         command.args.extend([self.capabilities.convert_payload(payload.into())?, "REPLACE".into(), "ABSTTL".into()]);
         Ok(Some(command))
@@ -310,6 +315,14 @@ fn classify_error(error: anyhow::Error) -> anyhow::Error {
 fn emit_payload(payload: &mut dyn Read, to: &Key, directory: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
     let mut chunk = vec![0; READ_CHUNK_BYTES];
     payload.read_exact(&mut chunk[..1])?;
+    if chunk[0] == RDB_TYPE_MODULE {
+        chunk.truncate(1);
+        payload.read_to_end(&mut chunk)?;
+        let Some(value) = module_value::decode(&chunk, STRING_BYTES_MAX)? else {
+            bail!("a payload has an unknown form")
+        };
+        return value.pieces(to, sink);
+    }
     let mut reader = FileReader::of_value(rdb_version_for_type(chunk[0]), &chunk[..1], STRING_BYTES_MAX)?;
     reader.keep_stream_extras();
     let mut pieces = None;

@@ -214,6 +214,12 @@ fn print_export_summary(written: &ExportSummary) -> ExitCode {
             written.documents
         ));
     }
+    if written.sketches > 0 {
+        say(&format!(
+            "{} keys are Bloom filters or other sketches: only Redis 8, or a Redis with RedisBloom, loads the file\n",
+            written.sketches
+        ));
+    }
     if written.needs_search {
         say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
     }

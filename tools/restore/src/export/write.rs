@@ -12,8 +12,8 @@ use dstore_import::CappedListing;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
 use dstore_node::DATABASES;
 use dstore_rdb::{
-    Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, is_json,
-    rewrite_hash,
+    Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, SketchValue,
+    has_field_deadlines, is_json, rewrite_hash,
 };
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_search::{save_dictionaries, save_indexes};
@@ -60,6 +60,16 @@ impl RdbFormat {
         }
     }
 
+    /// The format that values of this type need, if this one cannot hold them. Valkey has no sketches, so they need a format of Redis alone.
+    fn needed_for(self, kind: Kind) -> Option<RdbFormat> {
+        match self {
+            RdbFormat::Redis88 => None,
+            _ if kind == Kind::VectorSet => Some(RdbFormat::Redis88),
+            RdbFormat::Redis74 => None,
+            RdbFormat::Common | RdbFormat::Valkey => kind.is_sketch().then_some(RdbFormat::Redis74),
+        }
+    }
+
     /// The Lua dialects of the servers that must be able to load a file of this format.
     fn target_lua_dialects(self) -> &'static [LuaDialect] {
         match self {
@@ -86,6 +96,8 @@ pub(super) struct ExportSummary {
     pub(super) keys: u64,
     /// The number of exported keys that are JSON documents.
     pub(super) documents: u64,
+    /// The same for sketches, such as Bloom filters.
+    pub(super) sketches: u64,
     /// Hashes that are omitted, because the RDB format has no field expiry.
     pub(super) left_out: CappedListing,
     /// The streams that lost metadata in the export, because only the RDB format of Redis 8.8 can hold that metadata.
@@ -98,17 +110,22 @@ pub(super) struct ExportSummary {
     pub(super) needs_search: bool,
     pub(super) suggestions_left_out: CappedListing,
     pub(super) vector_sets_left_out: CappedListing,
+    pub(super) sketches_left_out: CappedListing,
     /// The commands that recreate the search indexes and dictionaries which the RDB file omits.
     pub(super) search_commands: Vec<String>,
 }
 
 impl ExportSummary {
     /// The kinds of keys and libraries that the file may lack or change, each with its description.
-    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 5] {
+    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 6] {
         [
             (&self.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
             (&self.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
             (&self.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
+            (
+                &self.sketches_left_out,
+                "keys are NOT in the file: they hold Bloom filters or other sketches (--for redis)",
+            ),
             (&self.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
             (
                 &self.changed_libraries,
@@ -306,14 +323,15 @@ impl RdbExporter {
                 }
                 let name = Bytes::from(key::decode(data_key)?.key);
                 let head = Head::decode(record)?;
-                // Check that the format supports vector sets before running DUMP, which is slow for them.
-                if head.kind != Kind::VectorSet || self.written.format == RdbFormat::Redis88 {
-                    self.write_key(engine, db, &name, head.expires_at_ms, last)?;
-                } else if head.expires_at_ms.is_none_or(|ms| ms > last.ms()) {
-                    if self.may_upgrade {
-                        return Err(FormatTooOldError(RdbFormat::Redis88).into());
+                // Check that the format supports the type before running DUMP, which is slow for vector sets and large filters.
+                match self.written.format.needed_for(head.kind) {
+                    None => self.write_key(engine, db, &name, head.expires_at_ms, last)?,
+                    Some(_) if head.expires_at_ms.is_some_and(|ms| ms <= last.ms()) => {}
+                    Some(needed) if self.may_upgrade => return Err(FormatTooOldError(needed).into()),
+                    Some(_) if head.kind.is_sketch() => {
+                        add_to_listing(&mut self.written.sketches_left_out, name.escape_ascii())
                     }
-                    add_to_listing(&mut self.written.vector_sets_left_out, name.escape_ascii());
+                    Some(_) => add_to_listing(&mut self.written.vector_sets_left_out, name.escape_ascii()),
                 }
                 line.show(|_| format!("{} keys are written", HumanCount(self.written.keys)));
             }
@@ -351,6 +369,7 @@ impl RdbExporter {
             self.rdb.dumped(&name[..], deadline_ms, &payload)?;
             self.written.keys += 1;
             self.written.documents += u64::from(is_json(&payload));
+            self.written.sketches += u64::from(SketchValue::name_of(&payload).is_some());
         }
         if self.rdb.pending() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }

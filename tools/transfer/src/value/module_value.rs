@@ -19,6 +19,11 @@ pub trait ModuleValue {
 
     /// Sends `sink` the commands that create the value as the new key `to`.
     fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()>;
+
+    /// Whether an import must write the value in pieces, if a payload should stay below this size.
+    fn needs_pieces(&self, _payload_bytes_max: usize) -> bool {
+        false
+    }
 }
 
 /// The result of decoding a module's value. None for an unknown type or encoding.
@@ -39,10 +44,11 @@ fn decoder_for_value_prefix(start: &[u8]) -> Option<&'static ModuleDecoder> {
         .find(|decoder| (decoder.matches_prefix)(start))
 }
 
-/// Whether `start`, the bytes received so far of an RDB value, belongs to a supported Redis module type and is within the size limit. If
-/// so, the caller must buffer the whole value for [`decode`].
+/// Whether `start`, the bytes received so far of an RDB value, belongs to a supported Redis module type and is within the size limit,
+/// which filters are exempt from. If so, the caller must buffer the whole value for [`decode`].
 pub fn starts_supported_module_value(start: &[u8], string_bytes_max: usize) -> bool {
-    start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for_value_prefix(start).is_some()
+    let is_within_limit = start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX || types::sketch::is_filter(start);
+    is_within_limit && decoder_for_value_prefix(start).is_some()
 }
 
 /// Decodes a whole value of a module.

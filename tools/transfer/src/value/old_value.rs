@@ -85,7 +85,20 @@ impl BackedUpValue<'_> {
 
     /// Whether the value is too large for one payload of `payload_bytes_max`, and so needs several commands.
     pub fn is_large(&self, payload_bytes_max: usize) -> bool {
-        self.old.bytes > types::transfer_ops_for(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
+        self.payload_bytes()
+            > types::transfer_ops_for(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
+    }
+
+    /// About the size of the value's payload. A sketch stores no pages of zeros, but its payload has them.
+    fn payload_bytes(&self) -> u64 {
+        if !self.old.kind.is_sketch() {
+            return self.old.bytes;
+        }
+        match self.past.call(self.key.database, &["MEMORY".into(), "USAGE".into(), self.key.name.clone()]) {
+            Ok(Reply::Integer(bytes)) => self.old.bytes.max(bytes.unsigned_abs()),
+            // Reading the value in pieces will report the error.
+            _ => u64::MAX,
+        }
     }
 
     /// Whether a value of this type can be read from the cluster by commands other than DUMP, such as HSCAN.

@@ -21,6 +21,7 @@ mod largest;
 mod listing;
 mod listings;
 mod search;
+mod sketches;
 mod table;
 mod tally;
 mod threads;

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Failure, checked, command};
 use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
-use super::groups;
 use super::indent::indent_from;
 use super::table::{Cell, Table, cells, next_offset, offset};
 use super::walk::kind_of;
+use super::{groups, sketches};
 use crate::pages::text::{Text, whole_characters};
 
 /// Members on a page.
@@ -80,7 +80,9 @@ pub(super) fn read(client: &Client, wanted: &Wanted) -> Result<Value, Failure> {
     let kind = kind_of(&checked(fact(command(&[b"TYPE", key]))?)?);
     let kind = kind.ok_or_else(|| Failure::new(404, "There is no such key. It may have expired, or been deleted."))?;
     let bytes = fact(command(&[b"MEMORY", b"USAGE", key]))?.number();
-    let len = fact(length_command(kind, key))?.number();
+    let (request, field) = length_command(kind, key);
+    let reply = fact(request)?;
+    let len = field.map_or(&reply, |name| reply.field(name)).number();
     let deadline = Cell::of(&fact(command(&[b"PEXPIRETIME", key]))?);
     let member_bytes = bytes.zip(len).map_or(0, |(bytes, len)| bytes / len.max(1));
     let count = (PAGE_BYTES / member_bytes.max(1)).clamp(1, MEMBERS_MAX);
@@ -135,10 +137,17 @@ fn labels(kind: Kind) -> Labels {
             ..plain("suggestions", "Suggestions")
         },
         Kind::VectorSet => plain("vector set", "Elements"),
+        Kind::BloomFilter => Labels { part: Some("Item to look for"), ..plain("Bloom filter", "Items") },
+        Kind::CuckooFilter => Labels { part: Some("Item to look for"), ..plain("cuckoo filter", "Items") },
+        Kind::CountMin => Labels { part: Some("Item to count"), ..plain("count-min sketch", "Total count") },
+        Kind::TopK => Labels { order: Some("most frequent first"), ..plain("top-k", "k") },
+        Kind::TDigest => plain("t-digest", "Observations"),
     }
 }
 
-fn length_command(kind: Kind, key: &[u8]) -> Vec<Bytes> {
+/// The command that tells a value's length, and the field of its reply if that is more than a number.
+fn length_command(kind: Kind, key: &[u8]) -> (Vec<Bytes>, Option<&'static str>) {
+    let info = |name: &str, field| (command(&[name.as_bytes(), key]), Some(field));
     let name = match kind {
         Kind::String => "STRLEN",
         Kind::Hash => "HLEN",
@@ -148,9 +157,14 @@ fn length_command(kind: Kind, key: &[u8]) -> Vec<Bytes> {
         Kind::Stream => "XLEN",
         Kind::Suggestions => "FT.SUGLEN",
         Kind::VectorSet => "VCARD",
-        Kind::Json => return command(&[b"JSON.DEBUG", b"MEMORY", key]),
+        Kind::BloomFilter => "BF.CARD",
+        Kind::CuckooFilter => return info("CF.INFO", "Number of items inserted"),
+        Kind::CountMin => return info("CMS.INFO", "count"),
+        Kind::TopK => return info("TOPK.INFO", "k"),
+        Kind::TDigest => return info("TDIGEST.INFO", "Observations"),
+        Kind::Json => return (command(&[b"JSON.DEBUG", b"MEMORY", key]), None),
     };
-    command(&[name.as_bytes(), key])
+    (command(&[name.as_bytes(), key]), None)
 }
 
 fn digits(number: u64) -> Vec<u8> {
@@ -182,6 +196,14 @@ impl Pager<'_> {
             (Kind::Stream, _) => self.stream(),
             (Kind::VectorSet, _) => self.vector_set(),
             (Kind::Suggestions, beginning) => self.suggestions(beginning.unwrap_or_default()),
+            (Kind::BloomFilter, Some(item)) => sketches::look_up(self.client, b"BF.MEXISTS", key, item),
+            (Kind::CuckooFilter, Some(item)) => sketches::look_up(self.client, b"CF.MEXISTS", key, item),
+            (Kind::CountMin, Some(item)) => sketches::look_up(self.client, b"CMS.QUERY", key, item),
+            (Kind::BloomFilter, None) => sketches::parameters(self.client, b"BF.INFO", key),
+            (Kind::CuckooFilter, None) => sketches::parameters(self.client, b"CF.INFO", key),
+            (Kind::CountMin, None) => sketches::parameters(self.client, b"CMS.INFO", key),
+            (Kind::TopK, _) => sketches::top_items(self.client, key),
+            (Kind::TDigest, _) => sketches::quantiles(self.client, key),
         };
         table.map(Content::Table)
     }

@@ -10,6 +10,12 @@ use crate::eval::number::parse_i64;
 pub(crate) const IDMP_DURATIONS_S: RangeInclusive<u64> = 1..=86_400;
 pub(crate) const IDMP_SIZES: RangeInclusive<u64> = 1..=10_000;
 
+/// The valid parameters of new Bloom and cuckoo filters.
+pub(crate) const FILTER_CAPACITIES: RangeInclusive<u64> = 1..=1 << 30;
+pub(crate) const FILTER_EXPANSIONS: RangeInclusive<u64> = 0..=32_768;
+pub(crate) const CUCKOO_BUCKET_SIZES: RangeInclusive<u64> = 1..=255;
+pub(crate) const CUCKOO_ITERATIONS: RangeInclusive<u64> = 1..=65_535;
+
 /// One setting.
 struct Row {
     name: &'static str,
@@ -39,7 +45,7 @@ const fn within(allowed: &RangeInclusive<u64>) -> NumberForm {
     NumberForm::Integer(*allowed.start() as i64, *allowed.end() as i64)
 }
 
-const ROWS: [Row; 17] = [
+const ROWS: [Row; 25] = [
     row!("hash-max-listpack-entries", "hash-max-ziplist-entries", hash_max_listpack_entries, COUNT),
     row!("hash-max-listpack-value", "hash-max-ziplist-value", hash_max_listpack_value, SIZE),
     row!(
@@ -62,6 +68,14 @@ const ROWS: [Row; 17] = [
     row!("lfu-decay-time", "", lfu_decay_time, NumberForm::Integer(0, i32::MAX as i64)),
     row!("lfu-log-factor", "", lfu_log_factor, NumberForm::Integer(0, i32::MAX as i64)),
     row!("receipts-max-bytes", "", receipts_bytes_max, SIZE),
+    row!("bf-error-rate", "", bloom_error_rate_bits, NumberForm::Probability),
+    row!("bf-initial-size", "", bloom_capacity, within(&FILTER_CAPACITIES)),
+    row!("bf-expansion-factor", "", bloom_expansion, within(&FILTER_EXPANSIONS)),
+    row!("cf-initial-size", "", cuckoo_capacity, within(&FILTER_CAPACITIES)),
+    row!("cf-bucket-size", "", cuckoo_bucket_size, within(&CUCKOO_BUCKET_SIZES)),
+    row!("cf-max-iterations", "", cuckoo_iterations_max, within(&CUCKOO_ITERATIONS)),
+    row!("cf-expansion-factor", "", cuckoo_expansion, within(&FILTER_EXPANSIONS)),
+    row!("cf-max-expansions", "", cuckoo_sub_filters_max, NumberForm::Integer(1, 65_536)),
 ];
 
 /// The values that were set; the others are as in [`Limits`].
@@ -94,7 +108,7 @@ impl Tuning {
     /// All settings under all their names, for CONFIG GET.
     pub fn list(&self, limits: &Limits) -> Vec<(&'static str, String)> {
         let values = ROWS.iter().zip(self.0).map(|(row, value)| (row, value.unwrap_or((row.get)(limits))));
-        let named = values.flat_map(|(row, value)| [row.name, row.former].map(|name| (name, value.to_string())));
+        let named = values.flat_map(|(row, value)| [row.name, row.former].map(|name| (name, row.form.format(value))));
         named.filter(|(name, _)| !name.is_empty()).collect()
     }
 }
@@ -112,6 +126,8 @@ pub enum NumberForm {
     Clamped(i64, i64),
     /// At least so many bytes, perhaps with a unit.
     Size(i64),
+    /// A fraction between 0 and 1, both excluded. Its number has the bits of an `f64`.
+    Probability,
 }
 
 impl NumberForm {
@@ -125,6 +141,11 @@ impl NumberForm {
                 (parse_i64(value).ok_or("argument couldn't be parsed into an integer")?, least, most)
             }
             NumberForm::Clamped(least, most) => (COUNT.parse(value)?.clamp(least, most), least, most),
+            NumberForm::Probability => {
+                let fraction = str::from_utf8(value).ok().and_then(|text| text.parse::<f64>().ok());
+                let fraction = fraction.filter(|fraction| *fraction > 0.0 && *fraction < 1.0);
+                return Ok(fraction.ok_or("argument must be between 0 and 1 exclusive")?.to_bits().cast_signed());
+            }
             NumberForm::Size(least) => {
                 (parse_bytes(value).ok_or("argument must be a memory value")?.cast_signed(), least, i64::MAX)
             }
@@ -133,6 +154,14 @@ impl NumberForm {
             .contains(&number)
             .then_some(number)
             .ok_or_else(|| format!("argument must be between {least} and {most} inclusive"))
+    }
+
+    /// The text that [`NumberForm::parse`] reads as this number.
+    fn format(self, number: i64) -> String {
+        match self {
+            NumberForm::Probability => f64::from_bits(number.cast_unsigned()).to_string(),
+            NumberForm::Integer(..) | NumberForm::Clamped(..) | NumberForm::Size(_) => number.to_string(),
+        }
     }
 }
 

@@ -96,6 +96,10 @@ pub(crate) enum Table {
     Tombstones = 36,
     /// The elements of a vector set, by the terms of their attributes.
     Postings = 37,
+    /// The pages of a sketch's array.
+    SketchPages = 38,
+    /// The items that a top-k sketch lists, by id.
+    TopItems = 39,
 }
 
 /// See the [module](self).
@@ -342,6 +346,11 @@ impl<'a> Records<'a> {
 
     pub(crate) fn has_spilled(&self) -> bool {
         self.has_spilled
+    }
+
+    /// Whether the command has written or removed a record that it has not spilled.
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
     }
 
     /// Whether the command has written or removed this record.

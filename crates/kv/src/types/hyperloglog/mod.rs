@@ -26,6 +26,7 @@ use self::estimate::{Histogram, estimate, histogram, remembered};
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
+use crate::types::murmur::murmur64a;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
@@ -160,25 +161,6 @@ fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, 0xADC8_3B19);
     let rest = hash >> INDEX_BITS | 1 << REST_BITS;
     (hash as usize % REGISTERS, rest.trailing_zeros() as u8 + 1)
-}
-
-/// MurmurHash64A by Austin Appleby.
-fn murmur64a(bytes: &[u8], seed: u64) -> u64 {
-    const M: u64 = 0xC6A4_A793_5BD1_E995;
-    const R: u32 = 47;
-    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(M);
-    let (words, tail) = bytes.as_chunks::<8>();
-    for word in words {
-        let mut word = u64::from_le_bytes(*word).wrapping_mul(M);
-        word ^= word >> R;
-        hash = (hash ^ word.wrapping_mul(M)).wrapping_mul(M);
-    }
-    if !tail.is_empty() {
-        let word = tail.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-        hash = (hash ^ word).wrapping_mul(M);
-    }
-    hash = (hash ^ hash >> R).wrapping_mul(M);
-    hash ^ hash >> R
 }
 
 /// The bytes of a HyperLogLog. Stored bytes are copied at the first change.

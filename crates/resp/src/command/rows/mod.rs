@@ -39,4 +39,5 @@ groups! {
     stream_merge,
     sync,
     once,
+    sketches,
 }

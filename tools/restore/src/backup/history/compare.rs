@@ -69,6 +69,7 @@ impl<'a> ValueComparer<'a> {
         let kind = old.head.kind;
         match kind {
             Kind::Suggestions | Kind::VectorSet => {}
+            Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => {}
             Kind::String | Kind::Json => {
                 self.charge(&values, records)?;
                 let (old, new) = old.text().zip(new.text()).ok_or(NotCompared::Unreadable)?;

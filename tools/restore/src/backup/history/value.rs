@@ -93,6 +93,7 @@ impl<'a> KeyValue<'a> {
             Kind::List => "LLEN",
             Kind::Stream => "XLEN",
             Kind::String | Kind::Json | Kind::Suggestions | Kind::VectorSet => return None,
+            Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => return None,
         };
         integer_of(&self.call(command, &[])?)
     }

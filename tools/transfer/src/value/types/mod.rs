@@ -5,6 +5,7 @@ pub mod hash;
 mod json;
 mod list;
 mod set;
+pub mod sketch;
 mod stream;
 pub mod string;
 mod suggestions;
@@ -60,5 +61,8 @@ pub(crate) fn transfer_ops_for(kind: head::Kind) -> &'static ValueTypeTransferOp
         head::Kind::Json => &json::TRANSFER_OPS,
         head::Kind::Suggestions => &suggestions::TRANSFER_OPS,
         head::Kind::VectorSet => &vector_set::TRANSFER_OPS,
+        head::Kind::BloomFilter => &sketch::BLOOM_TRANSFER_OPS,
+        head::Kind::CuckooFilter => &sketch::CUCKOO_TRANSFER_OPS,
+        head::Kind::CountMin | head::Kind::TopK | head::Kind::TDigest => &sketch::TRANSFER_OPS,
     }
 }

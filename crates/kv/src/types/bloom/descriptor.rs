@@ -1,0 +1,20 @@
+//! The generic operations on Bloom filters: encoding, size, DUMP and RESTORE.
+
+use dstore_rdb::{FilterHeader, ModuleName};
+
+use super::BloomFilter;
+use crate::types::descriptor::Descriptor;
+use crate::types::sketch::descriptor::{dump_filter, is_of, page_bytes, restore_filter};
+
+pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
+    encoding: |_, _, _| Ok("raw"),
+    member_bytes: page_bytes,
+    dump: |evaluation, _, key| {
+        let BloomFilter { sketch, header } = BloomFilter::existing(evaluation, key)?;
+        dump_filter(evaluation, &sketch, FilterHeader::Bloom(header)).map(Some)
+    },
+    recognizes: |dumped| is_of(dumped, ModuleName::BLOOM_FILTER),
+    restore: restore_filter,
+    each_element: None,
+    each_sortable: None,
+};

@@ -1,0 +1,177 @@
+//! Scalable Bloom filters (Almeida and others, 2007), with Redis's sizes and hashes. So a filter has the same bits here and there.
+//!
+//! A filter is a [sketch](super::sketch) whose header is a [`BloomHeader`]. When its last sub-filter has reached its capacity, it gains a
+//! larger one with half the error rate. The rates of all sub-filters then add up to less than the rate that the client has asked for.
+
+mod commands;
+pub(super) mod descriptor;
+pub(crate) mod handlers;
+
+use dstore_rdb::{BloomHeader, BloomSubFilter};
+use dstore_storage::layout::head::Kind;
+
+use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::stop::Stop;
+use crate::types::murmur::murmur64a;
+use crate::types::sketch::StoredSketch;
+
+const HASH_SEED: u64 = 0xC6A4_A793_5BD1_E995;
+/// The error rate of a sub-filter over that of the one before it.
+const TIGHTENING_RATIO: f64 = 0.5;
+/// Redis 8 lowers a higher error rate to this one.
+const ERROR_RATE_MAX: f64 = 0.25;
+/// What the meter charges for finding one bit, besides its page.
+const BIT_COST: usize = 16;
+
+const NOT_FOUND: &str = "ERR not found";
+
+/// A Bloom filter, with the changes of a command.
+struct BloomFilter<'a> {
+    sketch: StoredSketch<'a>,
+    header: BloomHeader,
+}
+
+/// The parameters of a new filter.
+#[derive(Clone, Copy)]
+struct Parameters {
+    capacity: u64,
+    error_rate: f64,
+    expansion: u32,
+    is_scaling: bool,
+}
+
+/// What became of an item that was to be added.
+enum Added {
+    New,
+    /// All its bits were set already.
+    Present,
+    /// The filter is full, and this error tells why it does not grow.
+    Refused(&'static str),
+}
+
+/// The two hashes of an item, from which all its positions follow (Kirsch and Mitzenmacher, 2006).
+#[derive(Clone, Copy)]
+struct Hashes(u64, u64);
+
+impl Hashes {
+    fn of(item: &[u8]) -> Hashes {
+        let first = murmur64a(item, HASH_SEED);
+        Hashes(first, murmur64a(item, first))
+    }
+
+    /// The offset and the mask of each of its bits, in a sub-filter that begins at `start`.
+    fn bits(self, sub_filter: &BloomSubFilter, start: u64) -> impl ExactSizeIterator<Item = (u64, u8)> + use<> {
+        let bits = sub_filter.bits;
+        (0..sub_filter.hashes).map(move |number| {
+            let bit = self.0.wrapping_add(self.1.wrapping_mul(number.into())) % bits;
+            (start + bit / 8, 1 << (bit % 8))
+        })
+    }
+}
+
+impl Parameters {
+    /// Those that the settings give.
+    fn default_of(evaluation: &Evaluation<'_>) -> Parameters {
+        let limits = evaluation.context.limits;
+        let error_rate = f64::from_bits(limits.bloom_error_rate_bits);
+        Parameters { capacity: limits.bloom_capacity, error_rate, expansion: limits.bloom_expansion, is_scaling: true }
+    }
+
+    fn header(self) -> Result<BloomHeader, Stop> {
+        let is_scaling = self.is_scaling && self.expansion > 0;
+        let error_rate = self.error_rate.min(ERROR_RATE_MAX) * if is_scaling { TIGHTENING_RATIO } else { 1.0 };
+        let header = BloomHeader::new(BloomSubFilter::new(self.capacity, error_rate), self.expansion, is_scaling);
+        header.is_valid().then_some(header).ok_or_else(|| {
+            Stop::error("ERR could not create filter: it exceeds 16 GiB, or its error rate is too small")
+        })
+    }
+}
+
+impl<'a> BloomFilter<'a> {
+    fn decode(sketch: StoredSketch<'a>) -> Result<BloomFilter<'a>, Stop> {
+        let header = BloomHeader::decode(&sketch.header).ok_or_else(|| sketch.corrupt())?;
+        Ok(BloomFilter { sketch, header })
+    }
+
+    fn existing(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<BloomFilter<'a>, Stop> {
+        BloomFilter::decode(StoredSketch::existing(evaluation, Kind::BloomFilter, key, NOT_FOUND)?)
+    }
+
+    /// A filter without set bits.
+    fn new(evaluation: &Evaluation<'a>, slot: Slot, header: BloomHeader) -> Result<BloomFilter<'a>, Stop> {
+        Ok(BloomFilter { sketch: StoredSketch::new(evaluation, Kind::BloomFilter, slot, header.bytes())?, header })
+    }
+
+    fn hash(&self, item: &[u8]) -> Result<Hashes, Stop> {
+        self.sketch.array.spend(item.len()).map(|()| Hashes::of(item))
+    }
+
+    fn has(&self, hashes: Hashes) -> Result<bool, Stop> {
+        let array = &self.sketch.array;
+        let mut end = array.len();
+        // The newest sub-filter is the largest, and so has most items.
+        'sub_filters: for sub_filter in self.header.sub_filters.iter().rev() {
+            end -= sub_filter.bytes;
+            for (offset, mask) in hashes.bits(sub_filter, end) {
+                array.spend(BIT_COST)?;
+                if array.get::<1>(offset)?[0] & mask == 0 {
+                    continue 'sub_filters;
+                }
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    fn last(&self) -> BloomSubFilter {
+        *self.header.sub_filters.last().expect("a valid header has a sub-filter")
+    }
+
+    /// The offset and the mask of each bit of an item in the last sub-filter.
+    fn last_bits(&self, hashes: Hashes) -> impl ExactSizeIterator<Item = (u64, u8)> + use<> {
+        let last = self.last();
+        hashes.bits(&last, self.sketch.array.len() - last.bytes)
+    }
+
+    fn add(&mut self, item: &[u8]) -> Result<Added, Stop> {
+        let hashes = self.hash(item)?;
+        self.sketch.array.preload(self.last_bits(hashes).map(|(offset, _)| offset))?;
+        if self.has(hashes)? {
+            return Ok(Added::Present);
+        }
+        if self.last().items >= self.last().capacity {
+            if !self.header.is_scaling() {
+                return Ok(Added::Refused("ERR non scaling filter is full"));
+            }
+            if !self.grow() {
+                return Ok(Added::Refused("ERR problem inserting into filter"));
+            }
+        }
+        self.sketch.array.spend(self.last().hashes as usize * BIT_COST)?;
+        for (offset, mask) in self.last_bits(hashes) {
+            self.sketch.array.update(offset, |[byte]: &mut [u8; 1]| *byte |= mask)?;
+        }
+        self.header.items = self.header.items.saturating_add(1);
+        self.header.sub_filters.last_mut().expect("a valid header has a sub-filter").items += 1;
+        Ok(Added::New)
+    }
+
+    /// Appends a sub-filter. Returns false if the filter would become too large, or its error rate too small for a double.
+    fn grow(&mut self) -> bool {
+        let last = self.last();
+        let capacity = last.capacity.saturating_mul(self.header.expansion.into());
+        let next = BloomSubFilter::new(capacity, last.error_rate * TIGHTENING_RATIO);
+        self.header.sub_filters.push(next);
+        let is_valid = self.header.is_valid();
+        if is_valid {
+            self.sketch.array.resize(self.sketch.array.len() + next.bytes);
+        } else {
+            self.header.sub_filters.pop();
+        }
+        is_valid
+    }
+
+    fn store(self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+        self.sketch.store(evaluation, &self.header.encode())
+    }
+}

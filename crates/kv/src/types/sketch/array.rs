@@ -1,0 +1,247 @@
+//! [`PagedArray`]: the bytes of a sketch, which a command reads and changes by pages.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_storage::Direction;
+
+use crate::eval::meter::{Meter, RECORD_BYTES};
+use crate::eval::overflow::CHANGE_OVERHEAD_BYTES;
+use crate::eval::stop::Stop;
+use crate::types::collection::records::{Records, Table};
+
+/// Part of the stored format. An item of a Bloom filter changes about ten pages, so they are small.
+pub(super) const PAGE_BYTES: usize = 256;
+/// An array up to this length stays in the head, as a small collection does.
+const HEAD_BYTES_MAX: u64 = 1 << 10;
+/// A read of up to so many pages uses lookups, which the record cache answers. A longer one is a scan.
+const LOOKUPS_MAX: usize = 256;
+/// The bytes of existing sketches that one command, MULTI or script may change. Each page is a record of its log entry, and replicas apply
+/// an entry without a pause. One of Redis's chunks of 16 MiB fits.
+pub(crate) const REWRITTEN_BYTES_MAX: usize = 20 << 20;
+const TOO_MANY_PAGES: &str =
+    "ERR too many items: one command, MULTI or script may change 20 MiB of a sketch's pages. Send fewer at a time";
+
+type Page = [u8; PAGE_BYTES];
+
+/// An array of bytes, with the changes of a command on top. Bytes that were never written are zero.
+pub(crate) struct PagedArray<'a> {
+    meter: &'a Meter<'a>,
+    len: u64,
+    stored: Stored<'a>,
+    changed: BTreeMap<u32, Box<Page>>,
+}
+
+/// Where the bytes from before the command are.
+enum Stored<'a> {
+    Head(Bytes),
+    Records(Records<'a>),
+    /// The command has begun this generation, so it has no pages yet.
+    NewRecords(Records<'a>),
+}
+
+/// The pages that a span touches: the number of each, the part of it, and where that part is within the span.
+fn pages_of(span: Range<u64>) -> impl Iterator<Item = (u32, Range<usize>, usize)> {
+    let mut at = span.start;
+    std::iter::from_fn(move || {
+        let (number, start) = (at / PAGE_BYTES as u64, at as usize % PAGE_BYTES);
+        let (len, done) = ((PAGE_BYTES - start).min((span.end - at) as usize), (at - span.start) as usize);
+        at += len as u64;
+        (len > 0).then_some((number as u32, start..start + len, done))
+    })
+}
+
+/// Copies as much of `source` from `start` on as fits, and as it has.
+fn copy_from(source: &[u8], start: usize, target: &mut [u8]) {
+    let source = source.get(start..).unwrap_or_default();
+    let len = source.len().min(target.len());
+    target[..len].copy_from_slice(&source[..len]);
+}
+
+impl<'a> PagedArray<'a> {
+    pub(super) fn in_head(meter: &'a Meter<'a>, bytes: Bytes) -> PagedArray<'a> {
+        PagedArray { meter, len: bytes.len() as u64, stored: Stored::Head(bytes), changed: BTreeMap::new() }
+    }
+
+    pub(super) fn in_records(meter: &'a Meter<'a>, records: Records<'a>, len: u64) -> PagedArray<'a> {
+        PagedArray { meter, len, stored: Stored::Records(records), changed: BTreeMap::new() }
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Changes the length. Bytes that are cut off may come back when it grows again.
+    pub(crate) fn resize(&mut self, len: u64) {
+        self.len = len;
+    }
+
+    /// Counts work as expensive as reading this many bytes.
+    pub(crate) fn spend(&self, bytes: usize) -> Result<(), Stop> {
+        Ok(self.meter.spend(bytes as u64)?)
+    }
+
+    /// The records of its generation. None while it is in the head.
+    pub(crate) fn records(&self) -> Option<&Records<'a>> {
+        match &self.stored {
+            Stored::Head(_) => None,
+            Stored::Records(records) | Stored::NewRecords(records) => Some(records),
+        }
+    }
+
+    /// The same, for records of other tables than its pages.
+    pub(crate) fn records_mut(&mut self) -> Option<&mut Records<'a>> {
+        match &mut self.stored {
+            Stored::Head(_) => None,
+            Stored::Records(records) | Stored::NewRecords(records) => Some(records),
+        }
+    }
+
+    /// Says that the bytes at these offsets are about to be read.
+    pub(crate) fn preload(&self, offsets: impl ExactSizeIterator<Item = u64>) -> Result<(), Stop> {
+        if let Stored::Records(records) = &self.stored {
+            self.spend(offsets.len() * records.prefix_len())?;
+            records.preload_numbered(Table::SketchPages, offsets.map(|offset| (offset / PAGE_BYTES as u64) as u32));
+        }
+        Ok(())
+    }
+
+    /// Copies a stored page from `start` on. `out` must hold zeros.
+    fn read_stored(&self, number: u32, start: usize, out: &mut [u8]) -> Result<(), Stop> {
+        match &self.stored {
+            Stored::Head(bytes) => copy_from(bytes, number as usize * PAGE_BYTES + start, out),
+            Stored::Records(records) => {
+                if let Some(page) = records.get_unread(Table::SketchPages, &number.to_be_bytes())? {
+                    copy_from(&page, start, out);
+                }
+            }
+            Stored::NewRecords(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Fills `out`, which must hold zeros, with the bytes from `offset` on.
+    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), Stop> {
+        let span = offset..offset + out.len() as u64;
+        let is_scanned = out.len() > LOOKUPS_MAX * PAGE_BYTES && matches!(self.stored, Stored::Records(_));
+        if is_scanned {
+            self.scan(offset, out)?;
+        }
+        for (number, part, done) in pages_of(span) {
+            let out = &mut out[done..done + part.len()];
+            match self.changed.get(&number) {
+                Some(page) => out.copy_from_slice(&page[part]),
+                None if is_scanned => {}
+                None => self.read_stored(number, part.start, out)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the stored pages from `offset` on.
+    fn scan(&self, offset: u64, out: &mut [u8]) -> Result<(), Stop> {
+        let Some(records) = self.records() else { return Ok(()) };
+        let ends = [offset, offset + out.len() as u64 - 1].map(|at| ((at / PAGE_BYTES as u64) as u32).to_be_bytes());
+        let bounds = (Bound::Included(&ends[0][..]), Bound::Included(&ends[1][..]));
+        records.scan(Table::SketchPages, bounds, Direction::Forward, &mut |number, page| {
+            let start = number.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)) * PAGE_BYTES as u64;
+            let target = out.get_mut(start.saturating_sub(offset) as usize..).unwrap_or_default();
+            copy_from(page, offset.saturating_sub(start) as usize, target);
+            ControlFlow::Continue(())
+        })?;
+        Ok(())
+    }
+
+    pub(crate) fn get<const N: usize>(&self, offset: u64) -> Result<[u8; N], Stop> {
+        let mut bytes = [0; N];
+        self.read(offset, &mut bytes).map(|()| bytes)
+    }
+
+    /// A copy of a span, which counts as work and as memory of the command.
+    pub(crate) fn to_vec(&self, span: Range<u64>) -> Result<Vec<u8>, Stop> {
+        let len = (span.end - span.start) as usize;
+        self.spend(len)?;
+        self.meter.hold(len)?;
+        let mut bytes = vec![0; len];
+        self.read(span.start, &mut bytes).map(|()| bytes)
+    }
+
+    /// Lets `change` edit a part of a page. A page that stays the same is not written.
+    fn change<T>(&mut self, number: u32, part: Range<usize>, change: impl FnOnce(&mut [u8]) -> T) -> Result<T, Stop> {
+        if let Some(page) = self.changed.get_mut(&number) {
+            return Ok(change(&mut page[part]));
+        }
+        let mut before = [0; PAGE_BYTES];
+        self.read_stored(number, 0, &mut before)?;
+        let mut page = before;
+        let result = change(&mut page[part.clone()]);
+        if page[part.clone()] != before[part] {
+            if let Stored::Records(records) = &self.stored
+                && !self.meter.page_writes.try_rewrite((records.generation(), number), PAGE_BYTES, REWRITTEN_BYTES_MAX)
+            {
+                return Err(Stop::error(TOO_MANY_PAGES));
+            }
+            self.changed.insert(number, Box::new(page));
+            let key_bytes = self.records().map_or(0, Records::prefix_len);
+            self.meter.spend(RECORD_BYTES + key_bytes as u64)?;
+            self.meter.hold(self.changed.len() * (PAGE_BYTES + CHANGE_OVERHEAD_BYTES + key_bytes))?;
+        }
+        Ok(result)
+    }
+
+    /// Lets `change` edit the `N` bytes at `offset`. That must be a multiple of `N`, and `N` a power of two.
+    pub(crate) fn update<const N: usize, T>(
+        &mut self,
+        offset: u64,
+        change: impl FnOnce(&mut [u8; N]) -> T,
+    ) -> Result<T, Stop> {
+        let start = offset as usize % PAGE_BYTES;
+        self.change((offset / PAGE_BYTES as u64) as u32, start..start + N, |bytes| {
+            change(&mut bytes.as_chunks_mut().0[0])
+        })
+    }
+
+    pub(crate) fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Stop> {
+        self.spend(bytes.len())?;
+        for (number, part, done) in pages_of(offset..offset + bytes.len() as u64) {
+            self.change(number, part, |target| target.copy_from_slice(&bytes[done..done + target.len()]))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        !self.changed.is_empty() || self.records().is_some_and(Records::has_changes)
+    }
+
+    pub(super) fn has_outgrown_head(&self) -> bool {
+        self.len > HEAD_BYTES_MAX && matches!(self.stored, Stored::Head(_))
+    }
+
+    /// Moves an array that is in the head into the records of a new generation.
+    pub(super) fn move_to(&mut self, records: Records<'a>) -> Result<(), Stop> {
+        let bytes = self.to_vec(0..self.len.min(HEAD_BYTES_MAX))?;
+        self.stored = Stored::NewRecords(records);
+        self.write(0, &bytes)
+    }
+
+    /// The records of an array that is not in the head, with its changed pages.
+    pub(super) fn into_records(self) -> Records<'a> {
+        let (mut records, is_new) = match self.stored {
+            Stored::Records(records) => (records, false),
+            Stored::NewRecords(records) => (records, true),
+            Stored::Head(_) => unreachable!("the array is in the head"),
+        };
+        for (number, page) in self.changed {
+            let len = page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+            records.put_parts(Table::SketchPages, &number.to_be_bytes(), &[&page[..len]]);
+            if is_new {
+                records.maybe_spill(&[]);
+            }
+        }
+        if is_new {
+            records.maybe_spill_rest();
+        }
+        records
+    }
+}
