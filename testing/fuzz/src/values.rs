@@ -8,6 +8,34 @@ use dstore_search::{IndexDefinition, commands_from_rdb, save_indexes};
 use crate::rdb::{events, is_readable};
 use crate::store::{Store, words};
 
+/// Pairs of commands that create and fill a sketch of each type.
+const SKETCHES: [[&str; 2]; 5] = [
+    ["BF.RESERVE k 0.1 2", "BF.MADD k a b c d"],
+    ["CF.RESERVE k 4", "CF.INSERT k ITEMS a b c d e f"],
+    ["CMS.INITBYDIM k 3 2", "CMS.INCRBY k a 5"],
+    ["TOPK.RESERVE k 3 2 2 0.5", "TOPK.ADD k a b a"],
+    ["TDIGEST.CREATE k COMPRESSION 1", "TDIGEST.ADD k 1 2 3 4 5 6 7 8 9 9 9 9 9 9 9 9 9"],
+];
+
+/// Commands that read and change a restored sketch.
+const SKETCH_USES: [&str; 15] = [
+    "bf.madd key a x y z",
+    "bf.info key",
+    "bf.scandump key 1",
+    "cf.insert key items a x y z",
+    "cf.del key a",
+    "cf.compact key",
+    "cms.incrby key a 7",
+    "cms.merge key 2 key copy weights 2 -1",
+    "topk.incrby key a 1 x 100000",
+    "topk.list key withcount",
+    "tdigest.add key 1 -1e308 1e308",
+    "tdigest.merge key 1 copy",
+    "tdigest.quantile key 0 0.3 0.99",
+    "tdigest.rank key 2",
+    "tdigest.trimmed_mean key 0.1 0.9",
+];
+
 /// Restores a value, without its version and checksum, and uses it.
 pub(crate) fn restore(value: &[u8]) {
     if value.is_empty() {
@@ -37,6 +65,9 @@ pub(crate) fn restore(value: &[u8]) {
     run(&[b"kv.vrestore", b"copy", &payload]);
     run(&[b"vsim", b"key", b"ele", b"a"]);
     run(&[b"vrem", b"key", b"a"]);
+    for line in SKETCH_USES {
+        run(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+    }
     run(&[b"del", b"key"]);
 }
 
@@ -51,15 +82,22 @@ pub(crate) fn payloads() -> Vec<Vec<u8>> {
     values
         .chain([cbor.to_vec(), document[..document.len() - 10].to_vec()])
         .chain(["NOQUANT", "Q8", "BIN"].map(vector_set))
+        .chain(SKETCHES.map(|lines| dumped_value(&lines)))
         .collect()
 }
 
 fn vector_set(quantization: &str) -> Vec<u8> {
+    let add = |element| format!("VADD k REDUCE 2 VALUES 3 {element} {quantization}");
+    dumped_value(&[&add("1 2 3 a"), &add("0 -1 5 b SETATTR {}")])
+}
+
+/// The value that these commands leave at the key `k`.
+fn dumped_value(lines: &[&str]) -> Vec<u8> {
     let mut store = Store::new(1_000_000);
-    for element in ["1 2 3 a", "0 -1 5 b SETATTR {}"] {
-        store.run(&words(&format!("VADD k REDUCE 2 VALUES 3 {element} {quantization}")));
+    for line in lines {
+        store.run(&words(line));
     }
-    let Reply::Bulk(payload) = store.run(&words("DUMP k")) else { panic!("the set has no payload") };
+    let Reply::Bulk(payload) = store.run(&words("DUMP k")) else { panic!("the key has no payload") };
     payload[..payload.len() - 10].to_vec()
 }
 

@@ -33,6 +33,7 @@ impl Bug {
         if self.is_about_sections() || matches!(self, Bug::Core(CoreBug::ForgetCursor | CoreBug::SkipCursorRow)) {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
+        habits.sketchers = usize::from(self == Bug::Core(CoreBug::LoseSketchPages));
         habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);
         if habits.trims_hash || matches!(self, Bug::Core(CoreBug::ForgetDetachedPages | CoreBug::LoseLateCounts)) {
             habits.trimmers = 1;
@@ -61,7 +62,10 @@ impl Bug {
     /// the course of the seeds that are known to catch it.
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
-        if self != Bug::Core(CoreBug::KeepMergedPage) && !self.needs_archiver() && !self.needs_retriers() {
+        if !matches!(self, Bug::Core(CoreBug::KeepMergedPage | CoreBug::LoseSketchPages))
+            && !self.needs_archiver()
+            && !self.needs_retriers()
+        {
             limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
         }
     }

@@ -119,6 +119,14 @@ fn collections_stay_exact_through_a_rolling_upgrade() {
 }
 
 #[test]
+fn sketches_lose_no_item_with_and_without_moves() {
+    // This seed and the next have sketchers.
+    for moves in [false, true] {
+        assert_all_good(2_300_020, 2, Narrow { moves: Some(moves), ..Narrow::default() });
+    }
+}
+
+#[test]
 fn contenders_agree_with_and_without_moves() {
     // This seed and the next have them.
     for moves in [false, true] {

@@ -1,4 +1,4 @@
-"""Runs other projects' tests of JSON, search and vector sets, and examples of frameworks, on one or six nodes.
+"""Runs other projects' tests of JSON, search, vector sets and sketches, and examples of frameworks, on one or six nodes.
 
     python3 tests/ecosystem/frameworks/run.py --dstore target/release/dstore --cache target/frameworks
 
@@ -30,12 +30,14 @@ SUITES = {
     "redis-py-json": "clients",
     "redis-py-search": "clients",
     "redis-py-vsets": "clients",
+    "redis-py-bloom": "clients",
     "fakeredis": "clients",
     "langgraph": "frameworks",
     "examples": "frameworks",
     "mappers": "mappers",
     "llamaindex": "llamaindex",
 }
+FAKEREDIS_FILES = ["json*", "bloomfilter", "cuckoofilter", "cms", "topk", "tdigest"]
 # With their versions of redis-py, these cannot read any server's replies to searches in RESP3.
 ONLY_RESP2 = {"mappers", "llamaindex"}
 OUTCOMES = ["passed", "skipped", "known failures", "unexpected"]
@@ -77,7 +79,7 @@ def select_tests(suite: str, protocol: int, address: str, installed: pathlib.Pat
     host, port = address.rsplit(":", 1)
     fixtures = work / "test/conftest.py"
     fixtures.write_text(fixtures.read_text().replace("6390", port).replace("localhost", host))
-    files = sorted(map(str, work.glob("test/test_stack/test_json*.py")))
+    files = sorted(str(file) for name in FAKEREDIS_FILES for file in work.glob(f"test/test_stack/test_{name}.py"))
     return [*files, "-m", "real", "-k", f"Strict{protocol}"]
 
 

@@ -1,4 +1,4 @@
-"""Sends the same generated requests to the oracle of JSON and search and to DSTORE, and compares the replies.
+"""Sends the same generated requests to the oracle of the modules and to DSTORE, and compares the replies.
 
 Each seed is one episode. It starts with FLUSHALL, and uses RESP2 if the seed is even, or else RESP3.
 In half of the episodes, the first search waits until DSTORE has put the documents into segments.
@@ -31,6 +31,8 @@ from wire import Connection, Reply, Request, to_bytes
 
 RECORDINGS = ROOT / "crates/kv/tests/suite/recorded"
 GENERATORS = sorted(path.stem for path in (ROOT / "tests/ecosystem/oracle/generators").glob("[a-z]*.py"))
+# DSTORE compresses no payloads.
+ORACLE_OPTIONS = ["--rdbcompression", "no"]
 EXACT, EQUIVALENT, DIFFERENT, CRASH = "the same bytes", "equivalent", "DIFFERENT", "the oracle crashes or hangs"
 
 
@@ -51,7 +53,7 @@ class Comparison:
         self._name, self._ours, self._options = name, ours, options
         self._generator = importlib.import_module(f"generators.{name}")
         self._verdicts: Counter[str] = Counter()
-        self._server = Server()
+        self._server = Server(options=ORACLE_OPTIONS)
 
     def close(self) -> None:
         self._server.close()
@@ -92,7 +94,7 @@ class Comparison:
                 print(f"seed {seed}: {CRASH}: {shown(request)}")
                 self._verdicts[CRASH] += 1
                 self._server.close()
-                self._server = Server()
+                self._server = Server(options=ORACLE_OPTIONS)
                 break
             verdict = self._judge(request, expected, actual)
             self._verdicts[verdict] += 1

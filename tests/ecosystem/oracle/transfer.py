@@ -1,4 +1,4 @@
-"""Moves JSON, indexes, dictionaries and suggestions from the oracle into a node, and back. It needs root.
+"""Moves JSON, indexes, dictionaries, suggestions and sketches from the oracle into a node, and back. It needs root.
 
 With --record, it also renews what `make test` replays: how the oracle saves and describes each definition, and an append-only file.
 """
@@ -84,6 +84,40 @@ FT.SUGGET cities ber
 JSON.GET n:1
 EXISTS d:1
 """
+# The first filter of each kind is too large for one payload, and for one chunk of the oracle.
+SKETCHES = """
+BF.INSERT large CAPACITY 20000000 ITEMS a b c
+BF.INSERT grown CAPACITY 2 ITEMS a b c d e f g
+CF.RESERVE roomy 30000000 BUCKETSIZE 3
+CF.INSERT roomy ITEMS a b c
+CF.INSERT crowded CAPACITY 4 ITEMS a b c d e f g
+CMS.INITBYDIM counts 300 4
+CMS.INCRBY counts a 5 b 2
+TOPK.RESERVE top 2
+TOPK.INCRBY top a 5 b 9 c 1
+TDIGEST.CREATE digest
+TDIGEST.ADD digest 1 5 2.5 -7
+"""
+SKETCH_CHANGES = """
+BF.MADD large d e
+CF.DEL crowded a
+CF.ADD roomy d
+CMS.INCRBY counts c 1
+TDIGEST.ADD digest 9
+"""
+SKETCH_QUESTIONS = """
+BF.MEXISTS large a b c d e f
+BF.INFO large
+BF.MEXISTS grown a g h i
+BF.DEBUG grown
+CF.MEXISTS roomy a b c d e
+CF.MEXISTS crowded a b g h
+CF.INFO crowded
+CMS.QUERY counts a b c d
+TOPK.LIST top WITHCOUNT
+TOPK.COUNT top a b c
+TDIGEST.QUANTILE digest 0 0.5 1
+"""
 NEAREST = ["FT.SEARCH", "notes", "*=>[KNN 1 @v $v]", "NOCONTENT", "DIALECT", "2", "PARAMS", "2", "v", "AAAAAAAA"]
 
 
@@ -107,7 +141,13 @@ def answers(server: Connection) -> list[str]:
     names = sorted(name.text for name in server.call(["FT._LIST"]).items)
     while any(server.call(["FT.INFO", name]).pairs()["indexing"].text != "0" for name in names):
         time.sleep(0.05)
-    return [*send(server, QUESTIONS), flat(server.call(NEAREST)), *(flat(description(server, name)) for name in names)]
+    sketches = send(server, SKETCH_QUESTIONS) if server.call(["EXISTS", "top"]).text == "1" else []
+    return [
+        *send(server, QUESTIONS),
+        *sketches,
+        flat(server.call(NEAREST)),
+        *(flat(description(server, name)) for name in names),
+    ]
 
 
 def check(step: str, server: Connection, expected: list[str]) -> None:
@@ -165,6 +205,7 @@ def follow(command: list[str], source: Server) -> str:
     """Imports the oracle while it changes. Returns the output."""
     oracle, output, awaited = source.connect(), "", ["following", "ready"]
     send(oracle, f"FLUSHALL{SNAPSHOT}")
+    send(oracle, SKETCHES)
     for number, definition in enumerate(DEFINITIONS):
         if "PHONETIC" not in definition and ";" not in definition:
             send(oracle, f"FT.CREATE i{number} {definition}")
@@ -174,6 +215,7 @@ def follow(command: list[str], source: Server) -> str:
             if awaited and line.removeprefix("not ").startswith(awaited[0]):
                 if awaited.pop(0) == "following":
                     send(oracle, CHANGES)
+                    send(oracle, SKETCH_CHANGES)
                 process.send_signal(signal.SIGUSR1)
     assert process.returncode == 0 and "repaired" not in output, output
     send(source.connect(), "CLIENT UNPAUSE")

@@ -7,7 +7,7 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher, contender, flooder, retrier, searcher, seeker, tenant, trimmer, watcher};
+use super::{banker, cacher, contender, flooder, retrier, searcher, seeker, sketcher, tenant, trimmer, watcher};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
@@ -66,6 +66,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.trimmers > 0 {
         workloads.push(between([trimmer::MAP, trimmer::SET].into_iter().map(|name| (trimmer::DB, name.to_owned()))));
+    }
+    if habits.sketchers > 0 {
+        workloads.push(between(sketcher::KEYS.into_iter().map(|name| (sketcher::DB, name.to_owned()))));
     }
     if habits.contenders > 0 {
         workloads.push(between(contender::KEYS.into_iter().map(|name| (contender::DB, name.to_owned()))));

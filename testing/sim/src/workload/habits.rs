@@ -70,6 +70,8 @@ pub struct Habits {
     pub trimmers: usize,
     /// Whether they keep a hash with the same members as their sorted set.
     pub trims_hash: bool,
+    /// Number of clients that add items to sketches.
+    pub sketchers: usize,
     /// Number of clients that search.
     pub searchers: usize,
     /// Number of clients that search for near vectors.
@@ -167,6 +169,7 @@ impl Habits {
             bankers: 0,
             trimmers: 0,
             trims_hash: true,
+            sketchers: 0,
             searchers: 0,
             seekers: 0,
             contenders: 0,

@@ -7,6 +7,7 @@
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
+//! [`Sketcher`]s fill Bloom filters and the other sketches.
 //! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
@@ -39,6 +40,7 @@ mod scan;
 mod searcher;
 mod seeker;
 mod sightings;
+mod sketcher;
 pub(crate) mod tenant;
 mod tenures;
 mod trimmer;
@@ -68,6 +70,7 @@ pub use retrier::{Retrier, Retry};
 pub use searcher::{Search, Searcher};
 pub use seeker::{ListSearches, Seek, Seeker};
 pub use sightings::Sightings;
+pub use sketcher::{Sketch, Sketcher};
 pub use tenant::{Tenancy, Tenant};
 pub use trimmer::{Trim, Trimmer};
 pub use values::Values;

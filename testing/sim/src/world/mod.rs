@@ -39,7 +39,8 @@ use crate::trace::{Text, Trace};
 use crate::workload::{
     Archiver, Archiving, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits,
     Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Retrier, Retry,
-    Search, Searcher, Seek, Seeker, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
+    Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher,
+    Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -148,7 +149,7 @@ impl World {
 }
 
 /// The number of each kind of [`visitors`].
-fn visitor_counts(habits: &Habits) -> [usize; 12] {
+fn visitor_counts(habits: &Habits) -> [usize; 13] {
     let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
     [
         workers,
@@ -163,6 +164,7 @@ fn visitor_counts(habits: &Habits) -> [usize; 12] {
         habits.producers,
         habits.searchers,
         habits.seekers,
+        habits.sketchers,
     ]
 }
 
@@ -181,7 +183,8 @@ fn visitors(
         producers,
         searchers,
         seekers,
-    ]: [usize; 12],
+        sketchers,
+    ]: [usize; 13],
     founders: &[MachineId],
     cache: fn() -> Cache,
     habits: &Habits,
@@ -212,6 +215,8 @@ fn visitors(
     others.extend((0..producers).map(|_| producer(random.fork())));
     let searcher = |random: Random| Connected::new(Searcher::new(random, founders.to_vec(), Search::default()));
     others.extend((0..searchers).map(|_| searcher(random.fork())));
+    let sketcher = |random: Random| Connected::new(Sketcher::new(random, founders.to_vec(), Sketch::default()));
+    others.extend((0..sketchers).map(|_| sketcher(random.fork())));
     let seeker = |random: Random, number| Seeker::new(random, founders.to_vec(), Seek::new(number));
     others.extend((0..seekers).map(|number| Connected::new(seeker(random.fork(), number))));
     others

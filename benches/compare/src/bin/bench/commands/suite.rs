@@ -26,6 +26,7 @@ impl Suite {
             include_str!("modules/json.txt"),
             include_str!("modules/search.txt"),
             include_str!("modules/vectors.txt"),
+            include_str!("modules/sketches.txt"),
             include_str!("modules/growth.txt"),
             include_str!("modules/extremes.txt"),
         ];

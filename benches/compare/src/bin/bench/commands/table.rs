@@ -20,6 +20,9 @@ pub(super) const BOUND: f64 = 4.0;
 pub(super) const BULK_BOUND: f64 = 12.0;
 const BULK_SIZE_MIN: usize = 1_000;
 
+/// The beginnings of the commands that only the oracle has.
+const MODULE_PREFIXES: [&str; 7] = ["FT.", "JSON.", "BF.", "CF.", "CMS.", "TOPK.", "TDIGEST."];
+
 /// By default, all data fits in dstore's cache.
 const MEMORY: &str = "4GiB";
 
@@ -94,7 +97,7 @@ pub(super) fn datasets(table: &'static str) -> Vec<Dataset> {
 }
 
 fn dataset(section: &Section, size: usize) -> Dataset {
-    let needs_oracle = section.lines.iter().any(|line| line.contains("FT.") || line.contains("JSON."));
+    let needs_oracle = section.lines.iter().any(|line| MODULE_PREFIXES.iter().any(|prefix| line.contains(prefix)));
     let mut dataset = Dataset { size, members: size, memory: MEMORY, needs_oracle, ..Dataset::default() };
     for &line in &section.lines {
         match line.split_once(": ").expect("a line has a request") {
