@@ -47,6 +47,7 @@ def write(client, name):
     write_json(client, name)
     write_indexes(client, name)
     write_vector_sets(client, name)
+    write_sketches(client, name)
     loaded, evaluated = scripts(name)
     client("SCRIPT LOAD", loaded)
     client("EVAL", evaluated, 0)
@@ -182,6 +183,19 @@ def write_vector_sets(client: Client, name: str) -> None:
     client(f"VADD {name}:vectors:reduced REDUCE 2 VALUES 3 1 2 4 m1")
 
 
+def write_sketches(client: Client, name: str) -> None:
+    for size, count in SIZES.items():
+        prefix, items = f"{name}:{size}", [f"m{number}" for number in range(count)]
+        client(f"BF.MADD {prefix}:bloom", *items)
+        client(f"CF.INSERT {prefix}:cuckoo ITEMS", *items)
+        client(f"CMS.INITBYDIM {prefix}:count-min {count} 3")
+        client(f"CMS.INCRBY {prefix}:count-min m1 5 m2 1")
+        client(f"TOPK.RESERVE {prefix}:top-k 3 {count} 3 1")
+        client(f"TOPK.ADD {prefix}:top-k m1 m1", *items)
+        client(f"TDIGEST.CREATE {prefix}:t-digest COMPRESSION 500")
+        client(f"TDIGEST.ADD {prefix}:t-digest", *range(count))
+
+
 def changes(name):
     """Commands that change what `write` has written."""
     lines = [f"INCR {name}:number", f"SETRANGE {name}:chunks 16380 across-two-chunks", f"PFADD {name}:hll:sparse d"]
@@ -193,6 +207,8 @@ def changes(name):
     lines += [f"HSET {name}:doc:0 text chai number 9", f"FT.SUGADD {name}:suggestions team 5 INCR"]
     lines += [f"VREM {name}:vectors:large m2", f"VADD {name}:vectors:large VALUES 8 1 2 3 4 5 6 7 8 added NOQUANT"]
     for prefix in (f"{name}:{size}" for size in SIZES):
+        lines += [f"BF.ADD {prefix}:bloom added", f"CF.DEL {prefix}:cuckoo m1", f"CMS.INCRBY {prefix}:count-min m1 1"]
+        lines += [f"TOPK.INCRBY {prefix}:top-k added 9", f"TDIGEST.ADD {prefix}:t-digest -1"]
         lines += [f"JSON.DEL {prefix}:json $.object.m1", f"JSON.ARRINSERT {prefix}:json $.list 1 7"]
         lines += [f"LPOP {prefix}:list", f"LSET {prefix}:list -2 changed", f"SREM {prefix}:set m1 absent"]
         lines += [f"HSET {prefix}:hash m1 changed added 1", f"HPERSIST {prefix}:expiring-fields FIELDS 1 m1"]
@@ -210,6 +226,11 @@ READS = {
     "stream": ["XRANGE KEY - +", "XLEN KEY", "KV.LASTID KEY", "XINFO GROUPS KEY"],
     "ReJSON-RL": ["JSON.GET KEY", "JSON.GET KEY $.object.m2", "JSON.ARRLEN KEY $.list", "JSON.STRLEN KEY $.text"],
     "trietype0": ["FT.SUGLEN KEY", "FT.SUGGET KEY tea WITHPAYLOADS"],
+    "MBbloom--": ["BF.DEBUG KEY", "BF.MEXISTS KEY m1 m5 added absent"],
+    "MBbloomCF": ["CF.DEBUG KEY", "CF.MEXISTS KEY m1 m5 absent"],
+    "CMSk-TYPE": ["CMS.INFO KEY", "CMS.QUERY KEY m1 m2 absent"],
+    "TopK-TYPE": ["TOPK.LIST KEY WITHCOUNT", "TOPK.COUNT KEY m1"],
+    "TDIS-TYPE": ["TDIGEST.MIN KEY", "TDIGEST.MAX KEY", "TDIGEST.RANK KEY inf"],
     "vectorset": ["VRANGE KEY - +", "VDIM KEY", "VEMB KEY m1", "VGETATTR KEY m1", "VSIM KEY ELE m1 COUNT 1"],
 }
 # None depends on scores, which a later version may improve.
