@@ -273,8 +273,8 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
     let has = |word: &[u8]| args[2..].iter().any(|arg| arg.eq_ignore_ascii_case(word));
     let is_store = spec.full_name.ends_with("store") || spec.full_name.starts_with("georadius");
     let kind = kind_of(spec);
-    // If these commands leave no key, it was deleted instead.
-    if changed.record.is_none() && (matches!(kind, b'$' | b'g') || is_store) {
+    // If these commands leave no key, it was deleted instead. Sketches have no events.
+    if spec.is_of_sketches() || (changed.record.is_none() && (matches!(kind, b'$' | b'g') || is_store)) {
         return None;
     }
     let name = match spec.id {
@@ -334,7 +334,6 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         | CommandId::XAutoClaim => {
             return None;
         }
-        _ if spec.is_of_sketches() => return None,
         _ => spec.full_name,
     };
     Some((kind, name))

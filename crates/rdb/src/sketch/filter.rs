@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::{BloomHeader, CuckooHeader};
+use crate::value::FILTER_BYTES_MAX;
 
 /// A whole filter.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,8 +27,8 @@ pub enum FilterHeader {
 }
 
 impl FilterHeader {
-    /// The most bytes of all sub-filters together. A header of a larger filter is invalid.
-    pub const BYTES_MAX: u64 = 16 << 30;
+    /// The most bytes of all sub-filters together: 16 GiB. A header of a larger filter is invalid.
+    pub const BYTES_MAX: u64 = FILTER_BYTES_MAX;
 
     /// The iterator of the first chunk.
     pub const ITERATOR: i64 = 1;

@@ -52,7 +52,6 @@ pub use self::write::{Dialect, Packing, Shape, ValueWriter};
 use crate::codec::{Input, Stop};
 use crate::error::{ModuleName, RdbError};
 use crate::listpack::Entry;
-use crate::sketch::FilterHeader;
 
 /// From this version on the numbers of types from 22 on are Valkey's.
 pub(crate) const VALKEY_VERSION_MIN: u16 = 80;
@@ -195,6 +194,9 @@ impl ValueReader {
     }
 }
 
+/// The largest Bloom or cuckoo filter.
+pub(crate) const FILTER_BYTES_MAX: u64 = 16 << 30;
+
 /// Passes over the parts of a module's value, or of what it keeps beside the values.
 ///
 /// ```text
@@ -217,7 +219,7 @@ impl ModuleReader {
             None => *self.name.insert(ModuleName::from_id(input.length()?)),
         };
         // Each sub-filter is one string, but a filter need not fit into one value.
-        let string_bytes_max = if name.is_filter() { FilterHeader::BYTES_MAX as usize } else { input.string_bytes_max };
+        let string_bytes_max = if name.is_filter() { FILTER_BYTES_MAX as usize } else { input.string_bytes_max };
         loop {
             let mut ahead = Input { string_bytes_max, ..*input };
             match ahead.length()? {
