@@ -28,7 +28,6 @@ fn flat(reply: &Reply) -> String {
         Reply::Simple(text) => (*text).to_owned(),
         Reply::Bulk(text) | Reply::Error(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::Integer(number) => number.to_string(),
-        Reply::Double(number) => number.to_string(),
         Reply::Boolean(is) => u8::from(*is).to_string(),
         Reply::Array(replies) => replies.iter().map(flat).collect::<Vec<_>>().join(" "),
         Reply::Map(pairs) => {
@@ -366,10 +365,9 @@ pub(crate) fn run_examples(page: &str) {
         let quoted = line.split('\'').zip([false, true].into_iter().cycle());
         let args =
             quoted.flat_map(|(text, is_quoted)| if is_quoted { vec![text] } else { text.split_whitespace().collect() });
-        assert_eq!(
-            said(store, &args.collect::<Vec<_>>()),
-            expected.replace('\n', " ").replace("(nil)", "Null"),
-            "{line}"
-        );
+        // As redis-cli prints nulls and whole doubles.
+        let reply =
+            said(store, &args.collect::<Vec<_>>()).replace("Null", "(nil)").replace("Double(", "").replace(".0)", "");
+        assert_eq!(reply, expected.replace('\n', " "), "{line}");
     }
 }

@@ -37,12 +37,12 @@ fn a_lookup_folds_case_and_scores_as_redis() {
     }
     converse(
         store,
-        "FT.SUGGET s ist WITHSCORES => İstanbul 0.408248
-        FT.SUGGET s Istanbul WITHSCORES => İstanbul 1
-        FT.SUGGET s ΚΌΣΜΟΣ WITHSCORES => Κόσμος 0.377964
-        FT.SUGGET s οδος WITHSCORES => οδος 960383872 ΟΔΟΣ 0.447213
-        FT.SUGGET s ΟΔΟΣ FUZZY WITHSCORES => οδος 960383872 ΟΔΟΣ 0.447213
-        FT.SUGGET s straß WITHSCORES => Straße 1 strasse 0.707106",
+        "FT.SUGGET s ist WITHSCORES => İstanbul Double(0.408248
+        FT.SUGGET s Istanbul WITHSCORES => İstanbul Double(1.0)
+        FT.SUGGET s ΚΌΣΜΟΣ WITHSCORES => Κόσμος Double(0.377964
+        FT.SUGGET s οδος WITHSCORES => οδος Double(960383872.0) ΟΔΟΣ Double(0.447213
+        FT.SUGGET s ΟΔΟΣ FUZZY WITHSCORES => οδος Double(960383872.0) ΟΔΟΣ Double(0.447213
+        FT.SUGGET s straß WITHSCORES => Straße Double(1.0) strasse Double(0.707106",
     );
     assert_eq!(said(store, &["FT.SUGGET", "s", &"s".repeat(255)]), "", "absent spellings must be pruned");
 }
@@ -118,7 +118,7 @@ fn suggestions_are_a_key_like_any_other() {
         RENAME copy moved => OK
         FT.SUGDEL s help => 1
         FT.SUGGET moved H WITHPAYLOADS => help Null Hello p
-        FT.SUGGET moved help WITHSCORES => help 2147483648
+        FT.SUGGET moved help WITHSCORES => help Double(2147483648.0)
         PTTL moved => 50
         FT.SUGDEL s Hello => 1
         EXISTS s => 0",

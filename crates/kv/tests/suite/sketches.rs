@@ -108,12 +108,16 @@ fn a_top_k_sketch_finds_the_frequent_items_among_noise() {
 #[test]
 fn a_t_digest_that_gets_single_observations_is_most_exact_in_its_tails() {
     let (store, mut random) = (&mut Store::new(1_000), Random(3));
-    converse(store, "TDIGEST.CREATE k => OK\nTDIGEST.ADD k 500000 => OK\nTDIGEST.QUANTILE k 0 0.9 => 500000 500000");
+    converse(
+        store,
+        "TDIGEST.CREATE k => OK\nTDIGEST.ADD k 500000 => OK\nTDIGEST.QUANTILE k 0 0.9 => Double(500000.0) Double(500000.0)",
+    );
     for _ in 0..20_000 {
         store.run(&words(&format!("TDIGEST.ADD k {}", random.below(1_000_000))));
     }
     for (quantile, error_max) in [(0.001, 500.0), (0.01, 2_000.0), (0.5, 15_000.0), (0.99, 2_000.0), (0.999, 500.0)] {
-        let estimate: f64 = said(store, &["TDIGEST.QUANTILE", "k", &quantile.to_string()]).parse().unwrap();
+        let Reply::Array(reply) = store.run(&words(&format!("TDIGEST.QUANTILE k {quantile}"))) else { panic!() };
+        let [Reply::Double(estimate)] = reply[..] else { panic!("{reply:?}") };
         assert!((estimate - quantile * 1e6_f64).abs() < error_max, "{quantile}: {estimate}");
     }
     assert!(parts(store).len() <= 16, "{} pages", parts(store).len());

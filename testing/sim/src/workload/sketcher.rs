@@ -35,6 +35,8 @@ pub struct Sketch {
     owed: usize,
     /// An item that an earlier request has tried to add.
     earlier: u64,
+    /// Whether all reads have once succeeded. Until then a range may lack the feature level, and execute only a part of a MULTI.
+    has_level: bool,
     is_recovering: bool,
     is_done: bool,
 }
@@ -109,7 +111,7 @@ impl Errand for Sketch {
         let mut requests = vec![select(DB), request("MULTI")];
         requests.extend(CREATIONS.map(request));
         requests.extend(reads(self.earlier).map(|line| request(&line)));
-        if !self.is_recovering && random.one_in(2) {
+        if self.has_level && !self.is_recovering && random.one_in(2) {
             let items = Vec::from_iter((0..=random.below(6)).map(|_| random.below(ITEMS)));
             requests.extend(writes(&items).map(|line| request(&line)));
             if random.one_in(3) {
@@ -128,10 +130,13 @@ impl Errand for Sketch {
             // A new cluster takes a moment to reach its feature level.
             Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
+            Reply::Array(replies) if !self.has_level && replies.contains(&Reply::error(dstore_kv::NO_REDIS_8)) => {
+                return Ok(());
+            }
             Reply::Array(replies) => check(replies.get(CREATIONS.len()..).unwrap_or_default()),
             _ => Err("a sketcher got an invalid reply"),
         };
-        self.is_done = self.is_recovering;
+        (self.has_level, self.is_done) = (true, self.is_recovering);
         // The first line names the failure for the shrinker.
         checked.map_err(|what| format!("{what}\n    {reply:?}"))
     }
