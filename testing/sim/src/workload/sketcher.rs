@@ -28,6 +28,10 @@ const CREATIONS: [&str; 5] = [
     "TOPK.RESERVE top 3",
 ];
 
+/// Counts the items and adds them to the set. Like the writes to the sketches, it fails while the node lacks their feature level.
+const NOTE_ITEMS: &str =
+    "redis.call('BF.CARD',KEYS[1]);redis.call('INCRBY',KEYS[2],#ARGV);return(redis.call('SADD',KEYS[3],unpack(ARGV)))";
+
 /// The task of a sketcher.
 #[derive(Debug, Default)]
 pub struct Sketch {
@@ -35,8 +39,6 @@ pub struct Sketch {
     owed: usize,
     /// An item that an earlier request has tried to add.
     earlier: u64,
-    /// Whether all reads have once succeeded. Until then a range may lack the feature level, and execute only a part of a MULTI.
-    has_level: bool,
     is_recovering: bool,
     is_done: bool,
 }
@@ -62,12 +64,11 @@ fn reads(item: u64) -> [String; 8] {
     ]
 }
 
-fn writes(items: &[u64]) -> [String; 7] {
+fn writes(items: &[u64]) -> [String; 6] {
     let words = |suffix: &str| Vec::from_iter(items.iter().map(|item| format!("{item}{suffix}"))).join(" ");
     let (all, increments) = (words(""), words(" 1"));
     [
-        format!("INCRBY added {}", items.len()),
-        format!("SADD items {all}"),
+        format!("EVAL {NOTE_ITEMS} 3 bloom added items {all}"),
         format!("BF.MADD bloom {all}"),
         format!("CF.INSERTNX cuckoo ITEMS {all}"),
         format!("CMS.INCRBY counts {increments}"),
@@ -111,7 +112,7 @@ impl Errand for Sketch {
         let mut requests = vec![select(DB), request("MULTI")];
         requests.extend(CREATIONS.map(request));
         requests.extend(reads(self.earlier).map(|line| request(&line)));
-        if self.has_level && !self.is_recovering && random.one_in(2) {
+        if !self.is_recovering && random.one_in(2) {
             let items = Vec::from_iter((0..=random.below(6)).map(|_| random.below(ITEMS)));
             requests.extend(writes(&items).map(|line| request(&line)));
             if random.one_in(3) {
@@ -130,13 +131,13 @@ impl Errand for Sketch {
             // A new cluster takes a moment to reach its feature level.
             Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
-            Reply::Array(replies) if !self.has_level && replies.contains(&Reply::error(dstore_kv::NO_REDIS_8)) => {
+            Reply::Array(replies) if replies.contains(&Reply::error(dstore_kv::NO_REDIS_8)) => {
                 return Ok(());
             }
             Reply::Array(replies) => check(replies.get(CREATIONS.len()..).unwrap_or_default()),
             _ => Err("a sketcher got an invalid reply"),
         };
-        (self.has_level, self.is_done) = (true, self.is_recovering);
+        self.is_done = self.is_recovering;
         // The first line names the failure for the shrinker.
         checked.map_err(|what| format!("{what}\n    {reply:?}"))
     }
