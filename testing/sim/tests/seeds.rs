@@ -119,6 +119,12 @@ fn collections_stay_exact_through_a_rolling_upgrade() {
 }
 
 #[test]
+fn a_sweep_keeps_its_pace_after_it_had_to_wait() {
+    // Its workers leave thousands of orphans, and each sweep waits for the last one's entry and for the disk.
+    assert_all_good(656_870_790, 1, Narrow::default());
+}
+
+#[test]
 fn sketches_lose_no_item_with_and_without_moves() {
     // This seed and the next have sketchers.
     for moves in [false, true] {

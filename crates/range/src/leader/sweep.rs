@@ -52,6 +52,8 @@ pub(super) struct Sweeper {
     deadline: Time,
     /// The position at which the next sweep starts. The expiry index has no record before it.
     from: SweepPosition,
+    /// Whether the last sweep has left due records. The next one then comes soon, also after an attempt that had to wait.
+    has_backlog: bool,
     prefetches: PrefetchState,
     feeds_deadline: Time,
     feed_prefetches: PrefetchState,
@@ -72,8 +74,9 @@ impl Sweeper {
         if now < self.deadline {
             return false;
         }
-        self.deadline = now + SWEEP_INTERVAL;
-        !self.prefetches.is_running()
+        let is_waiting = self.prefetches.is_running();
+        self.deadline = now + if is_waiting || self.has_backlog { SWEEP_BACKLOG_INTERVAL } else { SWEEP_INTERVAL };
+        !is_waiting
     }
 
     /// Brings the next sweep forward. Called when expired keys or old change feed records remain to be deleted.
@@ -144,7 +147,7 @@ impl Sweeper {
             let messages = settings.state.shared.events.messages(&sweep.happened);
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
                 self.prefetches.reset_attempts();
-                self.from = resume;
+                (self.from, self.has_backlog) = (resume, sweep.more);
                 if sweep.more {
                     self.schedule_bulk(proposals, context);
                 }
@@ -161,7 +164,7 @@ impl Sweeper {
         );
         proposals.ensure_timestamp_is_logged(context.now, context.replica);
         self.prefetches.reset_attempts();
-        self.from = resume.max((from.ms + 1).into());
+        (self.from, self.has_backlog) = (resume.max((from.ms + 1).into()), false);
         Ok(None)
     }
 
