@@ -148,6 +148,8 @@ pub struct Features {
     pub has_receipts: bool,
     /// Bloom filters and the other sketches, with their settings and ACL categories.
     pub has_sketches: bool,
+    /// Arrays and time series, with their settings and ACL categories.
+    pub has_arrays_and_time_series: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -170,6 +172,7 @@ impl Features {
             14 => self.has_vector_sets,
             18 => self.has_stream_merges,
             19 => self.has_sketches,
+            20 => self.has_arrays_and_time_series,
             // A group of commands with another level needs its arm here.
             _ => false,
         }
@@ -197,6 +200,7 @@ impl Default for Features {
             has_stream_merges: true,
             has_receipts: true,
             has_sketches: true,
+            has_arrays_and_time_series: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

@@ -25,6 +25,7 @@
 //! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
 //!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE; blocking pops within a batch
 //! level 19   sketches: Bloom and cuckoo filters, count-min sketches, top-k and t-digest
+//! level 20   arrays; time series; databases from 16 on
 //! ```
 
 use bytes::Bytes;
@@ -33,7 +34,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
-pub const LEVEL_MAX: u32 = 19;
+pub const LEVEL_MAX: u32 = 20;
 
 /// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
 /// upgrade.
@@ -132,6 +133,9 @@ const SEGMENT_FORMAT_3_LEVEL: u32 = 18;
 /// A cluster must be upgraded to this feature level before it can store sketches, such as Bloom filters.
 const SKETCHES_LEVEL: u32 = 19;
 
+/// A cluster must be upgraded to this feature level before it can store arrays and time series.
+const ARRAYS_AND_TIME_SERIES_LEVEL: u32 = 20;
+
 /// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features_at_level(level: u32) -> Features {
     Features {
@@ -153,6 +157,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_stream_merges: level >= STREAM_MERGES_LEVEL,
         has_receipts: level >= RECEIPTS_LEVEL,
         has_sketches: level >= SKETCHES_LEVEL,
+        has_arrays_and_time_series: level >= ARRAYS_AND_TIME_SERIES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }
