@@ -78,7 +78,7 @@ impl ModuleName {
     /// The values of TDIGEST.ADD.
     pub const T_DIGEST: ModuleName = ModuleName(*b"TDIS-TYPE");
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
-    pub(crate) const ARRAY: ModuleName = ModuleName(*b"array    ");
+    pub const ARRAY: ModuleName = ModuleName(*b"array    ");
 
     /// The name of another module's type. None unless it has only ASCII letters, digits, `-` and `_`.
     ///

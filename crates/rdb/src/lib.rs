@@ -5,6 +5,7 @@
 //! - [`PayloadReader`], and [`ValueWriter`] with [`seal_payload`]: DUMP payloads.
 //! - [`FileReader`] and [`FileWriter`]: files.
 //! - [`SketchValue`]: Bloom filters and the other probabilistic types.
+//! - [`ArrayReader`] and [`ArrayWriter`]: the arrays of Redis 8.8.
 //!
 //! A value passes through as a sequence of [`Element`]s, so a collection of any size needs no copy of itself.
 //!
@@ -61,8 +62,8 @@ pub use sketch::{
 };
 pub use stream_payload::without_stream_extras;
 pub use value::{
-    Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamExtras, StreamId, StreamNode, StreamNodeBuf,
-    StreamPart, StreamProducer, ValueWriter,
+    ArrayHeader, ArrayPart, ArrayReader, ArrayWriter, Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry,
+    StreamExtras, StreamId, StreamNode, StreamNodeBuf, StreamPart, StreamProducer, ValueWriter, array_float,
 };
 pub use vector_set::{
     VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetLink, VectorSetReader, VectorSetWriter,

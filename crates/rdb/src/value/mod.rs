@@ -41,7 +41,8 @@ mod stream_extras;
 mod stream_node;
 mod write;
 
-use self::array::ArrayReader;
+use self::array::ArraySkipper;
+pub use self::array::{ArrayHeader, ArrayPart, ArrayReader, ArrayWriter, array_float};
 use self::collection::CollectionReader;
 pub(crate) use self::stream::StreamReader;
 pub use self::stream::{StreamId, StreamPart};
@@ -147,7 +148,7 @@ enum State {
     Collection(CollectionReader),
     Stream(StreamReader),
     Module(ModuleReader),
-    Array(ArrayReader),
+    Array(ArraySkipper),
 }
 
 impl ValueReader {
@@ -156,7 +157,9 @@ impl ValueReader {
         let (kind, state) = match number {
             0 => (Kind::String, State::String { is_read: false, scratch: Vec::new() }),
             7 => (Kind::Module, State::Module(ModuleReader::default())),
-            28 if (14..VALKEY_VERSION_MIN).contains(&version) => (Kind::Module, State::Array(ArrayReader::default())),
+            array::TYPE if (array::VERSION..VALKEY_VERSION_MIN).contains(&version) => {
+                (Kind::Module, State::Array(ArraySkipper::default()))
+            }
             15 | 19 | 21 => (Kind::Stream, State::Stream(StreamReader::new(number))),
             26 | 27 if version < VALKEY_VERSION_MIN => (Kind::Stream, State::Stream(StreamReader::new(number))),
             _ => match CollectionReader::new(number, version) {
