@@ -40,6 +40,7 @@ fn sample(kind: Kind) -> Sample {
         Kind::CountMin => ("CMS.INCRBY WORD 3", "DUMP"),
         Kind::TopK => ("TOPK.ADD WORD", "TOPK.LIST WITHCOUNT"),
         Kind::TDigest => ("TDIGEST.ADD LENGTH", "TDIGEST.BYRANK 0 1 2"),
+        Kind::Array => ("ARINSERT first WORD", "ARLASTITEMS 9"),
     };
     let create = match kind {
         Kind::CountMin => Some("CMS.INITBYDIM 500 3"),

@@ -9,13 +9,14 @@ use std::ops::Range;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, Event, FileReader, Kind, RdbError, VectorSetReader};
+use dstore_rdb::{ArrayReader, Element, Event, FileReader, Kind, RdbError, VectorSetReader};
 use dstore_resp::Reply;
 use dstore_transfer::command::Key;
 use dstore_transfer::digest::Digest;
 use dstore_transfer::module_value;
 use dstore_transfer::pages::PageReader;
 use dstore_transfer::reply::{parse_integer, parse_strings, unexpected_reply_error};
+use dstore_transfer::types::array::ArrayDecoder;
 use dstore_transfer::types::vector_set::VectorSetDecoder;
 
 use crate::applier::CHECKPOINT_KEY;
@@ -371,6 +372,8 @@ struct DumpPayloadDecoder {
     reader: FileReader,
     /// Decodes the elements of a vector set. `None` if the DUMP payload holds another type.
     vectors: Option<VectorSetDecoder>,
+    /// The same for an array.
+    array: Option<ArrayDecoder>,
 }
 
 /// Decodes the next piece of a DUMP payload, and adds its contents to `digest`. Returns true if the digest needs no further pieces.
@@ -380,7 +383,7 @@ fn add_dump_chunk_to_digest(
     piece: &[u8],
     string_bytes_max: usize,
 ) -> Result<bool, RdbError> {
-    let DumpPayloadDecoder { reader, vectors } = match reading {
+    let DumpPayloadDecoder { reader, vectors, array } = match reading {
         Some(reading) => {
             reading.reader.feed(piece);
             reading
@@ -388,7 +391,8 @@ fn add_dump_chunk_to_digest(
         None => match FileReader::of_value(rdb_version_for_type(piece[0]), piece, string_bytes_max) {
             Ok(mut new) => {
                 new.value_bytes().push(piece[0]);
-                reading.insert(DumpPayloadDecoder { reader: new, vectors: None })
+                let array = ArrayReader::recognizes(piece).then(|| ArrayDecoder::new(string_bytes_max));
+                reading.insert(DumpPayloadDecoder { reader: new, vectors: None, array })
             }
             Err(_) => {
                 digest.set_unreadable();
@@ -405,7 +409,12 @@ fn add_dump_chunk_to_digest(
         }
     };
     let kept = reader.value_bytes();
-    if vectors.is_some() || VectorSetReader::recognizes(kept) {
+    if let Some(array) = array {
+        array.feed::<RdbError>(&std::mem::take(kept), &mut |item| {
+            digest.add_module_value_part(item);
+            Ok(())
+        })?;
+    } else if vectors.is_some() || VectorSetReader::recognizes(kept) {
         let elements = vectors.get_or_insert_with(|| VectorSetDecoder::new(string_bytes_max));
         elements.feed(kept);
         if digest.add_vectors(elements).is_err() {

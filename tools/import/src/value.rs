@@ -3,10 +3,13 @@
 use std::path::Path;
 
 use anyhow::bail;
-use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, VectorSetReader, seal_payload};
+use dstore_rdb::{
+    ArrayReader, Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, VectorSetReader, seal_payload,
+};
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::module_value;
 use dstore_transfer::pieces::CommandBuilder;
+use dstore_transfer::types::array::{ArrayCommands, ArrayDecoder, ArrayItem};
 use dstore_transfer::types::vector_set::{VectorElementBatch, VectorSetDecoder};
 
 use crate::applier::{CHECKPOINT_KEY, TransactionApplier};
@@ -73,6 +76,9 @@ impl PendingRdbValue<'_> {
             && module_value::starts_supported_module_value(reader.value_bytes(), output.applier().string_bytes_max())
         {
             return self.copy_module_value(reader, feed, output);
+        }
+        if !is_mark && ArrayReader::recognizes(reader.value_bytes()) {
+            return self.copy_array(reader, feed, output);
         }
         if is_mark || self.kind == Kind::Module {
             return self.skip_value_and_report("the import uses this key itself".to_owned(), reader, feed, output);
@@ -166,6 +172,47 @@ impl PendingRdbValue<'_> {
         }
     }
 
+    /// Copies an array: a small one with RESTORE, and a large one with ARMSET and ARSEEK while it is read.
+    fn copy_array(
+        &self,
+        reader: &mut FileReader,
+        feed: &mut RdbFeeder<'_>,
+        output: &mut dyn LargeValueSink,
+    ) -> anyhow::Result<Option<Command>> {
+        let limit = output.applier().string_bytes_max();
+        // The values may be compressed, so only a decoder can tell their size.
+        let (mut measured, mut measured_len, mut bytes) = (ArrayDecoder::new(limit), 0, 0);
+        let (mut large, mut is_over) = (None, false);
+        while !is_over {
+            match next_rdb_event(reader)? {
+                None => feed(reader)?,
+                Some(Event::Element(_)) => {}
+                Some(_) => is_over = true,
+            }
+            let kept = reader.value_bytes();
+            if large.is_none() {
+                measured.feed(&kept[std::mem::replace(&mut measured_len, kept.len())..], &mut |item| {
+                    if let ArrayItem::Element(_, value) = item {
+                        bytes += value.len() + ELEMENT_OVERHEAD_BYTES;
+                    }
+                    anyhow::Ok(())
+                })?;
+                if bytes.max(kept.len()) >= large_value_bytes(output) {
+                    large = Some((ArrayDecoder::new(limit), ArrayCommands::new(self.key, self.directory)?));
+                }
+            }
+            if let Some((decoder, commands)) = &mut large {
+                decoder
+                    .feed(&std::mem::take(kept), &mut |item| commands.add(item, &mut |command| output.put(command)))?;
+            }
+        }
+        let Some((_, commands)) = large else {
+            return self.restore_command_for_rdb_value(std::mem::take(reader.value_bytes()), output).map(Some);
+        };
+        commands.finish(&mut |command| output.put(command))?;
+        self.emit_key_expiry_command(output).map(|()| None)
+    }
+
     /// Copies a vector set without its HNSW graph. RESTORE creates it, and KV.VRESTORE adds the other elements of a large one.
     fn copy_vector_set(
         &self,
@@ -253,7 +300,9 @@ impl PendingRdbValue<'_> {
         loop {
             match next_rdb_event(reader)? {
                 None => feed(reader)?,
-                Some(Event::Element(Element::Module(name))) => why = unsupported_module_message(name),
+                Some(Event::Element(Element::Module(name))) if name != ModuleName::ARRAY => {
+                    why = unsupported_module_message(name);
+                }
                 Some(Event::Element(_)) => {}
                 Some(_) => break,
             }

@@ -262,6 +262,7 @@ fn kind_of(spec: &CommandSpec) -> u8 {
         Group::Hash => b'h',
         Group::SortedSet | Group::Geo => b'z',
         Group::Stream => b't',
+        _ if spec.own_categories.has(Categories::ARRAY) => b'a',
         _ if spec.own_categories.has(Categories::JSON) => b'd',
         _ => b'g',
     }

@@ -3,6 +3,7 @@
 //! Each type has a folder with its records, its commands, its `handlers.rs` and its `descriptor.rs`. `collection`, `sketch` and `payload` have
 //! what the types share. `bits`, `geo` and `hyperloglog` are commands on strings and sorted sets.
 
+mod array;
 pub(crate) mod bits;
 mod bloom;
 pub(crate) mod collection;
@@ -69,4 +70,5 @@ types! {
     CountMin => count_min,
     TopK => top_k,
     TDigest => t_digest,
+    Array => array,
 }

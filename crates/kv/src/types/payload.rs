@@ -19,6 +19,11 @@ impl<'a> Dumped<'a> {
     pub(crate) fn new(bytes: &'a [u8], string_bytes_max: usize) -> Result<Dumped<'a>, Stop> {
         Ok(Dumped { bytes, reader: PayloadReader::new(bytes, string_bytes_max).map_err(refuse)? })
     }
+
+    /// The type and the value, without version and checksum.
+    pub(super) fn value(&self) -> &'a [u8] {
+        self.bytes.split_last_chunk::<10>().map_or(&[], |(value, _)| value)
+    }
 }
 
 /// The payload of a collection being dumped.

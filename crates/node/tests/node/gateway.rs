@@ -414,7 +414,7 @@ fn shutdown_stops_the_node_and_nothing_else_does() {
 fn what_is_not_here_says_what_to_use_instead() {
     let mut driver = Driver::new();
     let client = driver.connect();
-    let absent = "SAVE BGSAVE FAILOVER PSYNC MIGRATE ARSET";
+    let absent = "SAVE BGSAVE FAILOVER PSYNC MIGRATE";
     for name in absent.split_whitespace() {
         let reply = driver.settle(client, &format!("{name} a b"));
         assert!(reply.starts_with(&format!("-ERR {name} is not supported: ")), "{reply}");

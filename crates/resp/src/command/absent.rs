@@ -40,9 +40,6 @@ pub fn instead(name: &[u8]) -> Option<&'static str> {
         | b"trimslots" => "keys are stored in ranges, not in hash slots; see `dstore cluster ranges`",
         b"clusterscan" => "SCAN covers the whole cluster",
         b"client|import-source" => "`dstore import` copies another server",
-        b"arcount" | b"ardel" | b"ardelrange" | b"arget" | b"argetrange" | b"argrep" | b"arinfo" | b"arinsert"
-        | b"arlastitems" | b"arlen" | b"armget" | b"armset" | b"arnext" | b"arop" | b"arring" | b"arscan"
-        | b"arseek" | b"arset" => "there are no arrays; use a list or a hash",
         _ => return None,
     })
 }

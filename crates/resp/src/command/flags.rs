@@ -112,7 +112,7 @@ bit_set! {
         HASH = "@hash",
         /// Works on strings.
         STRING = "@string",
-        /// Works on arrays. No command here does, but rules of Redis name it.
+        /// Works on arrays.
         ARRAY = "@array",
         /// Works on strings as bitmaps.
         BITMAP = "@bitmap",

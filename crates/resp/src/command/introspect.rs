@@ -189,7 +189,7 @@ fn document(spec: &'static CommandSpec) -> Reply {
     let mut fields = vec![
         (text("summary"), text(spec.summary)),
         (text("since"), text(spec.since)),
-        (text("group"), text(spec.module().map_or(spec.group.name(), |_| "module"))),
+        (text("group"), text(spec.group_name())),
         (text("complexity"), text(spec.complexity)),
     ];
     if let Some((since, instead)) = spec.deprecated {

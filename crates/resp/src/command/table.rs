@@ -85,6 +85,15 @@ impl CommandSpec {
         modules.into_iter().find(|(category, _)| self.own_categories.has(*category)).map(|(_, name)| name)
     }
 
+    /// The name of its group in `COMMAND DOCS`.
+    pub(super) fn group_name(&self) -> &'static str {
+        match self.module() {
+            Some(_) => "module",
+            None if self.own_categories.has(Categories::ARRAY) => "array",
+            None => self.group.name(),
+        }
+    }
+
     /// Whether it works on one of the probabilistic types, such as Bloom filters.
     pub fn is_of_sketches(&self) -> bool {
         (CommandId::BfAdd..=CommandId::TDigestTrimmedMean).contains(&self.id)

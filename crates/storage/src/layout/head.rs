@@ -50,6 +50,8 @@ pub enum Kind {
     TopK = 0x0D,
     /// A t-digest.
     TDigest = 0x0E,
+    /// Values at sparse indexes.
+    Array = 0x0F,
 }
 
 impl Kind {
@@ -69,6 +71,7 @@ impl Kind {
         Kind::CountMin,
         Kind::TopK,
         Kind::TDigest,
+        Kind::Array,
     ];
 
     /// The name `TYPE` answers.
@@ -88,6 +91,7 @@ impl Kind {
             Kind::CountMin => "CMSk-TYPE",
             Kind::TopK => "TopK-TYPE",
             Kind::TDigest => "TDIS-TYPE",
+            Kind::Array => "array",
         }
     }
 
@@ -295,7 +299,8 @@ impl Head {
             | Kind::CuckooFilter
             | Kind::CountMin
             | Kind::TopK
-            | Kind::TDigest => self.generation.map(collection::generation),
+            | Kind::TDigest
+            | Kind::Array => self.generation.map(collection::generation),
         }
     }
 

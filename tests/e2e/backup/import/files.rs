@@ -96,13 +96,21 @@ fn an_entry_that_was_handed_back_stays_pending() {
 }
 
 #[test]
-fn values_of_other_types_are_named_and_skipped() {
+fn arrays_keep_their_indexes_and_cursors() {
     let pair = Pair::new("types", &[], &[]);
     pair.source("ARSET array 100000 short 12 1.5 a-much-longer-string; ARINSERT ring a -5; SELECT 1; SET k v; SAVE");
-    let output = import(&pair, "dump.rdb", 1);
-    for key in ["array", "ring"] {
-        assert_has(&output, &format!("{key}: the cluster has no values of the type array\n"));
-    }
+    import(&pair, "dump.rdb", 0);
+    assert_eq!(pair.node("ARGETRANGE array 99999 100003; ARNEXT ring"), "nil short 12 1.5 a-much-longer-string 2");
+    pair.compare();
+}
+
+#[test]
+fn values_of_other_types_are_named_and_skipped() {
+    let pair = Pair::new("other-types", &[], &[]);
+    // The value of a module with one integer, and a string in database 1.
+    let file = b"REDIS0011\xFE\0\x07\x05gauge\x81\0\0\0\0\0\0\0\0\x02\x07\0\xFE\x01\0\x01k\x01v\xFF\0\0\0\0\0\0\0\0";
+    fs::write(pair.file("file"), file).unwrap();
+    assert_has(&import(&pair, "file", 1), "gauge: the cluster has no values of the type AAAAAAAAA\n");
     assert_eq!(pair.node("DBSIZE; SELECT 1; GET k"), "0 OK v");
 }
 

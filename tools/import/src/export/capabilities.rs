@@ -26,8 +26,9 @@ const RDB_VERSION_8_8: u16 = 14;
 /// The RDB type of a stream with idempotent producers, or with entries that XNACK has released.
 const RDB_TYPE_STREAM_WITH_EXTRAS: u8 = 27;
 
-/// The types of modules: the reply of TYPE, a read that only a server with the type knows, and a name for messages.
-const MODULE_TYPES: [(&str, &[&str], &str); 8] = [
+/// The types of modules, and arrays: the reply of TYPE, a read that only a server with the type knows, and a name for messages.
+const MODULE_TYPES: [(&str, &[&str], &str); 9] = [
+    ("array", &["ARLEN", PROBE_KEY], "arrays"),
     ("ReJSON-RL", &["JSON.TYPE", PROBE_KEY], "JSON documents"),
     (VECTOR_SET_TYPE, &["VCARD", PROBE_KEY], "vector sets"),
     ("trietype0", &["FT.SUGLEN", PROBE_KEY], "suggestions"),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_rdb::{Element, Event, FileReader};
+use dstore_rdb::{ArrayReader, Element, Event, FileReader};
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::module_value;
@@ -19,6 +19,7 @@ use dstore_transfer::old_value::STRING_BYTES_MAX;
 use dstore_transfer::pages::{CopyDestination, PageReader, PageSource};
 use dstore_transfer::pieces::{CommandBuilder, CommandSink};
 use dstore_transfer::reply::{parse_integer, parse_string, unexpected_reply_error};
+use dstore_transfer::types::array::{ArrayCommands, ArrayDecoder};
 use dstore_transfer::types::sketch::is_filter;
 use dstore_transfer::types::string::emit_append_commands;
 use tempfile::{SpooledTempFile, spooled_tempfile_in};
@@ -322,6 +323,16 @@ fn emit_payload(payload: &mut dyn Read, to: &Key, directory: &Path, sink: &mut C
             bail!("a payload has an unknown form")
         };
         return value.pieces(to, sink);
+    }
+    if ArrayReader::recognizes(&chunk) {
+        let (mut decoder, mut commands) = (ArrayDecoder::new(STRING_BYTES_MAX), ArrayCommands::new(to, directory)?);
+        let mut count = 1;
+        while count > 0 {
+            decoder.feed(&chunk[..count], &mut |item| commands.add(item, sink))?;
+            count = payload.read(&mut chunk)?;
+        }
+        ensure!(decoder.is_complete(), "a payload is cut off");
+        return commands.finish(sink);
     }
     let mut reader = FileReader::of_value(rdb_version_for_type(chunk[0]), &chunk[..1], STRING_BYTES_MAX)?;
     reader.keep_stream_extras();

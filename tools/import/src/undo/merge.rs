@@ -34,7 +34,7 @@ const UNMERGEABLE_ERRORS: [&str; 4] = [
 pub fn is_mergeable(kind: Kind) -> bool {
     match kind {
         Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream => true,
-        Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet => false,
+        Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet | Kind::Array => false,
         Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => false,
     }
 }

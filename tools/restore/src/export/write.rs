@@ -64,7 +64,7 @@ impl RdbFormat {
     fn needed_for(self, kind: Kind) -> Option<RdbFormat> {
         match self {
             RdbFormat::Redis88 => None,
-            _ if kind == Kind::VectorSet => Some(RdbFormat::Redis88),
+            _ if matches!(kind, Kind::VectorSet | Kind::Array) => Some(RdbFormat::Redis88),
             RdbFormat::Redis74 => None,
             RdbFormat::Common | RdbFormat::Valkey => kind.is_sketch().then_some(RdbFormat::Redis74),
         }
@@ -111,16 +111,18 @@ pub(super) struct ExportSummary {
     pub(super) suggestions_left_out: CappedListing,
     pub(super) vector_sets_left_out: CappedListing,
     pub(super) sketches_left_out: CappedListing,
+    pub(super) arrays_left_out: CappedListing,
     /// The commands that recreate the search indexes and dictionaries which the RDB file omits.
     pub(super) search_commands: Vec<String>,
 }
 
 impl ExportSummary {
     /// The kinds of keys and libraries that the file may lack or change, each with its description.
-    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 6] {
+    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 7] {
         [
             (&self.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
             (&self.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
+            (&self.arrays_left_out, "keys are NOT in the file: they hold arrays (--for redis)"),
             (&self.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
             (
                 &self.sketches_left_out,
@@ -330,6 +332,9 @@ impl RdbExporter {
                     Some(needed) if self.may_upgrade => return Err(FormatTooOldError(needed).into()),
                     Some(_) if head.kind.is_sketch() => {
                         add_to_listing(&mut self.written.sketches_left_out, name.escape_ascii())
+                    }
+                    Some(_) if head.kind == Kind::Array => {
+                        add_to_listing(&mut self.written.arrays_left_out, name.escape_ascii())
                     }
                     Some(_) => add_to_listing(&mut self.written.vector_sets_left_out, name.escape_ascii()),
                 }

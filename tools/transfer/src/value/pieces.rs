@@ -97,7 +97,7 @@ impl CommandBuilder {
 
     /// Appends `args` to the command that is being built, if that command is also `name` and has room for them. Otherwise passes that
     /// command to `sink`, and starts a new one.
-    fn extend_or_begin_command(
+    pub(crate) fn extend_or_begin_command(
         &mut self,
         name: &str,
         args: &[&[u8]],

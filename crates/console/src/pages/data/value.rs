@@ -142,6 +142,7 @@ fn labels(kind: Kind) -> Labels {
         Kind::CountMin => Labels { part: Some("Item to count"), ..plain("count-min sketch", "Total count") },
         Kind::TopK => Labels { order: Some("most frequent first"), ..plain("top-k", "k") },
         Kind::TDigest => plain("t-digest", "Observations"),
+        Kind::Array => Labels { part: Some("Index"), ..plain("array", "Elements") },
     }
 }
 
@@ -157,6 +158,7 @@ fn length_command(kind: Kind, key: &[u8]) -> (Vec<Bytes>, Option<&'static str>) 
         Kind::Stream => "XLEN",
         Kind::Suggestions => "FT.SUGLEN",
         Kind::VectorSet => "VCARD",
+        Kind::Array => "ARCOUNT",
         Kind::BloomFilter => "BF.CARD",
         Kind::CuckooFilter => return info("CF.INFO", "Number of items inserted"),
         Kind::CountMin => return info("CMS.INFO", "count"),
@@ -188,10 +190,12 @@ impl Pager<'_> {
             (Kind::String, _) => return self.string(),
             (Kind::Hash, Some(field)) => return self.window(&[b"HGET", key, field]),
             (Kind::List, Some(index)) => return self.window(&[b"LINDEX", key, index]),
+            (Kind::Array, Some(index)) => return self.window(&[b"ARGET", key, index]),
             (Kind::Json, path) => return self.document(path.unwrap_or(b".")),
             (Kind::Hash, None) => self.hash(),
             (Kind::List, None) => self.by_index(b"LRANGE", &[], &["Index", "Value"]),
             (Kind::SortedSet, _) => self.by_index(b"ZRANGE", &[b"WITHSCORES"], &["Rank", "Member", "Score"]),
+            (Kind::Array, None) => self.array(),
             (Kind::Set, _) => self.set(),
             (Kind::Stream, _) => self.stream(),
             (Kind::VectorSet, _) => self.vector_set(),
@@ -286,6 +290,22 @@ impl Pager<'_> {
         }
         let next = next_offset(first + self.count, self.len).filter(|_| rows.len() as u64 == self.count);
         Ok(Table { columns, rows, next })
+    }
+
+    /// The indexes are shown as text, because JavaScript's numbers have only 53 bits.
+    fn array(&self) -> Result<Table, Failure> {
+        let (from, last) = (if self.from.is_empty() { b"0" } else { self.from }, digits(u64::MAX - 1));
+        let reply = self.call(&[b"ARSCAN", self.key, from, &last, b"LIMIT", &digits(self.count + 1)], Limits::PAGE)?;
+        let index = |element: &Excerpt| match element.item(0) {
+            Excerpt::Integer(index) => Some(Bytes::from(index.to_string())),
+            other => other.whole().cloned(),
+        };
+        let row = |element: &Excerpt| {
+            let index = index(element).unwrap_or_default();
+            vec![Cell::of(&Excerpt::Text(index.clone(), index.len())), Cell::of(element.item(1))]
+        };
+        let rows = reply.items().iter().take(self.count as usize).map(row).collect();
+        Ok(Table { columns: &["Index", "Value"], rows, next: index(reply.item(self.count as usize)).map(Text) })
     }
 
     /// The newest entries come first.

@@ -1,4 +1,4 @@
-//! [`Extended`]: the 80-bit floating-point numbers of the x87, in software, for INCRBYFLOAT.
+//! [`Extended`]: the 80-bit floating-point numbers of the x87, in software, for INCRBYFLOAT and AROP.
 //!
 //! Redis computes INCRBYFLOAT in C's `long double`, which on common machines is this format: a sign, a 15-bit exponent
 //! and a 64-bit significand without a hidden bit. In it `0.1 + 0.2` is `0.3`, unlike in an `f64`. To give the same
@@ -51,6 +51,22 @@ impl Extended {
     /// The largest finite number.
     pub(crate) const MAX: Extended =
         Extended::Finite { negative: false, significand: u64::MAX, exponent: EXPONENT_MAX };
+
+    /// The same number as a finite double.
+    pub(crate) fn from_finite(double: f64) -> Extended {
+        let (biased, fraction) = ((double.to_bits() >> 52 & 0x7FF).cast_signed(), double.to_bits() & ((1 << 52) - 1));
+        let significand = fraction | u64::from(biased > 0) << 52;
+        Extended::rounded(double.is_sign_negative(), significand.into(), false, biased.max(1) - 1075)
+    }
+
+    /// The number without its fraction. None if the number is outside the range of an `i64`.
+    pub(crate) fn truncated(self) -> Option<i64> {
+        let Extended::Finite { negative, significand, exponent: exponent @ ..=0 } = self else { return None };
+        let magnitude = i128::from(significand.checked_shr(exponent.unsigned_abs()).unwrap_or(0));
+        i64::try_from(if negative { -magnitude } else { magnitude })
+            .ok()
+            .filter(|_| !Extended::from(i64::MAX).is_below(self))
+    }
 
     pub(crate) fn is_finite(self) -> bool {
         matches!(self, Extended::Finite { .. })
@@ -167,6 +183,59 @@ impl Extended {
             text.insert(0, '-');
         }
         Some(text)
+    }
+
+    /// The text that C's `%.17Lg` gives.
+    pub(crate) fn to_general(self) -> String {
+        let (Extended::Finite { negative, .. } | Extended::Infinite { negative }) = self;
+        let sign = if negative { "-" } else { "" };
+        let (digits, power) = match self {
+            Extended::Infinite { .. } => return format!("{sign}inf"),
+            Extended::Finite { significand: 0, .. } => return format!("{sign}0"),
+            Extended::Finite { significand, exponent, .. } => significant_digits(significand, exponent),
+        };
+        let digits = digits.to_string();
+        let (digits, whole) = (digits.trim_end_matches('0'), power.unsigned_abs() as usize + 1);
+        match power {
+            0..17 if digits.len() <= whole => format!("{sign}{digits:0<whole$}"),
+            0..17 => format!("{sign}{}.{}", &digits[..whole], &digits[whole..]),
+            -4..0 => format!("{sign}0.{}{digits}", "0".repeat(whole - 2)),
+            _ if digits.len() == 1 => format!("{sign}{digits}e{power:+03}"),
+            _ => format!("{sign}{}.{}e{power:+03}", &digits[..1], &digits[1..]),
+        }
+    }
+}
+
+impl From<i64> for Extended {
+    fn from(integer: i64) -> Extended {
+        Extended::rounded(integer < 0, integer.unsigned_abs().into(), false, 0)
+    }
+}
+
+/// The first 17 digits of `significand * 2^exponent`, rounded, and the power of ten of the first one. The number is not zero.
+fn significant_digits(significand: u64, exponent: i32) -> (u64, i32) {
+    const END: u64 = 10u64.pow(17);
+    // The power of ten is this estimate, or a little more.
+    let mut power =
+        (f64::from(significand.ilog2().cast_signed() + exponent) * std::f64::consts::LOG10_2).floor() as i32;
+    loop {
+        let scale = 16 - power;
+        let digits = match scale {
+            0..=19 if exponent < 0 => {
+                round_off(u128::from(significand) * 10u128.pow(scale.unsigned_abs()), exponent.unsigned_abs(), false)
+            }
+            _ => {
+                let part = |tens: i32, twos: i32| BigUint::from(10u8).pow(tens.max(0).unsigned_abs()) << twos.max(0);
+                // Two more bits, and the remainder, decide the rounding.
+                let (numerator, divisor) = (part(scale, exponent + 2) * significand, part(-scale, -exponent - 2));
+                let quotient = u128::try_from(&numerator / &divisor).expect("at most 19 digits and two bits");
+                round_off(quotient, 2, divisor * quotient != numerator)
+            }
+        };
+        match u64::try_from(digits) {
+            Ok(digits @ ..END) => return (digits, power),
+            _ => power += 1,
+        }
     }
 }
 

@@ -27,6 +27,9 @@ impl Extended {
         if unsigned.eq_ignore_ascii_case(b"inf") || unsigned.eq_ignore_ascii_case(b"infinity") {
             return Some(Extended::Infinite { negative });
         }
+        if let Some(number) = parse_short(negative, unsigned) {
+            return Some(number);
+        }
         let number = match unsigned {
             [b'0', b'x' | b'X', hex @ ..] => parse_hex(negative, hex)?,
             decimal => parse_decimal(negative, decimal)?,
@@ -38,6 +41,18 @@ impl Extended {
             Number::Rounded(number) => Some(number),
         }
     }
+}
+
+/// Parses up to 18 digits with a point among them, without an allocation. None for other texts, and for zero.
+fn parse_short(negative: bool, text: &[u8]) -> Option<Extended> {
+    let point = text.iter().position(|byte| *byte == b'.').filter(|_| text.len() <= 19)?;
+    let mut digits = text[..point].iter().chain(&text[point + 1..]);
+    let number = digits.try_fold(0, |number, byte| Some(number * 10 + u64::from(char::from(*byte).to_digit(10)?)))?;
+    // A numerator of 128 bits and a divisor of up to 60 leave enough bits to round.
+    let shift = 127 - number.checked_ilog2()?;
+    let (numerator, divisor) = (u128::from(number) << shift, u128::from(10u64.pow((text.len() - point - 1) as u32)));
+    let quotient = numerator / divisor;
+    Some(Extended::rounded(negative, quotient, quotient * divisor != numerator, -i64::from(shift)))
 }
 
 enum Number {

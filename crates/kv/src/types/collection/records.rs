@@ -100,6 +100,12 @@ pub(crate) enum Table {
     SketchPages = 38,
     /// The items that a top-k sketch lists, by id.
     TopItems = 39,
+    /// The leaves of an array's tree, by id.
+    ArrayLeaves = 40,
+    /// Its branches, by id.
+    ArrayBranches = 41,
+    /// The long values of an array, by index.
+    ArrayValues = 42,
 }
 
 /// See the [module](self).

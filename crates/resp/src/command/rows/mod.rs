@@ -40,4 +40,5 @@ groups! {
     sync,
     once,
     sketches,
+    arrays,
 }

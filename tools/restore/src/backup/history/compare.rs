@@ -75,7 +75,7 @@ impl<'a> ValueComparer<'a> {
                 let (old, new) = old.text().zip(new.text()).ok_or(NotCompared::Unreadable)?;
                 if kind == Kind::Json { found.documents(&old, &new) } else { found.texts(&old, &new) }
             }
-            Kind::Hash | Kind::Set | Kind::SortedSet | Kind::List | Kind::Stream => {
+            Kind::Hash | Kind::Set | Kind::SortedSet | Kind::List | Kind::Stream | Kind::Array => {
                 let (old_items, new_items) = match changed_items(values, records) {
                     Some(items) => items,
                     None => {
@@ -153,7 +153,7 @@ fn changed_items([old, new]: [&KeyValue<'_>; 2], records: &KeyRecords) -> Option
             old.entries("XRANGE", [b"-", &before_first], usize::MAX)?,
             new.entries("XRANGE", [&after_last, b"+"], usize::MAX)?,
         )
-    } else if old.head.kind == Kind::List {
+    } else if matches!(old.head.kind, Kind::List | Kind::Array) {
         return None;
     } else {
         let names = changed_member_names(generation, records);

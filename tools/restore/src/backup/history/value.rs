@@ -23,7 +23,7 @@ pub(super) enum Content {
         value: Bytes,
         deadline_ms: Option<u64>,
     },
-    /// An element of a list. Its name is its index.
+    /// An element of a list or an array. Its name is its index.
     Element(Bytes),
     /// The fields and values of a stream's entry, in turns.
     Entry(Vec<Bytes>),
@@ -92,6 +92,7 @@ impl<'a> KeyValue<'a> {
             Kind::SortedSet => "ZCARD",
             Kind::List => "LLEN",
             Kind::Stream => "XLEN",
+            Kind::Array => "ARCOUNT",
             Kind::String | Kind::Json | Kind::Suggestions | Kind::VectorSet => return None,
             Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => return None,
         };
@@ -103,6 +104,9 @@ impl<'a> KeyValue<'a> {
         if self.head.kind == Kind::Stream {
             return self.entries("XRANGE", [b"-", b"+"], limit);
         }
+        if self.head.kind == Kind::Array {
+            return self.array_elements(limit);
+        }
         let mut items = Vec::new();
         let walked = with_read_context(&self.view, self.db, reading_time(), |view, context| {
             dstore_kv::each_element(self.name, view, context, &mut |element| {
@@ -111,6 +115,19 @@ impl<'a> KeyValue<'a> {
             })
         });
         (walked.is_ok() && items.len() == limit.min(usize::try_from(self.count()?).ok()?)).then_some(items)
+    }
+
+    fn array_elements(&self, limit: usize) -> Option<Vec<Item>> {
+        let (last, count) = ((u64::MAX - 1).to_string(), i64::try_from(limit).unwrap_or(i64::MAX).to_string());
+        let item = |element: &Reply| {
+            let (index, value) = match parts_of(element) {
+                [Reply::Integer(index), value] => (index.to_string().into(), value),
+                [Reply::BigNumber(index), value] => (index.clone(), value),
+                _ => return None,
+            };
+            Some((index, Content::Element(bytes_of(value)?)))
+        };
+        parts_of(&self.call("ARSCAN", &[b"0", last.as_bytes(), b"LIMIT", count.as_bytes()])?).iter().map(item).collect()
     }
 
     /// Those of these fields or members that a hash, set or sorted set has.

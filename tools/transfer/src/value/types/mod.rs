@@ -1,6 +1,7 @@
 //! Defines `ValueTypeTransferOps`, the functions that read, write and digest values of one type, and the table of these functions for all types. The
 //! crate does not compile if a type is missing from the table.
 
+pub mod array;
 pub mod hash;
 mod json;
 mod list;
@@ -64,5 +65,6 @@ pub(crate) fn transfer_ops_for(kind: head::Kind) -> &'static ValueTypeTransferOp
         head::Kind::BloomFilter => &sketch::BLOOM_TRANSFER_OPS,
         head::Kind::CuckooFilter => &sketch::CUCKOO_TRANSFER_OPS,
         head::Kind::CountMin | head::Kind::TopK | head::Kind::TDigest => &sketch::TRANSFER_OPS,
+        head::Kind::Array => &array::TRANSFER_OPS,
     }
 }

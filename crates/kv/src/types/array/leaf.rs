@@ -1,0 +1,128 @@
+//! A *leaf*: some elements of an array, in the order of their indexes. All numbers are varints.
+//!
+//! ```text
+//! entry    empty indexes before it | 2 * length | value
+//!          empty indexes before it | 2 * length + 1          a long value, which has its own record
+//! ```
+//!
+//! The first entry of a leaf counts its empty indexes from 0.
+
+use dstore_numbers::{put_varint, take_varint};
+
+/// The most bytes of an entry besides its value.
+pub(super) const ENTRY_OVERHEAD_BYTES_MAX: usize = 15;
+
+/// The value of an element, as its leaf has it.
+#[derive(Clone, Copy)]
+pub(super) enum Stored<'a> {
+    Short(&'a [u8]),
+    /// The length of a value that has its own record.
+    Long(usize),
+}
+
+impl Stored<'_> {
+    pub(super) fn len(self) -> usize {
+        match self {
+            Stored::Short(value) => value.len(),
+            Stored::Long(len) => len,
+        }
+    }
+}
+
+/// Reads the entries of a leaf, each with its index.
+#[derive(Clone, Copy)]
+pub(super) struct Entries<'a> {
+    rest: &'a [u8],
+    /// The index after that of the last entry.
+    next_index: u64,
+}
+
+impl<'a> Entries<'a> {
+    pub(super) fn new(leaf: &'a [u8]) -> Entries<'a> {
+        Entries { rest: leaf, next_index: 0 }
+    }
+
+    /// Whether no bytes are left. A damaged leaf ends its iteration earlier.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Takes the next entry if its index is below `end`.
+    #[inline]
+    pub(super) fn next_below(&mut self, end: u64) -> Option<(u64, Stored<'a>)> {
+        let mut ahead = *self;
+        let entry = ahead.next().filter(|(index, _)| *index < end)?;
+        *self = ahead;
+        Some(entry)
+    }
+}
+
+impl<'a> Iterator for Entries<'a> {
+    type Item = (u64, Stored<'a>);
+
+    #[inline]
+    fn next(&mut self) -> Option<(u64, Stored<'a>)> {
+        let mut rest = self.rest;
+        let index = self.next_index.checked_add(take_varint(&mut rest)?)?;
+        let form = take_varint(&mut rest)? as usize;
+        let stored = if form & 1 == 0 { Stored::Short(rest.split_off(..form / 2)?) } else { Stored::Long(form / 2) };
+        *self = Entries { rest, next_index: index.checked_add(1)? };
+        Some((index, stored))
+    }
+}
+
+/// Writes a leaf. The indexes must ascend.
+#[derive(Default)]
+pub(super) struct LeafWriter {
+    bytes: Vec<u8>,
+    next_index: u64,
+}
+
+impl LeafWriter {
+    pub(super) fn with_capacity(bytes: usize) -> LeafWriter {
+        LeafWriter { bytes: Vec::with_capacity(bytes), next_index: 0 }
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, index: u64, stored: Stored<'_>) {
+        put_varint(&mut self.bytes, index - self.next_index);
+        put_varint(&mut self.bytes, 2 * stored.len() as u64 + u64::from(matches!(stored, Stored::Long(_))));
+        if let Stored::Short(value) = stored {
+            self.bytes.extend_from_slice(value);
+        }
+        self.next_index = index + 1;
+    }
+
+    /// Takes over the entries with an index below `end`. Only the first of them is encoded anew.
+    pub(super) fn copy_below(&mut self, from: &mut Entries<'_>, end: u64) {
+        let Some((index, stored)) = from.next_below(end) else { return };
+        self.push(index, stored);
+        let run = from.rest;
+        while from.next_below(end).is_some() {}
+        self.bytes.extend_from_slice(&run[..run.len() - from.rest.len()]);
+        self.next_index = from.next_index;
+    }
+
+    /// Ends the leaf with the remaining entries of another one.
+    pub(super) fn finish(mut self, mut rest: Entries<'_>) -> Vec<u8> {
+        if let Some((index, stored)) = rest.next() {
+            self.push(index, stored);
+        }
+        self.bytes.extend_from_slice(rest.rest);
+        self.bytes
+    }
+}
+
+/// Divides a leaf into leaves of about `bytes` each, and gives each with its first index.
+pub(super) fn split(leaf: &[u8], bytes: usize) -> Vec<(u64, Vec<u8>)> {
+    let (mut entries, mut pieces) = (Entries::new(leaf), Vec::new());
+    while let Some((index, stored)) = entries.next() {
+        let mut piece = LeafWriter::with_capacity(bytes + ENTRY_OVERHEAD_BYTES_MAX);
+        piece.push(index, stored);
+        let run = entries.rest;
+        while piece.bytes.len() + run.len() - entries.rest.len() < bytes && entries.next().is_some() {}
+        piece.bytes.extend_from_slice(&run[..run.len() - entries.rest.len()]);
+        pieces.push((index, piece.bytes));
+    }
+    pieces
+}
