@@ -77,6 +77,8 @@ impl ModuleName {
     pub const TOP_K: ModuleName = ModuleName(*b"TopK-TYPE");
     /// The values of TDIGEST.ADD.
     pub const T_DIGEST: ModuleName = ModuleName(*b"TDIS-TYPE");
+    /// The values of TS.ADD.
+    pub const TIME_SERIES: ModuleName = ModuleName(*b"TSDB-TYPE");
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
     pub const ARRAY: ModuleName = ModuleName(*b"array    ");
 

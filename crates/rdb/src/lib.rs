@@ -5,6 +5,7 @@
 //! - [`PayloadReader`], and [`ValueWriter`] with [`seal_payload`]: DUMP payloads.
 //! - [`FileReader`] and [`FileWriter`]: files.
 //! - [`SketchValue`]: Bloom filters and the other probabilistic types.
+//! - [`TimeSeriesValue`]: time series, with their compression.
 //! - [`ArrayReader`] and [`ArrayWriter`]: the arrays of Redis 8.8.
 //!
 //! A value passes through as a sequence of [`Element`]s, so a collection of any size needs no copy of itself.
@@ -39,6 +40,7 @@ mod payload;
 mod score;
 mod sketch;
 mod stream_payload;
+mod time_series;
 mod value;
 mod vector_set;
 
@@ -61,6 +63,10 @@ pub use sketch::{
     SketchValue, TDigestValue, TopKEntry, TopKHeader, TopKValue,
 };
 pub use stream_payload::without_stream_extras;
+pub use time_series::{
+    Aggregator, ChunkReader, ChunkState, CompactionRule, CompressedChunk, DuplicatePolicy, PartialAggregate, Sample,
+    SeriesOptions, TimeSeriesValue,
+};
 pub use value::{
     ArrayHeader, ArrayPart, ArrayReader, ArrayWriter, Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry,
     StreamExtras, StreamId, StreamNode, StreamNodeBuf, StreamPart, StreamProducer, ValueWriter, array_float,

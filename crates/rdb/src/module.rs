@@ -8,6 +8,12 @@
 
 use crate::codec::{Input, Stop, write_length, write_string};
 use crate::error::{ModuleName, RdbError};
+use crate::payload::seal_payload;
+
+/// The RDB type of a module's value.
+const MODULE_TYPE: u8 = 7;
+/// The RDB version that a payload claims: that of Redis 7.0.
+const RDB_VERSION: u16 = 10;
 
 const END: u8 = 0;
 const INTEGER: u8 = 2;
@@ -27,6 +33,12 @@ impl<'a> ModuleParts<'a> {
     pub fn new(bytes: &'a [u8], string_bytes_max: usize) -> Result<ModuleParts<'a>, RdbError> {
         let mut input = Input { bytes, string_bytes_max };
         Ok(ModuleParts { id: input.length().map_err(at_end)?, input })
+    }
+
+    /// The same for a value, from its RDB type on.
+    pub fn of_value(value: &'a [u8], string_bytes_max: usize) -> Result<ModuleParts<'a>, RdbError> {
+        let bytes = value.strip_prefix(&[MODULE_TYPE]).ok_or(RdbError::Malformed("not the value of a module"))?;
+        ModuleParts::new(bytes, string_bytes_max)
     }
 
     /// Continues with the [`ModuleParts::rest`] of another reader. It knows no name or version.
@@ -53,6 +65,15 @@ impl<'a> ModuleParts<'a> {
     pub fn integer(&mut self) -> Result<u64, RdbError> {
         self.begin(INTEGER)?;
         self.input.length().map_err(at_end)
+    }
+
+    /// The next parts as integers.
+    pub(crate) fn integers<const N: usize>(&mut self) -> Result<[u64; N], RdbError> {
+        let mut integers = [0; N];
+        for integer in &mut integers {
+            *integer = self.integer()?;
+        }
+        Ok(integers)
     }
 
     /// The next part as a float.
@@ -106,6 +127,13 @@ impl ModuleWriter {
         write_length(&mut self.0, value);
     }
 
+    /// Adds several integers.
+    pub(crate) fn integers<const N: usize>(&mut self, integers: [u64; N]) {
+        for integer in integers {
+            self.integer(integer);
+        }
+    }
+
     /// Adds a float.
     pub fn double(&mut self, value: f64) {
         self.0.push(DOUBLE);
@@ -122,6 +150,14 @@ impl ModuleWriter {
     pub fn finish(mut self) -> Vec<u8> {
         self.0.push(END);
         self.0
+    }
+
+    /// The same as a payload for RESTORE.
+    pub fn into_payload(self) -> Vec<u8> {
+        let mut payload = self.finish();
+        payload.insert(0, MODULE_TYPE);
+        seal_payload(&mut payload, RDB_VERSION);
+        payload
     }
 }
 

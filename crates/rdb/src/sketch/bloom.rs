@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use super::filter::{self, FilterHeader, FilterValue};
-use super::{FILTER_VERSION, INVALID, narrow, take, write_integers};
+use super::{FILTER_VERSION, INVALID, narrow, take};
 use crate::error::{ModuleName, RdbError};
 use crate::module::{ModuleParts, ModuleWriter};
 
@@ -173,13 +173,13 @@ pub(super) fn read(parts: &mut ModuleParts<'_>) -> Result<FilterValue, RdbError>
 pub(super) fn write(header: &BloomHeader, bytes: &[u8]) -> ModuleWriter {
     let mut parts = ModuleWriter::new(ModuleName::BLOOM_FILTER, FILTER_VERSION);
     let count = header.sub_filters.len() as u64;
-    write_integers(&mut parts, [header.items, count, header.options.into(), header.expansion.into()]);
+    parts.integers([header.items, count, header.options.into(), header.expansion.into()]);
     for (one, span) in header.sub_filters.iter().zip(header.spans()) {
         parts.integer(one.capacity);
         parts.double(one.error_rate);
         parts.integer(one.hashes.into());
         parts.double(one.bits_per_item);
-        write_integers(&mut parts, [one.bits, one.log2.into()]);
+        parts.integers([one.bits, one.log2.into()]);
         parts.string(&bytes[span.start as usize..span.end as usize]);
         parts.integer(one.items);
     }

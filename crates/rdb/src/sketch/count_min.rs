@@ -4,7 +4,7 @@
 //! width | depth | count | counters (string)
 //! ```
 
-use super::{INVALID, write_integers};
+use super::INVALID;
 use crate::error::{ModuleName, RdbError};
 use crate::module::{ModuleParts, ModuleWriter};
 
@@ -45,7 +45,7 @@ impl CountMinValue {
 
     pub(super) fn write(&self) -> ModuleWriter {
         let mut parts = ModuleWriter::new(ModuleName::COUNT_MIN, 0);
-        write_integers(&mut parts, [self.header.width, self.header.depth, self.header.count]);
+        parts.integers([self.header.width, self.header.depth, self.header.count]);
         parts.string(&self.counters);
         parts
     }

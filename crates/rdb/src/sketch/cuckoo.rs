@@ -9,7 +9,7 @@ use std::iter::successors;
 use std::ops::Range;
 
 use super::filter::{self, FilterHeader, FilterValue};
-use super::{FILTER_VERSION, INVALID, narrow, take, write_integers};
+use super::{FILTER_VERSION, INVALID, narrow, take};
 use crate::error::{ModuleName, RdbError};
 use crate::module::{ModuleParts, ModuleWriter};
 
@@ -103,8 +103,8 @@ pub(super) fn read(parts: &mut ModuleParts<'_>) -> Result<FilterValue, RdbError>
 
 pub(super) fn write(header: &CuckooHeader, bytes: &[u8]) -> ModuleWriter {
     let mut parts = ModuleWriter::new(ModuleName::CUCKOO_FILTER, FILTER_VERSION);
-    write_integers(&mut parts, [header.sub_filters.into(), header.buckets, header.items, header.deletions]);
-    write_integers(&mut parts, [header.bucket_size.into(), header.iterations_max.into(), header.expansion.into()]);
+    parts.integers([header.sub_filters.into(), header.buckets, header.items, header.deletions]);
+    parts.integers([header.bucket_size.into(), header.iterations_max.into(), header.expansion.into()]);
     for span in header.spans() {
         parts.integer((span.end - span.start) / u64::from(header.bucket_size));
         parts.string(&bytes[span.start as usize..span.end as usize]);

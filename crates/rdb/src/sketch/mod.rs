@@ -17,13 +17,8 @@ pub use self::filter::{FilterHeader, FilterValue};
 pub use self::t_digest::{Centroid, TDigestValue};
 pub use self::top_k::{TopKEntry, TopKHeader, TopKValue};
 use crate::error::{ModuleName, RdbError};
-use crate::module::{ModuleParts, ModuleWriter};
-use crate::payload::seal_payload;
+use crate::module::ModuleParts;
 
-/// The RDB type of a module's value.
-const MODULE_TYPE: u8 = 7;
-/// The RDB version that a payload claims: that of Redis 7.0.
-const RDB_VERSION: u16 = 10;
 /// The version of the encoding of both filters. That of the other sketches is 0.
 const FILTER_VERSION: u16 = 4;
 
@@ -46,7 +41,7 @@ pub enum SketchValue {
 impl SketchValue {
     /// The type of the sketch that begins with these bytes, from its RDB type on. None for other values.
     pub fn name_of(value: &[u8]) -> Option<ModuleName> {
-        Some(parts_of(value, 0).ok()?.name()).filter(|name| name.is_sketch())
+        Some(ModuleParts::of_value(value, 0).ok()?.name()).filter(|name| name.is_sketch())
     }
 
     /// Reads a value, from its RDB type on. Bytes behind it are ignored.
@@ -54,7 +49,7 @@ impl SketchValue {
     /// # Errors
     /// It is no valid sketch in a known encoding, or its strings together exceed `string_bytes_max`.
     pub fn decode(value: &[u8], string_bytes_max: usize) -> Result<SketchValue, RdbError> {
-        let mut parts = parts_of(value, string_bytes_max)?;
+        let mut parts = ModuleParts::of_value(value, string_bytes_max)?;
         let sketch = match (parts.name(), parts.version()) {
             (ModuleName::BLOOM_FILTER, FILTER_VERSION) => SketchValue::Filter(bloom::read(&mut parts)?),
             (ModuleName::CUCKOO_FILTER, FILTER_VERSION) => SketchValue::Filter(cuckoo::read(&mut parts)?),
@@ -79,27 +74,13 @@ impl SketchValue {
             SketchValue::TopK(sketch) => sketch.write(),
             SketchValue::TDigest(sketch) => sketch.write(),
         };
-        let mut payload = parts.finish();
-        payload.insert(0, MODULE_TYPE);
-        seal_payload(&mut payload, RDB_VERSION);
-        payload
+        parts.into_payload()
     }
-}
-
-fn parts_of(value: &[u8], string_bytes_max: usize) -> Result<ModuleParts<'_>, RdbError> {
-    let parts = value.strip_prefix(&[MODULE_TYPE]).ok_or(RdbError::Malformed("not the value of a module"))?;
-    ModuleParts::new(parts, string_bytes_max)
 }
 
 /// Reads an integer that must fit a narrower type.
 fn narrow<T: TryFrom<u64>>(parts: &mut ModuleParts<'_>) -> Result<T, RdbError> {
     T::try_from(parts.integer()?).map_err(|_| INVALID)
-}
-
-fn write_integers<const N: usize>(parts: &mut ModuleWriter, integers: [u64; N]) {
-    for integer in integers {
-        parts.integer(integer);
-    }
 }
 
 /// Takes the next field of a packed header.

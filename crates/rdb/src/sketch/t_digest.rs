@@ -6,7 +6,7 @@
 //!
 //! The four counts from the capacity on are integers. All other parts are doubles.
 
-use super::{INVALID, write_integers};
+use super::INVALID;
 use crate::error::{ModuleName, RdbError};
 use crate::module::{ModuleParts, ModuleWriter};
 
@@ -77,10 +77,7 @@ impl TDigestValue {
         for double in [self.compression as f64, self.min, self.max] {
             parts.double(double);
         }
-        write_integers(
-            &mut parts,
-            [Self::capacity(self.compression), self.centroids.len() as u64, 0, self.compressions],
-        );
+        parts.integers([Self::capacity(self.compression), self.centroids.len() as u64, 0, self.compressions]);
         let means = self.centroids.iter().map(|centroid| centroid.mean);
         let weights = self.centroids.iter().map(|centroid| centroid.weight as f64);
         let total = weights.clone().fold(0.0, |total, weight| total + weight);

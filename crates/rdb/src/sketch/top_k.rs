@@ -6,7 +6,7 @@
 //! entry    fingerprint (u32) | length of the item (u32) | unused (u64) | count (u32) | unused (u32)     the heap has k of them
 //! ```
 
-use super::{INVALID, narrow, write_integers};
+use super::{INVALID, narrow};
 use crate::error::{ModuleName, RdbError};
 use crate::module::{ModuleParts, ModuleWriter};
 
@@ -83,7 +83,7 @@ impl TopKValue {
     pub(super) fn write(&self) -> ModuleWriter {
         let TopKHeader { k, width, depth, decay } = self.header;
         let mut parts = ModuleWriter::new(ModuleName::TOP_K, 0);
-        write_integers(&mut parts, [k, width, depth].map(u64::from));
+        parts.integers([k, width, depth].map(u64::from));
         parts.double(decay);
         parts.string(&self.buckets);
         let words = |entry: &TopKEntry| {
