@@ -133,7 +133,7 @@ fn listed_categories(spec: &CommandSpec) -> Categories {
         FtList => Categories::SEARCH.with(Categories::ADMIN).with(Categories::SLOW),
         _ if ours.has(Categories::SEARCH) => Categories::SEARCH,
         _ if ours.has(Categories::JSON) => Categories::JSON.with(access),
-        _ if spec.is_of_sketches() => spec.own_categories.with(access),
+        _ if spec.is_of_sketches() || ours.has(Categories::TIMESERIES) => spec.own_categories.with(access),
         // The commands of vector sets have no category.
         _ => Categories::NONE,
     }

@@ -78,6 +78,7 @@ pub use eval::remote::{RemoteRanges, ShardRequest, ShardResponse};
 pub use eval::settings::policy::Policy;
 pub use eval::settings::quota::{DatabaseQuotas, DatabaseSet, PerDatabase, Quota};
 pub use eval::settings::shared::Shared;
+pub use eval::settings::time_series::TimeSeriesDefaults;
 pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
 pub use eval::size::{has_size, size_of_record};
 pub use eval::value::version_of;

@@ -12,6 +12,7 @@ use crate::eval::evaluation::{Command, Evaluation, Handler};
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 use crate::keyspace::events;
+use crate::types::time_series;
 
 /// Runs a command over a view that meters its reads. Its errors and panics are those of [`evaluate`](crate::evaluate).
 #[inline] // An outcome is large. Inlining avoids moving it from function to function.
@@ -34,7 +35,10 @@ pub(crate) fn run(
         return Ok(Outcome::unchanged(errors::constant(errors::NO_REDIS_8)));
     }
     let mut evaluation = Evaluation::new(view, context.borrowed());
-    let result = catch_unwind(AssertUnwindSafe(|| handler(&mut evaluation, command)));
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        let reply = handler(&mut evaluation, command)?;
+        time_series::forget_removed(&mut evaluation).map(|()| reply)
+    }));
     let result = result.unwrap_or_else(|_| Err(Stop::error(errors::BUG)));
     let needs_time = evaluation.met_expired();
     let mut messages = match &evaluation.missed {

@@ -20,7 +20,7 @@ use dstore_node::{LocalDescriptor, SplitMergePhase};
 use dstore_storage::RangeId;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::receipt::IndexRecord;
-use dstore_storage::layout::{Generation, chunk, key, local};
+use dstore_storage::layout::{Generation, chunk, collection, key, local};
 
 use crate::replica::Replica;
 
@@ -182,7 +182,11 @@ impl<'a> Books<'a> {
         for (data_key, sub, bytes) in &self.sub_records {
             let belongs = Generation::decode(sub).is_some_and(|(generation, _)| {
                 let is_orphan = self.orphans.contains(&(*data_key, generation));
-                is_orphan || (living(data_key) == Some(generation) && self.is_within(data_key, sub, *bytes))
+                let is_of_label_index = generation.number == collection::LABEL_INDEX_GENERATION
+                    && key::decode(data_key).is_ok_and(|name| name.key.is_empty());
+                is_orphan
+                    || is_of_label_index
+                    || (living(data_key) == Some(generation) && self.is_within(data_key, sub, *bytes))
             });
             if !belongs {
                 return Err(format!("the sub-record {} of {} belongs to nobody", printed(sub), printed(data_key)));

@@ -41,6 +41,7 @@ fn sample(kind: Kind) -> Sample {
         Kind::TopK => ("TOPK.ADD WORD", "TOPK.LIST WITHCOUNT"),
         Kind::TDigest => ("TDIGEST.ADD LENGTH", "TDIGEST.BYRANK 0 1 2"),
         Kind::Array => ("ARINSERT first WORD", "ARLASTITEMS 9"),
+        Kind::TimeSeries => ("TS.ADD LENGTH 1.5 ON_DUPLICATE SUM LABELS first WORD", "TS.RANGE - +"),
     };
     let create = match kind {
         Kind::CountMin => Some("CMS.INITBYDIM 500 3"),
@@ -97,6 +98,7 @@ fn assert_console_shows(address: SocketAddr, word: &str) {
         let shown = match kind {
             Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin => "Property",
             Kind::TDigest => "Quantile",
+            Kind::TimeSeries => "1.5",
             _ => word,
         };
         assert!(page["len"].as_u64() > Some(0) && page.to_string().contains(shown), "{page}");

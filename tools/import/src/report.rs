@@ -155,6 +155,8 @@ impl ImportReport {
         let name = command.args[0].to_ascii_uppercase();
         let is_about_keys = (name.starts_with(b"JSON.")
             || name == b"KV.VRESTORE"
+            || name == b"KV.TSRESTORE"
+            || name.starts_with(b"TS.")
             || name.starts_with(b"FT.SUG")
             || CommandSpec::lookup(&name).is_some_and(CommandSpec::is_of_sketches)
             || !name.contains(&b'.'))

@@ -352,6 +352,7 @@ fn unsupported_module_message(name: ModuleName) -> String {
         ModuleName::JSON => "it is JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET".to_owned(),
         ModuleName::SUGGESTIONS => "its suggestions are too many, or have an unknown encoding".to_owned(),
         ModuleName::VECTOR_SET => "it is a vector set in an unknown encoding".to_owned(),
+        ModuleName::TIME_SERIES => "it is a time series that is too large, or has an unknown encoding".to_owned(),
         _ if name.is_sketch() => {
             format!("it is a sketch of the type {name} that is too large, or has an unknown encoding")
         }

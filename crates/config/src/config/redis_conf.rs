@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use dstore_kv::Tuning;
+use dstore_kv::{TimeSeriesDefaults, Tuning};
 use toml::{Table, Value};
 
 use super::redis_access::Access;
@@ -33,7 +33,10 @@ const OF_NODE: &str = "timeout slowlog-log-slower-than slowlog-max-len latency-m
 const ADVICE: [(&str, &str); 9] = [
     ("save appendfsync", "every acknowledged write is on disk. For copies, use dstore backup or dstore export"),
     ("replicaof cluster-enabled", "nodes form a cluster with the settings peers and cluster_secret_file"),
-    ("loadmodule", "NOT in effect. JSON, search and Bloom's types are built in, and other modules cannot be loaded"),
+    (
+        "loadmodule",
+        "NOT in effect. JSON, search, time series and Bloom's types are built in, and other modules cannot be loaded",
+    ),
     ("tls-ciphers tls-ciphersuites", "NOT in effect. A node takes AES-GCM and ChaCha20, with forward secrecy"),
     ("tls-auth-clients-user", "NOT in effect. A client logs in with AUTH"),
     ("tls-key-file-pass", "the key must have no password; openssl pkey removes it"),
@@ -158,7 +161,8 @@ impl RedisConf {
         let present = Vec::from_iter(self.directives.names().map(str::to_owned));
         let tuned = present.iter().map(String::as_str).filter(|&name| Tuning::name_of(name) == Some(name));
         let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
-        let commands = OF_CLUSTER.split(' ').chain(tuned).filter_map(command).collect();
+        let commands =
+            OF_CLUSTER.split(' ').chain(tuned).chain(TimeSeriesDefaults::NAMES).filter_map(command).collect();
         self.note_list("Run these once the cluster serves, after any import:", commands);
         let entry = |name| Some(format!("{name} {}", self.directives.take_text(name)?));
         let entries: Vec<String> = OF_NODE.split(' ').filter_map(entry).collect();

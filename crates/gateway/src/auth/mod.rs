@@ -405,6 +405,7 @@ pub(crate) fn may_be_guessing(session: &Session, command: CommandId, args: &[Byt
 
 /// The user whose rights a range must check: for the commands of a script, or for the documents of a search.
 pub(crate) fn restricted_user(session: &Session, spec: &CommandSpec) -> Option<Bytes> {
-    let is_checked = || spec.group == Group::Scripting || spec.own_categories.has(Categories::SEARCH);
+    let is_checked =
+        || spec.group == Group::Scripting || spec.own_categories.has(Categories::SEARCH) || spec.filters_series();
     (!session.user().is_unrestricted() && is_checked()).then(|| session.user().name().clone())
 }

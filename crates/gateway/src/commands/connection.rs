@@ -24,7 +24,7 @@ pub(crate) fn redis_version(env: Env<'_>) -> &'static str {
     if env.node.lacks_redis_8() { REDIS_7_VERSION } else { REDIS_VERSION }
 }
 
-/// The version that JSON, search and the sketches have in Redis 8.8.
+/// The version that JSON, search, the sketches and time series have in Redis 8.8.
 const MODULE_VERSION: i64 = 80_800;
 
 /// The modules of Redis whose commands work, with their versions. Libraries look for them before they use JSON or search.
@@ -33,6 +33,7 @@ fn modules(env: Env<'_>) -> impl Iterator<Item = (&'static str, i64)> {
         (CommandId::FtSearch, MODULE_VERSION),
         (CommandId::JsonSet, MODULE_VERSION),
         (CommandId::BfAdd, MODULE_VERSION),
+        (CommandId::TsAdd, MODULE_VERSION),
         (CommandId::VAdd, 1),
     ];
     all.into_iter().filter_map(move |(id, version)| {

@@ -185,13 +185,23 @@ impl Evaluation<'_> {
 
     /// Like [`Evaluation::open`], in any database.
     pub(crate) fn open_in(&self, db: u8, user_key: &[u8]) -> Result<Slot, Stop> {
+        self.look_up(db, user_key, true)
+    }
+
+    /// Like [`Evaluation::open`], for a key that the command does not name. Its absence is no `keymiss`.
+    pub(crate) fn open_unnamed(&self, user_key: &[u8]) -> Result<Slot, Stop> {
+        self.look_up(self.context.db, user_key, false)
+    }
+
+    #[inline]
+    fn look_up(&self, db: u8, user_key: &[u8], is_named: bool) -> Result<Slot, Stop> {
         let data_key = key::encode_buf(db, user_key);
         let stored = Record::get(self.view, &data_key)?;
         let live = match &stored {
             Some(record) => self.is_live(&record.head)?,
             None => false,
         };
-        if !live {
+        if !live && is_named {
             self.note_missed(&data_key);
         }
         Ok(Slot { data_key, stored, live })
@@ -358,6 +368,14 @@ impl Evaluation<'_> {
         let mut event = last.unwrap_or_else(|| KeyspaceEvent::new(kind, name, Bytes::copy_from_slice(&slot.data_key)));
         event.fields.extend(fields.into_iter().cloned());
         self.told.push(event);
+    }
+
+    /// Reports a keyspace event of a module's type. The command must change a key that it creates before any other.
+    #[inline]
+    pub(crate) fn tell_of_module(&mut self, user_key: &[u8], name: &'static str) {
+        if self.context.state.shared.events.is_any() {
+            self.told.push(KeyspaceEvent::new(b'd', name, key::encode(self.context.db, user_key)));
+        }
     }
 
     /// The events that the command has reported.

@@ -68,6 +68,9 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Re
     if (name.starts_with("bf-") || name.starts_with("cf-")) && !features.has_sketches {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
+    if name.starts_with("ts-") && !features.has_arrays_and_time_series {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
     if let Some(setting) = SearchSetting::named(&name) {
         let marker = (name != DEFAULT_DIALECT).then(|| (CONFIGURED_MARKER, "yes".to_owned()));
         if marker.is_some() && !features.has_search_of_redis_8 {
@@ -138,6 +141,7 @@ fn is_new_rule(word: &str, features: &Features) -> bool {
     (name == "@array" && !features.has_redis_8)
         || (matches!(name, "@json" | "@search") && !features.has_documents)
         || (matches!(name, "@bloom" | "@cuckoo" | "@cms" | "@topk" | "@tdigest") && !features.has_sketches)
+        || (name == "@timeseries" && !features.has_arrays_and_time_series)
         || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
 }
 

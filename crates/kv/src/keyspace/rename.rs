@@ -21,6 +21,7 @@ use crate::eval::walk::walk;
 use crate::types::collection::copy_scanned;
 use crate::types::collection::records::Records;
 use crate::types::list;
+use crate::types::time_series::{self, Links};
 
 /// SWAPDB rewrites both databases in one write, which is built in memory. These limits are for both together.
 const SWAPPED_KEYS_MAX: u64 = 50_000;
@@ -52,7 +53,7 @@ fn rename_to(evaluation: &mut Evaluation<'_>, command: Command<'_>, if_absent: b
     if if_absent && to.live().is_some() {
         return Ok(false);
     }
-    transfer(evaluation, &from, to)?;
+    transfer(evaluation, &from, to, Links::Renamed)?;
     evaluation.remove(&from);
     Ok(true)
 }
@@ -84,7 +85,7 @@ pub(crate) fn copy(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         return Ok(Reply::Integer(0));
     }
     check_room(evaluation, db)?;
-    transfer(evaluation, &from, to)?;
+    transfer(evaluation, &from, to, Links::Dropped)?;
     Ok(Reply::Integer(1))
 }
 
@@ -104,7 +105,7 @@ pub(crate) fn move_to(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
         return Ok(Reply::Integer(0));
     }
     check_room(evaluation, db)?;
-    transfer(evaluation, &from, to)?;
+    transfer(evaluation, &from, to, Links::Dropped)?;
     evaluation.remove(&from);
     Ok(Reply::Integer(1))
 }
@@ -149,7 +150,7 @@ pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
             match from.live() {
                 Some(record) => {
                     measure(evaluation, record, &mut take)?;
-                    transfer(evaluation, &from, to)?;
+                    transfer(evaluation, &from, to, Links::Kept)?;
                 }
                 None => evaluation.remove(&to),
             }
@@ -175,10 +176,13 @@ fn measure(
     taken
 }
 
-/// Copies the value and expiry of `from` to `to`.
-fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot) -> Result<(), Stop> {
+/// Copies the value and expiry of `from` to `to`. `links` concerns only time series.
+fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, links: Links) -> Result<(), Stop> {
     let (record, expires_at_ms) = (from.live().expect("the caller has looked"), from.expires_at_ms());
     let view = evaluation.view;
+    if record.head.kind == Kind::TimeSeries {
+        return time_series::transfer(evaluation, from, to, links);
+    }
     if record.head.kind != Kind::String {
         let copy_records = if record.head.kind == Kind::List { list::copy_records } else { copy_scanned };
         return evaluation.copy_collection(to, record, copy_records, expires_at_ms);

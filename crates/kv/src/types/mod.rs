@@ -24,6 +24,7 @@ pub(crate) mod stream;
 pub(crate) mod string;
 mod suggestions;
 mod t_digest;
+pub(crate) mod time_series;
 mod top_k;
 mod vector_set;
 pub(crate) mod zset;
@@ -71,4 +72,5 @@ types! {
     TopK => top_k,
     TDigest => t_digest,
     Array => array,
+    TimeSeries => time_series,
 }

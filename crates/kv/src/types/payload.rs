@@ -9,6 +9,9 @@ use crate::eval::stop::Stop;
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
 
+/// Three bytes of LZF give up to 264.
+const LZF_GROWTH_MAX: usize = 88;
+
 /// A payload given to RESTORE, with a valid version and checksum.
 pub(crate) struct Dumped<'a> {
     pub(super) bytes: &'a [u8],
@@ -23,6 +26,11 @@ impl<'a> Dumped<'a> {
     /// The type and the value, without version and checksum.
     pub(super) fn value(&self) -> &'a [u8] {
         self.bytes.split_last_chunk::<10>().map_or(&[], |(value, _)| value)
+    }
+
+    /// The most bytes that its strings can have when they are unpacked, within a limit.
+    pub(super) fn unpacked_bytes_max(&self, limit: usize) -> usize {
+        limit.min(self.bytes.len() * LZF_GROWTH_MAX)
     }
 }
 

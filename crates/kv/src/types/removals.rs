@@ -52,6 +52,7 @@ fn each_packed(kind: Kind, value: &[u8], visit: &mut dyn FnMut(ElementId<'_>)) {
         Kind::Hash | Kind::SortedSet => 2,
         Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet | Kind::Array => return,
         Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => return,
+        Kind::TimeSeries => return,
     };
     Listpack::trusted(packed).iter().step_by(step).for_each(|name| visit(ElementId::Member(&name.text())));
 }

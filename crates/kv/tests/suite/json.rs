@@ -26,11 +26,11 @@ pub(crate) fn call(store: &mut Store, args: &[&str]) -> Reply {
 fn flat(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => (*text).to_owned(),
-        Reply::Bulk(text) | Reply::Error(text) => String::from_utf8_lossy(text).into_owned(),
+        Reply::Bulk(text) | Reply::Error(text) | Reply::Status(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::Integer(number) => number.to_string(),
         Reply::Boolean(is) => u8::from(*is).to_string(),
-        Reply::Array(replies) => replies.iter().map(flat).collect::<Vec<_>>().join(" "),
-        Reply::Map(pairs) => {
+        Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(flat).collect::<Vec<_>>().join(" "),
+        Reply::Map(pairs) | Reply::Named(pairs) => {
             pairs.iter().map(|(name, value)| flat(name) + " " + &flat(value)).collect::<Vec<_>>().join(" ")
         }
         other => format!("{other:?}"),

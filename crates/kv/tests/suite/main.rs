@@ -36,6 +36,7 @@ mod sketches;
 mod stream_merges;
 mod streams;
 mod support;
+mod time_series;
 mod vector_filters;
 mod vector_requests;
 mod vector_sets;

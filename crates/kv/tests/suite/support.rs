@@ -10,7 +10,7 @@ use dstore_kv::{
 };
 use dstore_resp::{CommandSpec, Group, Reply, resolve};
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Chunked, Generation, Stamp, chunk, key, local};
+use dstore_storage::layout::{Chunked, Generation, Stamp, chunk, collection, key, local};
 use dstore_storage::{RangeId, WriteOp};
 
 pub(crate) const RANGE: RangeId = RangeId(1);
@@ -114,7 +114,9 @@ impl Data {
             let (generation, _) = Generation::decode(decoded.sub).unwrap();
             let head_key = &data_key[..data_key.len() - decoded.sub.len()];
             let head = self.0.get(head_key).map(|record| Head::decode(record).unwrap());
-            if head.and_then(|head| head.sub_records()) != Some(generation) {
+            if head.and_then(|head| head.sub_records()) != Some(generation)
+                && generation.number != collection::LABEL_INDEX_GENERATION
+            {
                 orphans.insert(generation.prefix(head_key));
             }
         }

@@ -154,6 +154,8 @@ bit_set! {
         TOPK = "@topk",
         /// Works on t-digests.
         TDIGEST = "@tdigest",
+        /// Works on time series.
+        TIMESERIES = "@timeseries",
     }
 }
 

@@ -81,7 +81,8 @@ impl CommandSpec {
         if self.is_of_sketches() {
             return Some("bf");
         }
-        let modules = [(Categories::JSON, "ReJSON"), (Categories::SEARCH, "search")];
+        let modules =
+            [(Categories::JSON, "ReJSON"), (Categories::SEARCH, "search"), (Categories::TIMESERIES, "timeseries")];
         modules.into_iter().find(|(category, _)| self.own_categories.has(*category)).map(|(_, name)| name)
     }
 
@@ -97,6 +98,11 @@ impl CommandSpec {
     /// Whether it works on one of the probabilistic types, such as Bloom filters.
     pub fn is_of_sketches(&self) -> bool {
         (CommandId::BfAdd..=CommandId::TDigestTrimmedMean).contains(&self.id)
+    }
+
+    /// Whether it reads the time series that have certain labels, and so keys that it does not name.
+    pub fn filters_series(&self) -> bool {
+        matches!(self.id, CommandId::TsMGet | CommandId::TsMRange | CommandId::TsMRevRange)
     }
 
     /// Redis has no category for these commands.

@@ -18,6 +18,10 @@ use super::key;
 /// The table that lists the removed pages of a sorted set until they are deleted.
 pub const DETACHED_TABLE: u8 = 11;
 
+/// The generation of the empty key that holds the index of the labels of a database's time series. No version is 0, so no head names it.
+/// Its records are no orphans.
+pub const LABEL_INDEX_GENERATION: u64 = 0;
+
 /// The generation, if `sub` is the first record of its [`DETACHED_TABLE`]. The expiry index names that record while it exists.
 pub fn decode_detached(sub: &[u8]) -> Option<u64> {
     decode(sub).filter(|(_, table, rest)| *table == DETACHED_TABLE && rest.is_empty()).map(|(number, ..)| number)

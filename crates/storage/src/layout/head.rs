@@ -52,6 +52,8 @@ pub enum Kind {
     TDigest = 0x0E,
     /// Values at sparse indexes.
     Array = 0x0F,
+    /// Samples by time.
+    TimeSeries = 0x10,
 }
 
 impl Kind {
@@ -72,6 +74,7 @@ impl Kind {
         Kind::TopK,
         Kind::TDigest,
         Kind::Array,
+        Kind::TimeSeries,
     ];
 
     /// The name `TYPE` answers.
@@ -92,6 +95,7 @@ impl Kind {
             Kind::TopK => "TopK-TYPE",
             Kind::TDigest => "TDIS-TYPE",
             Kind::Array => "array",
+            Kind::TimeSeries => "TSDB-TYPE",
         }
     }
 
@@ -300,7 +304,8 @@ impl Head {
             | Kind::CountMin
             | Kind::TopK
             | Kind::TDigest
-            | Kind::Array => self.generation.map(collection::generation),
+            | Kind::Array
+            | Kind::TimeSeries => self.generation.map(collection::generation),
         }
     }
 

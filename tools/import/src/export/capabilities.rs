@@ -27,7 +27,7 @@ const RDB_VERSION_8_8: u16 = 14;
 const RDB_TYPE_STREAM_WITH_EXTRAS: u8 = 27;
 
 /// The types of modules, and arrays: the reply of TYPE, a read that only a server with the type knows, and a name for messages.
-const MODULE_TYPES: [(&str, &[&str], &str); 9] = [
+const MODULE_TYPES: [(&str, &[&str], &str); 10] = [
     ("array", &["ARLEN", PROBE_KEY], "arrays"),
     ("ReJSON-RL", &["JSON.TYPE", PROBE_KEY], "JSON documents"),
     (VECTOR_SET_TYPE, &["VCARD", PROBE_KEY], "vector sets"),
@@ -37,6 +37,7 @@ const MODULE_TYPES: [(&str, &[&str], &str); 9] = [
     ("CMSk-TYPE", SKETCH_PROBE, "count-min sketches"),
     ("TopK-TYPE", SKETCH_PROBE, "top-k sketches"),
     ("TDIS-TYPE", SKETCH_PROBE, "t-digests"),
+    ("TSDB-TYPE", &["TS.QUERYINDEX", "dstore=probe"], "time series"),
 ];
 /// One module has all sketches. Valkey's module lacks this command, and its Bloom filters have another encoding.
 const SKETCH_PROBE: &[&str] = &["CF.EXISTS", PROBE_KEY, "item"];

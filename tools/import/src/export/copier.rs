@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_rdb::{ArrayReader, Element, Event, FileReader};
+use dstore_rdb::{ArrayReader, Element, Event, FileReader, TimeSeriesValue};
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::module_value;
@@ -204,9 +204,10 @@ impl KeyCopier {
         let mut payload = vec![0; TYPE_BYTES_MAX];
         file.seek(SeekFrom::Start(span.start))?;
         file.read_exact(&mut payload)?;
-        // A conversion may enlarge a payload. Among the values of modules, only a filter can be divided.
+        // A conversion may enlarge a payload. Among the values of modules, a filter can be divided, and for DSTORE a time series.
+        let is_series_for_dstore = self.capabilities.is_dstore && TimeSeriesValue::is_value(&payload);
         if bytes >= LARGE_PAYLOAD_BYTES.min(self.capabilities.argument_bytes_max / 4)
-            && (payload[0] != RDB_TYPE_MODULE || is_filter(&payload))
+            && (payload[0] != RDB_TYPE_MODULE || is_filter(&payload) || is_series_for_dstore)
         {
             return self.write_in_pieces(item, Some((file, span)));
         }

@@ -36,6 +36,7 @@ pub fn is_mergeable(kind: Kind) -> bool {
         Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream => true,
         Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet | Kind::Array => false,
         Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => false,
+        Kind::TimeSeries => false,
     }
 }
 

@@ -220,6 +220,12 @@ fn print_export_summary(written: &ExportSummary) -> ExitCode {
             written.sketches
         ));
     }
+    if written.time_series > 0 {
+        say(&format!(
+            "{} keys are time series: only Redis 8, or a Redis with RedisTimeSeries, loads the file\n",
+            written.time_series
+        ));
+    }
     if written.needs_search {
         say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
     }

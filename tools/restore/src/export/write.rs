@@ -12,7 +12,7 @@ use dstore_import::CappedListing;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
 use dstore_node::DATABASES;
 use dstore_rdb::{
-    Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, SketchValue,
+    Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, SketchValue, TimeSeriesValue,
     has_field_deadlines, is_json, rewrite_hash,
 };
 use dstore_resp::{CommandId, CommandSpec, Reply};
@@ -60,13 +60,15 @@ impl RdbFormat {
         }
     }
 
-    /// The format that values of this type need, if this one cannot hold them. Valkey has no sketches, so they need a format of Redis alone.
+    /// The format that values of this type need, if this one cannot hold them. Valkey has no sketches or time series, so they need a format of Redis alone.
     fn needed_for(self, kind: Kind) -> Option<RdbFormat> {
         match self {
             RdbFormat::Redis88 => None,
             _ if matches!(kind, Kind::VectorSet | Kind::Array) => Some(RdbFormat::Redis88),
             RdbFormat::Redis74 => None,
-            RdbFormat::Common | RdbFormat::Valkey => kind.is_sketch().then_some(RdbFormat::Redis74),
+            RdbFormat::Common | RdbFormat::Valkey => {
+                (kind.is_sketch() || kind == Kind::TimeSeries).then_some(RdbFormat::Redis74)
+            }
         }
     }
 
@@ -98,6 +100,8 @@ pub(super) struct ExportSummary {
     pub(super) documents: u64,
     /// The same for sketches, such as Bloom filters.
     pub(super) sketches: u64,
+    /// The same for time series.
+    pub(super) time_series: u64,
     /// Hashes that are omitted, because the RDB format has no field expiry.
     pub(super) left_out: CappedListing,
     /// The streams that lost metadata in the export, because only the RDB format of Redis 8.8 can hold that metadata.
@@ -112,17 +116,19 @@ pub(super) struct ExportSummary {
     pub(super) vector_sets_left_out: CappedListing,
     pub(super) sketches_left_out: CappedListing,
     pub(super) arrays_left_out: CappedListing,
+    pub(super) time_series_left_out: CappedListing,
     /// The commands that recreate the search indexes and dictionaries which the RDB file omits.
     pub(super) search_commands: Vec<String>,
 }
 
 impl ExportSummary {
     /// The kinds of keys and libraries that the file may lack or change, each with its description.
-    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 7] {
+    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 8] {
         [
             (&self.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
             (&self.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
             (&self.arrays_left_out, "keys are NOT in the file: they hold arrays (--for redis)"),
+            (&self.time_series_left_out, "keys are NOT in the file: they hold time series (--for redis)"),
             (&self.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
             (
                 &self.sketches_left_out,
@@ -333,6 +339,9 @@ impl RdbExporter {
                     Some(_) if head.kind.is_sketch() => {
                         add_to_listing(&mut self.written.sketches_left_out, name.escape_ascii())
                     }
+                    Some(_) if head.kind == Kind::TimeSeries => {
+                        add_to_listing(&mut self.written.time_series_left_out, name.escape_ascii())
+                    }
                     Some(_) if head.kind == Kind::Array => {
                         add_to_listing(&mut self.written.arrays_left_out, name.escape_ascii())
                     }
@@ -375,6 +384,7 @@ impl RdbExporter {
             self.written.keys += 1;
             self.written.documents += u64::from(is_json(&payload));
             self.written.sketches += u64::from(SketchValue::name_of(&payload).is_some());
+            self.written.time_series += u64::from(TimeSeriesValue::is_value(&payload));
         }
         if self.rdb.pending() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }

@@ -66,7 +66,7 @@ fn read_table(engine: &RocksEngine, table: Table) -> anyhow::Result<Vec<(Bytes, 
 fn read_settings(engine: &RocksEngine) -> anyhow::Result<Vec<(&'static str, String)>> {
     let shared = Shared::read(&Shared::default(), &OfflineView(engine))?;
     let mut settings = shared.tuning.list(&Limits::default());
-    settings.extend(shared.list().into_iter().chain(shared.list_search_settings()));
+    settings.extend(shared.list().into_iter().chain(shared.list_search_settings()).chain(shared.time_series.list()));
     settings.push(("maxmemory-db", shared.database_quotas.to_string()));
     settings.push(("order-by-key", shared.order_by_key.clone()));
     // Until it is set, each node has its own value.

@@ -1,13 +1,14 @@
 //! [`ModuleValue`]: decodes the RDB values of Redis module types that DSTORE supports, such as JSON. Unlike collections, they are buffered
 //! and decoded whole.
 
-use dstore_rdb::RdbError;
+use dstore_rdb::{RdbError, TimeSeriesValue};
 use dstore_storage::layout::head;
 
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::pieces::CommandSink;
 use crate::types;
+use crate::types::time_series::SERIES_BYTES_MAX;
 
 /// The maximum number of bytes that the RDB encoding adds to a JSON document's text.
 const JSON_OVERHEAD_BYTES_MAX: usize = 64;
@@ -45,9 +46,11 @@ fn decoder_for_value_prefix(start: &[u8]) -> Option<&'static ModuleDecoder> {
 }
 
 /// Whether `start`, the bytes received so far of an RDB value, belongs to a supported Redis module type and is within the size limit,
-/// which filters are exempt from. If so, the caller must buffer the whole value for [`decode`].
+/// which filters and time series are exempt from. If so, the caller must buffer the whole value for [`decode`].
 pub fn starts_supported_module_value(start: &[u8], string_bytes_max: usize) -> bool {
-    let is_within_limit = start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX || types::sketch::is_filter(start);
+    let is_within_limit = start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX
+        || types::sketch::is_filter(start)
+        || (start.len() <= SERIES_BYTES_MAX && TimeSeriesValue::is_value(start));
     is_within_limit && decoder_for_value_prefix(start).is_some()
 }
 

@@ -25,6 +25,7 @@ mod sketches;
 mod table;
 mod tally;
 mod threads;
+mod time_series;
 mod value;
 mod walk;
 
@@ -68,6 +69,7 @@ pub(crate) fn file(path: &str) -> Option<(&'static str, &'static str)> {
         "/data/main.js" => (SCRIPT, include_str!("../web/data/main.js")),
         "/data/summary.js" => (SCRIPT, include_str!("../web/data/summary.js")),
         "/data/tree.js" => (SCRIPT, include_str!("../web/data/tree.js")),
+        "/data/series.js" => (SCRIPT, include_str!("../web/data/series.js")),
         "/data/value.js" => (SCRIPT, include_str!("../web/data/value.js")),
         _ => return None,
     })

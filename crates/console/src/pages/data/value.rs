@@ -12,7 +12,7 @@ use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
 use super::indent::indent_from;
 use super::table::{Cell, Table, cells, next_offset, offset};
 use super::walk::kind_of;
-use super::{groups, sketches};
+use super::{groups, sketches, time_series};
 use crate::pages::text::{Text, whole_characters};
 
 /// Members on a page.
@@ -62,6 +62,7 @@ pub(super) struct Value {
 #[serde(untagged)]
 enum Content {
     Table(Table),
+    Series(time_series::SeriesPage),
     /// The bytes from `start` to `end` of a text.
     Text {
         text: Text,
@@ -143,6 +144,7 @@ fn labels(kind: Kind) -> Labels {
         Kind::TopK => Labels { order: Some("most frequent first"), ..plain("top-k", "k") },
         Kind::TDigest => plain("t-digest", "Observations"),
         Kind::Array => Labels { part: Some("Index"), ..plain("array", "Elements") },
+        Kind::TimeSeries => Labels { order: Some("newest first"), ..plain("time series", "Samples") },
     }
 }
 
@@ -164,6 +166,7 @@ fn length_command(kind: Kind, key: &[u8]) -> (Vec<Bytes>, Option<&'static str>) 
         Kind::CountMin => return info("CMS.INFO", "count"),
         Kind::TopK => return info("TOPK.INFO", "k"),
         Kind::TDigest => return info("TDIGEST.INFO", "Observations"),
+        Kind::TimeSeries => return info("TS.INFO", "totalSamples"),
         Kind::Json => return (command(&[b"JSON.DEBUG", b"MEMORY", key]), None),
     };
     (command(&[name.as_bytes(), key]), None)
@@ -192,6 +195,9 @@ impl Pager<'_> {
             (Kind::List, Some(index)) => return self.window(&[b"LINDEX", key, index]),
             (Kind::Array, Some(index)) => return self.window(&[b"ARGET", key, index]),
             (Kind::Json, path) => return self.document(path.unwrap_or(b".")),
+            (Kind::TimeSeries, _) => {
+                return time_series::page(self.client, key, self.from, self.count).map(Content::Series);
+            }
             (Kind::Hash, None) => self.hash(),
             (Kind::List, None) => self.by_index(b"LRANGE", &[], &["Index", "Value"]),
             (Kind::SortedSet, _) => self.by_index(b"ZRANGE", &[b"WITHSCORES"], &["Rank", "Member", "Score"]),

@@ -4,5 +4,6 @@ pub(crate) mod policy;
 pub(crate) mod quota;
 pub(crate) mod search;
 pub(crate) mod shared;
+pub(crate) mod time_series;
 pub(crate) mod tuning;
 pub(crate) mod users;

@@ -11,6 +11,7 @@ use crate::eval::events::Events;
 use crate::eval::settings::policy::Policy;
 use crate::eval::settings::quota::{DatabaseQuotas, Quota};
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SEARCH_SETTINGS, SearchSetting};
+use crate::eval::settings::time_series::TimeSeriesDefaults;
 use crate::eval::settings::tuning::{Tuning, parse_bytes};
 use crate::eval::settings::users;
 use crate::eval::view::View;
@@ -39,6 +40,8 @@ pub struct Shared {
     pub order_by_key: String,
     /// The settings of search that were set, by the names of their records.
     pub search: BTreeMap<&'static str, String>,
+    /// The settings for new time series.
+    pub time_series: TimeSeriesDefaults,
     /// Whether there may be an index for search.
     pub has_indexes: bool,
     /// Whether CONFIG SET has ever removed the password of `default`.
@@ -66,7 +69,7 @@ impl Shared {
         let is_search_configured = view.get(&key(Table::Settings, CONFIGURED_MARKER.as_bytes()))?.is_some();
         let search = SEARCH_SETTINGS.iter().map(|setting| setting.record);
         let search = search.filter(|name| is_search_configured || *name == DEFAULT_DIALECT);
-        let others = ["protected-mode", "maxmemory-db", "order-by-key"];
+        let others = ["protected-mode", "maxmemory-db", "order-by-key"].into_iter().chain(TimeSeriesDefaults::NAMES);
         for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(others).chain(search) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
@@ -109,6 +112,7 @@ impl Shared {
                     .map(|policy| self.policy = policy)
                     .ok_or_else(|| format!("argument(s) must be one of the following: {}", Policy::names())),
             ),
+            _ if name.starts_with("ts-") => self.time_series.set(name, value),
             _ => self.tuning.set(name, value).or_else(|| Some(self.set_own(name, value)?.map_err(str::to_owned))),
         }
     }

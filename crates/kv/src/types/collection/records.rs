@@ -106,6 +106,14 @@ pub(crate) enum Table {
     ArrayBranches = 41,
     /// The long values of an array, by index.
     ArrayValues = 42,
+    /// The older chunks of a time series, by their last time.
+    SampleChunks = 46,
+    /// The one record with the labels of a time series.
+    Labels = 47,
+    /// In the index of labels: the keys of time series, by label.
+    LabelPostings = 48,
+    /// In the index of labels: the labels of time series, by key.
+    IndexedSeries = 49,
 }
 
 /// See the [module](self).

@@ -12,9 +12,6 @@ use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::payload::{Dumped, refuse};
 
-/// Three bytes of LZF give up to 264.
-const LZF_GROWTH_MAX: usize = 88;
-
 /// The size of the pages, as if none were missing. So MEMORY USAGE tells what a sketch will take, as it does in Redis.
 pub(crate) fn page_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], _: usize) -> Result<u64, Stop> {
     let sketch = StoredSketch::existing(evaluation, record.head.kind, key, errors::NO_SUCH_KEY)?;
@@ -41,7 +38,7 @@ pub(crate) fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result
     }
     // A compressed payload may grow to the limit, which is too much work for the loop.
     let bytes_max = evaluation.context.limits.value_bytes_max;
-    evaluation.context.meter.expect(bytes_max.min(dumped.bytes.len() * LZF_GROWTH_MAX) as u64)?;
+    evaluation.context.meter.expect(dumped.unpacked_bytes_max(bytes_max) as u64)?;
     SketchValue::decode(dumped.bytes, bytes_max).map_err(refuse)
 }
 

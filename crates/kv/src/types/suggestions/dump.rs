@@ -4,7 +4,7 @@
 
 use std::ops::ControlFlow;
 
-use dstore_rdb::{ModuleName, ModuleParts, ModuleWriter, RdbError, seal_payload};
+use dstore_rdb::{ModuleName, ModuleParts, ModuleWriter, RdbError};
 
 use super::{Entry, Suggestions, Text, checked};
 use crate::eval::errors;
@@ -12,16 +12,14 @@ use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::stop::Stop;
 use crate::types::collection::records::Table;
 
-const MODULE_TYPE: u8 = 7;
 const ENCODING_VERSION: u16 = 1;
-const RDB_VERSION: u16 = 10;
 /// The RDB version and the checksum.
 const FOOTER_BYTES: usize = 10;
 
 /// The parts of a DUMP payload, if it has suggestions.
 pub(crate) fn parts(dumped: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
-    let (value, _) = dumped.strip_prefix(&[MODULE_TYPE])?.split_last_chunk::<FOOTER_BYTES>()?;
-    let parts = ModuleParts::new(value, string_bytes_max).ok()?;
+    let (value, _) = dumped.split_last_chunk::<FOOTER_BYTES>()?;
+    let parts = ModuleParts::of_value(value, string_bytes_max).ok()?;
     (parts.name() == ModuleName::SUGGESTIONS && parts.version() == ENCODING_VERSION).then_some(parts)
 }
 
@@ -38,10 +36,7 @@ pub(crate) fn dump(evaluation: &Evaluation<'_>, key: &[u8]) -> Result<Vec<u8>, S
         writer.string(&[payload, b"\0"].concat());
         room.take(text.len() + payload.len()).map(ControlFlow::Continue)
     })?;
-    let mut dumped = writer.finish();
-    dumped.insert(0, MODULE_TYPE);
-    seal_payload(&mut dumped, RDB_VERSION);
-    Ok(dumped)
+    Ok(writer.into_payload())
 }
 
 /// Stores the suggestions of a DUMP payload in a slot, whatever that holds.

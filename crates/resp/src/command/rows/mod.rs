@@ -41,4 +41,5 @@ groups! {
     once,
     sketches,
     arrays,
+    time_series,
 }

@@ -70,6 +70,7 @@ impl<'a> ValueComparer<'a> {
         match kind {
             Kind::Suggestions | Kind::VectorSet => {}
             Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => {}
+            Kind::TimeSeries => {}
             Kind::String | Kind::Json => {
                 self.charge(&values, records)?;
                 let (old, new) = old.text().zip(new.text()).ok_or(NotCompared::Unreadable)?;

@@ -95,6 +95,7 @@ impl<'a> KeyValue<'a> {
             Kind::Array => "ARCOUNT",
             Kind::String | Kind::Json | Kind::Suggestions | Kind::VectorSet => return None,
             Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => return None,
+            Kind::TimeSeries => return None,
         };
         integer_of(&self.call(command, &[])?)
     }

@@ -10,6 +10,7 @@ pub mod sketch;
 mod stream;
 pub mod string;
 mod suggestions;
+pub(crate) mod time_series;
 pub mod vector_set;
 mod zset;
 
@@ -66,5 +67,6 @@ pub(crate) fn transfer_ops_for(kind: head::Kind) -> &'static ValueTypeTransferOp
         head::Kind::CuckooFilter => &sketch::CUCKOO_TRANSFER_OPS,
         head::Kind::CountMin | head::Kind::TopK | head::Kind::TDigest => &sketch::TRANSFER_OPS,
         head::Kind::Array => &array::TRANSFER_OPS,
+        head::Kind::TimeSeries => &time_series::TRANSFER_OPS,
     }
 }

@@ -1,0 +1,57 @@
+// The labels and the chart of a time series.
+
+import { svg } from "/chart.js";
+import { date, h, period, raw, soft } from "/data/format.js";
+
+const LEFT = 64;
+const BOTTOM = 22;
+const TOP = 8;
+
+/// Small times are counters of the application.
+const isDate = (ms) => ms > 1e11 && date(ms) !== null;
+const timeText = (ms) => (isDate(ms) ? date(ms) : String(ms));
+const short = (value) => (Math.abs(value) >= 1e7 ? value.toExponential(2) : String(Number(value.toPrecision(5))));
+
+export const sampleTime = (ms) => [h("code", {}, String(ms)), isDate(ms) && [" ", h("small", {}, date(ms))]];
+export const sampleValue = ({ text }) => h("code", {}, String(Number(text)));
+
+/// Round numbers from at most `min` to at least `max`.
+function ticksAround(min, max) {
+  const rough = Math.max(max / 3 - min / 3, Math.abs(max) / 1000) || 1;
+  const power = 10 ** Math.floor(Math.log10(rough));
+  const step = [1, 2, 5, 10].map((factor) => factor * power).find((step) => step >= rough) ?? rough;
+  const first = Math.floor(min / step);
+  return Array.from({ length: Math.max(Math.ceil(max / step) - first, 1) + 1 }, (_, number) => (first + number) * step);
+}
+
+/// Draws the means as a line, and each bucket's span from minimum to maximum behind it.
+function draw(plot, points) {
+  const { width, height } = plot.getBoundingClientRect();
+  const ticks = ticksAround(Math.min(...points.map((point) => point.min)), Math.max(...points.map((point) => point.max)));
+  const [start, end] = [points[0].ms, points.at(-1).ms];
+  const x = (ms) => (LEFT + ((ms - start) / (end - start || 1)) * (width - LEFT)).toFixed(1);
+  const y = (value) => height - BOTTOM - ((value - ticks[0]) / (ticks.at(-1) - ticks[0])) * (height - BOTTOM - TOP);
+  const steps = (some, field) => some.map((point) => `${x(point.ms)} ${y(point[field]).toFixed(1)}`).join("L");
+  plot.replaceChildren(
+    ...ticks.flatMap((tick) => [
+      svg("path", { class: "grid", d: `M${LEFT} ${y(tick)}H${width}` }),
+      svg("text", { x: LEFT - 10, y: y(tick) + 4, "text-anchor": "end" }, short(tick)),
+    ]),
+    svg("text", { x: 0, y: height - 3 }, timeText(start)),
+    svg("text", { x: width, y: height - 3, "text-anchor": "end" }, timeText(end)),
+    svg("path", { class: "band", d: `M${steps(points, "max")}L${steps([...points].reverse(), "min")}Z` }),
+    svg("path", { class: "line reads", d: `M${steps(points, "mean")}h0.1` }),
+  );
+}
+
+export function seriesChart({ labels, points: rows, bucket_ms }) {
+  const all = rows.map(([ms, min, mean, max]) => ({ ms, min: Number(min.text), mean: Number(mean.text), max: Number(max.text) }));
+  const points = all.filter(({ min, max }) => Number.isFinite(max - min));
+  const named = labels.map((label, place) => (place % 2 ? [raw(label.text), " "] : soft(raw(label.text), "=")));
+  const list = labels.length > 0 && h("p", {}, named);
+  if (points.length === 0) return [list];
+  const plot = svg("svg", { class: "plot", role: "img", "aria-label": "The samples over time" });
+  new ResizeObserver(() => draw(plot, points)).observe(plot);
+  const bucket = bucket_ms < 1000 ? `${bucket_ms} ms` : period(bucket_ms / 1000);
+  return [list, h("figure", {}, h("figcaption", { class: "legend" }, `Mean, minimum and maximum of every ${bucket}`), plot)];
+}

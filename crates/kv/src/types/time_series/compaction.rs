@@ -1,0 +1,283 @@
+//! [`SeriesWriter`]: adds and removes samples, and passes the changes on by the rules of their series.
+//!
+//! A rule keeps its open bucket in the head of its source. So most new samples touch one key, and one range. The destination is read and
+//! written only when a bucket closes, or when a closed one changes.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::{ControlFlow, RangeInclusive};
+
+use bytes::Bytes;
+use dstore_rdb::{Aggregator, CompactionRule, DuplicatePolicy, Sample};
+use dstore_storage::Direction;
+
+use super::aggregate::{Accumulator, Bucket, Bucketing, is_number};
+use super::samples::{ALL_TIMES, Samples};
+use super::{Opened, Series};
+use crate::eval::evaluation::Evaluation;
+use crate::eval::stop::Stop;
+
+const DUPLICATE: &str = "ERR TSDB: Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode, or either current \
+    or new value is NaN and DUPLICATE_POLICY is MAX/MIN/SUM";
+const BEYOND_RETENTION: &str = "ERR TSDB: When a series has compactions, deleting samples or compaction buckets beyond the series retention \
+    period is not possible";
+
+/// The memory of an open series besides its name, about.
+const OPEN_SERIES_BYTES: usize = 1 << 10;
+
+/// What a rule does to its destination.
+enum Compaction {
+    /// A bucket has closed.
+    Close(Sample),
+    /// A closed bucket has a new value.
+    Correct(Sample),
+    /// The buckets that start within these times are gone.
+    Remove(RangeInclusive<u64>),
+}
+
+/// What the rules do, each with the key of its destination.
+type Compactions = Vec<(Vec<u8>, Compaction)>;
+
+/// The series that a command writes. A command does not see its own changes, so each is opened once.
+#[derive(Default)]
+pub(super) struct SeriesWriter<'a> {
+    opened: BTreeMap<Bytes, Series<'a>>,
+}
+
+impl<'a> SeriesWriter<'a> {
+    pub(super) fn insert(&mut self, series: Series<'a>) {
+        self.opened.insert(series.name.clone(), series);
+    }
+
+    /// Opens a key unless it is open. Returns whether it holds a series.
+    pub(super) fn open(&mut self, evaluation: &Evaluation<'a>, name: &Bytes) -> Result<bool, Stop> {
+        evaluation.context.meter.hold(self.opened.len() * OPEN_SERIES_BYTES)?;
+        if let Entry::Vacant(entry) = self.opened.entry(name.clone()) {
+            let Opened::Found(series) = Series::open(evaluation, name)? else { return Ok(false) };
+            entry.insert(series);
+        }
+        Ok(true)
+    }
+
+    /// Adds a sample to an open series. Returns its time, or that of the last sample if it is ignored. An error reply means that nothing
+    /// has changed.
+    pub(super) fn add(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        name: &[u8],
+        sample: Sample,
+        on_duplicate: Option<DuplicatePolicy>,
+    ) -> Result<u64, Stop> {
+        let series = self.opened.get_mut(name).expect("the caller has opened it");
+        let default = evaluation.context.state.shared.time_series.options().duplicate_policy;
+        let policy = on_duplicate.or(series.header.options.duplicate_policy).or(default).unwrap_or_default();
+        if sample.time_ms < series.retained_from_ms() {
+            return Err(Stop::error("ERR TSDB: Timestamp is older than retention"));
+        }
+        let mut compactions = Compactions::new();
+        match series.samples.last() {
+            Some(last) if policy == DuplicatePolicy::Last && series.ignores(last, sample) => return Ok(last.time_ms),
+            Some(last) if sample.time_ms <= last.time_ms => {
+                series.samples.upsert(sample, |old| merge(policy, old, sample.value))?;
+                series.correct_rules(sample.time_ms, &mut compactions)?;
+            }
+            last => {
+                series.push(sample)?;
+                for rule in &mut series.header.rules {
+                    let closed = advance(rule, last, sample);
+                    compactions.extend(closed.map(|closed| (rule.destination.clone(), Compaction::Close(closed))));
+                }
+            }
+        }
+        series.is_changed = true;
+        self.compact(evaluation, name, compactions).map(|()| sample.time_ms)
+    }
+
+    /// Removes the samples of an open series within these times, and returns their number.
+    pub(super) fn remove(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        name: &[u8],
+        times: RangeInclusive<u64>,
+    ) -> Result<u64, Stop> {
+        let series = self.opened.get_mut(name).expect("the caller has opened it");
+        let start_ms = |rule: &CompactionRule| Bucketing::of(rule).bucket_at(*times.start()).start_ms;
+        if series.header.rules.iter().any(|rule| start_ms(rule) < series.retained_from_ms()) {
+            series.drop_broken_links(evaluation)?;
+            if series.header.rules.iter().any(|rule| start_ms(rule) < series.retained_from_ms()) {
+                return Err(Stop::error(BEYOND_RETENTION));
+            }
+        }
+        if times.is_empty() || series.samples.last().is_none_or(|last| last.time_ms < *times.start()) {
+            return Ok(0);
+        }
+        let (removed, mut compactions) = (series.samples.remove(times.clone())?, Compactions::new());
+        series.is_changed = removed > 0 || !series.header.rules.is_empty();
+        series.remove_from_rules(times, &mut compactions)?;
+        self.compact(evaluation, name, compactions).map(|()| removed)
+    }
+
+    fn compact(&mut self, evaluation: &mut Evaluation<'a>, source: &[u8], all: Compactions) -> Result<(), Stop> {
+        for (name, compaction) in all {
+            if !self.opened.contains_key(&name[..]) {
+                Series::find(evaluation, &name)?.into_iter().for_each(|found| self.insert(found));
+            }
+            let is_linked =
+                |series: &&mut Series<'_>| series.header.source.as_deref() == Some(source) && name != source;
+            let Some(destination) = self.opened.get_mut(&name[..]).filter(is_linked) else { continue };
+            destination.is_changed = true;
+            match compaction {
+                Compaction::Close(sample) => {
+                    destination.put(sample)?;
+                    destination.tell(evaluation, "ts.add:dest");
+                }
+                Compaction::Correct(sample) => destination.put(sample)?,
+                Compaction::Remove(times) => drop(destination.samples.remove(times)?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the series that have changed, in the order of their keys.
+    pub(super) fn store(self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
+        self.opened.into_values().try_for_each(|series| series.store(evaluation))
+    }
+}
+
+impl Series<'_> {
+    /// Whether a sample is so near the last one that the option IGNORE drops it.
+    fn ignores(&self, last: Sample, sample: Sample) -> bool {
+        let options = &self.header.options;
+        self.header.source.is_none()
+            && sample.time_ms.checked_sub(last.time_ms).is_some_and(|later_ms| later_ms <= options.ignored_ms)
+            && (sample.value - last.value).abs() <= options.ignored_difference
+    }
+
+    /// Adds a sample that is later than all others.
+    fn push(&mut self, sample: Sample) -> Result<(), Stop> {
+        if self.samples.push(sample) { self.samples.trim(self.retained_from_ms()) } else { Ok(()) }
+    }
+
+    /// Adds or replaces a sample.
+    fn put(&mut self, sample: Sample) -> Result<(), Stop> {
+        match self.samples.last() {
+            Some(last) if sample.time_ms <= last.time_ms => self.samples.upsert(sample, |_| Ok(sample.value)),
+            _ => self.push(sample),
+        }
+    }
+
+    /// Aggregates the buckets with this time again.
+    fn correct_rules(&mut self, time_ms: u64, compactions: &mut Compactions) -> Result<(), Stop> {
+        let retained = Retained { from_ms: self.retained_from_ms(), samples: &self.samples };
+        for rule in &mut self.header.rules {
+            let bucket = Bucketing::of(rule).bucket_at(time_ms);
+            if retained.samples.last().is_some_and(|last| bucket.contains(last.time_ms)) {
+                retained.reopen(rule, bucket)?;
+            } else {
+                compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates the rules after the samples within these times were removed.
+    fn remove_from_rules(&mut self, times: RangeInclusive<u64>, compactions: &mut Compactions) -> Result<(), Stop> {
+        let retained = Retained { from_ms: self.retained_from_ms(), samples: &self.samples };
+        for rule in &mut self.header.rules {
+            let bucketing = Bucketing::of(rule);
+            let [first, last] = [*times.start(), *times.end()].map(|time_ms| bucketing.bucket_at(time_ms));
+            let open = retained.samples.last().map(|sample| bucketing.bucket_at(sample.time_ms));
+            // The bucket of the new last sample is open again, so it leaves the destination.
+            let removed_from_ms = open.map_or(first.start_ms, |open| open.start_ms.min(first.end_ms));
+            compactions.push((rule.destination.clone(), Compaction::Remove(removed_from_ms..=last.start_ms)));
+            for bucket in [Some(first), (last != first).then_some(last)].into_iter().flatten() {
+                if open.is_some_and(|open| bucket.start_ms < open.start_ms) {
+                    compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));
+                }
+            }
+            match open {
+                Some(open) if open.start_ms <= last.start_ms => retained.reopen(rule, open)?,
+                Some(_) => {}
+                None => (rule.open_bucket_ms, rule.partial) = Default::default(),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The samples within the retention.
+struct Retained<'s, 'a> {
+    samples: &'s Samples<'a>,
+    from_ms: u64,
+}
+
+impl Retained<'_, '_> {
+    fn accumulate(&self, aggregator: Aggregator, bucket: Bucket) -> Result<Accumulator, Stop> {
+        let before = match bucket.start_ms.checked_sub(1).filter(|_| aggregator == Aggregator::Twa) {
+            Some(to_ms) => self.samples.find(self.from_ms..=to_ms, Direction::Backward, is_number)?,
+            None => None,
+        };
+        let mut accumulator = Accumulator::new(aggregator);
+        self.samples.visit(bucket.start_ms.max(self.from_ms)..=bucket.end_ms - 1, Direction::Forward, |sample| {
+            accumulator.add(sample, bucket.start_ms, before);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(accumulator)
+    }
+
+    fn reopen(&self, rule: &mut CompactionRule, bucket: Bucket) -> Result<(), Stop> {
+        rule.partial = self.accumulate(rule.aggregator, bucket)?.partial;
+        rule.open_bucket_ms = Some(bucket.start_ms);
+        Ok(())
+    }
+
+    /// What the destination needs to have the present value of a closed bucket.
+    fn closed(&self, aggregator: Aggregator, bucket: Bucket) -> Result<Compaction, Stop> {
+        let accumulator = self.accumulate(aggregator, bucket)?;
+        if accumulator.is_empty() {
+            return Ok(Compaction::Remove(bucket.start_ms..=bucket.start_ms));
+        }
+        let after = match aggregator {
+            Aggregator::Twa => self.samples.find(bucket.end_ms..=*ALL_TIMES.end(), Direction::Forward, is_number)?,
+            _ => None,
+        };
+        Ok(Compaction::Correct(Sample { time_ms: bucket.start_ms, value: accumulator.finish(bucket.end_ms, after) }))
+    }
+}
+
+/// Gives a rule the sample that follows `last`. Returns the bucket that this closes, unless it is empty.
+fn advance(rule: &mut CompactionRule, last: Option<Sample>, sample: Sample) -> Option<Sample> {
+    let bucketing = Bucketing::of(rule);
+    let (start_ms, mut accumulator) = (bucketing.bucket_at(sample.time_ms).start_ms, Accumulator::of(rule));
+    let (mut closed, mut before) = (None, None);
+    if let Some(open_ms) = rule.open_bucket_ms.replace(start_ms).filter(|open_ms| *open_ms != start_ms) {
+        let value = accumulator.finish(bucketing.bucket_at(open_ms).end_ms, Some(sample).filter(|it| is_number(*it)));
+        closed = (!accumulator.is_empty()).then_some(Sample { time_ms: open_ms, value });
+        (accumulator, before) = (Accumulator::new(rule.aggregator), last.filter(|last| is_number(*last)));
+    }
+    accumulator.add(sample, start_ms, before);
+    rule.partial = accumulator.partial;
+    closed
+}
+
+/// The value that a rule's open bucket has so far.
+pub(super) fn open_sample(rule: &CompactionRule) -> Option<Sample> {
+    let accumulator = Accumulator::of(rule);
+    let time_ms = rule.open_bucket_ms.filter(|_| !accumulator.is_empty())?;
+    Some(Sample { time_ms, value: accumulator.finish(time_ms, None) })
+}
+
+/// The value of a time that gets a second sample.
+fn merge(policy: DuplicatePolicy, old: f64, new: f64) -> Result<f64, Stop> {
+    Ok(match policy {
+        DuplicatePolicy::Block => return Err(Stop::error(DUPLICATE)),
+        DuplicatePolicy::First if old.is_nan() => new,
+        DuplicatePolicy::Last if new.is_nan() => old,
+        DuplicatePolicy::First => old,
+        DuplicatePolicy::Last => new,
+        _ if old.is_nan() != new.is_nan() => return Err(Stop::error(DUPLICATE)),
+        DuplicatePolicy::Min => old.min(new),
+        DuplicatePolicy::Max => old.max(new),
+        DuplicatePolicy::Sum => old + new,
+    })
+}

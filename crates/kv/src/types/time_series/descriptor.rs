@@ -1,0 +1,117 @@
+//! The generic operations on time series: encoding, size, DUMP and RESTORE.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_rdb::TimeSeriesValue;
+use dstore_resp::Reply;
+use dstore_storage::Direction;
+use dstore_storage::layout::key;
+
+use super::labels::Labels;
+use super::samples::ALL_TIMES;
+use super::{Series, index};
+use crate::eval::error::ViewError;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
+use crate::eval::size::RECORD_OVERHEAD_BYTES;
+use crate::eval::stop::Stop;
+use crate::eval::value::Record;
+use crate::types::descriptor::Descriptor;
+use crate::types::payload::{Dumped, refuse};
+
+/// What the meter charges for each byte of a payload. A byte may hold four samples, which are decoded and encoded twice.
+const PAYLOAD_BYTE_COST: usize = 32;
+/// The count and the first sample of a chunk.
+const CHUNK_FIELD_BYTES: usize = 16;
+
+pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
+    encoding: |_, _, _| Ok("raw"),
+    member_bytes: |evaluation, _, key, _| record_bytes(&Series::existing(evaluation, &Bytes::copy_from_slice(key))?),
+    dump,
+    recognizes: |dumped| TimeSeriesValue::is_value(dumped.bytes),
+    restore,
+    each_element: None,
+    each_sortable: None,
+};
+
+/// The size of the records below the head.
+pub(super) fn record_bytes(series: &Series<'_>) -> Result<u64, Stop> {
+    let chunk_bytes = (series.slot.data_key().len() + RECORD_OVERHEAD_BYTES + CHUNK_FIELD_BYTES) as u64;
+    Ok(series.samples.older_bytes() + series.samples.older_chunks() * chunk_bytes + series.labels()?.bytes_len() as u64)
+}
+
+/// The payload has the rules and the source, as a value in Redis's files does. Redis's own DUMP leaves them out, but its RESTORE takes them.
+fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
+    let mut series = Series::existing(evaluation, &Bytes::copy_from_slice(key))?;
+    series.drop_broken_links(evaluation)?;
+    let mut value = TimeSeriesValue::default();
+    value.labels = series.labels()?.0.iter().map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
+    (value.name, value.options) = (key.to_vec(), series.header.options);
+    (value.source, value.rules) = (series.header.source.take(), std::mem::take(&mut series.header.rules));
+    let (mut room, mut counted_bytes) = (ReplyRoom::new(evaluation), 0);
+    series.samples.visit(series.retained_from_ms()..=*ALL_TIMES.end(), Direction::Forward, |sample| {
+        value.push(sample);
+        if value.chunk_bytes() > counted_bytes {
+            room.take(value.chunk_bytes() - counted_bytes)?;
+            counted_bytes = value.chunk_bytes();
+            evaluation.context.meter.hold(2 * counted_bytes)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(Some(value.dump()))
+}
+
+fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<TimeSeriesValue, Stop> {
+    if !evaluation.context.state.features.has_arrays_and_time_series {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
+    let bytes_max = evaluation.context.limits.value_bytes_max;
+    evaluation.context.meter.expect((dumped.unpacked_bytes_max(bytes_max) * PAYLOAD_BYTE_COST) as u64)?;
+    let value = TimeSeriesValue::decode(dumped.bytes, bytes_max).map_err(refuse)?;
+    evaluation.context.meter.hold(value.chunk_bytes())?;
+    Ok(value)
+}
+
+fn restore(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    dumped: Dumped<'_>,
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    let mut value = decode(evaluation, &dumped)?;
+    let name = key::decode(slot.data_key()).map_err(|error| ViewError::corrupt(slot.data_key(), error))?.key.into();
+    let mut series = Series { expires_at_ms, ..Series::new(evaluation, &name, slot, value.options)? };
+    (series.header.source, series.header.rules) = (value.source.take(), std::mem::take(&mut value.rules));
+    series.header.check_size()?;
+    let labels = Labels(value.labels.drain(..).map(|(name, value)| (name.into(), value.into())).collect());
+    series.set_labels(evaluation, &labels)?;
+    if !labels.is_empty() {
+        index::collect_garbage(evaluation, &name)?;
+    }
+    for sample in value.samples() {
+        if series.samples.push(sample) {
+            series.samples.records.maybe_spill(&[]);
+            series.samples.records.hold(value.chunk_bytes())?;
+        }
+    }
+    series.samples.records.maybe_spill_rest();
+    series.store(evaluation)
+}
+
+/// `KV.TSRESTORE key payload`: appends the samples of a payload, and passes the rules by. So a series can be restored in pieces.
+pub(super) fn restore_more(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let mut series = Series::existing(evaluation, &command.args[1])?;
+    let value = decode(evaluation, &Dumped::new(&command.args[2], evaluation.context.limits.value_bytes_max)?)?;
+    if value.samples().next().zip(series.samples.last()).is_some_and(|(next, last)| next.time_ms <= last.time_ms) {
+        return Err(Stop::error("ERR TSDB: the samples must be later than those of the series"));
+    }
+    for sample in value.samples() {
+        if series.samples.push(sample) {
+            series.samples.records.hold(value.chunk_bytes())?;
+        }
+    }
+    series.is_changed = true;
+    series.tell(evaluation, "ts.add");
+    series.store(evaluation).map(|()| Reply::OK)
+}

@@ -1,0 +1,375 @@
+//! [`Samples`]: the compressed chunks of one series.
+//!
+//! The newest chunk is in the head, and is empty only if the series is. Each older one has a record, under the time of its last sample.
+//! So the first record from a time on is the first chunk that a read from that time needs.
+
+use std::ops::{Bound, ControlFlow, RangeInclusive};
+
+use dstore_rdb::{ChunkReader, ChunkState, CompressedChunk, Sample};
+use dstore_storage::Direction;
+
+use super::codec::{put_numbers, put_sample, take_numbers, take_sample};
+use crate::eval::stop::Stop;
+use crate::types::collection::records::{Records, Table};
+
+/// The newest chunk gets a record at this size. Each new sample logs the newest chunk, so it is short.
+const CHUNK_BYTES: usize = 256;
+/// A chunk that grows beyond this by samples out of order is split.
+const CHUNK_BYTES_MAX: usize = CHUNK_BYTES * 3 / 2;
+/// The most chunks that one write removes for the retention.
+const TRIMMED_CHUNKS_MAX: usize = 64;
+/// What the meter charges for decoding a sample.
+const SAMPLE_COST: usize = 16;
+
+/// All times that a sample may have.
+pub(super) const ALL_TIMES: RangeInclusive<u64> = 0..=i64::MAX as u64;
+
+/// A chunk, as a scan finds it.
+pub(super) struct StoredChunk<'r> {
+    pub(super) count: u64,
+    pub(super) first: Sample,
+    pub(super) last_ms: u64,
+    pub(super) bits: &'r [u8],
+}
+
+impl<'r> StoredChunk<'r> {
+    fn decode(key: &[u8], mut record: &'r [u8]) -> Option<StoredChunk<'r>> {
+        let ([count], first) = (take_numbers(&mut record)?, take_sample(&mut record)?);
+        Some(StoredChunk { count, first, last_ms: u64::from_be_bytes(key.try_into().ok()?), bits: record })
+    }
+
+    fn samples(&self) -> ChunkReader<'r> {
+        ChunkReader::new(self.count, self.first, self.bits)
+    }
+
+    fn extent(&self) -> Extent {
+        Extent { last_ms: self.last_ms, count: self.count, bytes: self.bits.len() as u64 }
+    }
+}
+
+/// What the removal of a chunk's record needs to know.
+#[derive(Clone, Copy)]
+struct Extent {
+    last_ms: u64,
+    count: u64,
+    bytes: u64,
+}
+
+/// The sums over the chunks that have records.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    chunks: u64,
+    samples: u64,
+    bytes: u64,
+}
+
+/// See the [module](self). It also holds samples beyond the retention, until their whole chunk is.
+pub(super) struct Samples<'a> {
+    pub(super) records: Records<'a>,
+    older: Totals,
+    /// No record has an earlier time. Scans begin here, so that they do not pass the tombstones of removed chunks.
+    floor_ms: u64,
+    newest: CompressedChunk,
+}
+
+impl<'a> Samples<'a> {
+    pub(super) fn new(records: Records<'a>) -> Samples<'a> {
+        Samples { records, older: Totals::default(), floor_ms: 0, newest: CompressedChunk::default() }
+    }
+
+    /// Reads the end of a head.
+    pub(super) fn decode(records: Records<'a>, mut bytes: &[u8]) -> Option<Samples<'a>> {
+        let [chunks, samples, older_bytes, floor_ms] = take_numbers(&mut bytes)?;
+        let [count, bit_len, distance_ms, leading_zeros, trailing_zeros] = take_numbers(&mut bytes)?;
+        let (first, last) = (take_sample(&mut bytes)?, take_sample(&mut bytes)?);
+        let (leading_zeros, trailing_zeros) = (leading_zeros.try_into().ok()?, trailing_zeros.try_into().ok()?);
+        let state = ChunkState { last, distance_ms, leading_zeros, trailing_zeros };
+        let mut bits = Vec::with_capacity(bytes.len() + CompressedChunk::SAMPLE_BYTES_MAX);
+        bits.extend_from_slice(bytes);
+        let newest = CompressedChunk { count, first, state, bit_len, bytes: bits };
+        let older = Totals { chunks, samples, bytes: older_bytes };
+        (bit_len.div_ceil(8) == bytes.len() as u64).then_some(Samples { records, older, floor_ms, newest })
+    }
+
+    /// Adds its fields to a head, and returns the bytes that follow them.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) -> &[u8] {
+        let CompressedChunk { count, first, state, bit_len, ref bytes } = self.newest;
+        put_numbers(out, [self.older.chunks, self.older.samples, self.older.bytes, self.floor_ms]);
+        put_numbers(out, [count, bit_len, state.distance_ms, state.leading_zeros.into(), state.trailing_zeros.into()]);
+        put_sample(out, first);
+        put_sample(out, state.last);
+        bytes
+    }
+
+    /// The same samples, with a copy of all records in a new generation of the key at `data_key`.
+    pub(super) fn copy_to(&self, data_key: &[u8], generation: u64) -> Result<Samples<'a>, Stop> {
+        Ok(Samples { records: self.records.copy_to(data_key, generation)?, newest: self.newest.clone(), ..*self })
+    }
+
+    pub(super) fn last(&self) -> Option<Sample> {
+        self.newest.last()
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.older.samples + self.newest.count
+    }
+
+    /// The number of chunks that have records.
+    pub(super) fn older_chunks(&self) -> u64 {
+        self.older.chunks
+    }
+
+    /// The size of the bits of those chunks.
+    pub(super) fn older_bytes(&self) -> u64 {
+        self.older.bytes
+    }
+
+    /// Visits the chunks that overlap these times, until `visit` breaks or fails.
+    pub(super) fn visit_chunks(
+        &self,
+        times: RangeInclusive<u64>,
+        direction: Direction,
+        visit: &mut dyn FnMut(StoredChunk<'_>) -> Result<ControlFlow<()>, Stop>,
+    ) -> Result<(), Stop> {
+        let CompressedChunk { count, first, state, ref bytes, .. } = self.newest;
+        let newest = StoredChunk { count, first, last_ms: state.last.time_ms, bits: bytes };
+        let has_newest = count > 0 && first.time_ms <= *times.end();
+        if times.is_empty() || *times.start() > newest.last_ms {
+            return Ok(());
+        }
+        if direction == Direction::Forward {
+            if self.scan(times, direction, visit)?.is_continue() && has_newest {
+                return visit(newest).map(drop);
+            }
+        } else if !has_newest || visit(newest)?.is_continue() {
+            return self.scan(times, direction, visit).map(drop);
+        }
+        Ok(())
+    }
+
+    /// The same for the chunks that have records. Returns whether `visit` has broken.
+    fn scan(
+        &self,
+        times: RangeInclusive<u64>,
+        direction: Direction,
+        visit: &mut dyn FnMut(StoredChunk<'_>) -> Result<ControlFlow<()>, Stop>,
+    ) -> Result<ControlFlow<()>, Stop> {
+        let (from_ms, to_ms) = times.into_inner();
+        let (start_ms, mut end_ms) = (from_ms.max(self.floor_ms), self.newest.first.time_ms);
+        if direction == Direction::Backward && to_ms < end_ms {
+            // The chunk that has `to_ms` is stored under a later time.
+            let _ = self.scan(to_ms..=to_ms, Direction::Forward, &mut |chunk| {
+                end_ms = chunk.last_ms;
+                Ok(ControlFlow::Break(()))
+            })?;
+            end_ms = if end_ms == self.newest.first.time_ms { to_ms } else { end_ms };
+        }
+        if self.older.chunks == 0 || start_ms > end_ms || start_ms >= self.newest.first.time_ms {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let (start, end) = (start_ms.to_be_bytes(), end_ms.to_be_bytes());
+        let mut flow = Ok(ControlFlow::Continue(()));
+        let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+        self.records.scan(Table::SampleChunks, bounds, direction, &mut |key, record| {
+            match StoredChunk::decode(key, record) {
+                Some(chunk) if chunk.first.time_ms > to_ms => return ControlFlow::Break(()),
+                Some(chunk) => flow = visit(chunk),
+                None => flow = Err(self.records.corrupt()),
+            }
+            *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
+        })?;
+        flow
+    }
+
+    /// Visits the samples within these times, until `visit` breaks or fails.
+    pub(super) fn visit(
+        &self,
+        times: RangeInclusive<u64>,
+        direction: Direction,
+        mut visit: impl FnMut(Sample) -> Result<ControlFlow<()>, Stop>,
+    ) -> Result<(), Stop> {
+        let (from_ms, to_ms) = (*times.start(), *times.end());
+        let mut reversed = Vec::new();
+        self.visit_chunks(times, direction, &mut |chunk| {
+            self.records.spend(chunk.count as usize * SAMPLE_COST)?;
+            for sample in chunk.samples().take_while(|sample| sample.time_ms <= to_ms) {
+                if sample.time_ms < from_ms {
+                } else if direction == Direction::Backward {
+                    reversed.push(sample);
+                } else if visit(sample)?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            while let Some(sample) = reversed.pop() {
+                if visit(sample)?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// The first sample within these times, in this direction, that is `wanted`.
+    pub(super) fn find(
+        &self,
+        times: RangeInclusive<u64>,
+        direction: Direction,
+        wanted: impl Fn(Sample) -> bool,
+    ) -> Result<Option<Sample>, Stop> {
+        let mut found = None;
+        self.visit(times, direction, |sample| {
+            found = wanted(sample).then_some(sample);
+            Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        Ok(found)
+    }
+
+    /// The number of samples before a time.
+    pub(super) fn count_before(&self, time_ms: u64) -> Result<u64, Stop> {
+        let (Some(to_ms), mut count) = (time_ms.checked_sub(1), 0) else { return Ok(0) };
+        self.visit_chunks(0..=to_ms, Direction::Forward, &mut |chunk| {
+            let is_whole = chunk.last_ms <= to_ms;
+            count +=
+                if is_whole { chunk.count } else { chunk.samples().filter(|it| it.time_ms <= to_ms).count() as u64 };
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(count)
+    }
+
+    /// Adds a sample that is later than all others. Returns whether that began a new chunk.
+    pub(super) fn push(&mut self, sample: Sample) -> bool {
+        let is_full = self.newest.bytes.len() >= CHUNK_BYTES;
+        if is_full {
+            let full = std::mem::take(&mut self.newest);
+            self.put_record(&full);
+        }
+        self.newest.push(sample);
+        is_full
+    }
+
+    /// Stores a sample that is not later than all others. If its time is taken, `merge` makes the value from the old one.
+    pub(super) fn upsert(&mut self, sample: Sample, merge: impl FnOnce(f64) -> Result<f64, Stop>) -> Result<(), Stop> {
+        let (mut extent, mut samples) = (None, Vec::new());
+        let _ = self.scan(sample.time_ms..=*ALL_TIMES.end(), Direction::Forward, &mut |chunk| {
+            (extent, samples) = (Some(chunk.extent()), chunk.samples().collect());
+            Ok(ControlFlow::Break(()))
+        })?;
+        if extent.is_none() {
+            samples.extend(self.newest.samples());
+        }
+        self.records.spend(2 * samples.len() * SAMPLE_COST)?;
+        match samples.binary_search_by_key(&sample.time_ms, |it| it.time_ms) {
+            Ok(at) => samples[at].value = merge(samples[at].value)?,
+            Err(at) => samples.insert(at, sample),
+        }
+        let mut chunk = compress(&samples);
+        if chunk.bytes.len() > CHUNK_BYTES_MAX {
+            let (earlier, later) = samples.split_at(samples.len() / 2);
+            self.put_record(&compress(earlier));
+            chunk = compress(later);
+        }
+        match extent {
+            Some(extent) => {
+                self.remove_record(extent);
+                self.put_record(&chunk);
+            }
+            None => self.newest = chunk,
+        }
+        Ok(())
+    }
+
+    /// Removes the samples within these times, and returns their number.
+    pub(super) fn remove(&mut self, times: RangeInclusive<u64>) -> Result<u64, Stop> {
+        if times.is_empty() {
+            return Ok(0);
+        }
+        let before = self.len();
+        let rest_of =
+            |samples: ChunkReader<'_>| compress(&Vec::from_iter(samples.filter(|it| !times.contains(&it.time_ms))));
+        let (mut removed, mut rests) = (Vec::new(), Vec::new());
+        let _ = self.scan(times.clone(), Direction::Forward, &mut |chunk| {
+            removed.push(chunk.extent());
+            if !(times.contains(&chunk.first.time_ms) && times.contains(&chunk.last_ms)) {
+                rests.push(rest_of(chunk.samples()));
+            }
+            self.records.hold(removed.len() * (self.records.prefix_len() + 128))?;
+            Ok(ControlFlow::Continue(()))
+        })?;
+        if let Some(last) = removed.last().filter(|_| self.scan_begins_with(&removed, *times.start())) {
+            self.floor_ms = last.last_ms;
+        }
+        removed.into_iter().for_each(|extent| self.remove_record(extent));
+        rests.iter().for_each(|rest| self.put_record(rest));
+        let rest = rest_of(self.newest.samples());
+        if rest.count == 0 {
+            self.take_last_record()?
+        } else {
+            self.newest = rest
+        }
+        Ok(before - self.len())
+    }
+
+    /// Whether no record lies before those that a scan from `from_ms` has found.
+    fn scan_begins_with(&self, found: &[Extent], from_ms: u64) -> bool {
+        from_ms <= self.floor_ms || found.len() as u64 == self.older.chunks
+    }
+
+    /// Replaces the newest chunk by the one before it.
+    fn take_last_record(&mut self) -> Result<(), Stop> {
+        let (mut extent, mut chunk) = (None, CompressedChunk::default());
+        let _ = self.scan(ALL_TIMES, Direction::Backward, &mut |last| {
+            extent = Some(last.extent());
+            last.samples().for_each(|sample| chunk.push(sample));
+            Ok(ControlFlow::Break(()))
+        })?;
+        extent.into_iter().for_each(|extent| self.remove_record(extent));
+        self.newest = chunk;
+        Ok(())
+    }
+
+    /// Removes the oldest chunks that end before a time. If there are many, later calls remove the rest.
+    pub(super) fn trim(&mut self, time_ms: u64) -> Result<(), Stop> {
+        if time_ms <= self.floor_ms {
+            return Ok(());
+        }
+        let (mut expired, mut floor_ms) = (Vec::new(), self.floor_ms);
+        let _ = self.scan(ALL_TIMES, Direction::Forward, &mut |chunk| {
+            floor_ms = chunk.last_ms;
+            if chunk.last_ms >= time_ms || expired.len() == TRIMMED_CHUNKS_MAX {
+                return Ok(ControlFlow::Break(()));
+            }
+            expired.push(chunk.extent());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        self.floor_ms = floor_ms;
+        expired.into_iter().for_each(|extent| self.remove_record(extent));
+        Ok(())
+    }
+
+    fn put_record(&mut self, chunk: &CompressedChunk) {
+        let mut fields = Vec::with_capacity(24);
+        put_numbers(&mut fields, [chunk.count]);
+        put_sample(&mut fields, chunk.first);
+        let last_ms = chunk.state.last.time_ms;
+        self.records.put_parts(Table::SampleChunks, &last_ms.to_be_bytes(), &[&fields, &chunk.bytes]);
+        self.floor_ms = if self.older.chunks == 0 { last_ms } else { self.floor_ms.min(last_ms) };
+        self.older.chunks += 1;
+        self.older.samples += chunk.count;
+        self.older.bytes += chunk.bytes.len() as u64;
+    }
+
+    fn remove_record(&mut self, extent: Extent) {
+        self.records.remove(Table::SampleChunks, &extent.last_ms.to_be_bytes());
+        self.older.chunks -= 1;
+        self.older.samples -= extent.count;
+        self.older.bytes -= extent.bytes;
+    }
+}
+
+fn compress(samples: &[Sample]) -> CompressedChunk {
+    let mut chunk = CompressedChunk { bytes: Vec::with_capacity(CHUNK_BYTES_MAX), ..CompressedChunk::default() };
+    for sample in samples {
+        chunk.push(*sample);
+    }
+    chunk
+}
