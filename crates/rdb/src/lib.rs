@@ -22,6 +22,7 @@
 //!
 //! Read [`Listpack`] first, then [`Element`].
 
+mod array_payload;
 mod codec;
 mod crc64;
 mod downgrade;
@@ -44,6 +45,7 @@ mod time_series;
 mod value;
 mod vector_set;
 
+pub use array_payload::ArrayWriter;
 pub use downgrade::downgrade_for_redis_7_0;
 pub use element_id::ElementId;
 pub use error::{ModuleName, RdbError};
@@ -68,8 +70,8 @@ pub use time_series::{
     SeriesOptions, TimeSeriesValue,
 };
 pub use value::{
-    ArrayHeader, ArrayPart, ArrayReader, ArrayWriter, Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry,
-    StreamExtras, StreamId, StreamNode, StreamNodeBuf, StreamPart, StreamProducer, ValueWriter, array_float,
+    ArrayHeader, ArrayPart, ArrayReader, Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamExtras,
+    StreamId, StreamNode, StreamNodeBuf, StreamPart, StreamProducer, ValueWriter, array_float, array_float_text,
 };
 pub use vector_set::{
     VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetLink, VectorSetReader, VectorSetWriter,

@@ -1,4 +1,4 @@
-//! The arrays of Redis 8.8: [`ArrayReader`] and [`ArrayWriter`].
+//! The arrays of Redis 8.8: their format, and [`ArrayReader`].
 //!
 //! ```text
 //! 28 | n | (0, or 1 | index of the last insertion) | (index | value) ...
@@ -9,19 +9,18 @@
 //! [`Element`](super::Element) is closed to new variants, so files and payloads pass over an array as over a module's value, which they
 //! name [`ModuleName::ARRAY`]. [`ArrayReader`] decodes the bytes that they keep.
 
-use crate::codec::{Input, Stop, Text, write_length, write_string};
+use crate::codec::{Input, Stop, Text};
 use crate::error::{ModuleName, RdbError};
-use crate::integer::{Decimal, parse_i64};
-use crate::payload::seal_payload;
+use crate::integer::Decimal;
 use crate::score::ScoreText;
 
-pub(super) const TYPE: u8 = 28;
-pub(super) const VERSION: u16 = 14;
+pub(crate) const TYPE: u8 = 28;
+pub(crate) const VERSION: u16 = 14;
 
 /// Redis keeps a value within a pointer if it can, and needs two bits to tell what is there.
-const TAG_BITS: u32 = 2;
+pub(crate) const TAG_BITS: u32 = 2;
 const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
-const SHORT_STRING_BYTES_MAX: usize = 7;
+pub(crate) const SHORT_STRING_BYTES_MAX: usize = 7;
 
 /// What precedes the elements of an array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,8 +81,8 @@ fn read_element<'a>(input: &mut Input<'a>) -> Result<(u64, Encoded<'a>), Stop> {
     Ok((index, value))
 }
 
-/// The text of a float in two parts. A whole number ends in `.0`.
-fn float_text(float: f64) -> (ScoreText, &'static [u8]) {
+/// The value that a double stands for in an array, in two parts. A whole number ends in `.0`.
+pub fn array_float_text(float: f64) -> (ScoreText, &'static [u8]) {
     let digits = ScoreText::new(float);
     (digits, if digits.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9')) { b".0" } else { b"" })
 }
@@ -94,7 +93,7 @@ pub fn array_float(value: &[u8]) -> Option<f64> {
         return None;
     }
     let float = str::from_utf8(value).ok()?.parse().ok().filter(|float: &f64| float.to_bits() & TAG_MASK == 0)?;
-    let (digits, suffix) = float_text(float);
+    let (digits, suffix) = array_float_text(float);
     (value.strip_suffix(suffix)? == &digits[..]).then_some(float)
 }
 
@@ -194,7 +193,7 @@ impl ArrayReader {
         match value {
             Encoded::Integer(integer) => self.scratch.extend_from_slice(&Decimal::new(integer)),
             Encoded::Float(float) => {
-                let (digits, suffix) = float_text(float);
+                let (digits, suffix) = array_float_text(float);
                 self.scratch.extend(digits.iter().chain(suffix));
             }
             Encoded::String { text: Text::Plain(value), bytes_max } if value.len() <= bytes_max => {
@@ -212,46 +211,5 @@ impl ArrayReader {
             }
         }
         Ok(Some(ArrayPart::Element { index, value: &self.scratch }))
-    }
-}
-
-/// Writes the DUMP payload of an array.
-#[derive(Debug)]
-pub struct ArrayWriter {
-    payload: Vec<u8>,
-}
-
-impl ArrayWriter {
-    /// Begins an array. As many elements as the header counts must follow.
-    pub fn new(header: ArrayHeader) -> ArrayWriter {
-        let mut payload = vec![TYPE];
-        write_length(&mut payload, header.count);
-        payload.push(u8::from(header.cursor > 0));
-        if let Some(last) = header.cursor.checked_sub(1) {
-            write_length(&mut payload, last);
-        }
-        ArrayWriter { payload }
-    }
-
-    /// Adds an element, in the form that Redis chooses.
-    pub fn push(&mut self, index: u64, value: &[u8]) {
-        let out = &mut self.payload;
-        write_length(out, index);
-        if let Some(integer) = parse_i64(value).filter(|integer| integer << TAG_BITS >> TAG_BITS == *integer) {
-            out.push(1);
-            out.extend_from_slice(&integer.to_le_bytes());
-        } else if let Some(float) = array_float(value) {
-            out.push(2);
-            out.extend_from_slice(&float.to_le_bytes());
-        } else {
-            out.push(if value.len() <= SHORT_STRING_BYTES_MAX { 3 } else { 0 });
-            write_string(out, value.into());
-        }
-    }
-
-    /// The payload, with its version and checksum.
-    pub fn finish(mut self) -> Vec<u8> {
-        seal_payload(&mut self.payload, VERSION);
-        self.payload
     }
 }

@@ -33,7 +33,7 @@
 //!
 //! `n` is a length. Packed parts stand as strings do, so they may be compressed. Deadlines are milliseconds since the Unix epoch.
 
-mod array;
+pub(crate) mod array;
 mod collection;
 mod node;
 mod stream;
@@ -42,7 +42,7 @@ mod stream_node;
 mod write;
 
 use self::array::ArraySkipper;
-pub use self::array::{ArrayHeader, ArrayPart, ArrayReader, ArrayWriter, array_float};
+pub use self::array::{ArrayHeader, ArrayPart, ArrayReader, array_float, array_float_text};
 use self::collection::CollectionReader;
 pub(crate) use self::stream::StreamReader;
 pub use self::stream::{StreamId, StreamPart};
