@@ -64,7 +64,8 @@ fn match_class(pattern: &[u8], byte: u8, nocase: bool) -> (bool, usize) {
     loop {
         match &pattern[at..] {
             [b'\\', escaped, ..] => {
-                found |= same(*escaped, byte, nocase);
+                // Redis ignores no case here.
+                found |= *escaped == byte;
                 at += 2;
             }
             [b']', ..] => {
