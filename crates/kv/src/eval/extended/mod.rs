@@ -8,9 +8,12 @@
 //! Cost is bounded: a number has at most [`Extended::CHARS_MAX`] characters, and one that is certainly out of range is
 //! refused before any big number is built.
 
+mod operand;
 mod parse;
 
 use num_bigint::BigUint;
+
+pub(crate) use self::operand::Operand;
 
 /// A number that is not NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,20 +55,13 @@ impl Extended {
     pub(crate) const MAX: Extended =
         Extended::Finite { negative: false, significand: u64::MAX, exponent: EXPONENT_MAX };
 
-    /// The same number as a finite double.
-    pub(crate) fn from_finite(double: f64) -> Extended {
-        let (biased, fraction) = ((double.to_bits() >> 52 & 0x7FF).cast_signed(), double.to_bits() & ((1 << 52) - 1));
-        let significand = fraction | u64::from(biased > 0) << 52;
-        Extended::rounded(double.is_sign_negative(), significand.into(), false, biased.max(1) - 1075)
-    }
-
     /// The number without its fraction. None if the number is outside the range of an `i64`.
-    pub(crate) fn truncated(self) -> Option<i64> {
+    fn truncated(self) -> Option<i64> {
         let Extended::Finite { negative, significand, exponent: exponent @ ..=0 } = self else { return None };
         let magnitude = i128::from(significand.checked_shr(exponent.unsigned_abs()).unwrap_or(0));
         i64::try_from(if negative { -magnitude } else { magnitude })
             .ok()
-            .filter(|_| !Extended::from(i64::MAX).is_below(self))
+            .filter(|_| !Operand::from(i64::MAX).to_extended().is_below(self))
     }
 
     pub(crate) fn is_finite(self) -> bool {
@@ -203,12 +199,6 @@ impl Extended {
             _ if digits.len() == 1 => format!("{sign}{digits}e{power:+03}"),
             _ => format!("{sign}{}.{}e{power:+03}", &digits[..1], &digits[1..]),
         }
-    }
-}
-
-impl From<i64> for Extended {
-    fn from(integer: i64) -> Extended {
-        Extended::rounded(integer < 0, integer.unsigned_abs().into(), false, 0)
     }
 }
 

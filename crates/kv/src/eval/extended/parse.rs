@@ -43,14 +43,18 @@ impl Extended {
     }
 }
 
-/// Parses up to 18 digits with a point among them, without an allocation. None for other texts, and for zero.
+/// Parses up to 19 digits with or without a point, and allocates nothing. None for other texts, and for zero.
 fn parse_short(negative: bool, text: &[u8]) -> Option<Extended> {
-    let point = text.iter().position(|byte| *byte == b'.').filter(|_| text.len() <= 19)?;
-    let mut digits = text[..point].iter().chain(&text[point + 1..]);
+    if text.len() > 19 {
+        return None;
+    }
+    let point = text.iter().position(|byte| *byte == b'.').unwrap_or(text.len());
+    let fraction = text.get(point + 1..).unwrap_or_default();
+    let mut digits = text[..point].iter().chain(fraction);
     let number = digits.try_fold(0, |number, byte| Some(number * 10 + u64::from(char::from(*byte).to_digit(10)?)))?;
     // A numerator of 128 bits and a divisor of up to 60 leave enough bits to round.
     let shift = 127 - number.checked_ilog2()?;
-    let (numerator, divisor) = (u128::from(number) << shift, u128::from(10u64.pow((text.len() - point - 1) as u32)));
+    let (numerator, divisor) = (u128::from(number) << shift, u128::from(10u64.pow(fraction.len() as u32)));
     let quotient = numerator / divisor;
     Some(Extended::rounded(negative, quotient, quotient * divisor != numerator, -i64::from(shift)))
 }

@@ -2,19 +2,19 @@
 
 use std::ops::ControlFlow;
 
-use dstore_rdb::array_float;
 use dstore_resp::Reply;
 
 use super::commands::{parse_span, unsigned};
 use super::leaf::Stored;
 use super::{Array, Elements, Span};
 use crate::eval::evaluation::{Command, Evaluation};
-use crate::eval::extended::Extended;
-use crate::eval::number::parse_i64;
+use crate::eval::extended::{Extended, Operand};
 use crate::eval::stop::Stop;
 
-/// The work of parsing a number that is no integer, for each of its bytes.
+/// The work of parsing a text as a number, for each of its bytes.
 const PARSED_BYTE_WORK: usize = 32;
+/// A double holds every integer below this.
+const DOUBLE_INTEGER_END: u64 = 1 << f64::MANTISSA_DIGITS;
 
 #[derive(Clone, Copy)]
 enum Operation<'a> {
@@ -26,48 +26,42 @@ enum Operation<'a> {
     Count(Option<&'a [u8]>),
 }
 
-/// The value of an element as a number. Integers need no software floats.
+/// The value of an element as a number.
 #[derive(Clone, Copy)]
 enum Number {
-    Integer(i64),
-    Float(Extended),
+    /// A finite double holds it exactly. The processor computes with these, as long as no result is rounded.
+    Double(f64),
+    Other(Operand),
 }
 
 impl Number {
-    fn to_float(self) -> Extended {
+    #[inline]
+    fn to_operand(self) -> Operand {
         match self {
-            Number::Integer(integer) => Extended::from(integer),
-            Number::Float(float) => float,
+            Number::Double(double) => Operand::from_finite(double),
+            Number::Other(operand) => operand,
         }
     }
 
-    fn to_integer(self) -> Option<i64> {
-        match self {
-            Number::Integer(integer) => Some(integer),
-            Number::Float(float) => float.truncated(),
-        }
-    }
-
-    /// None if the sum is NaN.
-    fn sum(self, other: Number) -> Option<Number> {
-        if let (Number::Integer(one), Number::Integer(other)) = (self, other)
-            && let Some(sum) = one.checked_add(other)
-        {
-            return Some(Number::Integer(sum));
-        }
-        self.to_float().sum(other.to_float()).map(Number::Float)
-    }
-
+    #[inline]
     fn is_below(self, other: Number) -> bool {
         match (self, other) {
-            (Number::Integer(one), Number::Integer(other)) => one < other,
-            _ => self.to_float().is_below(other.to_float()),
+            (Number::Double(one), Number::Double(other)) => one < other,
+            _ => self.to_operand().is_below(other.to_operand()),
         }
     }
 
-    fn reply(self) -> Reply {
-        Reply::Bulk(self.to_float().to_general().into())
+    #[inline]
+    fn truncated(self) -> Option<i64> {
+        match self {
+            Number::Double(double) if double.abs() < DOUBLE_INTEGER_END as f64 => Some(double as i64),
+            _ => self.to_operand().truncated(),
+        }
     }
+}
+
+fn reply(number: Operand) -> Reply {
+    Reply::Bulk(number.to_extended().to_general().into())
 }
 
 /// `AROP key start end SUM | MIN | MAX | AND | OR | XOR | MATCH value | USED`
@@ -77,13 +71,7 @@ pub(super) fn arop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let elements = Array::open(evaluation, &command.args[1])?.elements;
     match operation {
         Operation::Count(wanted) => count(&elements, span, wanted).map(unsigned),
-        Operation::Sum => {
-            let mut sum: Option<Option<Number>> = None;
-            each_number(evaluation, &elements, span, |number| {
-                sum = Some(sum.map_or(Some(number), |sum| sum?.sum(number)));
-            })?;
-            Ok(sum.map_or(Reply::Null, |sum| sum.map_or(Reply::bulk_static("nan"), Number::reply)))
-        }
+        Operation::Sum => sum(evaluation, &elements, span),
         Operation::Extreme(is_max) => {
             let mut best: Option<Number> = None;
             each_number(evaluation, &elements, span, |number| {
@@ -91,12 +79,12 @@ pub(super) fn arop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
                     best = Some(number);
                 }
             })?;
-            Ok(best.map_or(Reply::Null, Number::reply))
+            Ok(best.map_or(Reply::Null, |best| reply(best.to_operand())))
         }
         Operation::Bits(combine) => {
             let mut bits = None;
             each_number(evaluation, &elements, span, |number| {
-                if let Some(integer) = number.to_integer() {
+                if let Some(integer) = number.truncated() {
                     bits = Some(bits.map_or(integer, |bits| combine(bits, integer)));
                 }
             })?;
@@ -127,16 +115,44 @@ fn parse_operation(command: Command<'_>) -> Result<Operation<'_>, Stop> {
     }
 }
 
+fn sum(evaluation: &Evaluation<'_>, elements: &Elements<'_>, span: Span) -> Result<Reply, Stop> {
+    // The sum is `exact` until a double cannot hold it, and from then on `rounded`, which is none for NaN. Adding to -0 changes no number.
+    let (mut exact, mut rounded, mut has_number) = (-0.0, None::<Option<Operand>>, false);
+    each_number(evaluation, elements, span, |number| {
+        has_number = true;
+        match number {
+            Number::Double(double) if rounded.is_none() && is_exact_sum(exact, double) => exact += double,
+            _ => add_rounded(&mut rounded, exact, number),
+        }
+    })?;
+    let sum = rounded.unwrap_or(Some(Operand::from_finite(exact)));
+    Ok(if has_number { sum.map_or(Reply::bulk_static("nan"), reply) } else { Reply::Null })
+}
+
+/// Subtracting the larger operand from a rounded sum is exact, so it shows any error.
+#[inline]
+fn is_exact_sum(one: f64, other: f64) -> bool {
+    let sum = one + other;
+    sum - one == other && sum - other == one
+}
+
+#[inline(never)]
+fn add_rounded(rounded: &mut Option<Option<Operand>>, exact: f64, number: Number) {
+    let sum = rounded.unwrap_or_else(|| Some(Operand::from_finite(exact)));
+    *rounded = Some(sum.and_then(|sum| sum.sum(number.to_operand())));
+}
+
 fn count(elements: &Elements<'_>, span: Span, wanted: Option<&[u8]>) -> Result<u64, Stop> {
     if wanted.is_none() && span.indexes.start == 0 && span.indexes.end >= elements.len {
         return Ok(elements.count);
     }
-    let mut count = 0;
+    let (mut count, wanted) = (0, wanted.map(Stored::of));
     elements.tree.each(span.indexes, false, &mut |index, stored| {
         count += u64::from(match (wanted, stored) {
-            (None, _) => true,
-            (Some(wanted), Stored::Short(value)) => wanted == value,
-            (Some(wanted), Stored::Long(len)) => wanted.len() == len && elements.tree.long_value(index)? == wanted,
+            (Some(Stored::Text(text)), Stored::Long(len)) if text.len() == len => {
+                elements.tree.with_text(index, stored, |value| value == text)?
+            }
+            _ => wanted.is_none_or(|wanted| wanted == stored),
         });
         Ok(ControlFlow::Continue(()))
     })?;
@@ -150,15 +166,32 @@ fn each_number(
     span: Span,
     mut visit: impl FnMut(Number),
 ) -> Result<(), Stop> {
-    elements.each(span, &mut |_, value| {
-        if let Some(integer) = parse_i64(value) {
-            visit(Number::Integer(integer));
-        } else if value.len() <= Extended::CHARS_MAX {
-            evaluation.spend(value.len() * PARSED_BYTE_WORK)?;
-            // Redis keeps some values as doubles, which have fewer digits than their text.
-            let float = array_float(value).map(Extended::from_finite).or_else(|| Extended::parse(value));
-            float.into_iter().for_each(|float| visit(Number::Float(float)));
+    elements.tree.each(span.indexes, span.is_reverse, &mut |index, stored| {
+        match stored {
+            Stored::Integer(integer) if integer.unsigned_abs() < DOUBLE_INTEGER_END => {
+                visit(Number::Double(integer as f64))
+            }
+            Stored::Float(bits) => visit(Number::Double(f64::from_bits(bits))),
+            _ => parse(evaluation, elements, index, stored)?.map(Number::Other).into_iter().for_each(&mut visit),
         }
         Ok(ControlFlow::Continue(()))
     })
+}
+
+/// The number in a value that is no double.
+#[inline(never)]
+fn parse(
+    evaluation: &Evaluation<'_>,
+    elements: &Elements<'_>,
+    index: u64,
+    stored: Stored<'_>,
+) -> Result<Option<Operand>, Stop> {
+    if let Stored::Integer(integer) = stored {
+        return Ok(Some(integer.into()));
+    }
+    if stored.len() > Extended::CHARS_MAX {
+        return Ok(None);
+    }
+    evaluation.spend(stored.len() * PARSED_BYTE_WORK)?;
+    Ok(elements.tree.with_text(index, stored, Extended::parse)?.map(Operand::from))
 }

@@ -27,7 +27,6 @@ use dstore_numbers::{put_varint, take_varint};
 use dstore_storage::layout::head::{Head, Kind};
 use smallvec::SmallVec;
 
-use self::leaf::Stored;
 use self::tree::{Edit, Tree};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
@@ -93,9 +92,8 @@ struct Array<'a> {
 impl Elements<'_> {
     /// Visits the elements in a span, until `visit` breaks or fails.
     fn each(&self, span: Span, visit: &mut VisitValue<'_>) -> Result<(), Stop> {
-        self.tree.each(span.indexes, span.is_reverse, &mut |index, stored| match stored {
-            Stored::Short(value) => visit(index, value),
-            Stored::Long(_) => visit(index, &self.tree.long_value(index)?),
+        self.tree.each(span.indexes, span.is_reverse, &mut |index, stored| {
+            self.tree.with_text(index, stored, |value| visit(index, value))?
         })
     }
 

@@ -15,6 +15,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::{Buf, Bytes};
 use dstore_numbers::{put_varint, take_varint};
+use dstore_rdb::{Decimal, array_float_text};
+use smallvec::SmallVec;
 
 use super::leaf::{self, ENTRY_OVERHEAD_BYTES_MAX, Entries, LeafWriter, Stored};
 use crate::eval::error::ViewError;
@@ -32,8 +34,10 @@ const ROOT_BRANCH_BYTES: usize = 8 * LINK_BYTES;
 /// A longer value has its own record, unless the whole array is in the head.
 const SHORT_VALUE_BYTES_MAX: usize = 160;
 
-/// Receives an element with its index.
-pub(super) type Visit<'v> = dyn FnMut(u64, Stored<'_>) -> Result<ControlFlow<()>, Stop> + 'v;
+/// Receives an element with its index. Walks are generic over it, since a call would cost as much as an element.
+pub(super) trait Visit: FnMut(u64, Stored<'_>) -> Result<ControlFlow<()>, Stop> {}
+
+impl<F: FnMut(u64, Stored<'_>) -> Result<ControlFlow<()>, Stop>> Visit for F {}
 
 /// A change of the indexes from `start` up to, but not including, `end`.
 #[derive(Clone, Copy)]
@@ -41,12 +45,12 @@ pub(super) struct Edit<'v> {
     pub(super) start: u64,
     pub(super) end: u64,
     /// The value for the one index, or none to remove all elements.
-    pub(super) value: Option<&'v [u8]>,
+    pub(super) value: Option<Stored<'v>>,
 }
 
 impl<'v> Edit<'v> {
     pub(super) fn set(index: u64, value: &'v [u8]) -> Edit<'v> {
-        Edit { start: index, end: index + 1, value: Some(value) }
+        Edit { start: index, end: index + 1, value: Some(Stored::of(value)) }
     }
 }
 
@@ -142,17 +146,15 @@ impl<'a> Tree<'a> {
 
     /// Whether a tree without records may need them for these edits.
     pub(super) fn outgrows_head(&self, edits: &[Edit<'_>]) -> bool {
-        let added = || edits.iter().map(|edit| edit.value.map_or(0, <[u8]>::len) + 2).sum::<usize>();
+        let added = || edits.iter().map(|edit| edit.value.map_or(0, Stored::len) + 2).sum::<usize>();
         self.records.is_none() && self.root.len() + added() > SMALL_BYTES_MAX
     }
 
     /// Moves the elements of a tree without records into these.
     pub(super) fn move_to(&mut self, records: Records<'a>) -> Result<(), Stop> {
         let small = std::mem::replace(self, Tree::in_records(records));
-        let edits = Vec::from_iter(Entries::new(&small.root).filter_map(|(index, stored)| match stored {
-            Stored::Short(value) => Some(Edit::set(index, value)),
-            Stored::Long(_) => None,
-        }));
+        let edit = |(index, stored)| Edit { start: index, end: index + 1, value: Some(stored) };
+        let edits = Vec::from_iter(Entries::new(&small.root).map(edit));
         self.edit(&edits, true, &mut |_, _| {})
     }
 
@@ -166,8 +168,34 @@ impl<'a> Tree<'a> {
         node.ok_or_else(|| records.corruption())
     }
 
-    /// Reads the record of a long value.
-    pub(super) fn long_value(&self, index: u64) -> Result<Bytes, ViewError> {
+    /// Passes the text of an element to `with`.
+    #[inline]
+    pub(super) fn with_text<T>(
+        &self,
+        index: u64,
+        stored: Stored<'_>,
+        with: impl FnOnce(&[u8]) -> T,
+    ) -> Result<T, ViewError> {
+        let (long, integer, float);
+        Ok(with(match stored {
+            Stored::Text(text) => text,
+            Stored::Long(_) => {
+                long = self.long_value(index)?;
+                &long
+            }
+            Stored::Integer(number) => {
+                integer = Decimal::new(number);
+                &integer
+            }
+            Stored::Float(bits) => {
+                let (digits, suffix) = array_float_text(f64::from_bits(bits));
+                float = SmallVec::<[u8; 40]>::from_iter(digits.iter().chain(suffix).copied());
+                &float
+            }
+        }))
+    }
+
+    fn long_value(&self, index: u64) -> Result<Bytes, ViewError> {
         self.records().get(Table::ArrayValues, &index.to_be_bytes())?.ok_or_else(|| self.records().corruption())
     }
 
@@ -179,14 +207,14 @@ impl<'a> Tree<'a> {
             below = Some(self.child(&links[position(links, index)], height)?);
         }
         match Entries::new(below.as_ref().unwrap_or(&self.root)).find(|(found, _)| *found >= index) {
-            Some((found, Stored::Short(value))) if found == index => Ok(Some(Bytes::copy_from_slice(value))),
             Some((found, Stored::Long(_))) if found == index => self.long_value(index).map(Some),
+            Some((found, stored)) if found == index => self.with_text(index, stored, Bytes::copy_from_slice).map(Some),
             _ => Ok(None),
         }
     }
 
     /// Visits the elements at these indexes, until `visit` breaks or fails.
-    pub(super) fn each(&self, indexes: Range<u64>, is_reverse: bool, visit: &mut Visit<'_>) -> Result<(), Stop> {
+    pub(super) fn each(&self, indexes: Range<u64>, is_reverse: bool, visit: &mut impl Visit) -> Result<(), Stop> {
         if indexes.is_empty() {
             return Ok(());
         }
@@ -199,7 +227,7 @@ impl<'a> Tree<'a> {
         height: u8,
         indexes: &Range<u64>,
         is_reverse: bool,
-        visit: &mut Visit<'_>,
+        visit: &mut impl Visit,
     ) -> Result<ControlFlow<()>, Stop> {
         if height == 0 {
             return self.each_in_leaf(node, indexes, is_reverse, visit);
@@ -219,7 +247,7 @@ impl<'a> Tree<'a> {
         leaf: &[u8],
         indexes: &Range<u64>,
         is_reverse: bool,
-        visit: &mut Visit<'_>,
+        visit: &mut impl Visit,
     ) -> Result<ControlFlow<()>, Stop> {
         let (mut entries, mut postponed) = (Entries::new(leaf), Vec::with_capacity(if is_reverse { 32 } else { 0 }));
         while entries.next_below(indexes.start).is_some() {}
@@ -326,11 +354,11 @@ impl<'a> Tree<'a> {
             }
             match (edit.value, &mut self.records) {
                 (None, _) => continue,
-                (Some(value), Some(records)) if value.len() > SHORT_VALUE_BYTES_MAX => {
+                (Some(Stored::Text(value)), Some(records)) if value.len() > SHORT_VALUE_BYTES_MAX => {
                     records.put_parts(Table::ArrayValues, &edit.start.to_be_bytes(), &[value]);
                     new.push(edit.start, Stored::Long(value.len()));
                 }
-                (Some(value), _) => new.push(edit.start, Stored::Short(value)),
+                (Some(stored), _) => new.push(edit.start, stored),
             }
             has_changed = true;
         }

@@ -277,7 +277,9 @@ impl Parser<'_> {
                 if has_braces && !self.take(b"}") {
                     return Err(MISSING_BRACE);
                 }
-                u8::try_from(code).map_or(Node::Byte(ByteSet::default()), |byte| flags.literal(byte))
+                // A code stands for one byte, also if case is ignored.
+                let exact = Flags { ignores_case: false, ..flags };
+                u8::try_from(code).map_or(Node::Byte(ByteSet::default()), |byte| exact.literal(byte))
             }
             b'0'..=b'9' => {
                 self.highest_reference = self.highest_reference.max(Some(u32::from(letter - b'0')));
