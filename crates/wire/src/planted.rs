@@ -358,4 +358,6 @@ KeepWholeSections,
     ReceiptsStayBehind,
     /// The changed pages of a sketch are not stored.
     LoseSketchPages,
+    /// The first leaf of an array keeps the elements with which it was created.
+    StaleArrayLeaf,
 }

@@ -34,6 +34,7 @@ impl Bug {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
         habits.sketchers = usize::from(self == Bug::Core(CoreBug::LoseSketchPages));
+        habits.array_writers = usize::from(self == Bug::Core(CoreBug::StaleArrayLeaf));
         habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);
         if habits.trims_hash || matches!(self, Bug::Core(CoreBug::ForgetDetachedPages | CoreBug::LoseLateCounts)) {
             habits.trimmers = 1;
@@ -62,7 +63,7 @@ impl Bug {
     /// the course of the seeds that are known to catch it.
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
-        if !matches!(self, Bug::Core(CoreBug::KeepMergedPage | CoreBug::LoseSketchPages))
+        if !matches!(self, Bug::Core(CoreBug::KeepMergedPage | CoreBug::LoseSketchPages | CoreBug::StaleArrayLeaf))
             && !self.needs_archiver()
             && !self.needs_retriers()
         {

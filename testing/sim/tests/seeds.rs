@@ -133,6 +133,14 @@ fn sketches_lose_no_item_with_and_without_moves() {
 }
 
 #[test]
+fn arrays_equal_their_twins_with_and_without_moves() {
+    // This seed has array writers.
+    for moves in [false, true] {
+        assert_all_good(2_300_022, 1, Narrow { moves: Some(moves), ..Narrow::default() });
+    }
+}
+
+#[test]
 fn contenders_agree_with_and_without_moves() {
     // This seed and the next have them.
     for moves in [false, true] {

@@ -31,6 +31,7 @@ pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &m
         Planted::LoseSketchPages => {
             effects.retain(|op| op.key().is_none_or(|key| collection_table_of(key) != Some(SKETCH_PAGES_TABLE)));
         }
+        Planted::StaleArrayLeaf => effects.retain(|op| !rewrites_first_array_leaf(stamp, op)),
         Planted::OrphansUnnamed => effects.retain(|op| !schedules_orphan_cleanup(op) && !removes_chunk(op)),
         Planted::LoseLateCounts => effects.iter_mut().for_each(drop_deferred_counts),
         _ => {}
@@ -61,6 +62,14 @@ const MEMBERS_TABLE: u8 = 1;
 const MEMBER_PAGES_TABLE: u8 = 35;
 /// The same for the pages of a sketch.
 const SKETCH_PAGES_TABLE: u8 = 38;
+/// The same for the leaves of an array, which are numbered from 0.
+const ARRAY_LEAVES_TABLE: u8 = 40;
+
+fn rewrites_first_array_leaf(stamp: Stamp, op: &WriteOp) -> bool {
+    let WriteOp::Put { key, .. } = op else { return false };
+    let place = key::decode(key).ok().and_then(|decoded| collection::decode(decoded.sub));
+    matches!(place, Some((generation, ARRAY_LEAVES_TABLE, id)) if generation < stamp.as_u64() && id == [0; 8])
+}
 
 /// Returns the table id, such as `MEMBERS_TABLE`, in the storage key of a large collection's record.
 fn collection_table_of(key: &[u8]) -> Option<u8> {

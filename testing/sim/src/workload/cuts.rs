@@ -7,7 +7,9 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher, contender, flooder, retrier, searcher, seeker, sketcher, tenant, trimmer, watcher};
+use super::{
+    array_writer, banker, cacher, contender, flooder, retrier, searcher, seeker, sketcher, tenant, trimmer, watcher,
+};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
@@ -69,6 +71,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.sketchers > 0 {
         workloads.push(between(sketcher::KEYS.into_iter().map(|name| (sketcher::DB, name.to_owned()))));
+    }
+    if habits.array_writers > 0 {
+        workloads.push(between(array_writer::KEYS.into_iter().map(|name| (array_writer::DB, name.to_owned()))));
     }
     if habits.contenders > 0 {
         workloads.push(between(contender::KEYS.into_iter().map(|name| (contender::DB, name.to_owned()))));

@@ -72,6 +72,8 @@ pub struct Habits {
     pub trims_hash: bool,
     /// Number of clients that add items to sketches.
     pub sketchers: usize,
+    /// Number of clients that change arrays.
+    pub array_writers: usize,
     /// Number of clients that search.
     pub searchers: usize,
     /// Number of clients that search for near vectors.
@@ -170,6 +172,7 @@ impl Habits {
             trimmers: 0,
             trims_hash: true,
             sketchers: 0,
+            array_writers: 0,
             searchers: 0,
             seekers: 0,
             contenders: 0,

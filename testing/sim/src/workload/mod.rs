@@ -7,7 +7,7 @@
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
-//! [`Sketcher`]s fill Bloom filters and the other sketches.
+//! [`Sketcher`]s fill Bloom filters and the other sketches, and [`ArrayWriter`]s change arrays.
 //! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
@@ -19,6 +19,7 @@
 
 mod answers;
 pub(crate) mod archiver;
+mod array_writer;
 mod banker;
 mod cacher;
 mod caller;
@@ -51,6 +52,7 @@ mod watcher;
 mod worker;
 
 pub use archiver::{Archiver, Archiving};
+pub use array_writer::{ArrayWriter, WriteArrays};
 pub use banker::{Bank, Banker};
 pub use cacher::{Cache, Cacher};
 pub use client::Client;

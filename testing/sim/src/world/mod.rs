@@ -37,10 +37,10 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Archiver, Archiving, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits,
-    Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Retrier, Retry,
-    Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher,
-    Work, Worker,
+    Archiver, Archiving, ArrayWriter, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood,
+    Flooder, Habits, Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder,
+    Retrier, Retry, Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor, Ward, Warden,
+    Watch, Watcher, Work, Worker, WriteArrays,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -149,7 +149,7 @@ impl World {
 }
 
 /// The number of each kind of [`visitors`].
-fn visitor_counts(habits: &Habits) -> [usize; 13] {
+fn visitor_counts(habits: &Habits) -> [usize; 14] {
     let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
     [
         workers,
@@ -165,6 +165,7 @@ fn visitor_counts(habits: &Habits) -> [usize; 13] {
         habits.searchers,
         habits.seekers,
         habits.sketchers,
+        habits.array_writers,
     ]
 }
 
@@ -184,7 +185,8 @@ fn visitors(
         searchers,
         seekers,
         sketchers,
-    ]: [usize; 13],
+        array_writers,
+    ]: [usize; 14],
     founders: &[MachineId],
     cache: fn() -> Cache,
     habits: &Habits,
@@ -217,6 +219,8 @@ fn visitors(
     others.extend((0..searchers).map(|_| searcher(random.fork())));
     let sketcher = |random: Random| Connected::new(Sketcher::new(random, founders.to_vec(), Sketch::default()));
     others.extend((0..sketchers).map(|_| sketcher(random.fork())));
+    let writer = |random: Random| Connected::new(ArrayWriter::new(random, founders.to_vec(), WriteArrays::default()));
+    others.extend((0..array_writers).map(|_| writer(random.fork())));
     let seeker = |random: Random, number| Seeker::new(random, founders.to_vec(), Seek::new(number));
     others.extend((0..seekers).map(|number| Connected::new(seeker(random.fork(), number))));
     others
