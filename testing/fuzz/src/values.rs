@@ -36,6 +36,17 @@ const SKETCH_USES: [&str; 15] = [
     "tdigest.trimmed_mean key 0.1 0.9",
 ];
 
+/// The same for an array.
+const ARRAY_USES: [&str; 7] = [
+    "arinfo key full",
+    "arop key 0 18446744073709551614 sum",
+    "argrep key + - re ^[0-9]+\\.5$ glob *a*",
+    "arlastitems key 100",
+    "ardelrange key 2 5000",
+    "arinsert key a b",
+    "arring key 3 c",
+];
+
 /// Restores a value, without its version and checksum, and uses it.
 pub(crate) fn restore(value: &[u8]) {
     if value.is_empty() {
@@ -65,7 +76,7 @@ pub(crate) fn restore(value: &[u8]) {
     run(&[b"kv.vrestore", b"copy", &payload]);
     run(&[b"vsim", b"key", b"ele", b"a"]);
     run(&[b"vrem", b"key", b"a"]);
-    for line in SKETCH_USES {
+    for line in SKETCH_USES.into_iter().chain(ARRAY_USES) {
         run(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
     }
     run(&[b"del", b"key"]);
@@ -83,6 +94,7 @@ pub(crate) fn payloads() -> Vec<Vec<u8>> {
         .chain([cbor.to_vec(), document[..document.len() - 10].to_vec()])
         .chain(["NOQUANT", "Q8", "BIN"].map(vector_set))
         .chain(SKETCHES.map(|lines| dumped_value(&lines)))
+        .chain([dumped_value(&["ARINSERT k a -7 1.5 a-longer-string", "ARSET k 18446744073709551614 z"])])
         .collect()
 }
 

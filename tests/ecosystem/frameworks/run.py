@@ -1,4 +1,4 @@
-"""Runs other projects' tests of JSON, search, vector sets and sketches, and examples of frameworks, on one or six nodes.
+"""Runs other projects' tests of the modules' types and of arrays, and examples of frameworks, on one or six nodes.
 
     python3 tests/ecosystem/frameworks/run.py --dstore target/release/dstore --cache target/frameworks
 
@@ -31,6 +31,7 @@ SUITES = {
     "redis-py-search": "clients",
     "redis-py-vsets": "clients",
     "redis-py-bloom": "clients",
+    "redis-py-arrays": "clients",
     "fakeredis": "clients",
     "langgraph": "frameworks",
     "examples": "frameworks",
@@ -74,12 +75,15 @@ def select_tests(suite: str, protocol: int, address: str, installed: pathlib.Pat
     subprocess.run(["tar", "-xzf", source, "--strip-components", "1"], cwd=work, check=True)
     if suite != "fakeredis":
         file, url = f"tests/test_{suite.removeprefix('redis-py-')}.py", f"redis://{address}/0"
-        return [file, f"--redis-url={url}", f"--redis-mod-url={url}", f"--protocol={protocol}", "-m", "not onlycluster"]
+        tests = ["tests/test_commands.py", "-k", "test_ar"] if suite == "redis-py-arrays" else [file]
+        options = [f"--redis-url={url}", f"--redis-mod-url={url}", f"--protocol={protocol}"]
+        return [*tests, *options, "-m", "not onlycluster"]
     # fakeredis has no option for the server's address.
     host, port = address.rsplit(":", 1)
     fixtures = work / "test/conftest.py"
     fixtures.write_text(fixtures.read_text().replace("6390", port).replace("localhost", host))
     files = sorted(str(file) for name in FAKEREDIS_FILES for file in work.glob(f"test/test_stack/test_{name}.py"))
+    files += map(str, work.glob("test/test_mixins/*/test_redis_8_8_array_commands.py"))
     return [*files, "-m", "real", "-k", f"Strict{protocol}"]
 
 

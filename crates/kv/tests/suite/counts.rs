@@ -154,6 +154,30 @@ fn hashes() {
 }
 
 #[test]
+fn arrays() {
+    // Dense, and with one element in each of Redis's slices.
+    for index in ["#", "#0000"] {
+        let rows = [
+            OF_KEY,
+            "arlen k; arcount k; arnext k; arinfo k; arseek k 7; memory usage k",
+            "arget k @; armget k @ 5",
+            "arset k @ other; armset k @ value",
+            "ardel k @; arset k @ value",
+            "ardelrange k @ @; arset k @ value",
+            "arset k 99999999999 last; ardel k 99999999999",
+            "arscan k 0 99999999999 limit 3; arscan k 99999999999 0 limit 3",
+            "argrep k - + match a limit 2; arop k @ @ sum",
+            "arseek k @; arinsert k value; arlastitems k 3",
+            "ardelrange k 0 99999999999",
+        ];
+        let rows = rows.map(|row| row.replace('@', index));
+        let (add, remove) = (format!("arset k {index} value"), format!("ardel k {index}"));
+        assert_flat("dbsize", &add, &remove, &rows.each_ref().map(String::as_str));
+    }
+    assert_flat("dbsize", "arring k 999999 value", "arlen k", &["arring k 999999 a; arlastitems k 3"]);
+}
+
+#[test]
 fn sets() {
     let rows = [
         OF_KEY,

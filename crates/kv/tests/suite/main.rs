@@ -5,12 +5,14 @@
 // A test that cannot go on stops.
 #![allow(clippy::unwrap_used)]
 
+mod arrays;
 mod block;
 mod bulk;
 mod collections;
 mod counts;
 mod cursors;
 mod differential;
+mod differential_arrays;
 mod differential_collections;
 mod differential_streams;
 mod differential_vector_sets;

@@ -39,12 +39,21 @@ def vector_set(client: redis.Redis, key: bytes) -> list[object]:
     return [settings, names, pipeline.execute()]
 
 
+def array(client, key):
+    elements, start, last = [], 0, 2**64 - 2
+    while start <= last and (page := client.execute_command("ARSCAN", key, start, last, "LIMIT", 1000)):
+        elements += page
+        start = int(page[-1][0]) + 1
+    return elements, client.execute_command("ARNEXT", key)
+
+
 READERS = {
     b"none": lambda _client, _key: None,
     b"string": lambda client, key: client.get(key),
     b"list": lambda client, key: client.lrange(key, 0, -1),
     b"set": lambda client, key: set(client.smembers(key)),
     b"zset": lambda client, key: client.zrange(key, 0, -1, withscores=True),
+    b"array": array,
     b"hash": fields,
     b"stream": stream,
     b"vectorset": vector_set,

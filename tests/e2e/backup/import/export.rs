@@ -144,6 +144,7 @@ fn a_cluster_is_followed_through_its_first_split_and_left_for_redis() {
     write_randomly(source, 200);
     write_large_keys(source, 4);
     call(source, "HEXPIRE large:hash 3600 FIELDS 1 1; XADD large:stream 9 f last");
+    call(source, &format!("ARINSERT large:array 1.5 {0} {0} {0} {0}; ARRING ring 2 a b c", "x".repeat(100_000)));
     call(source, "VADD vectors VALUES 2 3 4 one SETATTR {}; MSET a 1 z 2");
     call(source, "SELECT 2; FLUSHDB; SET new 1");
     wait_copied(source, target);
@@ -152,6 +153,7 @@ fn a_cluster_is_followed_through_its_first_split_and_left_for_redis() {
     wait_copied(source, target);
     wait_for_same(source, target, "STRLEN large:string; PEXPIRETIME large:list; SCARD large:set; ZCARD large:zset");
     wait_for_same(source, target, "HPEXPIRETIME large:hash FIELDS 1 1; XRANGE large:stream 9 +");
+    wait_for_same(source, target, "ARSCAN large:array 0 9; ARNEXT large:array; ARLASTITEMS ring 2");
     compare_exactly(source, target);
     assert_eq!(call(target, "FCALL loaded 0; FUNCTION LIST LIBRARYNAME deleted; SELECT 2; KEYS *"), "2  OK new");
 
@@ -189,7 +191,7 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
     call(source, "FT.ALIASADD alias index; FT.DICTADD terms one");
     let output = start_export(&cluster, old.address(), &["--existing", "delete"]).ends_with(Some(1));
     for line in [
-        "cannot hold: hashes whose fields expire, JSON documents, vector sets, suggestions, \
+        "cannot hold: hashes whose fields expire, arrays, JSON documents, vector sets, suggestions, \
             Bloom filters, cuckoo filters, count-min sketches, top-k sketches, t-digests, search indexes",
         "only 4 databases, and the cluster has 1 keys in the others",
         "1 ACL users (app)",

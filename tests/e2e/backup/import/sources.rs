@@ -41,6 +41,29 @@ fn large_values_are_copied_compared_and_repaired_in_pieces() {
 }
 
 #[test]
+fn a_large_array_is_copied_followed_and_repaired_in_pieces() {
+    let pair = Pair::new("array", &[], &SMALL);
+    let fill = "for i = 1, 30000 do redis.call('ARSET', 'a', i * 7, string.rep('x', i % 300), i, i .. '.5') end";
+    Client::connect(pair.redis.address(), PATIENCE).unwrap().call(&[b"EVAL", fill.as_bytes(), b"0"]).unwrap();
+    pair.source(
+        "ARSET a 18446744073709551614 last; ARSEEK a 18446744073709551615; EXPIRE a 3600; ARRING ring 3 a b c d",
+    );
+    // A refused DUMP is also what a value gets that is too large for one reply.
+    pair.node("ACL SETUSER default -dump");
+    let import = pair.follow();
+    pair.source("ARDELRANGE a 70 7000; ARMSET a 3 x 9 y; ARRING ring 5 e; ARINSERT log 1 2; ARDEL log 0");
+    pair.wait_applied();
+    assert!(!import.output.contains("repaired"), "{}", import.output);
+    pair.node("ARSEEK a 5");
+    let output = import.switch();
+    assert_eq!(output.matches("repaired").count(), 1, "{output}");
+    pair.node("ACL SETUSER default +dump");
+    let reads = "ARINFO a; ARNEXT a; PEXPIRETIME a; ARSCAN a 18446744073709551614 0 LIMIT 9; ARLASTITEMS ring 9";
+    assert_eq!(pair.node(reads), pair.source(reads));
+    pair.compare();
+}
+
+#[test]
 fn the_stream_commands_of_redis_8_are_followed_without_repairs() {
     let pair = Pair::new("streams", &[], &[]);
     pair.source("XADD x 1 f v; XADD x 2 f v; XADD x 3 f v; XADD x 4 f v; XCFGSET x IDMP-DURATION 3600; XADD x IDMPAUTO p * f early");

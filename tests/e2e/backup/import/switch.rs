@@ -157,7 +157,7 @@ fn keys_that_cannot_be_repaired_are_listed() {
     let pair = Pair::new("listed", &[], &SMALL);
     let mut import = pair.follow();
     pair.node("SET foreign 1");
-    pair.source(&format!("ARSET array 0 a; SET long {}", "x".repeat(2 << 20)));
+    pair.source(&format!("SET long {0}; SET other {0}", "x".repeat(2 << 20)));
     assert_has(&import.wait_for("refused: SET long"), "--value-bytes-max");
     import.go_on();
     import.wait_for("not ready: 3 keys differ");

@@ -19,6 +19,7 @@ PATIENCE = 600
 FAR_MS = 4_000_000_000_000
 Command = tuple[Any, ...]
 READS: dict[bytes, list[Command]] = {
+    b"array": [("ARSCAN", 0, 2**64 - 2), ("ARNEXT",)],
     b"string": [("GET",)],
     b"list": [("LRANGE", 0, -1)],
     b"zset": [("ZRANGE", 0, -1, "WITHSCORES")],

@@ -34,4 +34,20 @@ def large_groups_and_documents_come_back() -> None:
     assert_equal(state(client, "k:*"), before)
 
 
-run_cases(values_beyond_a_log_entry_are_written_in_place_exactly_once, large_groups_and_documents_come_back)
+def a_large_array_comes_back_with_its_cursor() -> None:
+    run(client, (("ARSET", "array", number**7, f"{number:03}" * 10_000, number) for number in range(2, 200)))
+    do("ARSET array 18446744073709551614 last", "ARSEEK array 77", f"PEXPIREAT array {FAR_MS}")
+    before, to = state(client, "array"), mistake("DEL array")
+    assert undo_counts(to, "--match array") == {"brought": 1}
+    assert_equal(state(client, "array"), before)
+    assert undo_counts(to, "--match array --overwrite") == {"already": 1}
+    do("ARSEEK array 0")
+    assert undo_counts(to, "--match array --overwrite") == {"set back": 1}
+    assert_equal(state(client, "array"), before)
+
+
+run_cases(
+    values_beyond_a_log_entry_are_written_in_place_exactly_once,
+    large_groups_and_documents_come_back,
+    a_large_array_comes_back_with_its_cursor,
+)

@@ -48,6 +48,7 @@ def write(client, name):
     write_indexes(client, name)
     write_vector_sets(client, name)
     write_sketches(client, name)
+    write_arrays(client, name)
     loaded, evaluated = scripts(name)
     client("SCRIPT LOAD", loaded)
     client("EVAL", evaluated, 0)
@@ -196,6 +197,12 @@ def write_sketches(client: Client, name: str) -> None:
         client(f"TDIGEST.ADD {prefix}:t-digest", *range(count))
 
 
+def write_arrays(client: Client, name: str) -> None:
+    for size, count in SIZES.items():
+        client(f"ARINSERT {name}:{size}:array", *(f"m{number}" for number in range(count)))
+        client(f"ARSET {name}:{size}:array 5000000000 1.5", "x" * 200)
+
+
 def changes(name):
     """Commands that change what `write` has written."""
     lines = [f"INCR {name}:number", f"SETRANGE {name}:chunks 16380 across-two-chunks", f"PFADD {name}:hll:sparse d"]
@@ -209,6 +216,7 @@ def changes(name):
     for prefix in (f"{name}:{size}" for size in SIZES):
         lines += [f"BF.ADD {prefix}:bloom added", f"CF.DEL {prefix}:cuckoo m1", f"CMS.INCRBY {prefix}:count-min m1 1"]
         lines += [f"TOPK.INCRBY {prefix}:top-k added 9", f"TDIGEST.ADD {prefix}:t-digest -1"]
+        lines += [f"ARDEL {prefix}:array 1", f"ARINSERT {prefix}:array added"]
         lines += [f"JSON.DEL {prefix}:json $.object.m1", f"JSON.ARRINSERT {prefix}:json $.list 1 7"]
         lines += [f"LPOP {prefix}:list", f"LSET {prefix}:list -2 changed", f"SREM {prefix}:set m1 absent"]
         lines += [f"HSET {prefix}:hash m1 changed added 1", f"HPERSIST {prefix}:expiring-fields FIELDS 1 m1"]
@@ -231,6 +239,7 @@ READS = {
     "CMSk-TYPE": ["CMS.INFO KEY", "CMS.QUERY KEY m1 m2 absent"],
     "TopK-TYPE": ["TOPK.LIST KEY WITHCOUNT", "TOPK.COUNT KEY m1"],
     "TDIS-TYPE": ["TDIGEST.MIN KEY", "TDIGEST.MAX KEY", "TDIGEST.RANK KEY inf"],
+    "array": ["ARSCAN KEY 0 9999999999", "ARINFO KEY"],
     "vectorset": ["VRANGE KEY - +", "VDIM KEY", "VEMB KEY m1", "VGETATTR KEY m1", "VSIM KEY ELE m1 COUNT 1"],
 }
 # None depends on scores, which a later version may improve.
