@@ -18,6 +18,6 @@ module.exports = [
   },
   {
     files: ["**/web/**/*.js"],
-    languageOptions: { globals: all(["document", "location", "window"], "readonly") },
+    languageOptions: { globals: all(["document", "location", "ResizeObserver", "window"], "readonly") },
   },
 ];

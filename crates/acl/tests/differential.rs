@@ -43,7 +43,7 @@ fn commands() -> Vec<&'static CommandSpec> {
 fn rule(random: &mut Random, commands: &[&CommandSpec]) -> String {
     let sign = random.pick(&["+", "-"]).to_owned();
     let command = commands[random.below(commands.len() as u64) as usize].full_name;
-    let of_modules = ["json", "search", "bloom", "cuckoo", "cms", "topk", "tdigest"];
+    let of_modules = ["json", "search", "bloom", "cuckoo", "cms", "topk", "tdigest", "timeseries"];
     let categories: Vec<&str> = Categories::all_names().filter(|name| !of_modules.contains(name)).collect();
     match random.below(16) {
         0..=4 => sign + "@" + random.pick(&categories),

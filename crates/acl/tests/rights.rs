@@ -258,7 +258,7 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
 #[test]
 fn answers_need_no_state() {
     let Reply::Array(all) = categories(None) else { panic!("no array") };
-    assert_eq!((all.len(), &all[0]), (29, &Reply::bulk_static("keyspace")));
+    assert_eq!((all.len(), &all[0]), (30, &Reply::bulk_static("keyspace")));
     let Reply::Array(transaction) = categories(Some(&Bytes::from_static(b"TRANSACTION"))) else { panic!("no array") };
     assert!(transaction.contains(&Reply::bulk_static("multi")) && !transaction.contains(&Reply::bulk_static("get")));
     assert_eq!(categories(Some(&Bytes::from_static(b"x"))), Reply::error("ERR Unknown category 'x'"));

@@ -360,4 +360,6 @@ KeepWholeSections,
     LoseSketchPages,
     /// The first leaf of an array keeps the elements with which it was created.
     StaleArrayLeaf,
+    /// The full chunks of a time series get no records.
+    LoseSampleChunks,
 }

@@ -36,6 +36,16 @@ const SKETCH_USES: [&str; 15] = [
     "tdigest.trimmed_mean key 0.1 0.9",
 ];
 
+/// The same for a time series.
+const SERIES_USES: [&str; 6] = [
+    "ts.info key debug",
+    "ts.add key 5 1 on_duplicate sum",
+    "ts.incrby key 1",
+    "ts.mrevrange - + latest aggregation twa,std.s 100 filter kind=cpu",
+    "ts.del key 10 300",
+    "rename key other",
+];
+
 /// The same for an array.
 const ARRAY_USES: [&str; 7] = [
     "arinfo key full",
@@ -74,9 +84,10 @@ pub(crate) fn restore(value: &[u8]) {
     assert!(!matches!(restored, Reply::Error(_)), "DUMP gives what RESTORE refuses: {restored:?}");
     run(&[b"sort", b"key", b"by", b"nosort"]);
     run(&[b"kv.vrestore", b"copy", &payload]);
+    run(&[b"kv.tsrestore", b"copy", &payload]);
     run(&[b"vsim", b"key", b"ele", b"a"]);
     run(&[b"vrem", b"key", b"a"]);
-    for line in SKETCH_USES.into_iter().chain(ARRAY_USES) {
+    for line in SKETCH_USES.into_iter().chain(ARRAY_USES).chain(SERIES_USES) {
         run(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
     }
     run(&[b"del", b"key"]);
@@ -95,7 +106,14 @@ pub(crate) fn payloads() -> Vec<Vec<u8>> {
         .chain(["NOQUANT", "Q8", "BIN"].map(vector_set))
         .chain(SKETCHES.map(|lines| dumped_value(&lines)))
         .chain([dumped_value(&["ARINSERT k a -7 1.5 a-longer-string", "ARSET k 18446744073709551614 z"])])
+        .chain(["COMPRESSED", "UNCOMPRESSED"].map(time_series))
         .collect()
+}
+
+fn time_series(encoding: &str) -> Vec<u8> {
+    let create = format!("TS.CREATE k CHUNK_SIZE 48 ENCODING {encoding} RETENTION 900 LABELS kind cpu");
+    let rule = "TS.CREATERULE k copy AGGREGATION twa 50";
+    dumped_value(&[&create, "TS.CREATE copy", rule, "TS.MADD k 1 0.5 k 20 7.3 k 300 nan k 301 -1e9"])
 }
 
 fn vector_set(quantization: &str) -> Vec<u8> {

@@ -35,6 +35,7 @@ impl Bug {
         }
         habits.sketchers = usize::from(self == Bug::Core(CoreBug::LoseSketchPages));
         habits.array_writers = usize::from(self == Bug::Core(CoreBug::StaleArrayLeaf));
+        habits.samplers = usize::from(self == Bug::Core(CoreBug::LoseSampleChunks));
         habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);
         if habits.trims_hash || matches!(self, Bug::Core(CoreBug::ForgetDetachedPages | CoreBug::LoseLateCounts)) {
             habits.trimmers = 1;
@@ -63,8 +64,15 @@ impl Bug {
     /// the course of the seeds that are known to catch it.
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
-        if !matches!(self, Bug::Core(CoreBug::KeepMergedPage | CoreBug::LoseSketchPages | CoreBug::StaleArrayLeaf))
-            && !self.needs_archiver()
+        if !matches!(
+            self,
+            Bug::Core(
+                CoreBug::KeepMergedPage
+                    | CoreBug::LoseSketchPages
+                    | CoreBug::StaleArrayLeaf
+                    | CoreBug::LoseSampleChunks
+            )
+        ) && !self.needs_archiver()
             && !self.needs_retriers()
         {
             limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX;

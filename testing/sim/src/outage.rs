@@ -143,7 +143,7 @@ impl Outage {
         limits.portion_bytes_max = limits.portion_bytes_max.max(5_000);
         limits.read_bytes_max = limits.read_bytes_max.max(20_000);
         (habits.trimmers, habits.searchers) = (0, if self.has_searchers { 2 } else { habits.searchers.min(2) });
-        (habits.seekers, habits.sketchers, habits.array_writers) = (0, 0, 0);
+        (habits.seekers, habits.sketchers, habits.array_writers, habits.samplers) = (0, 0, 0, 0);
         habits.wardens = if self.has_wardens { 3 } else { 0 };
         // These seeds are long, so they have fewer of the other clients.
         (habits.bankers, habits.workers) = (habits.bankers.min(1), habits.workers.min(2));

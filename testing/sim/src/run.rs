@@ -367,6 +367,7 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
     habits.sketchers = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 20 | 21) { 2 } else { 0 };
     habits.array_writers = if options.seed >= CUTS_SEED_MIN && options.seed % 23 == 22 { 2 } else { 0 };
+    habits.samplers = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 21 | 22) { 2 } else { 0 };
     let has_tenant = options.seed >= CUTS_SEED_MIN && options.seed % 23 < 5 && habits.clear_permille == 0;
     habits.tenant = has_tenant.then(Tenancy::default);
     let has_searchers = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 16..=19);

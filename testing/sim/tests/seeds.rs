@@ -133,6 +133,14 @@ fn sketches_lose_no_item_with_and_without_moves() {
 }
 
 #[test]
+fn time_series_agree_with_their_rules_and_their_index_with_and_without_moves() {
+    // These seeds have samplers.
+    for moves in [false, true] {
+        assert_all_good(2_300_044, 2, Narrow { moves: Some(moves), ..Narrow::default() });
+    }
+}
+
+#[test]
 fn arrays_equal_their_twins_with_and_without_moves() {
     // This seed has array writers.
     for moves in [false, true] {

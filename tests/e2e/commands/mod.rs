@@ -12,5 +12,6 @@ mod scans;
 mod script_results;
 mod slow_clients;
 mod stock;
+mod time_series;
 mod unix_socket;
 mod waiting;

@@ -31,6 +31,7 @@ SUITES = {
     "redis-py-search": "clients",
     "redis-py-vsets": "clients",
     "redis-py-bloom": "clients",
+    "redis-py-timeseries": "clients",
     "redis-py-arrays": "clients",
     "fakeredis": "clients",
     "langgraph": "frameworks",
@@ -38,7 +39,7 @@ SUITES = {
     "mappers": "mappers",
     "llamaindex": "llamaindex",
 }
-FAKEREDIS_FILES = ["json*", "bloomfilter", "cuckoofilter", "cms", "topk", "tdigest"]
+FAKEREDIS_FILES = ["json*", "bloomfilter", "cuckoofilter", "cms", "topk", "tdigest", "timeseries*"]
 # With their versions of redis-py, these cannot read any server's replies to searches in RESP3.
 ONLY_RESP2 = {"mappers", "llamaindex"}
 OUTCOMES = ["passed", "skipped", "known failures", "unexpected"]

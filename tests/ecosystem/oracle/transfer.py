@@ -1,4 +1,4 @@
-"""Moves JSON, indexes, dictionaries, suggestions and sketches from the oracle into a node, and back. It needs root.
+"""Moves JSON, indexes, dictionaries, suggestions, sketches and time series from the oracle into a node, and back. It needs root.
 
 With --record, it also renews what `make test` replays: how the oracle saves and describes each definition, and an append-only file.
 """
@@ -118,6 +118,25 @@ TOPK.LIST top WITHCOUNT
 TOPK.COUNT top a b c
 TDIGEST.QUANTILE digest 0 0.5 1
 """
+AGGREGATORS = ["min", "max", "sum", "avg", "count", "first", "last", "range", "std.p", "std.s", "var.p", "var.s", "twa"]
+SERIES = "\n".join(
+    [
+        "TS.CREATE cpu RETENTION 5000 DUPLICATE_POLICY SUM CHUNK_SIZE 48 LABELS kind load host a",
+        "TS.CREATE raw ENCODING UNCOMPRESSED DUPLICATE_POLICY LAST IGNORE 2 0.5 LABELS kind load",
+        *(f"TS.CREATE cpu:{name} LABELS kind bucket" for name in AGGREGATORS),
+        *(f"TS.CREATERULE cpu cpu:{name} AGGREGATION {name} 100 7" for name in AGGREGATORS),
+        *(f"TS.MADD cpu {time * 9} {time % 13} raw {time} {time / 7}" for time in range(900)),
+    ]
+)
+SERIES_CHANGES = "TS.ADD cpu 8095 3;TS.ALTER raw LABELS kind load host b;TS.INCRBY raw 5 TIMESTAMP 2000"
+SERIES_QUESTIONS = """
+TS.MRANGE - + WITHLABELS FILTER kind=load
+TS.MRANGE - + LATEST FILTER kind=bucket
+TS.RANGE large - + AGGREGATION sum 100000
+"""
+# These show that the rules and options go on working.
+SERIES_SEQUEL = "TS.MADD cpu 8095 1 cpu 8100 2 cpu 8300 4 raw 2001 133.5;TS.MRANGE 7900 + LATEST FILTER kind=bucket"
+FILL_LARGE_SERIES = "for time = 1, 700000 do redis.call('TS.ADD', 'large', time, math.sin(time)) end"
 NEAREST = ["FT.SEARCH", "notes", "*=>[KNN 1 @v $v]", "NOCONTENT", "DIALECT", "2", "PARAMS", "2", "v", "AAAAAAAA"]
 
 
@@ -141,7 +160,9 @@ def answers(server: Connection) -> list[str]:
     names = sorted(name.text for name in server.call(["FT._LIST"]).items)
     while any(server.call(["FT.INFO", name]).pairs()["indexing"].text != "0" for name in names):
         time.sleep(0.05)
-    sketches = send(server, SKETCH_QUESTIONS) if server.call(["EXISTS", "top"]).text == "1" else []
+    sketches = (
+        send(server, SKETCH_QUESTIONS + SERIES_QUESTIONS[1:]) if server.call(["EXISTS", "top"]).text == "1" else []
+    )
     return [
         *send(server, QUESTIONS),
         *sketches,
@@ -206,6 +227,8 @@ def follow(command: list[str], source: Server) -> str:
     oracle, output, awaited = source.connect(), "", ["following", "ready"]
     send(oracle, f"FLUSHALL{SNAPSHOT}")
     send(oracle, SKETCHES)
+    send(oracle, SERIES)
+    oracle.call(["EVAL", FILL_LARGE_SERIES, 0])
     for number, definition in enumerate(DEFINITIONS):
         if "PHONETIC" not in definition and ";" not in definition:
             send(oracle, f"FT.CREATE i{number} {definition}")
@@ -216,10 +239,29 @@ def follow(command: list[str], source: Server) -> str:
                 if awaited.pop(0) == "following":
                     send(oracle, CHANGES)
                     send(oracle, SKETCH_CHANGES)
+                    send(oracle, SERIES_CHANGES)
                 process.send_signal(signal.SIGUSR1)
     assert process.returncode == 0 and "repaired" not in output, output
     send(source.connect(), "CLIENT UNPAUSE")
     return output
+
+
+def repair_series(importer: list[str], source: Server, ours: Connection) -> None:
+    """The import repairs a source and a destination by DUMP, which has no rules."""
+    oracle, output, awaited = source.connect(), "", ["following", "ready"]
+    send(oracle, f"FLUSHALL\n{SERIES}")
+    command = [*importer, f"unix://{source.address}"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
+        for line in process.stdout or ():
+            output += line
+            if awaited and line.removeprefix("not ").startswith(awaited[0]):
+                if awaited.pop(0) == "following":
+                    send(ours, "DEL cpu cpu:max")
+                process.send_signal(signal.SIGUSR1)
+    assert process.returncode == 0 and output.count("repaired:") == 2, output
+    send(oracle, "CLIENT UNPAUSE")
+    assert send(ours, SERIES_SEQUEL) == send(oracle, SERIES_SEQUEL)
+    print("repair: the rules of time series go on")
 
 
 def transfer(program: pathlib.Path, source: Server, stack: ExitStack) -> None:
@@ -242,6 +284,9 @@ def transfer(program: pathlib.Path, source: Server, stack: ExitStack) -> None:
     check("export into the oracle", loader.connect(), expected)
     subprocess.run([*importer, dump], check=True)
     check("export into the node", ours, expected)
+    sequels = [send(server, SERIES_SEQUEL) for server in (source.connect(), ours, loader.connect())]
+    assert sequels[0] == sequels[1] == sequels[2], sequels
+    repair_series(importer, source, ours)
 
 
 def main() -> None:

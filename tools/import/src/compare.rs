@@ -182,6 +182,17 @@ impl KeyComparer {
         })
     }
 
+    /// The source's reply to TS.INFO for a key. None if the key is gone, or has got another type.
+    pub(crate) fn describe_source_series(&mut self, key: &Key) -> anyhow::Result<Option<Reply>> {
+        let mut replies =
+            self.source.read_keys_with_redirects(key.database, std::slice::from_ref(&key.name), |client, lookup| {
+                lookup.queue_for_each_key(client, "TS.INFO");
+                lookup.skip_asking_reply(client)?;
+                Ok(vec![Some(client.read_reply()?).filter(|reply| !is_redirect(reply))])
+            })?;
+        Ok(replies.pop().filter(|reply| !matches!(reply, Reply::Error(text) if text.starts_with(b"ERR "))))
+    }
+
     /// For each key, whether the source has it.
     pub(crate) fn exist_in_source(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<bool>> {
         self.source.read_keys_with_redirects(database, names, |client, lookup| {

@@ -63,6 +63,7 @@ mod primaries;
 mod progress;
 mod replay;
 mod report;
+mod series_links;
 mod slots;
 mod snapshot;
 mod source;

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use dstore_rdb::{FileReader, Kind};
+use dstore_rdb::{FileReader, Kind, TimeSeriesValue};
 use dstore_resp::hash_slot;
-use dstore_transfer::command::Key;
+use dstore_transfer::command::{Command, Key};
 use dstore_transfer::command_file::create_scratch_file;
 
 use crate::applier::CHECKPOINT_KEY;
@@ -33,8 +33,12 @@ use crate::follow::ReplicationFollower;
 use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use crate::moves::SlotMigrations;
 use crate::progress::{CappedListing, ImportOperator, ImportPhase};
+use crate::series_links::add_links;
 use crate::snapshot::READ_CHUNK_BYTES;
 use crate::value::PendingRdbValue;
+
+/// The beginning of a payload that tells its type, with the id of a module.
+const MODULE_TYPE_BYTES: usize = 10;
 
 /// One round of comparing the source with the cluster and repairing differences, over the unverified keys or over all keys.
 pub(crate) struct KeyVerificationRound<'r, 'a> {
@@ -197,14 +201,38 @@ impl KeyVerificationRound<'_, '_> {
         }
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
         let file = create_scratch_file(self.directory)?;
-        let fetched = self.sides.download_source_values(database, &names, &file)?;
+        let mut fetched = self.sides.download_source_values(database, &names, &file)?;
+        let mut reopenings = Vec::new();
+        for (difference, fetched) in wanted.iter().zip(&mut fetched) {
+            let linked = self.link_series(&difference.key, fetched, &file);
+            reopenings.push(linked.with_context(|| format!("the key {}", difference.key))?);
+        }
         let keys =
             self.follower.catch_up_and_filter_unchanged(&self.sides.source.fetch_replication_offsets()?, keys)?;
-        for (difference, fetched) in wanted.into_iter().zip(fetched).filter(|(found, _)| keys.contains(&found.key)) {
+        let copies = wanted.into_iter().zip(fetched).zip(reopenings);
+        for ((difference, fetched), reopening) in copies.filter(|((found, _), _)| keys.contains(&found.key)) {
             self.recopy_key(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
+            reopening.map_or(Ok(()), |command| self.follower.applier().queue_command(command))?;
         }
         self.follower.applier().flush()?;
         Ok(keys.into_iter().map(|key| key.name).collect())
+    }
+
+    /// If a fetched value is a time series, replaces it in the file by one [with its links](add_links). Returns the command that must follow it.
+    fn link_series(&mut self, key: &Key, fetched: &mut FetchedValue, file: &File) -> anyhow::Result<Option<Command>> {
+        let (start, len) = (fetched.span.start, usize::try_from(fetched.span.end - fetched.span.start)?);
+        let mut payload = vec![0; len.min(MODULE_TYPE_BYTES)];
+        file.read_exact_at(&mut payload, start)?;
+        if !TimeSeriesValue::is_value(&payload) {
+            return Ok(None);
+        }
+        let Some(info) = self.sides.describe_source_series(key)? else { return Ok(None) };
+        payload.resize(len, 0);
+        file.read_exact_at(&mut payload, start)?;
+        let ((payload, reopening), end) = (add_links(key, &payload, &info)?, file.metadata()?.len());
+        file.write_all_at(&payload, end)?;
+        fetched.span = end..end + payload.len() as u64;
+        Ok(reopening)
     }
 
     fn recopy_key(&mut self, difference: &KeyDifference, fetched: FetchedValue, file: &File) -> anyhow::Result<()> {

@@ -31,6 +31,9 @@ pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &m
         Planted::LoseSketchPages => {
             effects.retain(|op| op.key().is_none_or(|key| collection_table_of(key) != Some(SKETCH_PAGES_TABLE)));
         }
+        Planted::LoseSampleChunks => {
+            effects.retain(|op| op.key().is_none_or(|key| collection_table_of(key) != Some(SAMPLE_CHUNKS_TABLE)));
+        }
         Planted::StaleArrayLeaf => effects.retain(|op| !rewrites_first_array_leaf(stamp, op)),
         Planted::OrphansUnnamed => effects.retain(|op| !schedules_orphan_cleanup(op) && !removes_chunk(op)),
         Planted::LoseLateCounts => effects.iter_mut().for_each(drop_deferred_counts),
@@ -64,6 +67,8 @@ const MEMBER_PAGES_TABLE: u8 = 35;
 const SKETCH_PAGES_TABLE: u8 = 38;
 /// The same for the leaves of an array, which are numbered from 0.
 const ARRAY_LEAVES_TABLE: u8 = 40;
+/// The same for the older chunks of a time series.
+const SAMPLE_CHUNKS_TABLE: u8 = 46;
 
 fn rewrites_first_array_leaf(stamp: Stamp, op: &WriteOp) -> bool {
     let WriteOp::Put { key, .. } = op else { return false };

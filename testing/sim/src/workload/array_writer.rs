@@ -11,7 +11,7 @@ use super::request::{encode, select};
 use crate::random::Random;
 use crate::time::Moment;
 
-/// Only sketchers use this database too.
+/// Only sketchers and samplers use this database too.
 pub(super) const DB: u8 = super::sketcher::DB;
 /// In their order, so that a cut between neighbours spreads them over ranges.
 pub(super) const KEYS: [&str; 4] = ["indexes", "latest", "ring", "sparse"];

@@ -8,7 +8,8 @@ use dstore_storage::layout::key::encode_prefix;
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
 use super::{
-    array_writer, banker, cacher, contender, flooder, retrier, searcher, seeker, sketcher, tenant, trimmer, watcher,
+    array_writer, banker, cacher, contender, flooder, retrier, sampler, searcher, seeker, sketcher, tenant, trimmer,
+    watcher,
 };
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
@@ -71,6 +72,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.sketchers > 0 {
         workloads.push(between(sketcher::KEYS.into_iter().map(|name| (sketcher::DB, name.to_owned()))));
+    }
+    if habits.samplers > 0 {
+        workloads.push(between(sampler::KEYS.into_iter().map(|name| (sampler::DB, name.to_owned()))));
     }
     if habits.array_writers > 0 {
         workloads.push(between(array_writer::KEYS.into_iter().map(|name| (array_writer::DB, name.to_owned()))));

@@ -74,6 +74,8 @@ pub struct Habits {
     pub sketchers: usize,
     /// Number of clients that change arrays.
     pub array_writers: usize,
+    /// Number of clients that write time series.
+    pub samplers: usize,
     /// Number of clients that search.
     pub searchers: usize,
     /// Number of clients that search for near vectors.
@@ -173,6 +175,7 @@ impl Habits {
             trims_hash: true,
             sketchers: 0,
             array_writers: 0,
+            samplers: 0,
             searchers: 0,
             seekers: 0,
             contenders: 0,

@@ -7,7 +7,7 @@
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
-//! [`Sketcher`]s fill Bloom filters and the other sketches, and [`ArrayWriter`]s change arrays.
+//! [`Sketcher`]s fill Bloom filters and the other sketches, [`ArrayWriter`]s change arrays, and [`Sampler`]s write time series.
 //! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
@@ -37,6 +37,7 @@ mod publisher;
 mod recorder;
 mod request;
 pub(crate) mod retrier;
+mod sampler;
 mod scan;
 mod searcher;
 mod seeker;
@@ -69,6 +70,7 @@ pub use producer::{Produce, Producer};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
 pub use retrier::{Retrier, Retry};
+pub use sampler::{Sample, Sampler};
 pub use searcher::{Search, Searcher};
 pub use seeker::{ListSearches, Seek, Seeker};
 pub use sightings::Sightings;

@@ -11,7 +11,7 @@ use super::request::{encode, select};
 use crate::random::Random;
 use crate::time::Moment;
 
-/// Only array writers use this database too.
+/// Only array writers and samplers use this database too.
 pub(super) const DB: u8 = 6;
 /// In their order, so that a cut between neighbours spreads them over ranges.
 pub(super) const KEYS: [&str; 7] = ["added", "bloom", "counts", "cuckoo", "digest", "items", "top"];

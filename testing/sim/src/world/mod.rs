@@ -39,8 +39,8 @@ use crate::trace::{Text, Trace};
 use crate::workload::{
     Archiver, Archiving, ArrayWriter, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood,
     Flooder, Habits, Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder,
-    Retrier, Retry, Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor, Ward, Warden,
-    Watch, Watcher, Work, Worker, WriteArrays,
+    Retrier, Retry, Sample, Sampler, Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor,
+    Ward, Warden, Watch, Watcher, Work, Worker, WriteArrays,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -149,7 +149,7 @@ impl World {
 }
 
 /// The number of each kind of [`visitors`].
-fn visitor_counts(habits: &Habits) -> [usize; 14] {
+fn visitor_counts(habits: &Habits) -> [usize; 15] {
     let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
     [
         workers,
@@ -166,6 +166,7 @@ fn visitor_counts(habits: &Habits) -> [usize; 14] {
         habits.seekers,
         habits.sketchers,
         habits.array_writers,
+        habits.samplers,
     ]
 }
 
@@ -186,7 +187,8 @@ fn visitors(
         seekers,
         sketchers,
         array_writers,
-    ]: [usize; 14],
+        samplers,
+    ]: [usize; 15],
     founders: &[MachineId],
     cache: fn() -> Cache,
     habits: &Habits,
@@ -221,6 +223,8 @@ fn visitors(
     others.extend((0..sketchers).map(|_| sketcher(random.fork())));
     let writer = |random: Random| Connected::new(ArrayWriter::new(random, founders.to_vec(), WriteArrays::default()));
     others.extend((0..array_writers).map(|_| writer(random.fork())));
+    let sampler = |random: Random| Connected::new(Sampler::new(random, founders.to_vec(), Sample::default()));
+    others.extend((0..samplers).map(|_| sampler(random.fork())));
     let seeker = |random: Random, number| Seeker::new(random, founders.to_vec(), Seek::new(number));
     others.extend((0..seekers).map(|number| Connected::new(seeker(random.fork(), number))));
     others

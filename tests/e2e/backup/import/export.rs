@@ -192,7 +192,7 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
     let output = start_export(&cluster, old.address(), &["--existing", "delete"]).ends_with(Some(1));
     for line in [
         "cannot hold: hashes whose fields expire, arrays, JSON documents, vector sets, suggestions, \
-            Bloom filters, cuckoo filters, count-min sketches, top-k sketches, t-digests, search indexes",
+            Bloom filters, cuckoo filters, count-min sketches, top-k sketches, t-digests, time series, search indexes",
         "only 4 databases, and the cluster has 1 keys in the others",
         "1 ACL users (app)",
         "9 keys, libraries or indexes differ",

@@ -12,7 +12,7 @@ const ODD: &[u8] = b"<img/src=x/onerror=harm=1>\0\xff\x1b\xe2\x80\xae&%#+\\x41";
 const ODD_SHOWN: &str = r"<img/src=x/onerror=harm=1>\x00\xff\x1b\xe2\x80\xae&%#+\x41";
 
 /// For each type: the start of its key's name, the command that makes it, and what its page shows. `@` stands for [`ODD`].
-const TYPES: [(&str, &str, &[&str]); 9] = [
+const TYPES: [(&str, &str, &[&str]); 10] = [
     ("string", "SET KEY v@ PXAT 4102444800000", &["v@", "2100-01-01 00:00:00 UTC"]),
     ("hash", "HSETEX KEY EX 864000 FIELDS 1 f@ v@", &["f@", "v@", "in 10 d", "never"]),
     ("list", "RPUSH KEY first v@", &["first", "v@"]),
@@ -25,6 +25,7 @@ const TYPES: [(&str, &str, &[&str]); 9] = [
         &["\"<img>\"", r"\xe2\x80\xae\u0000", "9007199254740993"],
     ),
     ("vectors", r#"VADD KEY VALUES 2 3 4 v@ NOQUANT SETATTR {"a":"<img>"}"#, &["v@", "3, 4", "\"<img>\""]),
+    ("samples", "TS.ADD KEY 1700000000000 0.25 LABELS f@ v@", &["f@=v@", "2023-11-14 22:13:20 UTC", "0.25", "Mean"]),
     ("words", "FT.SUGADD KEY <img>word 1 PAYLOAD v@", &["<img>word", "v@"]),
 ];
 
@@ -125,8 +126,8 @@ fn a_user_of_one_prefix_browses_each_type_and_sees_nothing_else() {
     browser.go_to(&format!("{address}/data"));
     browser.wait_for("!login.hidden");
     log_in(browser);
-    wait_for_text(browser, "#detail .facts", "Keys\n131\n");
-    wait_for_text(browser, "#tree", "app:\n131");
+    wait_for_text(browser, "#detail .facts", "Keys\n132\n");
+    wait_for_text(browser, "#tree", "app:\n132");
 
     browser.evaluate("document.querySelector('#tree [tabindex=\"0\"]').focus()");
     browser.press("ArrowRight");

@@ -49,6 +49,7 @@ def write(client, name):
     write_vector_sets(client, name)
     write_sketches(client, name)
     write_arrays(client, name)
+    write_time_series(client, name)
     loaded, evaluated = scripts(name)
     client("SCRIPT LOAD", loaded)
     client("EVAL", evaluated, 0)
@@ -203,6 +204,15 @@ def write_arrays(client: Client, name: str) -> None:
         client(f"ARSET {name}:{size}:array 5000000000 1.5", "x" * 200)
 
 
+def write_time_series(client: Client, name: str) -> None:
+    for size, count in SIZES.items():
+        series = f"{name}:{size}:series"
+        client(f"TS.CREATE {series} RETENTION 900000 IGNORE 1 0.5 LABELS sample {name} size {size}")
+        client(f"TS.CREATE {series}:means")
+        client(f"TS.CREATERULE {series} {series}:means AGGREGATION avg 700 5")
+        client("TS.MADD", *(word for number in range(count) for word in (series, number * 10, number / 7)))
+
+
 def changes(name):
     """Commands that change what `write` has written."""
     lines = [f"INCR {name}:number", f"SETRANGE {name}:chunks 16380 across-two-chunks", f"PFADD {name}:hll:sparse d"]
@@ -216,6 +226,7 @@ def changes(name):
     for prefix in (f"{name}:{size}" for size in SIZES):
         lines += [f"BF.ADD {prefix}:bloom added", f"CF.DEL {prefix}:cuckoo m1", f"CMS.INCRBY {prefix}:count-min m1 1"]
         lines += [f"TOPK.INCRBY {prefix}:top-k added 9", f"TDIGEST.ADD {prefix}:t-digest -1"]
+        lines += [f"TS.ADD {prefix}:series 15 -1", f"TS.ADD {prefix}:series 90000 1", f"TS.DEL {prefix}:series 0 5"]
         lines += [f"ARDEL {prefix}:array 1", f"ARINSERT {prefix}:array added"]
         lines += [f"JSON.DEL {prefix}:json $.object.m1", f"JSON.ARRINSERT {prefix}:json $.list 1 7"]
         lines += [f"LPOP {prefix}:list", f"LSET {prefix}:list -2 changed", f"SREM {prefix}:set m1 absent"]
@@ -240,6 +251,7 @@ READS = {
     "TopK-TYPE": ["TOPK.LIST KEY WITHCOUNT", "TOPK.COUNT KEY m1"],
     "TDIS-TYPE": ["TDIGEST.MIN KEY", "TDIGEST.MAX KEY", "TDIGEST.RANK KEY inf"],
     "array": ["ARSCAN KEY 0 9999999999", "ARINFO KEY"],
+    "TSDB-TYPE": ["TS.RANGE KEY - + LATEST", "TS.GET KEY"],
     "vectorset": ["VRANGE KEY - +", "VDIM KEY", "VEMB KEY m1", "VGETATTR KEY m1", "VSIM KEY ELE m1 COUNT 1"],
 }
 # None depends on scores, which a later version may improve.

@@ -2,13 +2,14 @@
 
 The oracle has faults that Redis 8's documentation does not share, so these requests are left out:
 
-- reversed reads with first, last, twa, LATEST or EMPTY, and EMPTY at the edges of a read;
+- reversed reads with first, last, twa, LATEST or EMPTY, and EMPTY at the edges of a read or with twa on a destination;
 - a deletion of the last sample of a series with rules, which crashes it;
 - a sample out of order as the first one for a rule, which it also counts in the next bucket;
 - RENAME onto a series, which stays in its index.
 """
 
 import math
+import re
 from collections.abc import Iterator
 from random import Random
 
@@ -80,13 +81,13 @@ class Episode:
         start, end = sorted([self.recent(), self.recent()])
         return [self.random.choice(["-", start]), self.random.choice(["+", end])]
 
-    def query(self, is_reversed: bool) -> Words:
+    def query(self, is_reversed: bool, is_raw: bool) -> Words:
         random, span = self.random, self.span()
         aggregator = random.choice(REDUCERS if is_reversed else REDUCERS + ORDERED)
         aggregation: Words = ["AGGREGATION", aggregator, self.step * random.choice([1, 4, 50])]
         aggregation += options(random, ["BUCKETTIMESTAMP", random.choice(["-", "+", "~", "start", "mid", "END"])])
         filters: Words = []
-        if span == ["-", "+"] and not is_reversed and random.random() < 0.4:
+        if span == ["-", "+"] and not is_reversed and (is_raw or aggregator != "twa") and random.random() < 0.4:
             aggregation += ["EMPTY"]
         elif aggregator != "twa":
             listed: Words = ["FILTER_BY_TS", *(self.recent() for _ in range(9))]
@@ -133,8 +134,8 @@ class Episode:
         key, reverse = random.choice(RAW + COMPACTED), "REV" if is_reversed else ""
         groups = options(random, ["GROUPBY", random.choice(["room", "kind"]), "REDUCE", random.choice(REDUCERS)])
         reads: list[Words] = [
-            *([f"TS.{reverse}RANGE", key, *self.query(is_reversed)] for _ in range(4)),
-            [f"TS.M{reverse}RANGE", *self.query(is_reversed), *shown_labels(random), *matchers(random), *groups],
+            *([f"TS.{reverse}RANGE", key, *self.query(is_reversed, key in RAW)] for _ in range(4)),
+            [f"TS.M{reverse}RANGE", *self.query(is_reversed, False), *shown_labels(random), *matchers(random), *groups],
             ["TS.GET", key, *options(random, ["LATEST"])],
             ["TS.MGET", *options(random, ["LATEST"]), *shown_labels(random), *matchers(random)],
             ["TS.QUERYINDEX", *matchers(random)[1:]],
@@ -202,12 +203,16 @@ def last_samples(request: Request, reply: Reply) -> dict[str, int]:
 def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
     if "-" in (expected.kind, actual.kind):
         return None
-    if request[0] == "TS.DEL" and request[1] == "a" and int(actual.text) < int(expected.text):
+    if request[0] == "TS.DEL" and int(actual.text) < int(expected.text):
         return "TS.DEL also counts the samples beyond the retention that are not freed yet"
     if request[0] in ("TS.GET", "TS.MGET", "TS.INFO"):
         theirs, ours = last_samples(request, expected), last_samples(request, actual)
         if any(ours.get(key, 0) > theirs.get(key, 0) for key in COMPACTED):
             return "the oracle forgets the last sample of a destination if a correction has added it"
+    if request[-1] == "count" and "EMPTY" in request and "nan" in str(expected).lower():
+        return "the oracle counts NaN among empty buckets, and Redis 8 documents 0"
+    if any(word in request for word in ("var.p", "var.s")) and re.search(r"[+,]-\d", str(expected)):
+        return "the oracle's variance is negative"
     if "RANGE" in str(request[0]) or "GET" in str(request[0]):
         return "the last digits of an aggregate" if are_near(expected, actual) else None
     return None

@@ -187,8 +187,9 @@ impl Series<'_> {
             let bucketing = Bucketing::of(rule);
             let [first, last] = [*times.start(), *times.end()].map(|time_ms| bucketing.bucket_at(time_ms));
             let open = retained.samples.last().map(|sample| bucketing.bucket_at(sample.time_ms));
+            let whole_from_ms = if first.start_ms == *times.start() { first.start_ms } else { first.end_ms };
             // The bucket of the new last sample is open again, so it leaves the destination.
-            let removed_from_ms = open.map_or(first.start_ms, |open| open.start_ms.min(first.end_ms));
+            let removed_from_ms = open.map_or(first.start_ms, |open| open.start_ms.min(whole_from_ms));
             compactions.push((rule.destination.clone(), Compaction::Remove(removed_from_ms..=last.start_ms)));
             for bucket in [Some(first), (last != first).then_some(last)].into_iter().flatten() {
                 if open.is_some_and(|open| bucket.start_ms < open.start_ms) {

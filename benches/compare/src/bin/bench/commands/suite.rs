@@ -27,6 +27,7 @@ impl Suite {
             include_str!("modules/search.txt"),
             include_str!("modules/vectors.txt"),
             include_str!("modules/sketches.txt"),
+            include_str!("modules/time_series.txt"),
             include_str!("modules/growth.txt"),
             include_str!("modules/extremes.txt"),
         ];
@@ -58,7 +59,7 @@ mod tests {
     use crate::commands::table::Row;
 
     /// Transfers of vector sets and streams; administration and debugging; and the change feed, to which Redis has no counterpart.
-    const EXEMPT_COMMANDS: &str = "kv.vdump kv.vrestore kv.xmerge script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
+    const EXEMPT_COMMANDS: &str = "kv.vdump kv.vrestore kv.tsrestore kv.xmerge script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
 
     fn rows() -> Vec<Row> {
         [Suite::core(), Suite::modules()]

@@ -21,7 +21,7 @@ pub(super) const BULK_BOUND: f64 = 12.0;
 const BULK_SIZE_MIN: usize = 1_000;
 
 /// The beginnings of the commands that only the oracle has.
-const MODULE_PREFIXES: [&str; 7] = ["FT.", "JSON.", "BF.", "CF.", "CMS.", "TOPK.", "TDIGEST."];
+const MODULE_PREFIXES: [&str; 8] = ["FT.", "JSON.", "BF.", "CF.", "CMS.", "TOPK.", "TDIGEST.", "TS."];
 
 /// By default, all data fits in dstore's cache.
 const MEMORY: &str = "4GiB";

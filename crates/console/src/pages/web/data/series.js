@@ -3,19 +3,30 @@
 import { svg } from "/chart.js";
 import { date, h, period, raw, soft } from "/data/format.js";
 
+/** @typedef {{ text: string }} Text */
+/** @typedef {{ ms: number, min: number, mean: number, max: number }} Point */
+
 const LEFT = 64;
 const BOTTOM = 22;
 const TOP = 8;
 
-/// Small times are counters of the application.
+/** Small times are counters of the application. @param {number} ms */
 const isDate = (ms) => ms > 1e11 && date(ms) !== null;
+/** @param {number} ms */
 const timeText = (ms) => (isDate(ms) ? date(ms) : String(ms));
+/** @param {number} value */
 const short = (value) => (Math.abs(value) >= 1e7 ? value.toExponential(2) : String(Number(value.toPrecision(5))));
 
+/** @param {number} ms */
 export const sampleTime = (ms) => [h("code", {}, String(ms)), isDate(ms) && [" ", h("small", {}, date(ms))]];
+/** @param {Text} cell */
 export const sampleValue = ({ text }) => h("code", {}, String(Number(text)));
 
-/// Round numbers from at most `min` to at least `max`.
+/**
+ * Round numbers from at most `min` to at least `max`.
+ * @param {number} min
+ * @param {number} max
+ */
 function ticksAround(min, max) {
   const rough = Math.max(max / 3 - min / 3, Math.abs(max) / 1000) || 1;
   const power = 10 ** Math.floor(Math.log10(rough));
@@ -24,13 +35,20 @@ function ticksAround(min, max) {
   return Array.from({ length: Math.max(Math.ceil(max / step) - first, 1) + 1 }, (_, number) => (first + number) * step);
 }
 
-/// Draws the means as a line, and each bucket's span from minimum to maximum behind it.
+/**
+ * Draws the means as a line, and each bucket's span from minimum to maximum behind it.
+ * @param {Element} plot
+ * @param {Point[]} points
+ */
 function draw(plot, points) {
   const { width, height } = plot.getBoundingClientRect();
   const ticks = ticksAround(Math.min(...points.map((point) => point.min)), Math.max(...points.map((point) => point.max)));
-  const [start, end] = [points[0].ms, points.at(-1).ms];
+  const [start, end] = [points[0].ms, points[points.length - 1].ms];
+  /** @param {number} ms */
   const x = (ms) => (LEFT + ((ms - start) / (end - start || 1)) * (width - LEFT)).toFixed(1);
-  const y = (value) => height - BOTTOM - ((value - ticks[0]) / (ticks.at(-1) - ticks[0])) * (height - BOTTOM - TOP);
+  /** @param {number} value */
+  const y = (value) => height - BOTTOM - ((value - ticks[0]) / (ticks[ticks.length - 1] - ticks[0])) * (height - BOTTOM - TOP);
+  /** @type {(some: Point[], field: keyof Point) => string} */
   const steps = (some, field) => some.map((point) => `${x(point.ms)} ${y(point[field]).toFixed(1)}`).join("L");
   plot.replaceChildren(
     ...ticks.flatMap((tick) => [
@@ -44,6 +62,7 @@ function draw(plot, points) {
   );
 }
 
+/** @param {{ labels: Text[], points: [number, Text, Text, Text][], bucket_ms: number }} page */
 export function seriesChart({ labels, points: rows, bucket_ms }) {
   const all = rows.map(([ms, min, mean, max]) => ({ ms, min: Number(min.text), mean: Number(mean.text), max: Number(max.text) }));
   const points = all.filter(({ min, max }) => Number.isFinite(max - min));

@@ -1,0 +1,151 @@
+//! [`Sampler`]: a client that writes time series, and finds them by their labels.
+//!
+//! Two series get the same samples, and a rule sums the first up into a third. So one TS.MRANGE must find the same total in all three,
+//! whatever became of earlier requests, and wherever the series are. A fourth series is created, renamed and deleted, and the index must
+//! list it exactly while it exists.
+
+use dstore_resp::Reply;
+
+use super::caller::{Caller, Errand, refusal};
+use super::recorder::Recorder;
+use super::request::{encode, select};
+use crate::random::Random;
+use crate::time::Moment;
+
+/// Sketchers and array writers use this database too.
+pub(super) const DB: u8 = super::sketcher::DB;
+/// In their order, so that a cut between neighbours spreads them over ranges. The index is before all of them.
+pub(super) const KEYS: [&str; 5] = ["first", "guest", "second", "sums", "visitor"];
+
+/// One transaction creates all three series with their rule. Each command fails harmlessly later.
+const CREATION: [&str; 6] = [
+    "MULTI",
+    "TS.CREATE first DUPLICATE_POLICY SUM LABELS kind total",
+    "TS.CREATE second DUPLICATE_POLICY SUM LABELS kind total",
+    "TS.CREATE sums LABELS kind total",
+    "TS.CREATERULE first sums AGGREGATION sum 50",
+    "EXEC",
+];
+const TOTALS: &str = "TS.MRANGE - + LATEST AGGREGATION sum 1000000000 FILTER kind=total";
+const LISTING: [&str; 5] = ["MULTI", "TS.QUERYINDEX kind=guest", "EXISTS guest", "EXISTS visitor", "EXEC"];
+const MOVES: [&str; 4] = ["TS.CREATE guest LABELS kind guest", "RENAME guest visitor", "DEL guest", "DEL visitor"];
+
+/// What the last reply of a request is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Asked {
+    #[default]
+    Creation,
+    Change,
+    Totals,
+    Listing,
+}
+
+/// The task of a sampler.
+#[derive(Debug, Default)]
+pub struct Sample {
+    /// Number of replies that are still due.
+    owed: usize,
+    asked: Asked,
+    has_series: bool,
+    /// The latest time that it has given a sample.
+    time_ms: u64,
+    is_recovering: bool,
+    is_done: bool,
+}
+
+/// See [`Sample`].
+pub type Sampler = Caller<Sample>;
+
+impl Sample {
+    /// Most samples are the newest, and some are in the past. Their values hardly compress, so they soon fill chunks.
+    fn add(&mut self, random: &mut Random) -> String {
+        let mut line = "TS.MADD".to_owned();
+        for _ in 0..=random.below(12) {
+            self.time_ms += 1 + random.below(9);
+            let time_ms = if random.one_in(6) { random.below(self.time_ms) } else { self.time_ms };
+            let value = random.below(1 << 36);
+            line += &format!(" first {time_ms} {value} second {time_ms} {value}");
+        }
+        line
+    }
+
+    fn draw(&mut self, random: &mut Random) -> (Asked, Vec<String>) {
+        let owned = |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
+        match random.below(16) {
+            _ if !self.has_series => (Asked::Creation, owned(&CREATION)),
+            _ if self.is_recovering => (Asked::Totals, owned(&[TOTALS])),
+            0..4 => (Asked::Totals, owned(&[TOTALS])),
+            4..6 => (Asked::Listing, owned(&LISTING)),
+            6..9 => (Asked::Change, owned(&[MOVES[random.below(4) as usize]])),
+            9 => {
+                let from_ms = random.below(self.time_ms + 1);
+                let [one, other] = ["first", "second"].map(|key| format!("TS.DEL {key} {from_ms} {}", from_ms + 80));
+                (Asked::Change, owned(&["MULTI", &one, &other, "EXEC"]))
+            }
+            _ => (Asked::Change, vec![self.add(random)]),
+        }
+    }
+}
+
+fn check(asked: Asked, replies: &[Reply]) -> Result<(), &'static str> {
+    let rows = |series: &Reply| if let Reply::Array(parts) = series { parts.last().cloned() } else { None };
+    match (asked, replies) {
+        (Asked::Totals, [first, second, sums]) if rows(first) == rows(second) && rows(first) == rows(sums) => Ok(()),
+        (Asked::Totals, _) => Err("time series have different totals"),
+        (Asked::Listing, [Reply::Array(listed), guest, visitor]) => {
+            let existing =
+                [("guest", guest), ("visitor", visitor)].into_iter().filter(|(_, count)| **count == Reply::Integer(1));
+            let is_exact = existing.map(|(name, _)| Reply::bulk_static(name)).eq(listed.iter().cloned());
+            if is_exact { Ok(()) } else { Err("the index of labels is wrong") }
+        }
+        (Asked::Change, _) if !replies.iter().any(|reply| matches!(reply, Reply::Error(_))) => Ok(()),
+        _ => Err("a sampler got an invalid reply"),
+    }
+}
+
+impl Errand for Sample {
+    fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
+        let (asked, lines) = self.draw(random);
+        (self.asked, self.owed) = (asked, 1 + lines.len());
+        let requests = lines.iter().flat_map(|line| encode(&Vec::from_iter(line.split(' '))));
+        (select(DB).into_iter().chain(requests).collect(), 0)
+    }
+
+    fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+        self.owed -= 1;
+        let lacks_level = Reply::error(dstore_kv::NO_REDIS_8);
+        let checked = match reply {
+            Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
+            // A new cluster takes a moment to reach its feature level.
+            _ if *reply == lacks_level => return Ok(()),
+            Reply::Array(replies) if replies.contains(&lacks_level) => return Ok(()),
+            Reply::Status(_) if self.owed > 0 => return Ok(()),
+            Reply::Array(_) if self.asked == Asked::Creation => Ok(()),
+            Reply::Array(replies) => check(self.asked, replies),
+            Reply::Error(text) if !text.ends_with(b"already exists") && !text.ends_with(b"no such key") => {
+                Err("a sampler's command has failed")
+            }
+            _ if self.asked == Asked::Change => Ok(()),
+            _ => Err("a sampler got an invalid reply"),
+        };
+        (self.has_series, self.is_done) = (true, self.is_recovering && self.asked == Asked::Totals);
+        // The first line names the failure for the shrinker.
+        checked.map_err(|what| format!("{what}\n    {reply:?}"))
+    }
+
+    fn awaits_more(&self) -> bool {
+        self.owed > 0
+    }
+
+    fn recover(&mut self, _: Moment) {
+        self.is_recovering = true;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    fn may_leave(&self) -> bool {
+        !self.is_recovering
+    }
+}
