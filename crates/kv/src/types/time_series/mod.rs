@@ -188,5 +188,9 @@ fn labels_in(header: &Header, records: &Records<'_>) -> Result<Labels, Stop> {
     if !header.has_labels {
         return Ok(Labels::default());
     }
-    records.get(Table::Labels, b"")?.and_then(Labels::decode).ok_or_else(|| records.corrupt())
+    match records.get(Table::Labels, b"")? {
+        // The evaluation will run again. Going on lets one round fetch the labels of all series.
+        None if records.remote().is_some_and(|remote| remote.has_misses()) => Ok(Labels::default()),
+        record => record.and_then(Labels::decode).ok_or_else(|| records.corrupt()),
+    }
 }
