@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_resp::{Categories, CommandFlags, CommandSpec, Group, ProtocolVersion, Reply, Traits, resolve};
+use dstore_resp::{CommandFlags, CommandSpec, Group, ProtocolVersion, Reply, Traits, resolve};
 use dstore_wire::{Batch, bytes_of};
 
 /// Maximum keys that one command may change atomically, since no other client is served meanwhile. A larger deletion runs in chunks.
@@ -46,7 +46,7 @@ pub(crate) fn is_plain(spec: &CommandSpec) -> bool {
         && !spec.flags.has(CommandFlags::BLOCKING)
         && !spec.flags.has(CommandFlags::ADMIN)
         && !spec.traits.has(Traits::MATCHES)
-        && !spec.own_categories.has(Categories::SEARCH)
+        && !spec.finds_keys()
 }
 
 /// The replies to consecutive commands of one client.

@@ -132,11 +132,11 @@ SERIES_CHANGES = "TS.ADD cpu 8095 3;TS.ALTER raw LABELS kind load host b;TS.INCR
 SERIES_QUESTIONS = """
 TS.MRANGE - + WITHLABELS FILTER kind=load
 TS.MRANGE - + LATEST FILTER kind=bucket
-TS.RANGE large - + AGGREGATION sum 100000
+TS.RANGE long - + AGGREGATION sum 100000
 """
 # These show that the rules and options go on working.
 SERIES_SEQUEL = "TS.MADD cpu 8095 1 cpu 8100 2 cpu 8300 4 raw 2001 133.5;TS.MRANGE 7900 + LATEST FILTER kind=bucket"
-FILL_LARGE_SERIES = "for time = 1, 700000 do redis.call('TS.ADD', 'large', time, math.sin(time)) end"
+FILL_LARGE_SERIES = "for time = 1, 700000 do redis.call('TS.ADD', 'long', time, math.sin(time)) end"
 NEAREST = ["FT.SEARCH", "notes", "*=>[KNN 1 @v $v]", "NOCONTENT", "DIALECT", "2", "PARAMS", "2", "v", "AAAAAAAA"]
 
 

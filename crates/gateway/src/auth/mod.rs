@@ -24,7 +24,7 @@ use bytes::Bytes;
 use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Time};
-use dstore_resp::{Categories, CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
 use dstore_rpc::{Entropy, Status};
 use dstore_wire::channels::{HEARD, Heard};
 use dstore_wire::{Now, SessionId};
@@ -405,7 +405,6 @@ pub(crate) fn may_be_guessing(session: &Session, command: CommandId, args: &[Byt
 
 /// The user whose rights a range must check: for the commands of a script, or for the documents of a search.
 pub(crate) fn restricted_user(session: &Session, spec: &CommandSpec) -> Option<Bytes> {
-    let is_checked =
-        || spec.group == Group::Scripting || spec.own_categories.has(Categories::SEARCH) || spec.filters_series();
+    let is_checked = || spec.group == Group::Scripting || spec.finds_keys();
     (!session.user().is_unrestricted() && is_checked()).then(|| session.user().name().clone())
 }

@@ -100,9 +100,11 @@ impl CommandSpec {
         (CommandId::BfAdd..=CommandId::TDigestTrimmedMean).contains(&self.id)
     }
 
-    /// Whether it reads the time series that have certain labels, and so keys that it does not name.
-    pub fn filters_series(&self) -> bool {
-        matches!(self.id, CommandId::TsMGet | CommandId::TsMRange | CommandId::TsMRevRange)
+    /// Whether it finds its keys by an index: a search, or a read of time series by labels. Only its evaluation can check a user's rights to them.
+    #[inline]
+    pub fn finds_keys(&self) -> bool {
+        self.own_categories.has(Categories::SEARCH)
+            || matches!(self.id, CommandId::TsMGet | CommandId::TsMRange | CommandId::TsMRevRange)
     }
 
     /// Redis has no category for these commands.

@@ -151,7 +151,7 @@ fn a_user_of_one_prefix_browses_each_type_and_sees_nothing_else() {
     wait_for_text(browser, "#detail", "NOPERM");
 
     browser.go_to(&address);
-    wait_for_text(browser, "#counted", "Of all 131 keys");
+    wait_for_text(browser, "#counted", "Of all 132 keys");
     wait_for_text(browser, "#prefixes", "app:many:");
     let link = browser.evaluate("[...large.querySelectorAll('a')].find((it) => it.text.startsWith('app:hash')).href");
     browser.go_to(link.as_str().unwrap());
