@@ -73,6 +73,15 @@ fn sparse_elements_share_their_records_and_a_small_array_has_none() {
 }
 
 #[test]
+fn overwriting_with_a_value_of_the_same_size_splits_nothing() {
+    let store = &mut Store::new(1_000);
+    converse(store, &format!("ARINSERT k{} => 9999", " first-value".repeat(10_000)));
+    let records = parts(store).len();
+    (0..10_000).step_by(20).for_each(|index| converse(store, &format!("ARSET k {index} other-value => 0")));
+    assert_eq!(parts(store).len(), records);
+}
+
+#[test]
 fn arrays_are_copied_restored_and_swept_like_other_keys() {
     for count in [5, 80_000] {
         let store = &mut filled(count, 3);
@@ -138,7 +147,7 @@ fn sizes_beyond_the_limits_are_refused() {
             ARGETRANGE k 0 1000000 => ERR range exceeds
             ARLASTITEMS k 9223372036854775807 => 0.5 7.5
             ARRING k 9223372036854775807 a => 0
-            ARGREP k - + RE (x{{255}}){{255}}|^a$ => 0
+            ARGREP k - + RE (x{{255}}){{255}}|(?#comment)^a$ => 0
             ARGREP k - + RE ((x{{255}}){{255}}){{255}} => {too_large}
             ARGREP k - + RE ((((){{255}}){{255}}){{255}}){{255}} => {too_large}
             ARGREP k - + RE {} => {too_large}

@@ -22,7 +22,7 @@ const ODD_NUMBERS: &str = "-0 -0.0 0.0 inf -inf nan 1e30 -1e30 1e400 1e-30 0x1f 
 /// Redis departs from POSIX for optional assertions, for negated classes whose items overlap, and at zero bytes. These parts avoid that.
 const REGEX_PARTS: &str = r"a a b b A 1 _ . . * * + ? | | ( ( ) ) (^a) (^.) (b$) (\w$) [ab] [^a] [a-c] [A-b] []a-] [^]b] [c-a] ] [[:alpha:]]
     [[:upper:]] [^[:digit:]] [[:x:]] {2} {1,} {,2} {1,2} {2,1} {0} {} { } {300} \d \D \w \W \s \S (\b.) (\B[ab]) (\<\w) (.\>) (a\b) \. \- \x0a
-    \x31 \x{5f} \1 \Qa.\E (?i) (?-i) (?:a|B) (?i:b) (?n) ((?#c)a) (?=";
+    \x31 \x{5f} \1 \Qa.\E (?i) (?-i) (?:a|B) (?i:b) (?n) (?=";
 
 struct Generator {
     random: Random,

@@ -70,7 +70,7 @@ pub(super) fn arop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let operation = parse_operation(command)?;
     let elements = Array::open(evaluation, &command.args[1])?.elements;
     match operation {
-        Operation::Count(wanted) => count(&elements, span, wanted).map(unsigned),
+        Operation::Count(wanted) => count(evaluation, &elements, span, wanted).map(unsigned),
         Operation::Sum => sum(evaluation, &elements, span),
         Operation::Extreme(is_max) => {
             let mut best: Option<Number> = None;
@@ -142,10 +142,11 @@ fn add_rounded(rounded: &mut Option<Option<Operand>>, exact: f64, number: Number
     *rounded = Some(sum.and_then(|sum| sum.sum(number.to_operand())));
 }
 
-fn count(elements: &Elements<'_>, span: Span, wanted: Option<&[u8]>) -> Result<u64, Stop> {
+fn count(evaluation: &Evaluation<'_>, elements: &Elements<'_>, span: Span, wanted: Option<&[u8]>) -> Result<u64, Stop> {
     if wanted.is_none() && span.indexes.start == 0 && span.indexes.end >= elements.len {
         return Ok(elements.count);
     }
+    elements.expect_walk(evaluation, &span)?;
     let (mut count, wanted) = (0, wanted.map(Stored::of));
     elements.tree.each(span.indexes, false, &mut |index, stored| {
         count += u64::from(match (wanted, stored) {
@@ -166,6 +167,7 @@ fn each_number(
     span: Span,
     mut visit: impl FnMut(Number),
 ) -> Result<(), Stop> {
+    elements.expect_walk(evaluation, &span)?;
     elements.tree.each(span.indexes, span.is_reverse, &mut |index, stored| {
         match stored {
             Stored::Integer(integer) if integer.unsigned_abs() < DOUBLE_INTEGER_END => {

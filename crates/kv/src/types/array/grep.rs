@@ -149,7 +149,11 @@ pub(super) fn argrep(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let limit = options.limit.unwrap_or(usize::MAX);
     let mut strings = Strings::expecting(elements.count.min(limit as u64));
     let (mut room, mut found) = (ReplyRoom::new(evaluation), Vec::new());
-    elements.each(Span::between(from.unwrap_or(last), to.unwrap_or(last)), &mut |index, value| {
+    let span = Span::between(from.unwrap_or(last), to.unwrap_or(last));
+    if options.limit.is_none() {
+        elements.expect_walk(evaluation, &span)?;
+    }
+    elements.each(span, &mut |index, value| {
         if !filter.matches(evaluation, value)? {
             return Ok(ControlFlow::Continue(()));
         }

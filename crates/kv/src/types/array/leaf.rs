@@ -151,14 +151,19 @@ impl LeafWriter {
     }
 }
 
-/// Divides a leaf into leaves of about `bytes` each, and gives each with its first index.
-pub(super) fn split(leaf: &[u8], bytes: usize) -> Vec<(u64, Vec<u8>)> {
+/// Divides a leaf into leaves of about `bytes` each, and gives each with its first index. None exceeds `bytes_max`, or its next
+/// change would split it again.
+pub(super) fn split(leaf: &[u8], bytes: usize, bytes_max: usize) -> Vec<(u64, Vec<u8>)> {
     let (mut entries, mut pieces) = (Entries::new(leaf), Vec::new());
     while let Some((index, stored)) = entries.next() {
         let mut piece = LeafWriter::with_capacity(bytes + ENTRY_OVERHEAD_BYTES_MAX);
         piece.push(index, stored);
         let run = entries.rest;
-        while piece.bytes.len() + run.len() - entries.rest.len() < bytes && entries.next().is_some() {}
+        let len_up_to = |entries: &Entries<'_>| piece.bytes.len() + run.len() - entries.rest.len();
+        let mut ahead = entries;
+        while len_up_to(&entries) < bytes && ahead.next().is_some() && len_up_to(&ahead) <= bytes_max {
+            entries = ahead;
+        }
         piece.bytes.extend_from_slice(&run[..run.len() - entries.rest.len()]);
         pieces.push((index, piece.bytes));
     }

@@ -97,6 +97,14 @@ impl Elements<'_> {
         })
     }
 
+    /// Fails at once if the meter would stop a walk over a whole span. Work that is too long for the loop is then not done twice.
+    fn expect_walk(&self, evaluation: &Evaluation<'_>, span: &Span) -> Result<(), Stop> {
+        let outside = self.len - self.len.min(span.indexes.end).saturating_sub(span.indexes.start);
+        // A leaf costs about twice its bytes. Long values are not in it.
+        let element_bytes = 2 * (2 + (self.bytes / self.count.max(1)).min(8));
+        Ok(evaluation.context.meter.expect(self.count.saturating_sub(outside).saturating_mul(element_bytes))?)
+    }
+
     /// Whether the slice or block with this index has an element.
     fn is_used(&self, index: u64, bits: u32) -> Result<bool, Stop> {
         let (start, last) = (index >> bits << bits, index | ((1 << bits) - 1));

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::commands::{consecutive, parse_position, unsigned, values_or_nulls};
 use super::tree::Edit;
-use super::{Array, Filler, Span};
+use super::{Array, Elements, Filler, Span};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
@@ -75,25 +75,34 @@ fn latest(end: u64, count: u64, len: u64) -> [Span; 2] {
     [len - (count - unwrapped)..len, end - unwrapped..end].map(|indexes| Span { indexes, is_reverse: false })
 }
 
-/// Keeps the latest elements of a ring, up to `size` and back to the first empty index, and moves them to its start.
-fn resize<'a>(evaluation: &mut Evaluation<'a>, array: &mut Array<'a>, size: u64) -> Result<(), Stop> {
-    let old = std::mem::take(&mut array.elements);
-    let end = array.cursor.checked_sub(1).map_or(old.len, |last| last % old.len + 1);
-    let mut kept = 0;
-    for span in latest(end, size.min(old.len), old.len).into_iter().rev() {
-        let mut start = span.indexes.end;
-        old.tree.each(span.indexes.clone(), true, &mut |index, _| {
+/// The number of elements from the end of these spans back to the first empty index.
+fn count_unbroken(elements: &Elements<'_>, spans: [Span; 2]) -> Result<u64, Stop> {
+    if elements.count == elements.len {
+        return Ok(spans.iter().map(Span::len).sum());
+    }
+    let mut count = 0;
+    for Span { indexes, .. } in spans.into_iter().rev() {
+        let mut start = indexes.end;
+        elements.tree.each(indexes.clone(), true, &mut |index, _| {
             if index + 1 != start {
                 return Ok(ControlFlow::Break(()));
             }
             start = index;
             Ok(ControlFlow::Continue(()))
         })?;
-        kept += span.indexes.end - start;
-        if start != span.indexes.start {
+        count += indexes.end - start;
+        if start != indexes.start {
             break;
         }
     }
+    Ok(count)
+}
+
+/// Keeps the latest elements of a ring, up to `size` and back to the first empty index, and moves them to its start.
+fn resize<'a>(evaluation: &mut Evaluation<'a>, array: &mut Array<'a>, size: u64) -> Result<(), Stop> {
+    let old = std::mem::take(&mut array.elements);
+    let end = array.cursor.checked_sub(1).map_or(old.len, |last| last % old.len + 1);
+    let kept = count_unbroken(&old, latest(end, size.min(old.len), old.len))?;
     let mut filler = Filler::default();
     array.cursor = 0;
     for span in latest(end, kept, old.len) {

@@ -99,7 +99,7 @@ fn split(node: &[u8], height: u8, is_append: bool) -> Vec<(u64, Vec<u8>)> {
     let full = if height == 0 { LEAF_BYTES } else { BRANCH_BYTES };
     let bytes = if is_append { full } else { node.len().div_ceil(node.len().div_ceil(full)) };
     if height == 0 {
-        return leaf::split(node, bytes);
+        return leaf::split(node, bytes, LEAF_BYTES);
     }
     let pieces = links_of(node).chunks(bytes.div_ceil(LINK_BYTES));
     pieces.map(|links| (lowest_index(&links[0]), links.as_flattened().to_vec())).collect()
