@@ -65,7 +65,7 @@ fn restore(
     if !reader.is_complete() {
         return Err(Stop::error(errors::BAD_FORMAT));
     }
-    filler.flush(evaluation, &mut array)?;
+    filler.finish(evaluation, &mut array)?;
     refuse_empty(array.elements.count)?;
     array.store(evaluation)
 }

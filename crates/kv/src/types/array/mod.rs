@@ -31,7 +31,7 @@ use self::tree::{Edit, Tree};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
-use crate::types::collection::records::{Records, Table};
+use crate::types::collection::records::Records;
 
 /// Redis keeps an array in *slices* of 2^12 indexes, and those in *blocks* of 2^23. ARINFO tells how many of each have elements.
 const SLICE_BITS: u32 = 12;
@@ -260,9 +260,13 @@ impl Filler {
             return Ok(());
         }
         self.flush(evaluation, array)?;
-        if let Some(records) = array.elements.tree.records_mut() {
-            records.maybe_spill(&[Table::ArrayBranches]);
-        }
+        Ok(array.elements.tree.maybe_spill()?)
+    }
+
+    /// Completes the array.
+    fn finish<'a>(mut self, evaluation: &mut Evaluation<'a>, array: &mut Array<'a>) -> Result<(), Stop> {
+        self.flush(evaluation, array)?;
+        array.elements.tree.maybe_spill_rest();
         Ok(())
     }
 

@@ -111,7 +111,7 @@ fn resize<'a>(evaluation: &mut Evaluation<'a>, array: &mut Array<'a>, size: u64)
             filler.push(evaluation, array, array.cursor - 1, value).map(ControlFlow::Continue)
         })?;
     }
-    filler.flush(evaluation, array)
+    filler.finish(evaluation, array)
 }
 
 /// `ARLASTITEMS key count [REV]`

@@ -132,8 +132,27 @@ impl<'a> Tree<'a> {
         self.records.as_ref().map(Records::generation)
     }
 
-    pub(super) fn records_mut(&mut self) -> Option<&mut Records<'a>> {
-        self.records.as_mut()
+    /// See [`Records::maybe_spill`]. A read would merge all that is spilled, so the nodes that the next append needs stay in memory.
+    pub(super) fn maybe_spill(&mut self) -> Result<(), ViewError> {
+        let (mut node, mut last_link) = (self.root.clone(), None);
+        for height in (0..self.height).rev() {
+            let links = links_of(&node);
+            node = self.child(last_link.insert(links[links.len() - 1]), height)?;
+        }
+        if let Some(records) = &mut self.records {
+            records.maybe_spill(&[Table::ArrayBranches]);
+            if let Some(link) = last_link {
+                records.put(Table::ArrayLeaves, id_of(&link), node);
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`Records::maybe_spill_rest`].
+    pub(super) fn maybe_spill_rest(&mut self) {
+        if let Some(records) = &mut self.records {
+            records.maybe_spill_rest();
+        }
     }
 
     pub(super) fn into_records(self) -> Option<Records<'a>> {
