@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::IntErrorKind;
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, CommandSpec, DATABASES};
+use dstore_resp::{CommandId, CommandSpec, DatabaseCount};
 
 use crate::denied::Denied;
 use crate::modifiers::RuleError;
@@ -38,24 +38,27 @@ impl Databases {
     }
 
     /// Whether every database that exists is among them.
-    pub(crate) fn has_all(&self) -> bool {
-        (0..DATABASES).all(|db| self.has(db))
+    pub(crate) fn has_all(&self, count: DatabaseCount) -> bool {
+        *self == Databases::All || count.all().all(|db| self.has(db))
     }
 
-    /// Checks a request of a client that has selected `db`.
+    /// Checks a request of a client that has selected `db`, in a cluster with `count` databases.
     ///
     /// Valkey 9.1.0 checks only the target of MOVE and COPY, and only if COPY's first option names it. That would let a user take
     /// keys out of other databases and put keys into them, so here the source and every target count.
-    pub(crate) fn check(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
+    pub(crate) fn check(&self, spec: &CommandSpec, args: &[Bytes], db: u8, count: DatabaseCount) -> Result<(), Denied> {
         if *self == Databases::All {
             return Ok(());
         }
-        if let Some((at, _)) = spec.named_databases(args).find(|(_, named)| !self.has(*named)) {
+        if let Some((at, _)) = spec.named_databases_of(count, args).find(|(_, named)| !self.has(*named)) {
             // For COPY, Valkey reports the command in place of the number.
             return Err(Denied::Database(if spec.id == CommandId::Copy { 0 } else { at }));
         }
-        let is_allowed =
-            if spec.uses_all_databases() { self.has_all() } else { self.has(db) || !spec.uses_selected_database() };
+        let is_allowed = if spec.uses_all_databases() {
+            self.has_all(count)
+        } else {
+            self.has(db) || !spec.uses_selected_database()
+        };
         if is_allowed { Ok(()) } else { Err(Denied::Database(0)) }
     }
 

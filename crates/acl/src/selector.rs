@@ -1,7 +1,9 @@
 //! [`Selector`]: a set of commands, and the databases, keys and channels that they may use.
 
 use bytes::Bytes;
-use dstore_resp::{COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, KeyFlags, glob_matches, instead};
+use dstore_resp::{
+    COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DatabaseCount, KeyFlags, glob_matches, instead,
+};
 
 use crate::databases::Databases;
 use crate::denied::Denied;
@@ -58,6 +60,8 @@ pub struct Selector {
     /// Empty if `all_channels`.
     channels: Vec<Bytes>,
     databases: Databases,
+    /// How many databases the cluster has. That is no rule, but decides whether `databases` has them all.
+    database_count: DatabaseCount,
 }
 
 impl Selector {
@@ -242,9 +246,21 @@ impl Selector {
         &self.databases
     }
 
+    pub(crate) fn has_all_databases(&self) -> bool {
+        self.databases.has_all(self.database_count)
+    }
+
+    pub(crate) fn database_count(&self) -> DatabaseCount {
+        self.database_count
+    }
+
+    pub(crate) fn set_database_count(&mut self, count: DatabaseCount) {
+        self.database_count = count;
+    }
+
     /// Whether it allows a request in the database `db`, and if not, what stands in the way.
     pub(crate) fn check(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
-        self.databases.check(spec, args, db)?;
+        self.databases.check(spec, args, db, self.database_count)?;
         // Commands that need no authentication are always allowed: AUTH must be.
         if !self.commands.has(spec.id) && !spec.flags.has(CommandFlags::NO_AUTH) && !self.allows_first_arg(spec, args) {
             return Err(Denied::Command);
@@ -283,7 +299,7 @@ impl Selector {
 
     /// The patterns of the keys that it may read with a command in `db`; none if that is all keys.
     pub(crate) fn readable_patterns(&self, spec: &CommandSpec, db: u8) -> Option<Vec<Bytes>> {
-        if !self.commands.has(spec.id) || self.databases.check(spec, &[], db).is_err() {
+        if !self.commands.has(spec.id) || self.databases.check(spec, &[], db, self.database_count).is_err() {
             return Some(Vec::new());
         }
         let readable = self.keys.iter().filter(|known| known.rights & READ != 0);

@@ -1,7 +1,7 @@
 //! [`User`]: a name, passwords, and what its clients may do.
 
 use bytes::Bytes;
-use dstore_resp::{CommandSpec, Reply};
+use dstore_resp::{CommandSpec, DatabaseCount, Reply};
 use sha2::{Digest, Sha256};
 
 use crate::databases::Databases;
@@ -217,6 +217,20 @@ impl User {
         self.is_unrestricted
     }
 
+    /// How many databases the user's cluster has.
+    pub fn database_count(&self) -> DatabaseCount {
+        self.root.database_count()
+    }
+
+    /// The same user in a cluster with `count` databases. A rule `db=` that lacks one of them does not allow FLUSHALL.
+    #[must_use]
+    pub fn with_database_count(mut self, count: DatabaseCount) -> User {
+        for selector in self.selectors.iter_mut().chain([&mut self.root]) {
+            selector.set_database_count(count);
+        }
+        self
+    }
+
     /// Whether one of its selectors has a rule `db=` or `resetdbs`. Only then do its descriptions mention databases.
     fn has_database_rules(&self) -> bool {
         self.all_selectors().any(|selector| *selector.databases() != Databases::All)
@@ -289,7 +303,7 @@ impl User {
     /// The selectors that allow a request in every database.
     fn allowing_everywhere(&self, spec: &CommandSpec, args: &[Bytes]) -> impl Iterator<Item = &Selector> {
         self.all_selectors()
-            .filter(move |selector| selector.databases().has_all() && selector.check(spec, args, 0).is_ok())
+            .filter(move |selector| selector.has_all_databases() && selector.check(spec, args, 0).is_ok())
     }
 
     /// Whether it may listen to a channel, or to a pattern of channels.

@@ -16,7 +16,7 @@ pub use arguments::ArgumentReader;
 pub use caller::{Caller, ScriptOptions};
 pub use calls::{CallCount, ScriptCalls};
 pub use erasure::Erasure;
-pub use limits::{DATABASES, Limits};
+pub use limits::Limits;
 pub use message::Message;
 pub use once::Once;
 pub use subscribers::{Subscribed, Subscribers};

@@ -1,7 +1,5 @@
 //! [`Limits`]: the bounds and settings that a command runs under.
 
-pub use dstore_resp::DATABASES;
-
 /// Limits for a single command: what it may store, do and return.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -20,8 +18,6 @@ pub struct Limits {
     pub walk_keys_max: u64,
     /// Maximum keys visited by one SCAN, whatever its COUNT, so that it stays short.
     pub scan_count_max: u64,
-    /// Number of databases. COPY and MOVE refuse others, as SELECT does.
-    pub databases: u8,
     /// Memory that scripts may use, for each thread that runs them.
     pub script_memory_bytes_max: usize,
     /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
@@ -88,7 +84,6 @@ impl Default for Limits {
             pattern_bytes_max: 1 << 10,
             walk_keys_max: 10_000_000,
             scan_count_max: 10_000,
-            databases: DATABASES,
             script_memory_bytes_max: 64 << 20,
             measures_scripts: true,
             hash_max_listpack_entries: 512,

@@ -355,7 +355,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         transactions: status.transactions,
         splits_total: status.stats.splits,
         merges_total: status.stats.merges,
-        keys: status.keys.iter().sum(),
+        keys: status.keys.total(),
         databases: status.databases.clone(),
         indexes: status.indexes.clone(),
         segment_cache_bytes: status.segment_cache_bytes,

@@ -223,7 +223,7 @@ pub struct ClientStats<'a> {
 }
 
 /// Counters of clients since the start or the last reset.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ClientCounts {
     /// Clients accepted.
     pub connections: u64,

@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use dstore_kv::PerDatabase;
 use dstore_resp::{CommandId, Reply, parse_i64};
-use dstore_wire::{Command, DATABASES};
+use dstore_wire::Command;
 
 use crate::reply::error_text;
 
 /// Counters by database, since the start or the last reset.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Lookups {
     /// Keys that a read has found.
     pub hits: PerDatabase,
@@ -23,7 +23,7 @@ impl Lookups {
     /// Counts the keys of an answered command. GET and SET take the shortest way.
     #[inline]
     pub(crate) fn count(&mut self, command: &Command, reply: &Reply) {
-        let db = usize::from(command.db % DATABASES);
+        let db = command.db;
         match (command.spec.id, reply) {
             (CommandId::Get, Reply::Bulk(_)) => self.hits[db] += 1,
             (CommandId::Get, Reply::Null) => self.misses[db] += 1,
@@ -38,7 +38,7 @@ impl Lookups {
     }
 
     #[inline(never)]
-    fn count_by_evidence(&mut self, db: usize, command: &Command, reply: &Reply) {
+    fn count_by_evidence(&mut self, db: u8, command: &Command, reply: &Reply) {
         let Some(evidence) = Evidence::of(command) else { return };
         if let Some(text) = error_text(reply) {
             // Such a key was found. Other errors mostly come before the lookup.
@@ -52,10 +52,8 @@ impl Lookups {
     }
 
     pub(crate) fn add(&mut self, more: &Lookups) {
-        for db in 0..usize::from(DATABASES) {
-            self.hits[db] += more.hits[db];
-            self.misses[db] += more.misses[db];
-        }
+        self.hits.merge(&more.hits, u64::wrapping_add);
+        self.misses.merge(&more.misses, u64::wrapping_add);
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_resp::{ProtocolVersion, Reply, encode, parse_i64};
-use dstore_wire::DATABASES;
+use dstore_resp::{DatabaseCount, ProtocolVersion, Reply, encode, parse_i64};
 
 /// A value, or the error reply for the client.
 pub(crate) type OrError<T = Reply> = Result<T, Reply>;
@@ -63,10 +62,9 @@ pub(crate) fn error_text(reply: &Reply) -> Option<&[u8]> {
 }
 
 /// Parses the database number of SELECT.
-pub(crate) fn database(index: &[u8]) -> OrError<u8> {
+pub(crate) fn database(index: &[u8], count: DatabaseCount) -> OrError<u8> {
     let Ok(number) = i32::try_from(integer(index)?) else {
         return fail(format!("ERR value is out of range, value must between {} and {}", i32::MIN, i32::MAX));
     };
-    let db = u8::try_from(number).ok().filter(|db| *db < DATABASES);
-    db.ok_or_else(|| Reply::error("ERR DB index is out of range"))
+    count.database(number).ok_or_else(|| Reply::error("ERR DB index is out of range"))
 }

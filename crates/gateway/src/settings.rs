@@ -250,6 +250,7 @@ impl Settings {
     pub(crate) fn list(&self, shared: &Shared, has_password: bool) -> Vec<(&'static str, String)> {
         let mut list = self.config.list();
         list.extend(shared.list());
+        list.push((Shared::DATABASES, shared.databases.get().to_string()));
         list.push(("maxmemory-db", shared.database_quotas.to_string()));
         list.push(("order-by-key", shared.order_by_key.clone()));
         list.extend(shared.list_search_settings());

@@ -113,7 +113,7 @@ pub use dstore_wire::rollback::{DiskPoint, Witnessed};
 pub use dstore_wire::traffic::{Crossing, Traffic as CommandTraffic};
 pub use dstore_wire::upgrade::{Finalize, UpgradeState, UpgradeStatus};
 pub use dstore_wire::waits::{Cause as WaitCause, Wait};
-pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
+pub use dstore_wire::{NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use job::{ReadDone, Reading};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};

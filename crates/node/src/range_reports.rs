@@ -56,7 +56,7 @@ impl ReportedRange {
         // Until all nodes tell the size of each database, there is one limit for all, and any database will do.
         let whole = [self.report.bytes];
         let told = if self.report.database_bytes.is_empty() { &whole[..] } else { &self.report.database_bytes };
-        Some(std::array::from_fn(|db| told.get(db).copied().unwrap_or(0)))
+        Some(told.iter().copied().collect())
     }
 
     /// What the range adds to the size of the cluster.
@@ -95,7 +95,7 @@ impl RangeReports {
         let is_sound = id != SYSTEM_RANGE
             && shape.is_some() == report.shape.is_some()
             && report.database_bytes.iter().chain([&report.bytes, &report.index_bytes]).all(|bytes| *bytes < BYTES_MAX)
-            && report.keys.len() <= dstore_wire::DATABASES.into()
+            && report.keys.len() <= dstore_resp::DatabaseCount::MAX.get()
             && report.keys.iter().chain([&report.reads, &report.writes]).all(|count| *count < COUNT_MAX);
         let mut new =
             ReportedRange { leader, report, shape, is_current: true, led_since: now, shaped_since: now, heard_at: now };

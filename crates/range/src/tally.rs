@@ -9,7 +9,6 @@ use dstore_kv::{DatabaseSet, PerDatabase, View, ViewError, has_size, size_of_rec
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
-use dstore_wire::DATABASES;
 
 /// The key counts and the size of one Redis database. The type can also hold a change to these figures, in which a decrease wraps around
 /// modulo 2^64.
@@ -49,12 +48,16 @@ impl DatabaseKeyStats {
 
 /// The database of a record; none if the record does not count towards sizes.
 fn database_of(data_key: &[u8]) -> Option<u8> {
-    data_key.get(1).copied().filter(|db| *db < DATABASES && has_size(data_key))
+    data_key.get(1).copied().filter(|_| has_size(data_key))
 }
 
 /// The key counts and the size of each database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KeyStats([DatabaseKeyStats; DATABASES as usize]);
+pub(crate) struct KeyStats {
+    keys: PerDatabase,
+    expiring: PerDatabase,
+    bytes: PerDatabase,
+}
 
 impl KeyStats {
     /// Returns a handle, and a job that counts the keys and bytes within `span` in the engine snapshot `data`. Dropping the handle cancels
@@ -72,7 +75,7 @@ impl KeyStats {
                     return Ok(None);
                 }
                 if let Some(db) = database_of(key) {
-                    tally.0[usize::from(db)].add(DatabaseKeyStats::of_record(key, stored));
+                    tally.add_to(db, DatabaseKeyStats::of_record(key, stored));
                 }
                 cursor.advance()?;
             }
@@ -90,35 +93,47 @@ impl KeyStats {
         let mut tally = KeyStats::default();
         for (key, new) in records {
             if let Some(db) = database_of(key) {
-                tally.0[usize::from(db)].add(DatabaseKeyStats::of_change(key, data.get(key)?.as_ref(), new));
+                tally.add_to(db, DatabaseKeyStats::of_change(key, data.get(key)?.as_ref(), new));
             }
         }
         Ok(tally)
     }
 
     pub(crate) fn add(&mut self, other: &KeyStats) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| sum.add(more));
+        self.keys.merge(&other.keys, u64::wrapping_add);
+        self.expiring.merge(&other.expiring, u64::wrapping_add);
+        self.bytes.merge(&other.bytes, u64::wrapping_add);
+    }
+
+    fn add_to(&mut self, db: u8, more: DatabaseKeyStats) {
+        self.keys[db] = self.keys[db].wrapping_add(more.keys);
+        self.expiring[db] = self.expiring[db].wrapping_add(more.expiring);
+        self.bytes[db] = self.bytes[db].wrapping_add(more.bytes);
     }
 
     pub(crate) fn clear_databases(&mut self, databases: DatabaseSet) {
-        databases.iter().for_each(|db| self.0[usize::from(db)] = DatabaseKeyStats::default());
+        if !databases.is_empty() {
+            for numbers in [&mut self.keys, &mut self.expiring, &mut self.bytes] {
+                numbers.clear(databases);
+            }
+        }
     }
 
     pub(crate) fn apply_delta(&mut self, delta: &KeyStatsDelta) {
         self.clear_databases(delta.emptied);
-        delta.changes.iter().for_each(|(db, more)| self.0[usize::from(*db)].add(*more));
+        delta.changes.iter().for_each(|(db, more)| self.add_to(*db, *more));
     }
 
-    pub(crate) fn key_counts(&self) -> PerDatabase {
-        self.0.map(|counts| counts.keys)
+    pub(crate) fn key_counts(&self) -> &PerDatabase {
+        &self.keys
     }
 
-    pub(crate) fn expiring_key_counts(&self) -> PerDatabase {
-        self.0.map(|counts| counts.expiring)
+    pub(crate) fn expiring_key_counts(&self) -> &PerDatabase {
+        &self.expiring
     }
 
-    pub(crate) fn bytes(&self) -> PerDatabase {
-        self.0.map(|counts| counts.bytes)
+    pub(crate) fn bytes(&self) -> &PerDatabase {
+        &self.bytes
     }
 }
 
@@ -126,7 +141,7 @@ impl KeyStats {
 #[derive(Debug, Default)]
 pub(crate) struct KeyStatsDelta {
     pub(crate) emptied: DatabaseSet,
-    /// The change in key counts and size for each database that the command affects, including the databases that it empties.
+    /// The change in key counts and size for each database in which the command writes or deletes single records.
     pub(crate) changes: Vec<(u8, DatabaseKeyStats)>,
 }
 
@@ -143,11 +158,8 @@ impl KeyStatsDelta {
                 // A `DeleteRange` removes all the keys that this replica has in a database, or none.
                 WriteOp::DeleteRange { start, end } => {
                     newest.retain(|key, _| !(start..end).contains(key));
-                    let is_met = |span: Range<Vec<u8>>| span.start[..] < end[..] && start[..] < span.end[..];
-                    for db in (0..DATABASES).filter(|db| is_met(key::db_span(*db))) {
-                        delta.emptied = delta.emptied | DatabaseSet::of(db);
-                        delta.add(db, DatabaseKeyStats::default());
-                    }
+                    let emptied = key::databases_in(start, end).into_iter().flatten();
+                    delta.emptied = delta.emptied | emptied.map(DatabaseSet::of).collect();
                 }
             }
         }

@@ -16,8 +16,8 @@ mod reply;
 mod slot;
 
 pub use command::{
-    Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DATABASES, Group, KeyFlags,
-    KeyPositions, Kind, REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, split_once,
+    Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DATABASES, DatabaseCount, Group,
+    KeyFlags, KeyPositions, Kind, REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, split_once,
     wrong_subcommand,
 };
 pub use decode::{

@@ -504,7 +504,6 @@ fn facts(config: &Config, dir: &DataDir, bootstrapped: &Bootstrapped) -> anyhow:
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("bind", config.client_address().map(|address| address.ip().to_string()).unwrap_or_default()),
-        ("databases", "16".to_owned()),
         ("dir", dir.path().display().to_string()),
         ("maxmemory-clients", config.clients_bytes_max().to_string()),
         ("tcp-keepalive", KEEPALIVE.as_secs().to_string()),

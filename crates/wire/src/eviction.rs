@@ -8,7 +8,7 @@ pub const USES: MessageMethod<Uses> = MessageMethod::new(30, "uses");
 /// How the keys of one range rank for eviction under one quota. It is part of the range's report.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Scores {
-    /// The quota's databases, one bit for each.
+    /// Names the quota: a bit for each of its databases below 16. If it has none of these, its first database, shifted left by 16 bits.
     #[prost(uint32, tag = "1")]
     pub databases: u32,
     /// The number of its policy.

@@ -11,7 +11,6 @@ use prost::Message;
 
 use crate::batch::{Batch, Command, Done, Item, Tracks, Watched, Work, has_caller, publishes};
 use crate::large_answer::{KeptAnswer, take_front};
-use crate::limits::DATABASES;
 use crate::refusal::{RefusalCode, Refused};
 use crate::script::{WireCalls, WireOptions};
 use crate::waits::{Stopwatch, Wait};
@@ -212,7 +211,7 @@ impl Execute {
 }
 
 fn database(number: u32) -> Option<u8> {
-    u8::try_from(number).ok().filter(|db| *db < DATABASES)
+    u8::try_from(number).ok()
 }
 
 fn to_wire(item: &Item) -> WireItem {
@@ -545,7 +544,7 @@ mod tests {
         };
         assert!(is_read(u64::MAX - 1, ONE, vec![wire("GET k", 15)]));
         assert!(!is_read(u64::MAX, ONE, vec![wire("GET k", 15)]), "there is no number behind it");
-        assert!(!is_read(1, ONE, vec![wire("GET k", 16)]), "there is no such database");
+        assert!(!is_read(1, ONE, vec![wire("GET k", 256)]), "there is no such database");
         for line in ["MULTI", "EXEC", "WATCH k", "SELECT 1", "CLIENT ID", "SHUTDOWN", "GET", "nonsense"] {
             assert!(!is_read(1, ONE, vec![wire(line, 0)]), "{line}");
             assert!(!is_read(1, BLOCK, vec![wire("GET k", 0), wire(line, 0)]), "{line}");

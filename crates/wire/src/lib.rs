@@ -50,7 +50,7 @@ pub use batch::{
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Hint};
 pub use id_field::{IdField, NumericId};
-pub use limits::{DATABASES, NodeLimits};
+pub use limits::NodeLimits;
 pub use now::Now;
 pub use origin::{LaneId, Origin, SessionId, SessionLane};
 #[cfg(feature = "planted")]

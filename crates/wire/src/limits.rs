@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-pub use dstore_call::DATABASES;
 use dstore_call::Limits;
 
 use crate::placement::Policy;

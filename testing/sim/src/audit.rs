@@ -122,7 +122,8 @@ impl<'a> Books<'a> {
             let count = local::decode_count(value).ok_or_else(|| damaged("count"))?;
             self.counts.insert(*record.last().expect("it names a database"), count);
         } else if *record == local::expiring_key(range) {
-            self.expiring = Some(local::decode_counts(value).ok_or_else(|| damaged("list of counts"))?);
+            let counts = local::decode_counts::<256>(value).ok_or_else(|| damaged("list of counts"))?;
+            self.expiring = Some(PerDatabase::from_iter(counts));
         } else if key::is_users(record) {
             let decoded = key::decode(record).map_err(|error| format!("{}: {error}", printed(record)))?;
             let (head, sub) = record.split_at(record.len() - decoded.sub.len());
@@ -152,10 +153,8 @@ impl<'a> Books<'a> {
             return Err(format!("the keys of each database are counted as {:?}, and are {found:?}", self.counts));
         }
         let mut expiring = PerDatabase::default();
-        self.heads
-            .iter()
-            .for_each(|(key, head)| expiring[usize::from(key[1])] += u64::from(head.expires_at_ms.is_some()));
-        if let Some(counted) = self.expiring.filter(|counted| *counted != expiring) {
+        self.heads.iter().for_each(|(key, head)| expiring[key[1]] += u64::from(head.expires_at_ms.is_some()));
+        if let Some(counted) = self.expiring.as_ref().filter(|counted| **counted != expiring) {
             return Err(format!("the keys with an expiry are counted as {counted:?}, and are {expiring:?}"));
         }
         for (data_key, deadline_ms) in &self.deadlines {

@@ -33,6 +33,9 @@ const CUTS_SEED_MIN: u64 = 1_000_000;
 /// The workers of lower seeds send no pipelines.
 const PIPELINES_SEED_MIN: u64 = 20_000_000;
 
+/// The same for databases from 16 on.
+const FURTHER_DATABASES_SEED_MIN: u64 = 30_000_000;
+
 /// A small entry size that still fits every block of the clients, but a sweep of at most seven records.
 const ENTRY_BYTES_SMALL: usize = 2 << 20;
 
@@ -161,6 +164,9 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let has_upgrade = choose_level(&options, !temper.is_calm() && outage.is_none(), &mut limits);
+    if outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX {
+        move_tenant(options.seed, &mut habits);
+    }
     add_retriers(&options, outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX, &mut habits);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
@@ -235,6 +241,20 @@ fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -
         limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX + 1;
     }
     has_upgrade
+}
+
+/// Gives the tenant a database from 16 on, in three fifths of the high seeds that have one.
+fn move_tenant(seed: u64, habits: &mut Habits) {
+    // The high seeds that tests name have other remainders.
+    let db = match seed % 23 {
+        0 => 16,
+        2 => 200,
+        3 => 255,
+        _ => return,
+    };
+    if let Some(tenant) = habits.tenant.as_mut().filter(|_| seed >= FURTHER_DATABASES_SEED_MIN) {
+        *tenant = Tenancy::in_further_db(db);
+    }
 }
 
 /// Adds clients that repeat their writes with KV.ONCE, if the run `allows` them and the seed wants them. No flush may reset their counters.

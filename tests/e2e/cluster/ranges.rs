@@ -199,7 +199,7 @@ fn changes_need_rights_consent_and_a_key_that_can_be_a_cut() {
     refused(&attempt(node, &["split", ""]), "cannot be a cut");
     refused(&attempt(node, &["split", &"k".repeat(1025)]), "at most 1024 bytes");
     refused(&attempt(node, &["merge", "m"]), "no range begins at that key");
-    assert_eq!(attempt(node, &["split", "m", "--db", "16"]).status.code(), Some(2));
+    assert_eq!(attempt(node, &["split", "m", "--db", "256"]).status.code(), Some(2));
     for words in [&["SPLIT", "16", "m"][..], &["SPLIT", "0"], &["MERGE", "0", "m", "-1"], &["RANGES", "0"], &["CUT"]] {
         redis::cmd("KV.SHARDING").arg(words).exec(&mut connect(node)).unwrap_err();
     }

@@ -4,7 +4,6 @@
 //! ranges shows when it finishes, and a restore point includes no transaction that is still prepared.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -12,7 +11,6 @@ use bytes::Bytes;
 use dstore_import::export::{ChangeLog, ChangeSink, ClusterChange};
 use dstore_import::{Client, Target};
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
-use dstore_resp::DATABASES;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::key;
 use dstore_storage::layout::library::{self, Table, catalog};
@@ -240,7 +238,8 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     for op in ops {
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
-                databases_in(start, end).for_each(|database| sink(ClusterChange::Flush { database: database.into() }));
+                let flushed = key::databases_in(start, end).into_iter().flatten();
+                flushed.for_each(|database| sink(ClusterChange::Flush { database: database.into() }));
             }
             WriteOp::DeleteRange { .. } => {}
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
@@ -257,24 +256,9 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     }
 }
 
-/// The databases that have keys in a span which begins among the users' keys.
-fn databases_in(start: &[u8], end: &[u8]) -> RangeInclusive<u8> {
-    let last = (0..DATABASES).rfind(|database| key::db_span(*database).start[..] < *end);
-    start.get(1).copied().unwrap_or(0)..=last.unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_flush_names_only_the_databases_in_its_span() {
-        let (all, third, cut) = (key::user_span(), key::db_span(3), key::encode(3, b"m"));
-        assert_eq!(databases_in(&all.start, &all.end), 0..=15);
-        assert_eq!(databases_in(&third.start, &third.end), 3..=3);
-        assert_eq!(databases_in(&all.start, &cut), 0..=3);
-        assert_eq!(databases_in(&cut, &all.end), 3..=15);
-    }
 
     #[test]
     fn the_records_of_a_key_are_one_change() {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dstore_rdb::RdbError;
-use dstore_resp::{Reply, ReplyError};
-use dstore_transfer::command::Command;
+use dstore_resp::{DATABASES, DatabaseCount, Reply, ReplyError};
+use dstore_transfer::command::{Command, parse_number};
 use dstore_transfer::pages::PageSource;
 use dstore_transfer::reply::{parse_scan_page, parse_strings, unexpected_reply_error};
 
@@ -163,6 +163,26 @@ impl Connection {
         Ok(reply.and_then(|reply| parse_strings(&reply).ok()?.pop()))
     }
 
+    /// The number of the first database from `from` on that the server refuses to select, or 256.
+    pub(crate) fn count_databases(&mut self, from: u64) -> anyhow::Result<u64> {
+        let end = DatabaseCount::MAX.get() as u64;
+        for database in from..end {
+            match self.run_with_retries(database, |_| Ok(())) {
+                Err(error) if is_permanent_error(&error) => return Ok(database),
+                selected => selected?,
+            }
+        }
+        Ok(end)
+    }
+
+    /// How many databases a DSTORE cluster has. SELECT tells a user who may not run CONFIG GET.
+    pub(crate) fn count_cluster_databases(&mut self) -> anyhow::Result<u64> {
+        match self.config_get("databases")?.and_then(|count| parse_number(&count)) {
+            Some(count) => Ok(count),
+            None => self.count_databases(DATABASES.into()),
+        }
+    }
+
     /// Whether the server deletes keys by itself when it is full.
     pub(crate) fn has_eviction_enabled(&mut self) -> anyhow::Result<bool> {
         let [bytes, policy, entries] =
@@ -199,28 +219,33 @@ impl PageSource for Connection {
 /// A SCAN over all keys of several databases.
 pub(crate) struct KeyspaceScan {
     /// The databases that are not fully scanned yet. The scan works on the last one in the list.
-    databases: Vec<u64>,
+    /// None until the first page of a scan of all databases.
+    databases: Option<Vec<u64>>,
     cursor: Bytes,
 }
 
 impl KeyspaceScan {
     pub(crate) fn new(databases: impl IntoIterator<Item = u64>) -> KeyspaceScan {
-        KeyspaceScan { databases: databases.into_iter().collect(), cursor: Bytes::from_static(b"0") }
+        KeyspaceScan { databases: Some(databases.into_iter().collect()), cursor: Bytes::from_static(b"0") }
     }
 
-    /// A scan of all 16 databases of the target cluster. INFO is not used to skip empty ones, because a follower's key counts may lag.
+    /// A scan of all databases of the target cluster. INFO is not used to skip empty ones, because a follower's key counts may lag.
     pub(crate) fn of_all_target_databases() -> KeyspaceScan {
-        KeyspaceScan::new(0..16)
+        KeyspaceScan { databases: None, cursor: Bytes::from_static(b"0") }
     }
 
     /// Fetches the next page of the scan, and returns its database and keys. Returns `None` once all databases are scanned.
     pub(crate) fn next_key_page(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
-        let Some(&database) = self.databases.last() else { return Ok(None) };
+        let databases = match &mut self.databases {
+            Some(databases) => databases,
+            unknown => unknown.insert(Vec::from_iter(0..connection.count_cluster_databases()?)),
+        };
+        let Some(&database) = databases.last() else { return Ok(None) };
         let command = [&b"SCAN"[..], &self.cursor, b"COUNT", b"500"];
         let (cursor, keys) =
             connection.run_with_retries(database, |client| parse_scan_page(&client.call(&command)?))?;
         if cursor == "0" {
-            self.databases.pop();
+            databases.pop();
         }
         self.cursor = cursor;
         Ok(Some((database, keys)))

@@ -139,7 +139,9 @@ impl RedisConf {
             }
         }
         if let Some(count @ 17..) = self.directives.take_number::<u32>("databases")? {
-            self.notes.push(format!("databases {count}: NOT in effect. There are 16"));
+            let title = "Run this once the cluster serves, before any import:";
+            self.note_list(title, vec![format!("  redis-cli CONFIG SET databases {}", count.min(256))]);
+            self.notes.extend((count > 256).then(|| format!("databases {count}: a cluster has at most 256")));
         }
         if self.directives.names().any(|name| name == "maxmemory") {
             self.notes.push(

@@ -13,13 +13,13 @@ use dstore_range::eval::{
     limit_exceeded_message, rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
-use dstore_resp::Group;
+use dstore_resp::{DatabaseCount, Group};
 use dstore_storage::layout::{Stamp, key, receipt};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::ForwardedRequest;
 use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
-use dstore_wire::{Batch, Command, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
+use dstore_wire::{Batch, Command, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
 use super::data::ClusterView;
@@ -245,7 +245,8 @@ impl EvaluationInputs {
             ..self.assumptions.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, finalize_script_calls));
-        let (feed, flushes_nothing) = (data.watched_prefix_and_states(), flushes_nothing(&changes, &all)?);
+        let flushes_nothing = flushes_nothing(&changes, self.settings.state.shared.databases, &all)?;
+        let feed = data.watched_prefix_and_states();
         let messages = messages.into_iter().map(Into::into).collect();
         let mut evaluation =
             Box::new(Evaluation { done, messages, script_calls, feed, flushes_nothing, ends, ..Evaluation::default() });
@@ -467,11 +468,11 @@ pub(super) fn limit_error_result(why: &str) -> EvaluationStatus {
 }
 
 /// Whether `changes` flush databases that are all empty already. Flushes come first in `changes`.
-fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
+fn flushes_nothing(changes: &[Change], count: DatabaseCount, view: &dyn View) -> Result<bool, ViewError> {
     let mut keys = None;
     for change in changes {
         let Change::Emptied { db } = change else { break };
-        for db in db.map_or(0..=DATABASES - 1, |db| db..=db) {
+        for db in db.map_or(count.all(), |db| db..=db) {
             *keys.get_or_insert(0) |= view.key_count(db)?;
         }
     }

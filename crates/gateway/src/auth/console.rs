@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_resp::{CommandId, CommandSpec, DATABASES};
+use dstore_resp::{CommandId, CommandSpec, DatabaseCount};
 
 /// A user who looks at the web console. Two are equal if neither name nor passwords nor rights differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,11 @@ impl Viewer {
         self.0.is_open()
     }
 
+    /// How many databases the cluster has.
+    pub fn databases(&self) -> DatabaseCount {
+        self.0.database_count()
+    }
+
     /// Whether the user may look: INFO tells clients the same.
     pub fn may_look(&self) -> bool {
         self.may(CommandId::Info, &[Bytes::from_static(b"INFO")], 0)
@@ -40,7 +45,7 @@ impl Viewer {
 
     /// Whether the user may see the name of a key whose database is not known.
     pub fn may_see_anywhere(&self, key: &Bytes) -> bool {
-        (0..DATABASES).all(|db| self.may_see(db.into(), key))
+        self.databases().all().all(|db| self.may_see(db.into(), key))
     }
 
     /// The patterns of the keys that the console lists and counts for the user; none if that is all keys of the database.

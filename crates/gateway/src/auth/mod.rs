@@ -24,7 +24,7 @@ use bytes::Bytes;
 use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Time};
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, DatabaseCount, Group, Reply, help, wrong_subcommand};
 use dstore_rpc::{Entropy, Status};
 use dstore_wire::channels::{HEARD, Heard};
 use dstore_wire::{Now, SessionId};
@@ -127,6 +127,12 @@ impl Auth {
         &self.default
     }
 
+    /// How many databases the cluster has. The number arrives with the users, so it is as current as they are: CONFIG SET waits until the
+    /// nodes have it, and a node that starts lets clients wait until a leader has confirmed it.
+    pub(crate) fn databases(&self) -> DatabaseCount {
+        self.default.database_count()
+    }
+
     pub(crate) fn initial_password(&self) -> Option<PasswordHash> {
         self.initial_password
     }
@@ -134,10 +140,11 @@ impl Auth {
     /// Replaces this node's own password. False if it has no effect, because the cluster stores `default`. Clients that are logged in stay.
     pub(crate) fn set_initial_password(&mut self, env: Env<'_>, password: &[u8]) -> bool {
         let before = self.initial_password.replace(PasswordHash::of(password));
-        if env.node.shared().users.get(b"default").is_some() || *self.default != User::default_user(before) {
+        let default = |password| User::default_user(password).with_database_count(self.databases());
+        if env.node.shared().users.get(b"default").is_some() || *self.default != default(before) {
             return self.default.accepts(password);
         }
-        self.default = Arc::new(User::default_user(self.initial_password));
+        self.default = Arc::new(default(self.initial_password));
         self.users.insert(self.default.clone());
         true
     }
@@ -189,7 +196,9 @@ impl Auth {
     fn take_users(&mut self, shared: &Shared, settings: &Settings) {
         self.users = Users::clone(&shared.users);
         let stored = self.users.get(b"default").cloned();
-        self.default = stored.unwrap_or_else(|| Arc::new(User::default_user(self.initial_password)));
+        self.default = stored.unwrap_or_else(|| {
+            Arc::new(User::default_user(self.initial_password).with_database_count(shared.databases))
+        });
         self.users.insert(self.default.clone());
         // ACL SETUSER with `nopass` alone is an operator's decision to let everybody in.
         self.is_protected = self.default.is_open()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, parse_i64};
-use dstore_wire::{DATABASES, Now, SessionId};
+use dstore_wire::{Now, SessionId};
 
 use crate::auth::Auth;
 use crate::reply::{OrError, SYNTAX, either, fail, one_line};
@@ -59,8 +59,8 @@ impl Condition {
             "LIB-NAME" => Condition::LibName(value.clone()),
             "LIB-VER" => Condition::LibVersion(value.clone()),
             "DB" => match number(option)? {
-                db if (0..i64::from(DATABASES)).contains(&db) => Condition::Db(db),
-                _ => return fail(format!("ERR {option} number should be between 0 and {}", DATABASES - 1)),
+                db if auth.databases().database(db).is_some() => Condition::Db(db),
+                _ => return fail(format!("ERR {option} number should be between 0 and {}", auth.databases().last())),
             },
             "MAXAGE" if negated.is_none() => Condition::Age(seconds("maxage")?),
             "IDLE" if negated.is_none() => Condition::Idle(seconds("idle")?),

@@ -3,7 +3,7 @@
 //! `default`. All other settings are fixed at the node's start; setting one to its current value is not an error.
 
 use bytes::Bytes;
-use dstore_kv::Shared;
+use dstore_kv::{Features, NO_REDIS_8, Shared};
 use dstore_resp::{CommandId, CommandSpec, Reply, glob_matches_nocase};
 use dstore_wire::Command;
 
@@ -63,6 +63,12 @@ pub(crate) fn set(
         named.push((name, current));
     }
     for (pair, (name, current)) in pairs.chunks_exact(2).zip(named) {
+        if name == Shared::DATABASES && env.node.lacks_level(Features::MORE_DATABASES_LEVEL) {
+            if pair[1] == current {
+                continue;
+            }
+            return fail(NO_REDIS_8);
+        }
         let is_shared = !env.node.lacks_redis_8() || Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str());
         if let Some(checked) = shared.set(&name, &pair[1]).filter(|_| is_shared) {
             checked.map_err(|why| failed(&name, &why))?;

@@ -11,7 +11,7 @@
 //! A change that is done is answered with a sentence. Until then the answer is a number: repeat the command with it as `plan`.
 
 use bytes::Bytes;
-use dstore_resp::parse_i64;
+use dstore_resp::{DatabaseCount, parse_i64};
 use dstore_storage::layout::key;
 use dstore_wire::Command;
 use dstore_wire::plan::{Reshape, ReshapeKind};
@@ -29,12 +29,13 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
     if !session.user().may_read_all(spec, args) {
         return fail("NOPERM ranges are bounded by keys, and this user may not read all of them");
     }
+    let count = session.user().database_count();
     let (kind, split_key, plan) = match (args[1].to_ascii_uppercase().as_slice(), &args[2..]) {
         (b"RANGES", []) => return Ok(OperatorRequest::List),
         (b"CROSSINGS", []) => return Ok(OperatorRequest::Crossings),
         (b"ENABLE", []) => (ReshapeKind::Allow, Bytes::new(), &[][..]),
-        (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, split_key(db, name)?, plan),
-        (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, split_key(db, name)?, plan),
+        (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, split_key(db, name, count)?, plan),
+        (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, split_key(db, name, count)?, plan),
         _ => return fail(SYNTAX),
     };
     if !session.user().may_write_all(spec, args) {
@@ -48,8 +49,8 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
     Ok(OperatorRequest::Reshape(Box::new(Reshape { kind: kind.into(), split_key, plan })))
 }
 
-fn split_key(db: &[u8], name: &[u8]) -> OrError<Bytes> {
-    match database(db)? {
+fn split_key(db: &[u8], name: &[u8], count: DatabaseCount) -> OrError<Bytes> {
+    match database(db, count)? {
         0 if name.is_empty() => fail("ERR the empty key of database 0 is the first of all keys, and cannot be a cut"),
         _ if name.len() > SPLIT_KEY_BYTES_MAX => {
             fail(format!("ERR the key at a cut has at most {SPLIT_KEY_BYTES_MAX} bytes: use its beginning"))

@@ -148,7 +148,7 @@ impl Gateway {
             CommandId::Ping => connection::ping(args, self.pubsub.takes_only_messages(session)),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
             CommandId::Select => {
-                session.client.db = database(&args[1])?;
+                session.client.db = database(&args[1], self.auth.databases())?;
                 Reply::OK
             }
             CommandId::Auth | CommandId::Hello => {
@@ -428,10 +428,11 @@ impl Gateway {
             {
                 commands.push(change);
                 Step::Settings(command)
+            } else if spec.id == CommandId::Select {
+                // A refusal is final: the database may exist when the block ends, but the commands have not used it.
+                let selected = database(&args[1], self.auth.databases()).inspect(|selected| db = *selected);
+                selected.map_or_else(Step::Refused, |_| Step::Here(command))
             } else {
-                if spec.id == CommandId::Select {
-                    db = database(&args[1]).unwrap_or(db);
-                }
                 Step::Here(command)
             });
         }

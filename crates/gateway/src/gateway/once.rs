@@ -54,7 +54,8 @@ impl Gateway {
         self.stats.count_commands(usize::from(session.client.is_counted()));
         if session.transaction.is_open() {
             session.transaction.set_once(options);
-            let reply = session.transaction.queue(spec, args, self.settings.limits().multi_bytes_max);
+            let reply =
+                session.transaction.queue(spec, args, self.settings.limits().multi_bytes_max, self.auth.databases());
             return self.answer(id, reply);
         }
         let (db, version, user) = (session.client.db, session.client.resp, restricted_user(session, spec));
@@ -126,8 +127,9 @@ impl Gateway {
             return Ok(());
         }
         let only_reads = !multi.any(has_effects);
-        let commands =
-            multi.with_databases(session.client.db).map(|(db, spec, args)| Command::new(spec, args.to_vec(), db));
+        let commands = multi
+            .with_databases(session.client.db, self.auth.databases())
+            .map(|(db, spec, args)| Command::new(spec, args.to_vec(), db));
         let denied = Vec::from_iter(commands).iter().find_map(|it| self.recheck(now, id, it, true));
         let Some(refusal) = denied.map(|it| it.reply_in_exec()).or_else(|| self.refusal_of_read(id, only_reads)) else {
             return Ok(());

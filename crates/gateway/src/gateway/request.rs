@@ -96,7 +96,7 @@ impl Gateway {
                 session.transaction.abort();
                 Reply::error("ERR a user with restricted rights cannot give a password inside MULTI")
             } else {
-                session.transaction.queue(spec, args, self.settings.limits().multi_bytes_max)
+                session.transaction.queue(spec, args, self.settings.limits().multi_bytes_max, self.auth.databases())
             };
             return self.answer(id, reply);
         }

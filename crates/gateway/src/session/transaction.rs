@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_dispatch::WatchedKeysByMulti;
-use dstore_resp::{ARG_OVERHEAD_BYTES, CommandId, CommandSpec, Reply};
+use dstore_resp::{ARG_OVERHEAD_BYTES, CommandId, CommandSpec, DatabaseCount, Reply};
 use dstore_wire::{Command, Done, Watched, Work, bytes_of};
 
 use super::WAITING_OVERHEAD_BYTES;
@@ -33,7 +33,7 @@ pub(crate) enum Step {
     },
     /// A CONFIG SET that stores settings on the range, and then changes those of this node.
     Settings(Command),
-    /// Does not run: the client has lost the right since it was queued.
+    /// Does not run: the client has lost the right since it was queued, or its arguments are invalid.
     Refused(Reply),
 }
 
@@ -81,11 +81,15 @@ impl Multi {
     }
 
     /// Its commands, each with the database that it will use. `db` is that of the first.
-    pub(crate) fn with_databases(&self, mut db: u8) -> impl Iterator<Item = (u8, &'static CommandSpec, &[Bytes])> {
+    pub(crate) fn with_databases(
+        &self,
+        mut db: u8,
+        count: DatabaseCount,
+    ) -> impl Iterator<Item = (u8, &'static CommandSpec, &[Bytes])> {
         self.commands.iter().map(move |(spec, args)| {
             let used = db;
             if spec.id == CommandId::Select {
-                db = database(&args[1]).unwrap_or(db);
+                db = database(&args[1], count).unwrap_or(db);
             }
             (used, *spec, &args[..])
         })
@@ -136,7 +140,13 @@ impl MultiState {
         Ok(Reply::OK)
     }
 
-    pub(crate) fn queue(&mut self, spec: &'static CommandSpec, args: Vec<Bytes>, bytes_max: usize) -> Reply {
+    pub(crate) fn queue(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: Vec<Bytes>,
+        bytes_max: usize,
+        count: DatabaseCount,
+    ) -> Reply {
         let multi = self.multi.get_or_insert_default();
         let bytes = bytes_of(&args);
         let weight = if spec.walks() { WALK_WEIGHT } else { spec.keys(&args).count().max(1) };
@@ -152,7 +162,7 @@ impl MultiState {
             multi.args += args.len();
             multi.weight += weight;
             if spec.id == CommandId::Select {
-                multi.selected = database(&args[1]).ok().or(multi.selected);
+                multi.selected = database(&args[1], count).ok().or(multi.selected);
             }
             multi.commands.push((spec, args));
         }

@@ -258,8 +258,8 @@ impl Stats {
 
     /// Measures the rates of commands and bytes, and returns the current sample. To be called once per second.
     pub(crate) fn sample(&mut self, now: Now) -> Sample {
-        let totals = self.counters.totals;
-        if let Some((then, before)) = self.counters.measured.replace((now.mono, totals)) {
+        let totals = self.counts();
+        if let Some((then, before)) = self.counters.measured.replace((now.mono, totals.clone())) {
             let passed = now.mono.since(then).max(Duration::from_millis(1)).as_secs_f64();
             let rate =
                 |count: fn(&ClientCounts) -> u64| ((count(&totals) - count(&before)) as f64 / passed).round() as u64;
@@ -288,7 +288,7 @@ impl Stats {
     }
 
     pub(crate) fn counts(&self) -> ClientCounts {
-        self.counters.totals
+        self.counters.totals.clone()
     }
 
     pub(crate) fn command_times(&self) -> &[PowerHistogram; Kind::ALL.len()] {
@@ -298,7 +298,7 @@ impl Stats {
     /// The figures for an INFO or MEMORY of `asker`.
     pub(crate) fn report<'a>(&self, clients: Clients<'a>, settings: &'a Settings, asker: SessionId) -> ClientStats<'a> {
         let Clients { sessions, dispatcher, pubsub, tracking, .. } = clients;
-        let Counters { totals, ref calls, per_second, traffic_per_second, .. } = self.counters;
+        let Counters { ref totals, ref calls, per_second, traffic_per_second, .. } = self.counters;
         ClientStats {
             facts: settings.info(),
             on_tls_port: sessions.get(asker).is_some_and(|asker| settings.is_tls_port(&asker.client.address.local)),
@@ -319,7 +319,7 @@ impl Stats {
             client_bytes: sessions.iter().map(|session| session.waiting_bytes() + size_of::<Session>()).sum(),
             waiting_bytes: dispatcher.sender.unanswered_bytes(),
             dispatcher,
-            counts: totals,
+            counts: totals.clone(),
             per_second,
             traffic_per_second,
             command_lines: calls.command_lines(),

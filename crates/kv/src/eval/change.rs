@@ -11,14 +11,15 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use dstore_resp::DatabaseCount;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::receipt::IndexRecord;
 use dstore_storage::layout::{Stamp, chunk, collection, key, local, tag};
 use dstore_storage::{Direction, RangeId, WriteOp};
 use smallvec::SmallVec;
 
+use crate::eval::databases::PerDatabase;
 use crate::eval::error::{CorruptReason, ViewError};
-use crate::eval::settings::quota::PerDatabase;
 use crate::eval::view::View;
 
 /// The changes of a command, in order.
@@ -250,14 +251,13 @@ impl Settling<'_> {
     fn put_expiring(&mut self) -> Result<(), ViewError> {
         let key = local::expiring_key(self.owner.range);
         let Some(before) = read_expiring(self.view, &key)? else { return Ok(()) };
-        let mut after = if self.databases.all_emptied { PerDatabase::default() } else { before };
+        let mut after = if self.databases.all_emptied { PerDatabase::default() } else { before.clone() };
         for database in &self.databases.changed {
-            if let Some(count) = after.get_mut(usize::from(database.db)) {
-                *count = if database.emptied { 0 } else { *count }.saturating_add_signed(database.expiring_added);
-            }
+            let count = &mut after[database.db];
+            *count = if database.emptied { 0 } else { *count }.saturating_add_signed(database.expiring_added);
         }
         if after != before {
-            self.effects.push(WriteOp::Put { key, value: local::encode_counts(&after) });
+            self.effects.push(WriteOp::Put { key, value: local::encode_counts(after.values()) });
         }
         Ok(())
     }
@@ -381,8 +381,12 @@ pub fn expiring_counts(view: &dyn View, range: RangeId) -> Result<Option<PerData
 }
 
 fn read_expiring(view: &dyn View, key: &[u8]) -> Result<Option<PerDatabase>, ViewError> {
-    let decode =
-        |value: Bytes| local::decode_counts(&value).ok_or_else(|| ViewError::corrupt(key, CorruptReason::Count));
+    let decode = |value: Bytes| match value.as_chunks() {
+        (counts, []) if counts.len() <= DatabaseCount::MAX.get() => {
+            Ok(counts.iter().copied().map(u64::from_be_bytes).collect())
+        }
+        _ => Err(ViewError::corrupt(key, CorruptReason::Count)),
+    };
     view.get(key)?.map(decode).transpose()
 }
 

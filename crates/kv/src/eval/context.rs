@@ -11,12 +11,12 @@ use dstore_storage::layout::Stamp;
 
 use crate::eval::change::Changes;
 use crate::eval::cursors::CursorTable;
+use crate::eval::databases::DatabaseSet;
 use crate::eval::errors;
 use crate::eval::growth::Growth;
 use crate::eval::key_use::UseRecorder;
 use crate::eval::meter::Meter;
 use crate::eval::receipt_totals::ClusterReceipts;
-use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::settings::shared::Shared;
 
 /// Everything that a command's result depends on besides its arguments and the data.
@@ -150,6 +150,8 @@ pub struct Features {
     pub has_sketches: bool,
     /// Arrays and time series, with their settings and ACL categories.
     pub has_arrays_and_time_series: bool,
+    /// The setting `databases`, and with it the databases from 16 on.
+    pub has_more_databases: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -159,6 +161,9 @@ pub struct Features {
 impl Features {
     /// The feature level of [`Features::has_search_of_redis_8`].
     pub const SEARCH_OF_REDIS_8_LEVEL: u32 = 17;
+
+    /// The feature level of [`Features::has_more_databases`].
+    pub const MORE_DATABASES_LEVEL: u32 = 20;
 
     /// Whether every node knows the commands that this feature level adds.
     #[inline]
@@ -201,6 +206,7 @@ impl Default for Features {
             has_receipts: true,
             has_sketches: true,
             has_arrays_and_time_series: true,
+            has_more_databases: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

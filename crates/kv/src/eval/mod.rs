@@ -9,6 +9,7 @@ pub(crate) mod context;
 pub(crate) mod copies;
 pub(crate) mod covered;
 pub(crate) mod cursors;
+pub(crate) mod databases;
 pub(crate) mod deadline;
 pub(crate) mod draws;
 pub(crate) mod error;

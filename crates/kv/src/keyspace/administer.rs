@@ -13,7 +13,7 @@ use crate::eval::events::Events;
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SearchSetting};
 use crate::eval::settings::shared::Shared;
 use crate::eval::settings::tuning::Tuning;
-use crate::eval::settings::users::{changes, read};
+use crate::eval::settings::users::{changes, database_count, read};
 use crate::eval::stop::Stop;
 
 /// The longest record of a user.
@@ -39,15 +39,25 @@ pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     if !evaluation.context.state.features.has_streams {
         return Err(Stop::error(errors::NO_SETTINGS));
     }
-    command.args[1..].chunks(2).try_for_each(|pair| put_setting(evaluation, pair))?;
+    if command.args[1..].iter().step_by(2).any(|name| name.eq_ignore_ascii_case(Shared::DATABASES.as_bytes())) {
+        // Gateways take the number of databases with the users, whose count of changes only KV.USER raises.
+        return Err(Stop::error("ERR only CONFIG SET changes the number of databases"));
+    }
+    let mut shared = settings_to_check(evaluation)?;
+    command.args[1..].chunks(2).try_for_each(|pair| put_setting(evaluation, &mut shared, pair))?;
     Ok(Reply::OK)
 }
 
-/// Stores a setting of the cluster, given as its name and its value.
-pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), Stop> {
+/// The settings on which the validity of others depends, as of this place in the log.
+fn settings_to_check(evaluation: &Evaluation<'_>) -> Result<Shared, Stop> {
+    Ok(Shared { databases: database_count(evaluation.view)?, ..Shared::default() })
+}
+
+/// Stores a setting of the cluster, given as its name and its value, if `shared` takes it.
+pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, shared: &mut Shared, pair: &[Bytes]) -> Result<(), Stop> {
     let [name, value] = pair else { return Err(Stop::error(errors::SYNTAX)) };
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-    let checked = Shared::default().set(&name, value);
+    let checked = shared.set(&name, value);
     checked.ok_or_else(|| Stop::error("ERR this is no setting of the whole cluster"))?.map_err(refuse)?;
     let has_new_events = name == "notify-keyspace-events" && Events::needs_redis_8(value);
     if !evaluation.context.state.features.has_redis_8
@@ -62,7 +72,9 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Re
     if (name == "order-by-key" && !features.has_default_order) || (name == DEFAULT_DIALECT && !features.has_documents) {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
-    if name == "receipts-max-bytes" && !features.has_receipts {
+    if (name == "receipts-max-bytes" && !features.has_receipts)
+        || (name == Shared::DATABASES && !features.has_more_databases)
+    {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
     if (name.starts_with("bf-") || name.starts_with("cf-")) && !features.has_sketches {
@@ -89,6 +101,7 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Re
 
 /// Stores settings. The value of `requirepass` is a rule for the user `default`: a hash, or `nopass`.
 fn configure(evaluation: &mut Evaluation<'_>, password: &Bytes, pairs: &[Bytes]) -> Result<Reply, Stop> {
+    let mut shared = settings_to_check(evaluation)?;
     for pair in pairs.chunks(2) {
         match pair {
             [name, rule] if name == "requirepass" => {
@@ -98,7 +111,7 @@ fn configure(evaluation: &mut Evaluation<'_>, password: &Bytes, pairs: &[Bytes])
                     evaluation.changes.push(Change::Sub { key, record: Some("yes".into()) });
                 }
             }
-            _ => put_setting(evaluation, pair)?,
+            _ => put_setting(evaluation, &mut shared, pair)?,
         }
     }
     Ok(Reply::OK)
@@ -175,7 +188,9 @@ fn set(evaluation: &mut Evaluation<'_>, password: &Bytes, name: &Bytes, rules: &
             }
             user
         }
-        None if read(&Users::default(), evaluation.view)?.iter().count() >= USERS_MAX => {
+        None if read(&Users::default(), evaluation.context.state.shared.databases, evaluation.view)?.iter().count()
+            >= USERS_MAX =>
+        {
             return Err(refuse(format!("there may be {USERS_MAX} users")));
         }
         None => {
@@ -210,7 +225,7 @@ fn delete(evaluation: &mut Evaluation<'_>, names: &[Bytes]) -> Result<Reply, Sto
 fn load(evaluation: &mut Evaluation<'_>, text: &Bytes) -> Result<Reply, Stop> {
     let new =
         Users::parse_for(text, &|level| evaluation.context.state.features.has_commands_of(level)).map_err(refuse)?;
-    let stored = read(&Users::default(), evaluation.view)?;
+    let stored = read(&Users::default(), evaluation.context.state.shared.databases, evaluation.view)?;
     if let Some(why) = objection_to_loading(text, &stored, &new) {
         return Err(refuse(why));
     }

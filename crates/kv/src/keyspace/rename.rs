@@ -197,6 +197,6 @@ fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, links: Links
 /// The number of a database.
 fn database(evaluation: &Evaluation<'_>, text: &Bytes) -> Result<u8, Stop> {
     let index = parse_int(text)?;
-    let known = u8::try_from(index).ok().filter(|db| *db < evaluation.context.limits.databases);
+    let known = evaluation.context.state.shared.databases.database(index);
     known.ok_or_else(|| Stop::error("ERR DB index is out of range"))
 }

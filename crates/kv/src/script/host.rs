@@ -11,10 +11,10 @@ use dstore_script::{Flags, Halt, Host, LogLevel};
 
 use crate::eval::block::Block;
 use crate::eval::context::{Context, Mode};
+use crate::eval::databases::DatabaseSet;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::need::Need;
 use crate::eval::number::parse_i64;
-use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
 use crate::handlers::handler;
@@ -183,7 +183,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             CommandId::Ping => args.get(1).map_or(Reply::Simple("PONG"), |message| Reply::Bulk(message.clone())),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
             CommandId::Select => match parse_i64(&args[1]) {
-                Some(db) if (0..i64::from(self.evaluation.context.limits.databases)).contains(&db) => {
+                Some(db) if self.evaluation.context.state.shared.databases.database(db).is_some() => {
                     self.db = db as u8;
                     Reply::OK
                 }

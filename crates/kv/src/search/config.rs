@@ -9,6 +9,7 @@ use crate::eval::settings::search::{
     CONFIGURED_MARKER, DEFAULT_DIALECT, DEFAULT_SCORER, MAX_AGGREGATE_RESULTS, MAX_SEARCH_RESULTS, MIN_PREFIX,
     SEARCH_SETTINGS, SearchSetting, TANH_FACTOR, UNLIMITED,
 };
+use crate::eval::settings::shared::Shared;
 use crate::eval::stop::Stop;
 use crate::keyspace::administer::put_setting;
 
@@ -130,5 +131,5 @@ fn set(evaluation: &mut Evaluation<'_>, setting: &SearchSetting, value: &Bytes) 
         user.check(spec, &args, evaluation.context.db)
             .map_err(|denied| Stop::Reply(denied.reply(user.name(), spec)))?;
     }
-    put_setting(evaluation, &[setting.name.into(), value.clone()])
+    put_setting(evaluation, &mut Shared::default(), &[setting.name.into(), value.clone()])
 }

@@ -39,7 +39,7 @@ impl Pair {
             .ok()?;
         let mut pair = Pair { redis: server.connect(), ours: Store::new(0), version: ProtocolVersion::Resp2 };
         pair.ours.limits.value_bytes_max = 1 << 20;
-        pair.ours.limits.databases = 4;
+        pair.ours.state.shared.databases = dstore_resp::DatabaseCount::up_to(3);
         Some((server, pair))
     }
 

@@ -124,7 +124,6 @@ impl Script {
             "pattern-bytes" => limits.pattern_bytes_max = bytes,
             "walk-keys" => limits.walk_keys_max = to,
             "scan-count" => limits.scan_count_max = to,
-            "databases" => limits.databases = u8::try_from(to).unwrap(),
             _ => panic!("unknown limit {name}"),
         }
     }

@@ -10,7 +10,7 @@ use dstore_gateway::Lookups;
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{QUOTAS_LEVEL, RemovedKeyCounts};
-use dstore_wire::DATABASES;
+use dstore_resp::DatabaseCount;
 use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
 use dstore_wire::indexes::IndexOverview;
 
@@ -32,7 +32,7 @@ pub(crate) struct DatabaseReports {
     /// The sizes that a leader of the only range has last told.
     bytes: Option<PerDatabase>,
     /// When a member's number of evicted keys in use last grew, by database.
-    evicted_in_use_at: [Option<Time>; DATABASES as usize],
+    evicted_in_use_at: PerDatabase<Option<Time>>,
     /// The indexes in the ranges that each member leads, and when it has told them.
     indexes: BTreeMap<NodeId, (Time, Vec<IndexOverview>)>,
 }
@@ -40,29 +40,35 @@ pub(crate) struct DatabaseReports {
 impl DatabaseReports {
     /// Takes in a node's report.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, mut report: DatabaseReport) {
-        report.counts.truncate(DATABASES.into());
+        report.counts.truncate(DatabaseCount::MAX.get());
         // A node's first report does not tell when its keys were evicted.
         if let Some(before) = self.counts.get(&from) {
             for (db, counts) in report.counts.iter().enumerate() {
                 if counts.evicted_in_use > before.get(db).map_or(0, |before| before.evicted_in_use) {
-                    self.evicted_in_use_at[db] = Some(now);
+                    *self.evicted_in_use_at.get_mut(db as u8) = Some(now);
                 }
             }
         }
         self.counts.insert(from, report.counts);
         self.indexes.insert(from, (now, IndexOverview::sums(report.indexes)));
         self.indexes.retain(|_, (told_at, _)| now.since(*told_at) < INDEXES_COUNT_FOR);
-        self.bytes = PerDatabase::try_from(report.bytes).ok().or(self.bytes);
+        if !report.bytes.is_empty() {
+            self.bytes = Some(PerDatabase::from_iter(report.bytes));
+        }
     }
 
     /// The sums of a database's counters over all members but one.
-    pub(crate) fn counts_without(&self, node: NodeId, db: usize) -> DatabaseCounts {
-        self.counts.iter().filter(|(id, _)| **id != node).filter_map(|(_, counts)| counts.get(db).copied()).sum()
+    pub(crate) fn counts_without(&self, node: NodeId, db: u8) -> DatabaseCounts {
+        self.counts
+            .iter()
+            .filter(|(id, _)| **id != node)
+            .filter_map(|(_, counts)| counts.get(usize::from(db)).copied())
+            .sum()
     }
 
     /// The sizes that a leader of the only range has last told.
     pub(crate) fn bytes(&self) -> Option<PerDatabase> {
-        self.bytes
+        self.bytes.clone()
     }
 
     /// The indexes of the cluster, with this node's current part.
@@ -71,20 +77,22 @@ impl DatabaseReports {
         IndexOverview::sums(others.cloned().chain(own))
     }
 
-    pub(crate) fn evicts_keys_in_use(&self, now: Time, db: usize) -> bool {
-        self.evicted_in_use_at[db].is_some_and(|at| now.since(at) < IN_USE_SHOWN_FOR)
+    pub(crate) fn evicts_keys_in_use(&self, now: Time, db: u8) -> bool {
+        self.evicted_in_use_at.get(db).is_some_and(|at| now.since(at) < IN_USE_SHOWN_FOR)
     }
 }
 
 /// This node's counters, by database.
-pub(crate) fn own_counts(lookups: &Lookups, removals: &RemovedKeyCounts) -> [DatabaseCounts; DATABASES as usize] {
-    std::array::from_fn(|db| DatabaseCounts {
+pub(crate) fn own_counts(lookups: &Lookups, removals: &RemovedKeyCounts) -> PerDatabase<DatabaseCounts> {
+    let counters = [&lookups.hits, &lookups.misses, &removals.evicted, &removals.expired];
+    let used = counters.map(PerDatabase::count).into_iter().fold(DatabaseCount::default(), Ord::max);
+    PerDatabase::from_iter(used.all().map(|db| DatabaseCounts {
         hits: lookups.hits[db],
         misses: lookups.misses[db],
         evicted: removals.evicted[db],
         evicted_in_use: removals.evicted_in_use[db],
         expired: removals.expired[db],
-    })
+    }))
 }
 
 impl Controller {
@@ -100,7 +108,8 @@ impl Controller {
         let mut counts = Vec::from(counts);
         while counts.pop_if(|counts| *counts == DatabaseCounts::default()).is_some() {}
         let bytes = ranges.key_space().only_range().and_then(|only| ranges.status(only)?.database_bytes);
-        let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default(), indexes };
+        let report =
+            DatabaseReport { counts, bytes: bytes.map(|bytes| bytes.values().into()).unwrap_or_default(), indexes };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
         if self.level.current() >= QUOTAS_LEVEL {
             let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));

@@ -10,9 +10,9 @@ use dstore_range::{
 };
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{RangeId, WriteOp};
+use dstore_wire::Now;
 use dstore_wire::messages::{Administered, Descriptor};
 use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
-use dstore_wire::{DATABASES, Now};
 
 use super::Controller;
 use super::admin::{Answer, done, pending, refuse, require_served};
@@ -217,8 +217,7 @@ fn range_around<'a>(data_key: &[u8], descriptors: &'a Descriptors) -> Option<&'a
 /// Whether a range may begin at these bytes: they are the prefix of a key.
 fn is_valid_split_key(split_key: &[u8], key_bytes_max: usize) -> bool {
     let head = key::named_like(split_key);
-    let is_sound =
-        |name: key::UserKey<'_>| name.sub.is_empty() && name.db < DATABASES && name.key.len() <= key_bytes_max;
+    let is_sound = |name: key::UserKey<'_>| name.sub.is_empty() && name.key.len() <= key_bytes_max;
     key::is_users(split_key) && split_key.len() >= 2 && key::decode(&head).is_ok_and(is_sound)
 }
 

@@ -512,7 +512,7 @@ impl<E: Engine> Node<E> {
             self.gateway.dispatcher.renew_commit_permits(now, &mut self.ranges);
             let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removed_key_counts());
             let indexes = reporting::led_indexes(&self.ranges);
-            self.cluster.report_databases(now.mono, &counts, indexes, &self.ranges, &mut self.outputs);
+            self.cluster.report_databases(now.mono, counts.values(), indexes, &self.ranges, &mut self.outputs);
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
             let crossings = self.gateway.dispatcher.take_cross_range_counts();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);

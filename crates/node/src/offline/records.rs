@@ -6,11 +6,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{has_size, size_of_record};
+use dstore_kv::{PerDatabase, has_size, size_of_record};
 use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, level_write_op};
 use dstore_storage::layout::{Stamp, key, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
-use dstore_wire::DATABASES;
 use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::Assignment;
 use dstore_wire::plan::Plan;
@@ -47,9 +46,9 @@ impl NewRange {
     ///
     /// The data cannot be read.
     pub fn begin_restored(&self, data: &dyn Reader, last: Stamp, level: u32) -> Result<Vec<WriteOp>, EngineError> {
-        let mut sums = [(0, 0); DATABASES as usize];
+        let mut sums = PerDatabase::<(u64, u64)>::default();
         metadata::scan(data, self.shape.span.clone(), usize::MAX, |key, stored| {
-            let (keys, bytes) = sums.get_mut(usize::from(*key.get(1).filter(|_| has_size(key))?))?;
+            let (keys, bytes) = sums.get_mut(*key.get(1).filter(|_| has_size(key))?);
             *keys += u64::from(key::is_head(key) == Ok(true));
             *bytes += size_of_record(key, stored);
             Some(())
@@ -57,7 +56,7 @@ impl NewRange {
         // With version 0, it would run commands before its node has the metadata.
         let mut ops = self.begin(last, 1);
         ops.push(level_write_op(local::level_key(self.range), level));
-        for (db, (keys, bytes)) in (0..DATABASES).zip(sums) {
+        for (db, (keys, bytes)) in sums.iter() {
             let numbers = [(local::count_key(self.range, db), keys), (local::size_key(self.range, db), bytes)];
             ops.extend(
                 numbers.into_iter().filter(|(_, number)| *number > 0).map(|(key, number)| put_number(key, number)),

@@ -376,7 +376,8 @@ impl<E: Engine> Ranges<E> {
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
-            if let Some(&size) = resident.range.applied_database_sizes().filter(|size| **size != resident.size) {
+            if let Some(size) = resident.range.applied_database_sizes().filter(|size| **size != resident.size).cloned()
+            {
                 resident.size = size;
                 self.follow_size(id);
             }

@@ -7,8 +7,8 @@ use dstore_kv::{DatabaseSet, PerDatabase, Quota, Shared};
 use dstore_raft::Time;
 use dstore_range::{DataSize, NodeError, QUOTA_HEADROOM_DIVISOR, Range, RangeCommand, divide_eviction_bytes};
 use dstore_storage::{Engine, RangeId};
+use dstore_wire::Now;
 use dstore_wire::eviction::{ScoreStep, Scores};
-use dstore_wire::{DATABASES, Now};
 
 use super::Ranges;
 use crate::cluster::store::Store;
@@ -76,7 +76,7 @@ impl<'a> Offers<'a> {
 }
 
 fn scores_for<'a>(quota: &Quota, all: &'a [Scores]) -> Option<&'a Scores> {
-    all.iter().find(|scores| (scores.databases, scores.policy) == (quota.databases.0.into(), quota.policy as u32))
+    all.iter().find(|scores| (scores.databases, scores.policy) == (quota.id(), quota.policy as u32))
 }
 
 /// Whether other nodes would divide wrongly by the scores that a range has last told. Scores above the ceiling do not matter yet.
@@ -131,7 +131,11 @@ impl<E: Engine> Ranges<E> {
             return Vec::new();
         }
         let led = |it: &Range<E>| {
-            Some(Led { range: it.id(), size: *it.applied_database_sizes()?, scores: it.eviction_score_histograms(now) })
+            Some(Led {
+                range: it.id(),
+                size: it.applied_database_sizes()?.clone(),
+                scores: it.eviction_score_histograms(now),
+            })
         };
         let led = Vec::from_iter(self.user_ranges().filter(|replica| replica.is_leader()).filter_map(led));
         let (mut exhausted, mut urgent) = (DatabaseSet::NONE, Vec::new());
@@ -179,7 +183,7 @@ impl<E: Engine> Ranges<E> {
     /// Lets the table of uses grow with the keys of this node's replicas. To be called once a second.
     pub(crate) fn grow_use_table(&self) -> Result<(), NodeError> {
         if self.metadata_range().is_some_and(|metadata| metadata.cluster_settings().records_uses()) {
-            let counts = self.user_ranges().flat_map(|replica| (0..DATABASES).map(|db| replica.key_count(db)));
+            let counts = self.user_ranges().map(|replica| replica.key_counts().map(|counts| counts.total()));
             let bytes_max = (self.resources.limits.cache_bytes_max / USES_SHARE).min(USES_BYTES_MAX);
             self.resources.pool.uses.make_room(counts.sum::<Result<u64, _>>()?, bytes_max);
         }

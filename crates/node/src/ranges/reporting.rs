@@ -6,10 +6,10 @@ use dstore_kv::Quota;
 use dstore_raft::NodeId;
 use dstore_range::{LocalDescriptor, NodeError, Range, RangeCommand, SYSTEM_RANGE};
 use dstore_storage::Engine;
+use dstore_wire::Now;
 use dstore_wire::indexes::IndexOverview;
 use dstore_wire::messages::{RETAIN, Retain};
 use dstore_wire::placement::RangeReport;
-use dstore_wire::{DATABASES, Now};
 
 use super::Ranges;
 use crate::cluster::health::Space;
@@ -52,11 +52,12 @@ pub(super) fn report_of<E: Engine>(
     let (mut keys, mut expiring_keys) = match ranges.reports().get(id).filter(|told| told.report.index == at.index.0) {
         Some(told) => (told.report.keys.clone(), told.report.expiring_keys.clone()),
         None => (
-            (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?,
-            replica.expiring_counts()?.map(Vec::from).unwrap_or_default(),
+            replica.key_counts()?.values().into(),
+            replica.expiring_counts()?.map(|numbers| numbers.values().to_vec()).unwrap_or_default(),
         ),
     };
-    let mut database_bytes = replica.status().database_bytes.map(Vec::from).unwrap_or_default();
+    let mut database_bytes =
+        replica.status().database_bytes.map(|numbers| numbers.values().to_vec()).unwrap_or_default();
     for numbers in [&mut keys, &mut expiring_keys, &mut database_bytes] {
         while numbers.pop_if(|number| *number == 0).is_some() {}
     }

@@ -93,7 +93,7 @@ impl<E: Engine> Ranges<E> {
         if let Some((latest, counted)) = latest.zip(self.sizes.0.get_mut(&id))
             && latest.generation == counted.generation
         {
-            let before = std::mem::replace(&mut counted.bytes, latest.bytes);
+            let before = std::mem::replace(&mut counted.bytes, latest.bytes.clone());
             self.update_size(|total| total.update_range_size(&before, &latest.bytes));
         }
     }
@@ -103,7 +103,7 @@ impl<E: Engine> Ranges<E> {
         let is_newer = |replica: &&Range<E>| !reported.is_ahead_of(replica) || planted!(self, CountStaleReplica);
         let own = self.get(RangeId(reported.report.range)).filter(is_newer);
         let (shape, bytes) = match own.and_then(|replica| replica.descriptor().zip(replica.applied_database_sizes())) {
-            Some((shape, bytes)) => (shape, *bytes),
+            Some((shape, bytes)) => (shape, bytes.clone()),
             None => (reported.shape.as_ref()?, reported.size()),
         };
         Some((&shape.span, Counted { generation: shape.generation, bytes }))

@@ -4,7 +4,6 @@ use dstore_gateway::Lookups;
 use dstore_kv::Quota;
 use dstore_raft::Time;
 use dstore_storage::Engine;
-use dstore_wire::DATABASES;
 use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
 
 use super::totals::Totals;
@@ -24,35 +23,36 @@ pub struct Databases {
 impl Databases {
     pub(super) fn of(node: &NodeView<'_, impl Engine>, now: Time, totals: &Totals, lookups: &Lookups) -> Databases {
         let (settings, reports) = (dstore_gateway::LocalNode::shared(node), &node.cluster.database_reports);
-        let sizes = totals.database_bytes.or_else(|| reports.bytes().filter(|_| settings.has_limit()));
+        let sizes = totals.database_bytes.clone().or_else(|| reports.bytes().filter(|_| settings.has_limit()));
+        let sizes = sizes.as_ref();
         let describe = |quota: Quota| {
             let has_candidates = !quota.policy.is_volatile() || quota.databases.sum(&totals.expiring_keys) > 0;
             QuotaOverview {
-                bytes: sizes.map(|sizes| quota.databases.sum(&sizes)),
+                bytes: sizes.map(|sizes| quota.databases.sum(sizes)),
                 bytes_max: quota.bytes_max,
                 policy: quota.policy.name().to_owned(),
-                is_full: !(quota.evicts() && has_candidates) && sizes.is_some_and(|sizes| quota.excess(&sizes, 0) > 0),
+                is_full: !(quota.evicts() && has_candidates) && sizes.is_some_and(|sizes| quota.excess(sizes, 0) > 0),
             }
         };
         let (own, shared) =
             (own_counts(lookups, &node.ranges.resources().pool.removed_key_counts()), settings.common_quota());
         let mut used = Vec::new();
-        for db in 0..DATABASES {
-            let (at, is_shared) = (usize::from(db), shared.databases.has(db));
-            let counts: DatabaseCounts = [own[at], reports.counts_without(node.ranges.me(), at)].into_iter().sum();
-            if totals.keys[at] == 0 && counts == DatabaseCounts::default() && is_shared {
+        for db in settings.databases.max(totals.keys.count()).all() {
+            let is_shared = settings.quota_of(db) == shared;
+            let counts: DatabaseCounts = [own.get(db), reports.counts_without(node.ranges.me(), db)].into_iter().sum();
+            if totals.keys[db] == 0 && counts == DatabaseCounts::default() && is_shared {
                 continue;
             }
             used.push(DatabaseOverview {
                 db: db.into(),
-                keys: totals.keys[at],
-                expiring_keys: totals.expiring_keys[at].min(totals.keys[at]),
-                bytes: sizes.map(|sizes| sizes[at]),
+                keys: totals.keys[db],
+                expiring_keys: totals.expiring_keys[db].min(totals.keys[db]),
+                bytes: sizes.map(|sizes| sizes[db]),
                 quota: describe(settings.quota_of(db)),
                 is_shared,
                 counts,
-                own_counts: own[at],
-                evicts_keys_in_use: reports.evicts_keys_in_use(now, at),
+                own_counts: own.get(db),
+                evicts_keys_in_use: reports.evicts_keys_in_use(now, db),
             });
         }
         Databases { used, shared: describe(shared) }

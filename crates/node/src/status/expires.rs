@@ -1,10 +1,11 @@
 //! Counts the keys with an expiry, for INFO at this node or another.
 
+use dstore_kv::PerDatabase;
 use dstore_range::Range;
 use dstore_storage::layout::{key, local};
 use dstore_storage::{Engine, Reader};
+use dstore_wire::Now;
 use dstore_wire::channels::Expires;
-use dstore_wire::{DATABASES, Now};
 
 use crate::{NodeError, metadata};
 
@@ -34,20 +35,21 @@ pub(super) fn count<E: Engine>(
 ) -> Result<Vec<Expires>, NodeError> {
     let counted = replica.expiring_counts()?;
     let records = if counted.is_some() { *each } else { *left };
-    let mut expires = vec![Expires::default(); usize::from(DATABASES)];
+    let mut expires = PerDatabase::default();
     metadata::scan(data, local::key_expiry_span(replica.id()), records, |index_key, _| {
         *left = left.saturating_sub(1);
         let (deadline_ms, data_key) = local::decode_expiry(index_key)?;
         // A longer data key is left from a deleted value, not a key of its own.
         let decoded = key::decode(data_key).ok().filter(|decoded| decoded.sub.is_empty())?;
         let one = Expires { keys: 1, left_ms: deadline_ms.saturating_sub(now.wall_ms()) };
-        add(expires.get_mut(usize::from(decoded.db))?, one);
+        add(expires.get_mut(decoded.db), one);
         Some(())
     })?;
-    for (seen, keys) in expires.iter_mut().zip(counted.into_iter().flatten()) {
+    for (db, keys) in counted.iter().flat_map(PerDatabase::iter) {
+        let seen = expires.get_mut(db);
         *seen = Expires { keys, left_ms: seen.left_ms.checked_div(seen.keys).unwrap_or(0).saturating_mul(keys) };
     }
-    Ok(expires)
+    Ok(expires.values().into())
 }
 
 pub(super) fn add(sum: &mut Expires, more: Expires) {

@@ -6,15 +6,15 @@
 use bytes::Bytes;
 use dstore_cache::Accesses;
 use dstore_gateway::{ClientStats, LocalNode};
-use dstore_kv::Shared;
+use dstore_kv::{PerDatabase, Shared};
 use dstore_raft::NodeId;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::{Engine, EngineStats};
+use dstore_wire::Now;
 use dstore_wire::channels::Expires;
 use dstore_wire::databases::QuotaOverview;
 use dstore_wire::indexes::IndexOverview;
-use dstore_wire::{DATABASES, Now};
 
 use super::placement::placement;
 use super::placement_text::{self, node_list};
@@ -70,7 +70,7 @@ struct Info<'a> {
     used_bytes: u64,
     peak_bytes: u64,
     shared: Shared,
-    expires: [Expires; DATABASES as usize],
+    expires: PerDatabase<Expires>,
     /// The numbers of stored scripts and functions.
     scripts: [usize; 2],
     second_site: Vec<String>,
@@ -232,7 +232,7 @@ fn memory_stats(
 ) -> Result<Reply, NodeError> {
     let status = node.status(clients.dispatcher, now, &clients.counts.lookups, &Totals::of(node.ranges)?)?;
     let resident = status.usage.resident_bytes;
-    let keys: u64 = status.keys.iter().sum();
+    let keys = status.keys.total();
     let data = node.ranges.engine().stats().memory_bytes;
     let fields = [
         ("peak.allocated", node.process.peak_bytes().max(resident)),
@@ -255,11 +255,12 @@ fn count_expires(
     now: Now,
     ranges: &Ranges<impl Engine>,
     clients: &ClientStats<'_>,
-) -> Result<[Expires; DATABASES as usize], NodeError> {
-    let mut sums = [Expires::default(); DATABASES as usize];
+) -> Result<PerDatabase<Expires>, NodeError> {
+    let mut sums = PerDatabase::default();
     let mut budget = expires::Budget::for_ranges(ranges.locals().count());
     let is_told = |range| ranges.up_to_date(range).is_none() && clients.told.contains_key(&range);
-    let mut add = |counts: &[Expires]| sums.iter_mut().zip(counts).for_each(|(sum, more)| expires::add(sum, *more));
+    let mut add =
+        |counts: &[Expires]| (0..=u8::MAX).zip(counts).for_each(|(db, more)| expires::add(sums.get_mut(db), *more));
     for replica in ranges.locals().filter(|replica| !is_told(replica.id())) {
         add(&expires::count(now, ranges.engine(), replica, &mut budget)?);
     }
@@ -421,7 +422,7 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
 }
 
 fn stats_lines(info: &Info<'_>) -> Vec<String> {
-    let (stats, counts) = (&info.status.stats, info.clients.counts);
+    let (stats, counts) = (&info.status.stats, &info.clients.counts);
     let traffic = info.clients.traffic_per_second;
     let mut lines = vec![
         format!("total_connections_received:{}", counts.connections),
@@ -439,8 +440,8 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
         format!("dstore_receipts:{}", info.status.receipts.count),
         format!("dstore_receipts_bytes:{}", info.status.receipts.bytes),
         format!("dstore_receipts_replayed:{}", counts.replays),
-        format!("keyspace_hits:{}", counts.lookups.hits.iter().sum::<u64>()),
-        format!("keyspace_misses:{}", counts.lookups.misses.iter().sum::<u64>()),
+        format!("keyspace_hits:{}", counts.lookups.hits.total()),
+        format!("keyspace_misses:{}", counts.lookups.misses.total()),
         format!("dstore_log_entries:{}", stats.entries),
         format!("dstore_log_entry_bytes:{}", stats.entry_bytes),
         format!("dstore_slowlog_slower_than_usec:{}", info.clients.slow_log_slower_us),
@@ -509,11 +510,11 @@ fn replication_lines(info: &Info<'_>) -> Vec<String> {
 }
 
 fn keyspace_lines(info: &Info<'_>) -> Vec<String> {
-    let used = info.status.keys.iter().enumerate().filter(|(_, keys)| **keys > 0);
+    let used = info.status.keys.iter().filter(|(_, keys)| *keys > 0);
     let lines = used.map(|(db, keys)| {
-        let Expires { keys: expires, left_ms } = info.expires[db];
+        let Expires { keys: expires, left_ms } = info.expires.get(db);
         let avg_ttl = left_ms.checked_div(expires).unwrap_or(0);
-        format!("db{db}:keys={keys},expires={},avg_ttl={avg_ttl}", expires.min(*keys))
+        format!("db{db}:keys={keys},expires={},avg_ttl={avg_ttl}", expires.min(keys))
     });
     lines.collect()
 }

@@ -13,12 +13,12 @@ pub(crate) mod transactions;
 pub(crate) mod view;
 
 use dstore_cache::CacheStatus;
+use dstore_kv::PerDatabase;
 use dstore_kv::ReceiptTotals;
 use dstore_range::{ConsistencyCheckStatus, SYSTEM_RANGE};
 use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
-use dstore_wire::DATABASES;
 use dstore_wire::dates::{BackupAges, CertificateExpiry};
 use dstore_wire::indexes::IndexOverview;
 use dstore_wire::overview::Share;
@@ -55,7 +55,7 @@ pub struct NodeStatus {
     /// Number of connected clients.
     pub clients: usize,
     /// The cluster's keys per database, including expired keys that are not deleted yet.
-    pub keys: [u64; DATABASES as usize],
+    pub keys: PerDatabase,
     /// The sizes, limits and counters of the cluster's databases.
     pub databases: Databases,
     /// The cluster's receipts of KV.ONCE.

@@ -29,7 +29,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         backup_fields: status.backups.lines(now.wall_ms()),
         certificates: Some(status.certificates),
         upgrade: Some(status.upgrade),
-        keys: keys.iter().sum(),
+        keys: keys.total(),
         databases: status.databases.used,
         indexes: status.indexes,
         ranges: ranges.iter().map(range).collect(),

@@ -2,7 +2,6 @@
 
 use dstore_range::{LocalDescriptor, METADATA_RANGE, Range, SYSTEM_RANGE, SplitMergePhase};
 use dstore_storage::Engine;
-use dstore_wire::DATABASES;
 use dstore_wire::overview::Share;
 
 use crate::NodeError;
@@ -60,6 +59,6 @@ pub(super) fn share<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> Result
         None if ranges.is_everywhere(replica.id()) => (None, None),
         None => return Ok(None),
     };
-    let keys = (0..DATABASES).map(|db| replica.key_count(db)).sum::<Result<_, _>>()?;
+    let keys = replica.key_counts()?.total();
     Ok(Some(Share { start, end, keys, bytes: replica.status().data_bytes() }))
 }

@@ -3,7 +3,6 @@
 use dstore_kv::PerDatabase;
 use dstore_range::Range;
 use dstore_storage::{Engine, RangeId};
-use dstore_wire::DATABASES;
 use dstore_wire::channels::RangeTold;
 
 use crate::NodeError;
@@ -58,12 +57,11 @@ impl Totals {
     }
 
     fn of_replica(replica: &Range<impl Engine>) -> Result<Totals, NodeError> {
-        let keys: Vec<u64> = (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?;
         Ok(Totals {
-            keys: per_database(&keys),
+            keys: replica.key_counts()?,
             expiring_keys: replica.expiring_counts()?.unwrap_or_default(),
             bytes: replica.status().data_bytes().unwrap_or(0),
-            database_bytes: replica.status().database_bytes,
+            database_bytes: replica.status().database_bytes.cloned(),
             applied: replica.applied_state().position.index.0,
         })
     }
@@ -83,11 +81,9 @@ impl Totals {
 
 /// Messages leave out the zeros at the end.
 fn per_database(numbers: &[u64]) -> PerDatabase {
-    std::array::from_fn(|db| numbers.get(db).copied().unwrap_or(0))
+    numbers.iter().copied().collect()
 }
 
 fn add(sums: &mut PerDatabase, more: &PerDatabase) {
-    for (sum, more) in sums.iter_mut().zip(more) {
-        *sum = sum.saturating_add(*more);
-    }
+    sums.merge(more, u64::saturating_add);
 }

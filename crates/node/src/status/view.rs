@@ -129,7 +129,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
             let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica, &mut budget));
             let expires = expires.transpose().map_err(|error| self.process.fail(error)).ok()?.unwrap_or_default();
             let bytes = replica.status().data_bytes().unwrap_or(0);
-            let database_bytes = replica.status().database_bytes.map(Vec::from).unwrap_or_default();
+            let database_bytes = replica.status().database_bytes.map(|bytes| bytes.values().into()).unwrap_or_default();
             Some(RangeTold { range: replica.id().0, last, matched: matched?, bytes, expires, database_bytes })
         };
         served.filter_map(tell).collect()
@@ -212,8 +212,8 @@ impl<E: Engine> NodeView<'_, E> {
             stats.checks_failed += checks_failed;
             stats.sections_rebuilt += sections_rebuilt;
         }
-        let removals = *self.ranges.resources().pool.removed_key_counts();
-        (stats.expired_keys, stats.evicted_keys) = (removals.expired.iter().sum(), removals.evicted.iter().sum());
+        let removals = self.ranges.resources().pool.removed_key_counts().clone();
+        (stats.expired_keys, stats.evicted_keys) = (removals.expired.total(), removals.evicted.total());
         (stats.splits, stats.merges) = self.ranges.splits_and_merges();
         let backup_times = backup_times::read(self.ranges)?;
         let mut limits = self.ranges.resources().limits.commands.clone();
@@ -231,7 +231,7 @@ impl<E: Engine> NodeView<'_, E> {
             clients: 0,
             is_leaving: self.cluster.membership.is_leaving(),
             are_users_unconfirmed: false,
-            keys: totals.keys,
+            keys: totals.keys.clone(),
             databases: Databases::of(self, now.mono, totals, lookups),
             indexes: self.cluster.database_reports.indexes(self.ranges.me(), reporting::led_indexes(self.ranges)),
             stats,

@@ -168,3 +168,62 @@ fn info_has_the_rates_of_bytes() {
     let info = driver.settle(client, "INFO stats");
     assert_eq!(["input", "output"].map(|way| field(&info, &format!("instantaneous_{way}_kbps"))), ["2.00", "0.50"]);
 }
+
+const NO_SUCH_DATABASE: &str = "-ERR DB index is out of range";
+
+#[test]
+fn the_number_of_databases_rises_on_all_nodes_and_never_falls() {
+    let mut cluster = Cluster::of_three();
+    for line in ["SELECT 16", "MOVE k 16", "COPY k k DB 16", "SWAPDB 0 16"] {
+        assert_eq!(ask(&mut cluster, 2, line), NO_SUCH_DATABASE, "{line}");
+    }
+    assert_eq!(ask(&mut cluster, 2, "CONFIG SET databases 64"), "+OK");
+    for node in 1..=3 {
+        assert_eq!(ask(&mut cluster, node, "CONFIG GET databases"), "*2 $9 databases $2 64");
+        assert_eq!(ask(&mut cluster, node, "SELECT 63; INCR n"), format!(":{node}"));
+        assert_eq!(ask(&mut cluster, node, "SELECT 64"), NO_SUCH_DATABASE);
+    }
+    for (line, why) in [
+        ("CONFIG SET databases 63", "the cluster has 64 databases, and their number cannot fall"),
+        ("CONFIG SET databases 257", "between 16 and 256"),
+        ("CONFIG SET maxmemory-db 64\t1mb\tnoeviction", "from 0 to 63"),
+        ("KV.SETTING databases 16", "only CONFIG SET"),
+        ("MULTI; CONFIG SET databases 80; CONFIG SET databases 70; EXEC", "has 80 databases"),
+    ] {
+        let reply = ask(&mut cluster, 3, line);
+        assert!(reply.contains(why), "{line}: {reply}");
+    }
+    // The commands behind the SELECT have run in database 0, so it must not succeed.
+    let replies = ask(&mut cluster, 1, "MULTI; CONFIG SET databases 256; SELECT 255; EXEC");
+    assert_eq!(replies, format!("*2 +OK {NO_SUCH_DATABASE}"));
+}
+
+#[test]
+fn further_databases_work_like_the_first_sixteen() {
+    let mut cluster = Cluster::of_three();
+    ask(&mut cluster, 1, "CONFIG SET databases 256 maxmemory-db 255\t4000\tallkeys-random\t16\t1\tnoeviction");
+    assert_eq!(ask(&mut cluster, 2, "SET a 1 EX 1000; MOVE a 200; SELECT 200; COPY a b DB 17; SWAPDB 17 254"), "+OK");
+    assert_eq!(ask(&mut cluster, 3, "EVAL redis.call('select',254);return(redis.call('get','b')) 0"), "$1 1");
+    for number in 0..100 {
+        assert_eq!(ask(&mut cluster, 2, &format!("SELECT 255; SET k{number} {}", "v".repeat(200))), "+OK");
+    }
+    cluster.pass(REPORTED);
+    assert!(ask(&mut cluster, 3, "SELECT 16; SET k v").starts_with("-OOM"));
+    let info = ask(&mut cluster, 3, "INFO");
+    assert_eq!([figure(&info, "db200", "keys"), figure(&info, "db254", "expires")], [1, 1]);
+    assert!(figure(&info, "dstore_db255", "evicted") > 70 && figure(&info, "dstore_db255", "bytes") <= 4000, "{info}");
+    assert_eq!(ask(&mut cluster, 2, "SELECT 255; FLUSHDB; DBSIZE"), ":0");
+    assert_eq!(ask(&mut cluster, 2, "SELECT 254; DBSIZE"), ":1");
+    assert_eq!(ask(&mut cluster, 2, "FLUSHALL; INFO keyspace").matches("keys=").count(), 0);
+}
+
+#[test]
+fn further_databases_wait_for_their_feature_level() {
+    let mut driver = Driver::with_limits(NodeLimits { level_max: 19, ..limits() });
+    let client = driver.connect();
+    assert_eq!(driver.settle(client, "CONFIG SET databases 16"), "+OK");
+    for line in ["CONFIG SET databases 17", "KV.USER CONFIG x databases 17"] {
+        assert!(driver.settle(client, line).starts_with("-ERR"), "{line}");
+    }
+    assert_eq!(driver.settle(client, "SELECT 16"), NO_SUCH_DATABASE);
+}

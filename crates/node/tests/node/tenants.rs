@@ -99,3 +99,19 @@ fn the_rules_hold_at_every_node() {
         assert!(!ask(&mut cluster, node, "ACL GETUSER default").contains("databases"));
     }
 }
+
+#[test]
+fn a_list_of_all_databases_does_not_cover_those_that_are_added() {
+    let (mut driver, chief, tenant) = with_tenant();
+    assert_eq!(driver.settle(chief, "ACL SETUSER ann db=0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20"), "+OK");
+    assert_eq!(driver.settle(tenant, "FLUSHALL"), "+OK");
+    assert_eq!(driver.settle(tenant, "SELECT 17"), "-ERR DB index is out of range");
+    assert_eq!(driver.settle(chief, "CONFIG SET databases 32"), "+OK");
+    for line in ["FLUSHALL", "SELECT 17", "MOVE k 17", "COPY k k DB 31", "SWAPDB 0 16"] {
+        assert_eq!(driver.settle(tenant, line), NO_DATABASE, "{line}");
+    }
+    for script in ["redis.call('flushall')", "redis.call('select',17)"] {
+        assert!(driver.settle(tenant, &format!("EVAL {script} 0")).contains("ACL failure"), "{script}");
+    }
+    assert_eq!(driver.settle(tenant, "SELECT 20"), "+OK");
+}

@@ -158,6 +158,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_receipts: level >= RECEIPTS_LEVEL,
         has_sketches: level >= SKETCHES_LEVEL,
         has_arrays_and_time_series: level >= ARRAYS_AND_TIME_SERIES_LEVEL,
+        has_more_databases: level >= Features::MORE_DATABASES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }

@@ -16,7 +16,8 @@
 //! prepared until its last entry, so that a new leader can write all its changes again.
 
 use bytes::Bytes;
-use dstore_kv::{Change, Changes, DatabaseSet, Outcome, PriorData, View, ViewError};
+use dstore_kv::{Change, Changes, DatabaseSet, Outcome, PerDatabase, PriorData, View, ViewError};
+use dstore_resp::DatabaseCount;
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local, receipt};
@@ -39,7 +40,7 @@ use crate::eval::view::IoMode;
 use crate::executor::Executor;
 use crate::format::entry;
 use crate::format::spans::METADATA_RANGE;
-use crate::format::stored_size::SIZE_RECORDS_BYTES_MAX;
+use crate::format::stored_size::size_records_bytes_max;
 use crate::replica::Replica;
 use crate::replica::validator::TIMESTAMP_MAX;
 
@@ -111,7 +112,11 @@ pub(super) fn commit_bytes_upper_bound(
     let (view, mut effects) =
         (proposals.view(IoMode::Blocking, replica), keep_staged_values_ops(replica.id(), part, &part.changes));
     // Leave room in the log entry for the range's size and all its key counts, since they may change before the commit.
-    let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
+    let changed =
+        part.changes.iter().filter(|change| key::is_users(&change.key)).filter_map(|change| change.key.get(1));
+    let used = proposals.sizes().bytes().map(PerDatabase::count).unwrap_or_default();
+    let databases = changed.copied().map(DatabaseCount::up_to).fold(used, Ord::max);
+    let spare = 256 * size_of::<u64>() + size_records_bytes_max(databases);
     match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),
         settled => settled.map(|()| {

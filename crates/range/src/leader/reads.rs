@@ -18,7 +18,7 @@ use dstore_transaction::messages::Verdict;
 use dstore_transaction::messages::read::{
     OUTDATED, REFUSED, Read, Reads, Replies, StringKeys, StringValue, StringValues,
 };
-use dstore_wire::{Batch, Command, DATABASES, Done, Item, Now, Tracks, Work, planted};
+use dstore_wire::{Batch, Command, Done, Item, Now, Tracks, Work, planted};
 
 use super::proposals::Proposals;
 use super::steps::Response;
@@ -56,7 +56,7 @@ struct ExpiryCheckView<'a> {
 /// Returns `None` unless the command is read-only and lists all its keys in its arguments.
 fn parse_forwarded_read(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
     let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
-    let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
+    let db = u8::try_from(db).ok()?;
     let version = if is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
     let command = Some(Command { version, ..Command::new(spec, args, db) }).filter(Command::names_all_keys)?;
 

@@ -42,8 +42,8 @@ impl DatabaseSizes {
     }
 
     /// Returns the size of each database in this range, or `None` if the range neither stores these sizes nor has counted them.
-    pub(crate) fn bytes(&self) -> Option<PerDatabase> {
-        self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.size_counter.as_ref()?.key_stats()?.bytes()))
+    pub(crate) fn bytes(&self) -> Option<&PerDatabase> {
+        self.stored.as_ref().map(|stored| &stored.0).or_else(|| Some(self.size_counter.as_ref()?.key_stats()?.bytes()))
     }
 
     #[inline]
@@ -61,6 +61,9 @@ impl DatabaseSizes {
     ) -> Result<KeyStatsDelta, ViewError> {
         let delta = KeyStatsDelta::from_write_ops(effects, view)?;
         if let Some(stored) = &self.stored {
+            for db in delta.emptied.iter().filter(|db| delta.changes.iter().all(|(changed, _)| changed != db)) {
+                effects.extend(stored.size_update_op(range, db, true, 0));
+            }
             for (db, grown) in &delta.changes {
                 effects.extend(stored.size_update_op(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
             }
@@ -108,7 +111,7 @@ impl Leader {
         let (range, size_counter) = (context.replica.id(), self.proposals.sizes().size_counter.as_ref());
         if lacks_expiring && self.is_serving(context.replica) {
             let counted = match size_counter {
-                Some(size_counter) => size_counter.key_stats().map(KeyStats::expiring_key_counts),
+                Some(size_counter) => size_counter.key_stats().map(KeyStats::expiring_key_counts).cloned(),
                 // If the expiry index is empty, no key has a TTL, so there is nothing to count.
                 None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, context.replica), range, 0)?
                     .is_none()
@@ -118,7 +121,7 @@ impl Leader {
                     }),
             };
             if let Some(counts) = counted {
-                let op = WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) };
+                let op = WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(counts.values()) };
                 self.proposals.append_internal_op(context.now, op, context.replica);
                 self.proposals.sizes_mut().has_expiring = true;
                 return self.maintain_size_counter(context);

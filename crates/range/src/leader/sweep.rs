@@ -152,7 +152,7 @@ impl Sweeper {
                     self.schedule_bulk(proposals, context);
                 }
                 let pool = context.executor.node_resources();
-                pool.removed_key_counts().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
+                pool.removed_key_counts().expired.merge(&expired, u64::saturating_add);
                 return Ok(Some(sweep.more));
             }
         }

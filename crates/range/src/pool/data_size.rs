@@ -10,7 +10,7 @@ const TOLERATED_QUOTA_EXCESS_DIVISOR: u64 = 16;
 const TOLERATED_QUOTA_EXCESS_BYTES_MIN: u64 = 64 << 10;
 
 /// The size of a cluster's databases, and which of them have no keys left to evict.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataSize {
     /// The size of each database, as `maxmemory` counts it.
     pub bytes: PerDatabase,
@@ -21,13 +21,12 @@ pub struct DataSize {
 impl DataSize {
     /// Updates the total after one range's size has changed from `old` to `new`.
     pub fn update_range_size(&mut self, old: &PerDatabase, new: &PerDatabase) {
-        for (db, sum) in self.bytes.iter_mut().enumerate() {
-            *sum = sum.wrapping_sub(old[db]).wrapping_add(new[db]);
-        }
+        self.bytes.merge(old, u64::wrapping_sub);
+        self.bytes.merge(new, u64::wrapping_add);
     }
 
     fn can_evict(&self, quota: &Quota) -> bool {
-        quota.policy != Policy::NoEviction && self.exhausted.0 & quota.databases.0 == 0
+        quota.policy != Policy::NoEviction && !self.exhausted.overlaps(quota.databases)
     }
 
     /// The databases in which commands must not grow the data.
@@ -56,7 +55,7 @@ pub struct ClusterSize(Mutex<SizeStatus>);
 
 /// The cluster's data size, and the databases in which size limits restrict writes. Writes are rejected in the databases in `full`. They
 /// are delayed in those in `outrun`, because eviction cannot keep up there.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct SizeStatus {
     size: DataSize,
     full: DatabaseSet,
@@ -80,7 +79,7 @@ impl ClusterSize {
 
     /// Returns the size of the cluster's databases as of the last update.
     pub fn get(&self) -> DataSize {
-        self.lock().size
+        self.lock().size.clone()
     }
 
     /// The databases in which eviction does not keep up with the writes.

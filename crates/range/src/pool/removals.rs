@@ -5,7 +5,7 @@ use dstore_storage::WriteOp;
 use dstore_storage::layout::key;
 
 /// The numbers of expired and evicted keys in each database, since the node started or its statistics were reset.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RemovedKeyCounts {
     /// Keys removed after they expired.
     pub expired: PerDatabase,
@@ -18,8 +18,8 @@ pub struct RemovedKeyCounts {
 impl RemovedKeyCounts {
     pub(crate) fn count_evicted(&mut self, keys: &[EvictedKey]) {
         for key in keys {
-            self.evicted[usize::from(key.db)] += 1;
-            self.evicted_in_use[usize::from(key.db)] += u64::from(key.was_in_use);
+            self.evicted[key.db] += 1;
+            self.evicted_in_use[key.db] += u64::from(key.was_in_use);
         }
     }
 }
@@ -31,9 +31,8 @@ pub(crate) fn count_expired_keys(effects: &[WriteOp]) -> PerDatabase {
         if let WriteOp::Delete { key } = op
             && key::is_users(key)
             && key::is_head(key) == Ok(true)
-            && let Some(count) = expired.get_mut(usize::from(key[1]))
         {
-            *count += 1;
+            expired[key[1]] += 1;
         }
     }
     expired

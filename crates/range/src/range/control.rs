@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Limits, Shared, View};
+use dstore_kv::{Limits, PerDatabase, Shared, View};
 use dstore_raft::{
     Change, Configuration, Message, NodeId, ProposalDropped, Restored, Role, SnapshotMeta, Status, Time,
 };
@@ -197,6 +197,17 @@ impl<E: Engine> Range<E> {
     pub fn key_count(&self, db: u8) -> Result<u64, NodeError> {
         let stored = self.replica.state().engine().get(&local::count_key(self.id(), db))?;
         Ok(stored.and_then(|stored| local::decode_count(&stored)).unwrap_or(0))
+    }
+
+    /// The number of keys in each database, as of the last applied entry.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed.
+    pub fn key_counts(&self) -> Result<PerDatabase, NodeError> {
+        // With several ranges, the settings may be behind the data. The sizes are not.
+        let count = self.cluster_settings().databases.max(self.replica.state().stored_size().0.count());
+        count.all().map(|db| self.key_count(db)).collect()
     }
 
     /// Reads a record, including the leader's unapplied writes, whether proposed or not.

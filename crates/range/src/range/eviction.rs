@@ -19,8 +19,8 @@ impl<E: Engine> Range<E> {
     }
 
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
-    pub(super) fn database_bytes(&self) -> Option<PerDatabase> {
-        self.applied_database_sizes().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
+    pub(super) fn database_bytes(&self) -> Option<&PerDatabase> {
+        self.applied_database_sizes().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
     }
 
     /// The number of keys with an expiry in each database; none until the range has counted them.

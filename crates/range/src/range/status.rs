@@ -1,6 +1,6 @@
 //! [`ReplicaStatus`]: the state of a replica as plain data, for the cluster controller and for operators.
 
-use dstore_kv::{DatabaseSet, IndexStatus, PerDatabase, ReceiptTotals, Shared};
+use dstore_kv::{IndexStatus, PerDatabase, ReceiptTotals, Shared};
 use dstore_raft::{Configuration, EntryId, NodeId, Time};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Term};
 use dstore_wire::indexes::IndexOverview;
@@ -37,7 +37,7 @@ pub struct ReplicaStatus<'a> {
     /// that was never split.
     pub shape: Option<&'a LocalDescriptor>,
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
-    pub database_bytes: Option<PerDatabase>,
+    pub database_bytes: Option<&'a PerDatabase>,
     /// The version of the cluster metadata (scripts, functions, users and settings) that this replica has applied, or 0 if the key space is
     /// not split.
     pub metadata_version: u64,
@@ -71,7 +71,7 @@ pub struct ReplicaStatus<'a> {
 impl ReplicaStatus<'_> {
     /// The size of all databases together, if it is known.
     pub fn data_bytes(&self) -> Option<u64> {
-        self.database_bytes.map(|sizes| DatabaseSet::ALL.sum(&sizes))
+        self.database_bytes.map(PerDatabase::total)
     }
 }
 

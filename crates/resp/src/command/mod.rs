@@ -32,7 +32,7 @@ mod rows;
 mod table;
 
 pub use self::absent::{absent, instead};
-pub use self::databases::DATABASES;
+pub use self::databases::{DATABASES, DatabaseCount};
 pub use self::flags::{Categories, CommandFlags, KeyFlags, Traits};
 pub use self::group::{Answerer, Group};
 pub use self::introspect::{answer_command, help};

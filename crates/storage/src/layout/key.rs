@@ -6,7 +6,7 @@
 //! record, whose `sub` is empty.
 
 use std::ffi::CStr;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -44,7 +44,7 @@ pub enum KeyError {
 /// A decoded user-data key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserKey<'a> {
-    /// The database, 0 to 15 unless configured otherwise.
+    /// The database.
     pub db: u8,
     /// The client's key.
     pub key: Vec<u8>,
@@ -172,6 +172,22 @@ pub fn db_span(db: u8) -> Range<Vec<u8>> {
     start..end
 }
 
+/// The databases whose spans overlap the span from `start` to `end`; none if it has no user data.
+pub fn databases_in(start: &[u8], end: &[u8]) -> Option<RangeInclusive<u8>> {
+    let first = match *start {
+        [tag::USER, db, ..] => db,
+        _ if *start <= [tag::USER][..] => 0,
+        _ => return None,
+    };
+    let last = match *end {
+        [tag::USER, db] => db.checked_sub(1)?,
+        [tag::USER, db, ..] => db,
+        _ if *end > [tag::USER][..] => u8::MAX,
+        _ => return None,
+    };
+    (first <= last).then_some(first..=last)
+}
+
 /// The key span of all user data.
 pub fn user_span() -> Range<Vec<u8>> {
     vec![tag::USER]..vec![tag::USER + 1]
@@ -205,6 +221,19 @@ mod tests {
         assert_eq!(&encode(0, b"")[..], b"\x03\x00\x00\x01");
         assert_eq!(db_span(0xFF), vec![3, 0xFF]..vec![4]);
         assert_eq!(db_span(1), vec![3, 1]..vec![3, 2]);
+    }
+
+    #[test]
+    fn a_span_names_the_databases_that_it_overlaps() {
+        let bounds: [&[u8]; 10] =
+            [&[], &[1, 9], &[3], &[3, 0], &[3, 3], &[3, 3, b'm'], &[3, 4], &[3, 255], &[3, 255, 1], &[4]];
+        for (at, start) in bounds.into_iter().enumerate() {
+            for &end in &bounds[at + 1..] {
+                let overlaps = |db: &u8| db_span(*db).start[..] < *end && *start < db_span(*db).end[..];
+                let found = databases_in(start, end).into_iter().flatten();
+                assert!(found.eq((0..=u8::MAX).filter(overlaps)), "{start:?} to {end:?}");
+            }
+        }
     }
 
     #[test]
@@ -245,7 +274,7 @@ mod tests {
         }
 
         #[test]
-        fn a_key_survives_the_round_trip(db in 0u8..16, key in user_key(), sub in user_key()) {
+        fn a_key_survives_the_round_trip(db in 0..=u8::MAX, key in user_key(), sub in user_key()) {
             let mut data_key = encode(db, &key).to_vec();
             prop_assert_eq!(&encode_buf(db, &key)[..], &data_key[..]);
             prop_assert_eq!(is_head(&data_key), Ok(true));

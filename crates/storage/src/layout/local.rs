@@ -320,6 +320,11 @@ pub fn size_key(range: RangeId, db: u8) -> Bytes {
     join(&[&[tag::RANGE_LOCAL], &range.0.to_be_bytes(), &[FIELD_SIZE, db]])
 }
 
+/// The key span of the sizes of all databases.
+pub fn size_span(range: RangeId) -> Range<Vec<u8>> {
+    prefix(range, FIELD_SIZE)..prefix(range, FIELD_SIZE + 1)
+}
+
 /// The key of the record that says that eviction has found no key in the range.
 pub fn exhausted_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_SIZE))

@@ -507,9 +507,12 @@ pub struct QuotaState {
     /// See [`Growth::all_but_removals`].
     #[prost(bool, tag = "3")]
     pub only_removals: bool,
-    /// If some database is full: those that are not, one bit for each.
+    /// If some database is full: those below 16 that are not, one bit for each.
     #[prost(uint32, tag = "4")]
     pub not_full: u32,
+    /// The full databases from 16 on, a byte for each.
+    #[prost(bytes = "vec", tag = "5")]
+    pub further_full: Vec<u8>,
 }
 
 /// [`Locks`](crate::Locks), encoded.
@@ -599,12 +602,17 @@ impl QuotaState {
     /// The same with these full databases instead of its own.
     #[must_use]
     pub fn with_full(self, full: DatabaseSet) -> QuotaState {
-        let not_full = if full.is_empty() { 0 } else { DatabaseSet::ALL.0 & !full.0 };
-        QuotaState { is_full: !full.is_empty(), not_full: not_full.into(), ..self }
+        let not_full = if full.is_empty() { 0 } else { !full.low_bits() };
+        let further_full = (full - DatabaseSet::from_low_bits(u16::MAX)).iter().collect();
+        QuotaState { is_full: !full.is_empty(), not_full: not_full.into(), further_full, ..self }
     }
 
     fn full(&self) -> DatabaseSet {
-        if self.is_full { DatabaseSet(DatabaseSet::ALL.0 & !(self.not_full as u16)) } else { DatabaseSet::NONE }
+        if !self.is_full {
+            return DatabaseSet::NONE;
+        }
+        DatabaseSet::from_low_bits(!(self.not_full as u16))
+            | self.further_full.iter().copied().map(DatabaseSet::of).collect()
     }
 
     /// Makes a state refuse these commands.

@@ -1,7 +1,6 @@
 //! The messages with which reads travel to their leaders as commands. From feature level 10 on.
 
 use bytes::Bytes;
-use dstore_wire::DATABASES;
 
 /// Asks a leader to evaluate commands that only read. Answer: [`Replies`].
 #[derive(Clone, PartialEq, prost::Message)]
@@ -41,7 +40,7 @@ impl StringKeys {
     pub fn iter(&self) -> impl Iterator<Item = (u8, &[u8])> + Clone {
         let mut rest = &self.data[..];
         self.lengths.iter().map_while(move |length| {
-            let db = *rest.split_off_first().filter(|db| **db < DATABASES)?;
+            let db = *rest.split_off_first()?;
             Some((db, rest.split_off(..*length as usize)?))
         })
     }
@@ -161,12 +160,12 @@ mod tests {
 
     #[test]
     fn keys_come_back_until_one_is_malformed() {
-        let (mut keys, all) = (StringKeys::default(), [(0, &b"a"[..]), (3, b""), (15, b"\0key")]);
+        let (mut keys, all) = (StringKeys::default(), [(0, &b"a"[..]), (3, b""), (255, b"\0key")]);
         all.iter().for_each(|(db, name)| keys.push(*db, name));
         assert!(keys.iter().eq(all));
         let (mut cut, mut beyond) = (keys.clone(), keys);
         cut.data.pop();
-        beyond.push(DATABASES, b"a");
+        beyond.lengths.push(0);
         assert!(cut.iter().eq(all[..2].iter().copied()) && beyond.iter().eq(all));
     }
 

@@ -95,8 +95,8 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
         let keys = retrier::COUNTERS.into_iter().chain([retrier::QUEUE]);
         workloads.insert(0, between(keys.map(|name| (retrier::DB, name.to_owned()))));
     }
-    if habits.tenant.is_some() {
-        workloads.insert(0, tenant::GROUPS.map(|group| encode_prefix(tenant::DB, group.as_bytes()).into()).into());
+    if let Some(task) = &habits.tenant {
+        workloads.insert(0, tenant::GROUPS.map(|group| encode_prefix(task.db(), group.as_bytes()).into()).into());
     }
     workloads
 }

@@ -35,6 +35,8 @@ enum Asked {
 /// The task of a tenant.
 #[derive(Clone, Debug, Default)]
 pub struct Tenancy {
+    /// A database from 16 on that it uses instead of [`DB`]. It adds that to the cluster together with its quota.
+    further_db: Option<u8>,
     /// If only one group fits: when to delete the first.
     deletes_at: Option<Moment>,
     deleted_at: Option<Moment>,
@@ -57,6 +59,15 @@ impl Tenancy {
     /// A task with room for one group, which deletes the first at this time.
     pub(crate) fn deleting_at(at: Moment) -> Tenancy {
         Tenancy { deletes_at: Some(at), ..Tenancy::default() }
+    }
+
+    /// A task in a database that a new cluster lacks.
+    pub(crate) fn in_further_db(db: u8) -> Tenancy {
+        Tenancy { further_db: Some(db), ..Tenancy::default() }
+    }
+
+    pub(crate) fn db(&self) -> u8 {
+        self.further_db.unwrap_or(DB)
     }
 
     fn draw(&self, now: Moment, random: &mut Random) -> Asked {
@@ -84,20 +95,27 @@ impl Errand for Tenancy {
         let requests = match self.asked {
             Asked::Quota => {
                 let bytes = GROUP_LIMIT_BYTES * if self.deletes_at.is_some() { 1 } else { 2 };
-                let quota = format!("{DB} {bytes} {}", random.pick(&["allkeys-lru", "allkeys-random", "noeviction"]));
-                vec![encode(&["CONFIG", "SET", "maxmemory-db", &quota])]
+                let quota =
+                    format!("{} {bytes} {}", self.db(), random.pick(&["allkeys-lru", "allkeys-random", "noeviction"]));
+                let count = (usize::from(self.db()) + 1).to_string();
+                let databases = self.further_db.into_iter().flat_map(|_| ["databases", &count]);
+                vec![encode(&Vec::from_iter(
+                    ["CONFIG", "SET"].into_iter().chain(databases).chain(["maxmemory-db", &quota]),
+                ))]
             }
             Asked::Write(group) => {
                 self.unconfirmed += usize::from(group == 0);
                 // The client's own node may refuse a command in a MULTI too.
                 let sets = names(group).map(|name| encode(&["SET", &name, &".".repeat(VALUE_BYTES)]));
+                // With this key, the audit also checks the count of expiring keys in a further database.
+                let sets = sets.chain(self.further_db.map(|_| encode(&["SET", "brief", ".", "PX", "500"])));
                 [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect()
             }
             Asked::Read(group) => vec![on_group("EXISTS", group)],
             Asked::Deletion => vec![on_group("DEL", 0)],
         };
         self.owed = 1 + requests.len();
-        ([select(DB), requests.concat()].concat(), 0)
+        ([select(if self.has_quota { self.db() } else { DB }), requests.concat()].concat(), 0)
     }
 
     fn answered(&mut self, now: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {

@@ -5,6 +5,7 @@
 
 mod claims;
 mod clusters;
+mod databases;
 mod deadlines;
 mod existing;
 mod export;

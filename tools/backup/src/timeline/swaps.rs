@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use dstore_resp::DATABASES;
 use dstore_storage::layout::Stamp;
 
 /// The number of recent timestamps whose keys are counted. Ranges are archived in turns, so the parts of a transaction are read apart.
@@ -20,7 +19,7 @@ struct KeyCounts {
 
 #[derive(Default)]
 pub(super) struct SwapFinder {
-    recent: BTreeMap<Stamp, [KeyCounts; DATABASES as usize]>,
+    recent: BTreeMap<Stamp, BTreeMap<u8, KeyCounts>>,
     /// The database that got keys, by the timestamp and the database that lost them.
     swaps: BTreeMap<(Stamp, u8), u8>,
 }
@@ -28,10 +27,9 @@ pub(super) struct SwapFinder {
 impl SwapFinder {
     /// Counts a key that was written or deleted. Swaps of fewer than `keys_min` keys are ignored.
     pub(super) fn add_key(&mut self, stamp: Stamp, db: u8, is_deleted: bool, keys_min: usize) {
-        if let Some(counts) = self.recent.entry(stamp).or_default().get_mut(usize::from(db)) {
-            let count = if is_deleted { &mut counts.deleted } else { &mut counts.written };
-            *count = count.saturating_add(1);
-        }
+        let counts = self.recent.entry(stamp).or_default().entry(db).or_default();
+        let count = if is_deleted { &mut counts.deleted } else { &mut counts.written };
+        *count = count.saturating_add(1);
         self.keep_recent(RECENT_STAMPS_MAX, keys_min);
     }
 
@@ -39,9 +37,9 @@ impl SwapFinder {
         while self.recent.len() > count
             && let Some((stamp, databases)) = self.recent.pop_first()
         {
-            for (db, own) in (0..).zip(databases).filter(|(_, own)| own.deleted as usize >= keys_min.max(1)) {
-                let mut others = (0..).zip(databases).filter(|(other, it)| *other != db && it.written >= own.deleted);
-                self.swaps.extend(others.next().map(|(other, _)| ((stamp, db), other)));
+            for (db, own) in databases.iter().filter(|(_, own)| own.deleted as usize >= keys_min.max(1)) {
+                let mut others = databases.iter().filter(|(other, it)| *other != db && it.written >= own.deleted);
+                self.swaps.extend(others.next().map(|(other, _)| ((stamp, *db), *other)));
             }
             while self.swaps.len() > SWAPS_MAX {
                 self.swaps.pop_first();

@@ -16,7 +16,7 @@ use dstore_client::link::ClusterConnection;
 use dstore_client::status::{ClusterStatus, HealthVerdict, RecoveryAdvice};
 use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
-use dstore_node::{DATABASES, is_label};
+use dstore_node::is_label;
 
 use super::administer::{AdminClient, NodeSelector, RemovalOverride};
 use super::churn::RangeChurn;
@@ -201,7 +201,7 @@ pub struct ListRanges {
     connect: ConnectArgs,
 
     /// List only the ranges that can have keys of this database
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    #[arg(long, value_name = "N")]
     db: Option<u8>,
 
     /// Print JSON instead of a table
@@ -217,7 +217,7 @@ pub struct SplitKeyArgs {
     key: Bytes,
 
     /// The key's database
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    #[arg(long, value_name = "N", default_value_t = 0)]
     db: u8,
 
     #[command(flatten)]

@@ -8,12 +8,11 @@ use dstore_rdb::{
     Dialect, Element, Kind, Packing, REDIS_FIELD_DEADLINE_MS_MAX, Shape, ValueWriter, VectorSetReader,
     downgrade_for_redis_7_0, has_field_deadlines, rewrite_hash, seal_payload, without_stream_extras,
 };
-use dstore_resp::DATABASES;
 use dstore_transfer::command::{Command, parse_number};
 use dstore_transfer::pieces::CommandSink;
 
 use super::writes::try_write;
-use crate::connection::{Connection, info_field, is_permanent_error};
+use crate::connection::{Connection, info_field};
 
 /// The key in the commands that test the target. None of them creates it.
 const PROBE_KEY: &str = "dstore:export:probe";
@@ -73,7 +72,7 @@ pub(super) struct TargetCapabilities {
 
 impl TargetCapabilities {
     /// Tests the target without changing it. Fails if it can take no data.
-    pub(super) fn probe(target: &mut Connection) -> anyhow::Result<TargetCapabilities> {
+    pub(super) fn probe(target: &mut Connection, cluster_databases: u64) -> anyhow::Result<TargetCapabilities> {
         let info = target.info("default")?;
         ensure!(
             info_field(&info, "cluster_enabled") != Some("1"),
@@ -102,7 +101,7 @@ impl TargetCapabilities {
         let argument_bytes_max = target.config_get("proto-max-bulk-len")?.and_then(|text| parse_number(&text));
         Ok(TargetCapabilities {
             is_dstore,
-            databases: count_databases(target)?,
+            databases: target.count_databases(1)?.min(cluster_databases),
             argument_bytes_max: argument_bytes_max.unwrap_or(DEFAULT_ARGUMENT_BYTES_MAX),
             has_search: target.call_if_supported(&["FT._LIST"])?.is_some(),
             has_types_of_redis_7_2,
@@ -199,16 +198,6 @@ pub(super) fn check_no_eviction(dstore: &mut Connection) -> anyhow::Result<()> {
 fn try_restore(target: &mut Connection, payload: &[u8]) -> anyhow::Result<Option<String>> {
     let command = Command::new(0, &[b"RESTORE", PROBE_KEY.as_bytes(), b"1", payload, b"ABSTTL"]);
     try_write(target, &command)
-}
-
-fn count_databases(target: &mut Connection) -> anyhow::Result<u64> {
-    for database in 1..u64::from(DATABASES) {
-        match target.run_with_retries(database, |_| Ok(())) {
-            Err(error) if is_permanent_error(&error) => return Ok(database),
-            selected => selected?,
-        }
-    }
-    Ok(DATABASES.into())
 }
 
 /// The payload of an empty string that claims an RDB version.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use dstore_resp::DATABASES;
 use dstore_transfer::command::Key;
 
 use crate::key_set::SpillingKeySet;
@@ -84,7 +85,12 @@ impl Changes {
             let (database, names) = batch?;
             names.into_iter().for_each(|name| listing.push(Key { database, name }.to_string()));
         }
-        let flushes = self.flushed_databases.iter().map(|database| format!("all keys of database {database}"));
+        // The log shows FLUSHALL as a flush of 256 databases, most of which may not exist.
+        let flushes = self
+            .flushed_databases
+            .iter()
+            .take(DATABASES.into())
+            .map(|database| format!("all keys of database {database}"));
         let definitions = self.has_definitions.then(|| "a function library or a search definition".to_owned());
         let unknown = self.loss.map(|why| format!("any key, because {why}"));
         flushes.chain(definitions).chain(unknown).for_each(|line| listing.push(line));

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_resp::DATABASES;
 use dstore_transfer::command::{Command, Key};
 
 use super::capabilities::check_no_eviction;
@@ -17,7 +16,7 @@ use super::copier::{CopyResult, KeyCopier, TEMPORARY_KEY_PREFIX};
 use super::costly::CostlyKeys;
 use super::libraries::copy_libraries;
 use super::options::ExportOptions;
-use super::preflight::count_keys;
+use super::preflight::count_all_keys;
 use super::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
 use super::search::SearchCopier;
 use super::writes::send_write;
@@ -136,7 +135,7 @@ impl<'a> Mirror<'a> {
     /// Copies the definitions and all keys that the cluster has.
     pub(super) fn copy_everything(&mut self) -> anyhow::Result<()> {
         self.copy_definitions()?;
-        let keys_total = count_keys(&mut self.sides.cluster, 0..DATABASES.into())?;
+        let keys_total = count_all_keys(&mut self.sides.cluster)?;
         self.summary.keys = 0;
         self.operator.show(&ExportPhase::Copying { keys: 0, keys_total });
         self.copy_databases(KeyspaceScan::of_all_target_databases(), &mut |mirror, keys| {
@@ -220,7 +219,9 @@ impl<'a> Mirror<'a> {
         let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until } = self.changes.take()?;
         let mut loss = self.check_target()?.or(loss).or(self.loss.take());
         if loss.is_none() {
-            for &database in &flushed_databases {
+            // The log does not tell how many databases FLUSHALL has emptied.
+            let count = if flushed_databases.is_empty() { 0 } else { self.sides.cluster.count_cluster_databases()? };
+            for &database in flushed_databases.range(..count) {
                 self.copy_flush(database)?;
             }
             if has_definitions || flushed_databases.contains(&0) {
@@ -331,7 +332,7 @@ impl<'a> Mirror<'a> {
 
     /// Compares all keys, and queues those that differ for `copy_and_verify_changes`.
     fn compare_all_keys(&mut self) -> anyhow::Result<()> {
-        let (mut keys, keys_total) = (0, count_keys(&mut self.sides.cluster, 0..DATABASES.into())?);
+        let (mut keys, keys_total) = (0, count_all_keys(&mut self.sides.cluster)?);
         let mut scan = KeyspaceScan::of_all_target_databases();
         while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
             self.operator.show(&ExportPhase::Comparing { keys, keys_total });

@@ -57,7 +57,7 @@ pub fn export(
     preflight::check_different_servers(options)?;
     let mut cluster = Connection::to_cluster(&options.cluster).with_wait_notices(operator.messenger());
     let mut target = Connection::to_export_target(&options.target).with_wait_notices(operator.messenger());
-    let capabilities = TargetCapabilities::probe(&mut target)?;
+    let capabilities = TargetCapabilities::probe(&mut target, cluster.count_cluster_databases()?)?;
     preflight::check_and_warn(options, &mut cluster, &mut target, &capabilities, operator)?;
     // The log is read before the target is emptied, so that a missing right destroys nothing.
     let changes = ChangeCollector::start(log, &options.directory)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
-use dstore_resp::{DATABASES, Reply};
+use dstore_resp::Reply;
 use dstore_transfer::command::{Command, format_key_name, parse_number};
 use dstore_transfer::reply::{parse_integer, parse_strings};
 
@@ -110,6 +110,12 @@ pub(super) fn delete_existing_data(target: &mut Connection) -> anyhow::Result<()
     send_write(target, &Command::new(0, &[b"FLUSHALL", b"ASYNC"]))
 }
 
+/// The number of a cluster's keys.
+pub(super) fn count_all_keys(cluster: &mut Connection) -> anyhow::Result<u64> {
+    let databases = cluster.count_cluster_databases()?;
+    count_keys(cluster, 0..databases)
+}
+
 /// The number of a server's keys in some databases.
 pub(super) fn count_keys(server: &mut Connection, databases: impl Iterator<Item = u64>) -> anyhow::Result<u64> {
     let count = |database| server.run_with_retries(database, |client| parse_integer(&client.call(&["DBSIZE"])?));
@@ -130,9 +136,18 @@ fn describe_missing_features(
             "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK".to_owned(),
         );
     }
-    if capabilities.databases < u64::from(DATABASES) {
+    let cluster_databases = cluster.count_cluster_databases()?;
+    // A cluster that has lost its settings can have keys in databases that SELECT refuses.
+    if let Some((database, _)) =
+        cluster.fetch_key_counts_by_database()?.iter().rfind(|(it, _)| *it >= cluster_databases)
+    {
+        bail!(
+            "the cluster has keys in database {database}, but only {cluster_databases} databases: raise them with CONFIG SET databases"
+        );
+    }
+    if capabilities.databases < cluster_databases {
         let (databases, keys) =
-            (capabilities.databases, count_keys(cluster, capabilities.databases..DATABASES.into())?);
+            (capabilities.databases, count_keys(cluster, capabilities.databases..cluster_databases)?);
         lines.push(format!("the target has only {databases} databases, and the cluster has {keys} keys in the others"));
     }
     Ok(lines)

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use dstore_rdb::ElementId;
-use dstore_resp::Reply;
+use dstore_resp::{DatabaseCount, Reply};
 use dstore_storage::layout::head::Kind;
 pub use dstore_transfer::command::Key;
 use dstore_transfer::old_value::BackedUpValue;
@@ -165,6 +165,16 @@ pub fn is_database_empty(target: &Target, database: u8) -> anyhow::Result<bool> 
         Err(error) if is_permanent_error(&error) => Ok(false),
         reply => Ok(reply? == Reply::Integer(0)),
     }
+}
+
+/// Reads how many databases the cluster has.
+///
+/// # Errors
+///
+/// The cluster cannot be reached for minutes.
+pub fn read_database_count(target: &Target) -> anyhow::Result<DatabaseCount> {
+    let count = Connection::to_cluster(target).count_cluster_databases()?;
+    Ok(DatabaseCount::MAX.database(count.saturating_sub(1)).map_or(DatabaseCount::MAX, DatabaseCount::up_to))
 }
 
 /// Reads the cluster's id, and its time in milliseconds since the Unix epoch.

@@ -10,7 +10,6 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args;
 use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, RemovalCause};
 use dstore_config::terminal::say;
-use dstore_node::DATABASES;
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
@@ -37,7 +36,7 @@ pub(super) struct ListKeyHistory {
     names: PlaceAndKey,
 
     /// Its database
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    #[arg(long, value_name = "N", default_value_t = 0)]
     db: u8,
 }
 

@@ -9,7 +9,6 @@ use clap::Args;
 use dstore_backup::{DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
 use dstore_config::shell;
 use dstore_config::terminal::say;
-use dstore_node::DATABASES;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use indicatif::HumanCount;
@@ -82,7 +81,7 @@ pub(super) struct ListEvents {
     archive: ArchiveSelection,
 
     /// Only this database
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    #[arg(long, value_name = "N")]
     db: Option<u8>,
 
     /// Only the deletions of keys that match this pattern, as for SCAN; and all flushes

@@ -8,7 +8,7 @@ use clap::Args;
 use dstore_config::data_dir::Look;
 use dstore_config::identity::{Membership, format_for, node_text};
 use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
-use dstore_node::{DATABASES, USER_RANGE, ranges_in, spans_of};
+use dstore_node::{USER_RANGE, ranges_in, spans_of};
 use dstore_storage::layout::{Generation, key, local};
 use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
 use dstore_storage::{Bytes, Direction, RangeId, Reader};
@@ -88,7 +88,7 @@ impl DataOptions {
             print_checksums(page, &view)?;
         }
         if let Some(prefix) = &self.keys {
-            for db in (0..DATABASES).filter(|db| self.db.is_none_or(|wanted| wanted == *db)) {
+            for db in (0..=u8::MAX).filter(|db| self.db.is_none_or(|wanted| wanted == *db)) {
                 self.print_keys(page, &view, db, prefix.as_bytes())?;
             }
         }
@@ -180,7 +180,7 @@ fn print_identity(page: &mut BufferedStdout, look: &Look) -> anyhow::Result<bool
 
 fn print_key_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
     let (ranges, mut counts) = (ranges_in(view)?, Vec::new());
-    for db in 0..DATABASES {
+    for db in 0..=u8::MAX {
         let mut count = 0;
         for range in &ranges {
             let stored = view.get(&local::count_key(*range, db))?;

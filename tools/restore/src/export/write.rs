@@ -10,7 +10,6 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use dstore_import::CappedListing;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
-use dstore_node::DATABASES;
 use dstore_rdb::{
     Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, SketchValue, TimeSeriesValue,
     has_field_deadlines, is_json, rewrite_hash,
@@ -239,7 +238,7 @@ impl RdbExporter {
             self.rdb.module_data(save_indexes(&indexes)?);
         }
         self.write_functions(engine)?;
-        for db in 0..DATABASES {
+        for db in 0..=u8::MAX {
             self.write_database(engine, db, last, line)?;
         }
         if !dictionaries.is_empty() {

@@ -70,12 +70,12 @@ impl UndoWritePhase<'_> {
     }
 
     fn remove_temporary_keys(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<()> {
-        let databases = self.scope.databases.clone().chain(self.relocation.map(|it| it.into_db));
+        let databases = self.scope.databases.iter().copied().chain(self.relocation.map(|it| it.into_db));
         databases.filter(|_| !self.rules.is_dry).try_for_each(|db| writer.remove_temporary_keys(db.into()))
     }
 
     fn send_keys_to_restore(&self, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
-        for db in self.scope.databases.clone() {
+        for db in self.scope.databases.iter().copied() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
             self.state.for_each_key(self.scope, db, |name, old| {
                 keys.push((name, Some(old)));
@@ -98,7 +98,7 @@ impl UndoWritePhase<'_> {
     ) -> anyhow::Result<()> {
         // The scan's end key must start with the `--match` prefix too: the user's ACL may forbid other keys.
         let end = [self.scope.literal_key_prefix(), &SCAN_UPPER_BOUND_SUFFIX].concat();
-        for db in self.scope.databases.clone() {
+        for db in self.scope.databases.iter().copied() {
             let mut start = self.scope.literal_key_prefix().to_vec();
             while let names @ [.., last] = &writer.read_key_name_page(db.into(), &start, &end)?[..] {
                 let mut keys = Vec::new();

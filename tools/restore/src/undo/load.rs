@@ -60,7 +60,7 @@ impl<'a> OldStateLoader<'a> {
         needs_all_definitions: bool,
         is_stopped: &'a AtomicBool,
     ) -> OldStateLoader<'a> {
-        let mut spans = Vec::from_iter(scope.databases.clone().map(|db| scope.storage_key_span(db)));
+        let mut spans = Vec::from_iter(scope.databases.iter().copied().map(|db| scope.storage_key_span(db)));
         if needs_all_definitions {
             spans.push(Bytes::from_static(&[tag::LIBRARY])..Bytes::from_static(&[tag::LIBRARY + 1]));
         } else if scope.databases.contains(&0) {

@@ -38,8 +38,9 @@ use dstore_client::link::ClusterConnection;
 use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time};
-use dstore_node::DATABASES;
+use dstore_import::undo::{
+    MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time, read_database_count,
+};
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -77,7 +78,7 @@ pub struct Undo {
     at: Option<String>,
 
     /// Only the keys of this database [default: all databases]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    #[arg(long, value_name = "N")]
     db: Option<u8>,
 
     /// Only the keys that match this pattern, as in SCAN: 'tenant:42:*'
@@ -90,8 +91,7 @@ pub struct Undo {
     merge: Option<MergeScope>,
 
     /// Put the old keys into this database, and leave their own one alone. With --merge, only those that are not set back or merged
-    #[arg(long, value_name = "N", conflicts_with_all = ["overwrite", "remove_newer"],
-        value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    #[arg(long, value_name = "N", conflicts_with_all = ["overwrite", "remove_newer"])]
     into_db: Option<u8>,
 
     /// Bring back index:NAME (also an alias), dictionary:NAME, library:NAME, user:NAME or setting:NAME. Without --db or --match, no key is changed. May be repeated
@@ -193,7 +193,7 @@ impl Undo {
             wait_for_cluster_time(&store, &cluster, moment.physical_ms(), now_ms)?;
         }
         let origin = self.choose_backup_and_cutoff(store, &cluster)?;
-        let scope = self.key_filter();
+        let scope = self.key_filter(&target)?;
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
         let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), register_stop_signals()?);
@@ -234,11 +234,15 @@ impl Undo {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn key_filter(&self) -> UndoKeyFilter {
+    fn key_filter(&self, target: &Target) -> anyhow::Result<UndoKeyFilter> {
         if !self.definitions.is_empty() && self.db.is_none() && self.pattern.is_none() {
-            return UndoKeyFilter::none();
+            return Ok(UndoKeyFilter::none());
         }
-        UndoKeyFilter::new(self.db, self.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec()))
+        let count = read_database_count(target)?;
+        for db in self.db.into_iter().chain(self.into_db) {
+            ensure!(count.database(db).is_some(), "the cluster has no database {db}: its last is {}", count.last());
+        }
+        Ok(UndoKeyFilter::new(self.db, count, self.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec())))
     }
 
     /// Prepares to follow the archive of the running cluster, and that of the backup's cluster if it is another one.
@@ -328,7 +332,7 @@ impl Undo {
     /// Counts the old keys of each database that has any. Also returns whether any has a type that can be merged.
     fn count_old_keys(state: &KeyspaceAtCutoff, scope: &UndoKeyFilter) -> anyhow::Result<(BTreeMap<u8, u64>, bool)> {
         let (mut counts, mut has_mergeable) = (BTreeMap::new(), false);
-        for db in scope.databases.clone() {
+        for db in scope.databases.iter().copied() {
             state.for_each_key(scope, db, |_, old| {
                 has_mergeable |= is_mergeable(old.kind);
                 *counts.entry(db).or_default() += 1;

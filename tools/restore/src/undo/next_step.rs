@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use dstore_import::Target;
-use dstore_import::undo::is_database_empty;
-use dstore_node::DATABASES;
+use dstore_import::undo::{is_database_empty, read_database_count};
 
 /// The databases in which keys were not set back.
 #[derive(Default)]
@@ -33,7 +32,7 @@ impl Leftovers {
         used: &BTreeSet<u8>,
     ) -> anyhow::Result<String> {
         let mut empty = Vec::new();
-        for db in (0..DATABASES).rev().filter(|db| !used.contains(db)) {
+        for db in read_database_count(target)?.all().rev().filter(|db| !used.contains(db)) {
             if empty.len() < self.unmergeable.len() && is_database_empty(target, db)? {
                 empty.push(db);
             }

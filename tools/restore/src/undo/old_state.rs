@@ -161,7 +161,7 @@ impl KeyspaceAtCutoff {
         let has_passed = |head: &Head| {
             self.was_unexpired_at_cutoff(head) && head.expires_at_ms.is_some_and(|ms| ms <= self.now.ms())
         };
-        for db in scope.databases.clone() {
+        for db in scope.databases.iter().copied() {
             self.for_each_key(scope, db, |name, _| {
                 let key = key::encode(db, &name);
                 let record = self.engine.get(&key)?.context("an old key is missing")?;

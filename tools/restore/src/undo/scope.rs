@@ -7,33 +7,33 @@ use bytes::Bytes;
 use dstore_import::undo::TEMPORARY_KEY_PREFIX;
 use dstore_import::{CHECKPOINT_KEY, IMPORT_TEMPORARY_KEY_PREFIX};
 use dstore_kv::literal_prefix;
-use dstore_node::DATABASES;
-use dstore_resp::glob_matches;
+use dstore_resp::{DatabaseCount, glob_matches};
 use dstore_storage::layout::key;
 
 #[derive(Debug)]
 pub(super) struct UndoKeyFilter {
-    pub(super) databases: Range<u8>,
+    pub(super) databases: Vec<u8>,
     /// The glob pattern of `--match`; none selects all keys.
     pub(super) pattern: Option<Vec<u8>>,
 }
 
 impl UndoKeyFilter {
-    pub(super) fn new(db: Option<u8>, pattern: Option<Vec<u8>>) -> UndoKeyFilter {
+    /// Selects database `db`, or else all of a cluster that has `count`.
+    pub(super) fn new(db: Option<u8>, count: DatabaseCount, pattern: Option<Vec<u8>>) -> UndoKeyFilter {
         UndoKeyFilter {
-            databases: db.map_or(0..DATABASES, |db| db..db + 1),
+            databases: db.map_or(count.all(), |db| db..=db).collect(),
             pattern: pattern.filter(|pattern| pattern != b"*"),
         }
     }
 
     /// A filter that selects no key.
     pub(super) fn none() -> UndoKeyFilter {
-        UndoKeyFilter { databases: 0..0, pattern: None }
+        UndoKeyFilter { databases: Vec::new(), pattern: None }
     }
 
     /// Whether it selects all keys of all databases.
     pub(super) fn is_everything(&self) -> bool {
-        self.databases == (0..DATABASES) && self.pattern.is_none()
+        self.databases.len() > 1 && self.pattern.is_none()
     }
 
     /// The pattern's literal prefix, with which every selected key begins.

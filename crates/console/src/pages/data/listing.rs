@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dstore_kv::literal_prefix;
 use dstore_node::Viewer;
-use dstore_resp::{DATABASES, glob_matches};
+use dstore_resp::glob_matches;
 use dstore_storage::layout::key::prefix_successor;
 use serde::{Deserialize, Serialize};
 
@@ -105,7 +105,7 @@ pub(super) struct Listing {
 
 impl Listing {
     pub(super) fn new(viewer: &Viewer, scope: Scope) -> Listing {
-        let databases = (0..DATABASES).filter(|db| scope.db.is_none_or(|wanted| wanted == *db));
+        let databases = viewer.databases().all().filter(|db| scope.db.is_none_or(|wanted| wanted == *db));
         let mut counter =
             Walk::new(viewer, databases, scope.pattern.as_deref().map_or(&scope.prefix[..], literal_prefix));
         counter.skip_to(Some(&scope.from));

@@ -34,7 +34,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dstore_node::{Viewer, Visitor};
-use dstore_resp::DATABASES;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -111,7 +110,7 @@ impl Data {
 
     /// The largest keys and prefixes of a user, as far as they are known. The count goes on for as long as this is called.
     pub(crate) fn largest(&self, viewer: &Viewer, from: IpAddr) -> Largest {
-        if !(0..DATABASES).any(|db| may_list(viewer, db)) {
+        if !viewer.databases().all().any(|db| may_list(viewer, db)) {
             return Largest::refused(MAY_NOT_LIST);
         }
         lock(&self.largest).get(viewer, || {
@@ -140,14 +139,14 @@ fn answer(mut client: Client, request: &Request, listings: &Listings) -> Result<
     // From here on, a change of `default` also ends the request of a browser without a login.
     let has_session = client.visitor.viewer.replace(viewer.clone()).is_some();
     let Database { db } = parse(request)?;
-    if db >= DATABASES {
+    if viewer.databases().database(db).is_none() {
         return Err(Failure::new(400, "There is no such database."));
     }
     Ok(match request.path.strip_prefix(DATA_PREFIX).unwrap_or_default() {
         "start" => json!({
             "user": Text::of(viewer.name()),
             "has_session": has_session,
-            "databases": Vec::from_iter((0..DATABASES).filter(|db| may_list(&viewer, *db))),
+            "databases": Vec::from_iter(viewer.databases().all().filter(|db| may_list(&viewer, *db))),
             "indexes": search::indexes(&client),
             "types": value::labels_by_type(),
         }),

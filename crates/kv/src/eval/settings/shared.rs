@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dstore_acl::Users;
+use dstore_resp::{DATABASES, DatabaseCount};
 use dstore_storage::layout::library::{Table, catalog, key};
 
 use crate::eval::error::ViewError;
@@ -12,7 +13,7 @@ use crate::eval::settings::policy::Policy;
 use crate::eval::settings::quota::{DatabaseQuotas, Quota};
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SEARCH_SETTINGS, SearchSetting};
 use crate::eval::settings::time_series::TimeSeriesDefaults;
-use crate::eval::settings::tuning::{Tuning, parse_bytes};
+use crate::eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
 use crate::eval::settings::users;
 use crate::eval::view::View;
 
@@ -28,6 +29,8 @@ pub struct Shared {
     pub data_bytes_max: u64,
     /// `maxmemory-policy`: what to do at the limit.
     pub policy: Policy,
+    /// `databases`. It never falls, so no key can be left in a database that does not exist.
+    pub databases: DatabaseCount,
     /// `maxmemory-db`
     pub database_quotas: DatabaseQuotas,
     /// `acl-pubsub-default`: whether new users may use all channels.
@@ -57,6 +60,9 @@ impl Shared {
     pub const NAMES_OF_ALL_RELEASES: [&str; 4] =
         ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
 
+    /// The name of [`Shared::databases`].
+    pub const DATABASES: &str = "databases";
+
     /// The record of [`Shared::has_removed_password`].
     pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
 
@@ -69,7 +75,10 @@ impl Shared {
         let is_search_configured = view.get(&key(Table::Settings, CONFIGURED_MARKER.as_bytes()))?.is_some();
         let search = SEARCH_SETTINGS.iter().map(|setting| setting.record);
         let search = search.filter(|name| is_search_configured || *name == DEFAULT_DIALECT);
-        let others = ["protected-mode", "maxmemory-db", "order-by-key"].into_iter().chain(TimeSeriesDefaults::NAMES);
+        // `maxmemory-db` depends on the number of databases.
+        let others = ["protected-mode", Shared::DATABASES, "maxmemory-db", "order-by-key"]
+            .into_iter()
+            .chain(TimeSeriesDefaults::NAMES);
         for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(others).chain(search) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
@@ -79,9 +88,9 @@ impl Shared {
         shared.has_removed_password = view.get(&key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes()))?.is_some();
         shared.has_indexes = view.get(&catalog::COUNT_KEY)?.is_some();
         shared.user_changes = users::changes(view)?;
-        shared.users = match shared.user_changes == before.user_changes {
+        shared.users = match (shared.user_changes, shared.databases) == (before.user_changes, before.databases) {
             true => before.users.clone(),
-            false => Arc::new(users::read(&before.users, view)?),
+            false => Arc::new(users::read(&before.users, shared.databases, view)?),
         };
         Ok(shared)
     }
@@ -92,7 +101,7 @@ impl Shared {
     /// If the view fails.
     pub fn has_quotas_of(&self, view: &dyn View) -> Result<bool, ViewError> {
         let mut stored = Shared::default();
-        for name in ["maxmemory", "maxmemory-policy", "maxmemory-db"] {
+        for name in ["maxmemory", "maxmemory-policy", Shared::DATABASES, "maxmemory-db"] {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 let _ = stored.set(name, &value);
             }
@@ -106,7 +115,10 @@ impl Shared {
             return Some(setting.parse(value).map(|value| _ = self.search.insert(setting.record, value)));
         }
         match name {
-            "maxmemory-db" => Some(DatabaseQuotas::parse(value).map(|quotas| self.database_quotas = quotas)),
+            Shared::DATABASES => Some(self.raise_databases(value)),
+            "maxmemory-db" => {
+                Some(DatabaseQuotas::parse(value, self.databases).map(|quotas| self.database_quotas = quotas))
+            }
             "maxmemory-policy" => Some(
                 Policy::named(value)
                     .map(|policy| self.policy = policy)
@@ -115,6 +127,16 @@ impl Shared {
             _ if name.starts_with("ts-") => self.time_series.set(name, value),
             _ => self.tuning.set(name, value).or_else(|| Some(self.set_own(name, value)?.map_err(str::to_owned))),
         }
+    }
+
+    fn raise_databases(&mut self, value: &[u8]) -> Result<(), String> {
+        let count = NumberForm::Integer(DATABASES.into(), DatabaseCount::MAX.get() as i64).parse(value)?;
+        let count = DatabaseCount::up_to((count - 1) as u8);
+        if count < self.databases {
+            return Err(format!("the cluster has {} databases, and their number cannot fall", self.databases.get()));
+        }
+        self.databases = count;
+        Ok(())
     }
 
     /// Whether nodes below feature level 9 would ignore this setting, or this value of it.
@@ -127,7 +149,11 @@ impl Shared {
 
     /// The quota that the databases without one of their own share.
     pub fn common_quota(&self) -> Quota {
-        Quota { databases: self.database_quotas.others(), bytes_max: self.data_bytes_max, policy: self.policy }
+        Quota {
+            databases: self.database_quotas.others(self.databases),
+            bytes_max: self.data_bytes_max,
+            policy: self.policy,
+        }
     }
 
     /// The quotas, with or without a limit. Each database is in exactly one.

@@ -5,19 +5,20 @@
 //! Otherwise it is several, each of which ends when it has enough keys below a ceiling that the last lap's sample has given.
 
 use std::collections::{BTreeMap, BinaryHeap};
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_numbers::SplitMix64;
+use dstore_resp::DatabaseCount;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{key, local};
 
 use super::ranking::{Ranked, Ranking};
 use crate::eval::change::Owner;
+use crate::eval::databases::DatabaseSet;
 use crate::eval::error::ViewError;
 use crate::eval::key_use::{KeyHash, Use, UseRecorder};
-use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::eval::view::View;
@@ -188,7 +189,7 @@ pub fn known_uses(
     keys_max: usize,
 ) -> Result<(KnownUses, Option<Bytes>), ViewError> {
     let (mut known, mut visited) = (Vec::new(), 0);
-    let next = visit_heads(view, owner, DatabaseSet::ALL, from, &mut |data_key, _| {
+    let next = visit_heads(view, owner, DatabaseSet::all(DatabaseCount::MAX), from, &mut |data_key, _| {
         visited += 1;
         if visited > keys_max {
             return ControlFlow::Break(());
@@ -212,7 +213,11 @@ fn visit_heads(
     visit: &mut HeadVisitor<'_>,
 ) -> Result<Option<Bytes>, ViewError> {
     let mut stopped_at = None;
-    for Range { start, end } in databases.iter().map(key::db_span) {
+    // Adjacent databases take one scan.
+    let is_first = |db: &u8| db.checked_sub(1).is_none_or(|before| !databases.has(before));
+    let is_last = |db: &u8| db.checked_add(1).is_none_or(|after| !databases.has(after));
+    for (first, last) in databases.iter().filter(is_first).zip(databases.iter().filter(is_last)) {
+        let (start, end) = (key::db_span(first).start, key::db_span(last).end);
         let span = from.max(&start).max(&owner.span.start)..end.as_slice().min(&owner.span.end);
         let walked = walk_view(view, u64::MAX, span, Direction::Forward, &mut |entry| {
             let flow = visit(entry.data_key, &entry.head);

@@ -226,7 +226,7 @@ impl Evictor {
 
     /// A histogram of the range's bytes by eviction score, estimated from the sample.
     fn score_histogram(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
-        let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
+        let (databases, policy) = (self.quota.id(), self.quota.policy as u32);
         let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.has_nothing_to_free() };
         let Some(CompletedSample { sample, passed_score, .. }) =
             self.sampled.as_ref().filter(|_| self.evictable_key_count() > 0)

@@ -279,7 +279,7 @@ fn candidates_to_evict_now(candidates: &[Candidate], names_bytes_max: usize, byt
 
 fn quota_usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<QuotaUsage, ViewError> {
     let (sizes, view) = (proposals.sizes().bytes(), proposals.view(IoMode::Blocking, replica));
-    let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[usize::from(*db)] > 0));
+    let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[*db] > 0));
     let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);
     for db in used {
         keys += view.key_count(db)?;
@@ -289,5 +289,5 @@ fn quota_usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engi
         true => expiring_counts(&view, replica.id())?.map(|counts| quota.databases.sum(&counts)),
         false => Some(keys),
     };
-    Ok(QuotaUsage { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, applied_keys, eligible })
+    Ok(QuotaUsage { bytes: sizes.map_or(0, |sizes| quota.databases.sum(sizes)), keys, applied_keys, eligible })
 }

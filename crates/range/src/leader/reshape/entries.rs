@@ -9,18 +9,18 @@ use dstore_kv::{PerDatabase, View, ViewError, expiring_counts};
 use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
-use dstore_wire::DATABASES;
 
 use crate::format::feeds::{LocalFeeds, prefix_overlaps_span};
 use crate::format::level::{decode_level, features_at_level, level_write_op};
 use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
+use crate::format::stored_size::read_counters;
 use crate::tally::KeyStats;
 
 /// Returns the writes for a cluster's first split. They store the size of the range that held all keys so far, and copy the definitions of
 /// its change feeds to range-local keys.
 pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
-    for (db, bytes) in (0..).zip(all.bytes()) {
+    for (db, bytes) in all.bytes().iter() {
         ops.extend(add_to_counter(local::size_key(range, db), bytes, view)?);
     }
     let feeds = LocalFeeds { view, range: GLOBAL_CHANGE_FEEDS_RANGE }.all()?;
@@ -31,10 +31,13 @@ pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -
 /// Returns the writes that subtract the new range's key counts and sizes, `child`, from those of the range being split.
 pub(super) fn split_ops(range: RangeId, child: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
-    for (db, (keys, bytes)) in (0..).zip(child.key_counts().into_iter().zip(child.bytes())) {
-        ops.extend(add_to_counter(local::count_key(range, db), keys.wrapping_neg(), view)?);
-        ops.extend(add_to_counter(local::size_key(range, db), bytes.wrapping_neg(), view)?);
-    }
+    add_to_counters(
+        range,
+        &child.key_counts().map(u64::wrapping_neg),
+        &child.bytes().map(u64::wrapping_neg),
+        view,
+        &mut ops,
+    )?;
     ops.extend(
         expiring_counts(view, range)?
             .map(|own| combine_expiring_counts(range, own, child.expiring_key_counts(), u64::saturating_sub)),
@@ -51,12 +54,11 @@ pub(super) fn merge_ops(
     view: &dyn View,
 ) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
-    let numbers = (0..DATABASES).flat_map(|db| [local::count_key(right, db), local::size_key(right, db)]);
-    for key in numbers.chain([local::balance_key(right)]) {
-        ops.extend(add_to_counter(local::moved_to(left, &key), read_counter(&key, view)?, view)?);
-    }
+    let (keys, bytes) = (read_counters(local::count_span(right), view)?, read_counters(local::size_span(right), view)?);
+    add_to_counters(left, &keys, &bytes, view, &mut ops)?;
+    ops.extend(add_to_counter(local::balance_key(left), read_counter(&local::balance_key(right), view)?, view)?);
     ops.extend(match (expiring_counts(view, left)?, expiring_counts(view, right)?) {
-        (Some(ours), Some(theirs)) => Some(combine_expiring_counts(left, ours, theirs, u64::saturating_add)),
+        (Some(ours), Some(theirs)) => Some(combine_expiring_counts(left, ours, &theirs, u64::saturating_add)),
         // The right range has no count of its expiring keys. Delete the left range's count, so that the leader counts them anew.
         (Some(_), None) => Some(WriteOp::Delete { key: local::expiring_key(left) }),
         (None, _) => None,
@@ -105,9 +107,29 @@ fn add_to_counter(key: Bytes, more: u64, view: &dyn View) -> Result<Option<Write
     })
 }
 
-fn combine_expiring_counts(range: RangeId, own: PerDatabase, other: PerDatabase, by: fn(u64, u64) -> u64) -> WriteOp {
-    let counts: PerDatabase = std::array::from_fn(|db| by(own[db], other[db]));
-    WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) }
+/// Adds the writes to `ops` that add `keys` and `bytes` to the counters of each database, wrapping on overflow.
+fn add_to_counters(
+    range: RangeId,
+    keys: &PerDatabase,
+    bytes: &PerDatabase,
+    view: &dyn View,
+    ops: &mut Vec<WriteOp>,
+) -> Result<(), ViewError> {
+    for db in keys.count().max(bytes.count()).all() {
+        ops.extend(add_to_counter(local::count_key(range, db), keys[db], view)?);
+        ops.extend(add_to_counter(local::size_key(range, db), bytes[db], view)?);
+    }
+    Ok(())
+}
+
+fn combine_expiring_counts(
+    range: RangeId,
+    mut own: PerDatabase,
+    other: &PerDatabase,
+    by: fn(u64, u64) -> u64,
+) -> WriteOp {
+    own.merge(other, by);
+    WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(own.values()) }
 }
 
 fn put_feed(range: RangeId, prefix: &[u8], feed: Feed) -> WriteOp {

@@ -203,9 +203,9 @@ impl SplitMergeDriver {
             (entries::first_split_ops(range, tally, &view)?, split.counted.clone(), SplitMergePhase::Sharded(()))
         } else {
             let Range { start: split_key, end } = split.counted.clone();
-            let expiring =
-                dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring_key_counts()));
-            let (keys, bytes) = (tally.key_counts().into(), tally.bytes().into());
+            let expiring = dstore_kv::expiring_counts(&view, range)?
+                .map(|_| local::encode_counts(tally.expiring_key_counts().values()));
+            let (keys, bytes) = (tally.key_counts().values().into(), tally.bytes().values().into());
             let child = SplitChildState { child: split.child.0, end, keys, bytes, expiring };
             (
                 entries::split_ops(range, tally, &view)?,
