@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dstore_node::{
-    Administer, Finalize, Join, LEVEL_MAX, SYSTEM_RANGE, USER_RANGE, UpgradeState, UpgradeStatus, decode_level,
+    Administer, Finalize, HandOver, Join, LEVEL_MAX, SYSTEM_RANGE, USER_RANGE, UpgradeState, UpgradeStatus,
+    decode_level,
 };
 use dstore_storage::Reader;
 use dstore_storage::layout::local;
@@ -212,4 +213,31 @@ fn a_single_node_with_all_data_in_its_log_is_not_taken_for_a_new_one() {
     assert_level(&mut cluster, OLD);
     assert_eq!(cluster.have(&finalization()).error, "");
     assert_level(&mut cluster, LEVEL_MAX);
+}
+
+#[test]
+fn a_transaction_with_a_command_beyond_the_level_changes_nothing() {
+    let mut cluster = open_upgrade();
+    // The gateway does not look into a script, so only the leader refuses this command.
+    let reply = ask(&mut cluster, 1, "MULTI|SET a 1|EVAL redis.call('bf.add','z','item') 0|SET b 1|EXEC");
+    assert!(reply.starts_with("-EXECABORT") && reply.contains("cannot be used yet"), "{reply}");
+    assert_eq!(ask(&mut cluster, 1, "EXISTS a b z"), ":0");
+}
+
+#[test]
+fn a_former_leader_coordinates_the_commands_of_a_later_level() {
+    let mut cluster = open_upgrade();
+    assert_eq!(cluster.split("m").error, "");
+    for to in [1, 2, 3] {
+        let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
+        for from in (1..=3).filter(|from| *from != to) {
+            cluster.administer(from, &hand_over);
+        }
+        cluster.pass(150);
+    }
+    assert_eq!(cluster.have(&finalization()).error, "");
+    assert_level(&mut cluster, LEVEL_MAX);
+    for node in 1..=3 {
+        assert_eq!(ask(&mut cluster, node, &format!("MULTI|INCR a|BF.ADD z {node}|EXEC")), format!("*2 :{node} :1"));
+    }
 }

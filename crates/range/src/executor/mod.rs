@@ -189,9 +189,14 @@ impl Executor {
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
-            let state = &mut self.settings_mut().state;
-            // Followers need 53-bit cursors too: with `follower_reads` they serve SCAN.
             let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
+            let has_led_below = (1..applied).contains(&self.level);
+            let state = &mut self.settings_mut().state;
+            if has_led_below {
+                // A former leader would keep the features of its term, and refuse new commands in the transactions that it coordinates.
+                state.features = level::features_at_level(applied);
+            }
+            // Followers need 53-bit cursors too: with `follower_reads` they serve SCAN.
             state.features.has_short_cursors |=
                 level::features_at_level(applied).has_short_cursors || replica.state().span().is_some();
             // Followers enable member pages too: a transaction coordinator may run writes with a follower's settings.

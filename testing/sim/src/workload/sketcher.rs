@@ -28,10 +28,6 @@ const CREATIONS: [&str; 5] = [
     "TOPK.RESERVE top 3",
 ];
 
-/// Counts the items and adds them to the set. Like the writes to the sketches, it fails while the node lacks their feature level.
-const NOTE_ITEMS: &str =
-    "redis.call('BF.CARD',KEYS[1]);redis.call('INCRBY',KEYS[2],#ARGV);return(redis.call('SADD',KEYS[3],unpack(ARGV)))";
-
 /// The task of a sketcher.
 #[derive(Debug, Default)]
 pub struct Sketch {
@@ -64,11 +60,12 @@ fn reads(item: u64) -> [String; 8] {
     ]
 }
 
-fn writes(items: &[u64]) -> [String; 6] {
+fn writes(items: &[u64]) -> [String; 7] {
     let words = |suffix: &str| Vec::from_iter(items.iter().map(|item| format!("{item}{suffix}"))).join(" ");
     let (all, increments) = (words(""), words(" 1"));
     [
-        format!("EVAL {NOTE_ITEMS} 3 bloom added items {all}"),
+        format!("INCRBY added {}", items.len()),
+        format!("SADD items {all}"),
         format!("BF.MADD bloom {all}"),
         format!("CF.INSERTNX cuckoo ITEMS {all}"),
         format!("CMS.INCRBY counts {increments}"),
@@ -131,9 +128,6 @@ impl Errand for Sketch {
             // A new cluster takes a moment to reach its feature level.
             Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
-            Reply::Array(replies) if replies.contains(&Reply::error(dstore_kv::NO_REDIS_8)) => {
-                return Ok(());
-            }
             Reply::Array(replies) => check(replies.get(CREATIONS.len()..).unwrap_or_default()),
             _ => Err("a sketcher got an invalid reply"),
         };
