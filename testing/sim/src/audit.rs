@@ -194,11 +194,14 @@ impl<'a> Books<'a> {
         Ok(())
     }
 
-    /// Whether a sub-record, if it is a chunk, lies within its value.
+    /// Whether a sub-record, if it is a chunk or a patch, lies within its value.
     fn is_within(&self, data_key: &[u8], sub: &[u8], bytes: usize) -> bool {
         let chunked = self.heads.get(data_key).and_then(|head| head.chunked);
         let Some(((_, index), chunked)) = chunk::decode(sub).zip(chunked) else { return chunked.is_none() };
-        (u64::from(index) << chunked.bits) + bytes as u64 <= chunked.len
+        match index.checked_sub(chunk::PATCH_INDEX) {
+            Some(index) => chunked.is_patched() && index < chunked.count(),
+            None => (u64::from(index) << chunked.size_bits()) + bytes as u64 <= chunked.len,
+        }
     }
 }
 

@@ -165,10 +165,12 @@ impl Settling<'_> {
         if let Some(orphans) = sub_records(&was).filter(|orphans| sub_records(&is) != Some(*orphans)) {
             // Removing one chunk takes no more of the entry than naming it in the index.
             let chunks_max = self.chunks_left.max(1);
-            if let Some(chunks) = was.as_ref().and_then(chunks_removed_at_once).filter(|chunks| *chunks <= chunks_max) {
-                self.chunks_left = self.chunks_left.saturating_sub(chunks);
-                let keys = (0..chunks).map(|index| chunk::chunk_key(&key, orphans.number, index));
-                self.effects.extend(keys.map(|key| WriteOp::Delete { key }));
+            let records = was.as_ref().and_then(chunks_removed_at_once).filter(|records| *records <= chunks_max);
+            if let Some((records, chunked)) = records.zip(was.and_then(|head| head.chunked)) {
+                self.chunks_left = self.chunks_left.saturating_sub(records);
+                let chunks = (0..chunked.count()).map(|index| chunk::chunk_key(&key, orphans.number, index));
+                let patches = (0..records - chunked.count()).map(|index| chunk::patch_key(&key, orphans.number, index));
+                self.effects.extend(chunks.chain(patches).map(|key| WriteOp::Delete { key }));
             } else {
                 let index_key = local::expiry_key(range, orphans_due_ms(self.stamp), &orphans.prefix(&key));
                 self.effects.push(WriteOp::Put { key: index_key, value: Bytes::new() });
@@ -351,9 +353,11 @@ const CHUNKS_REMOVED_AT_ONCE: u32 = 64;
 /// Maximum chunks that a command removes in its own entry, for all its strings together.
 const CHUNKS_REMOVED_MAX: u32 = 1_024;
 
-/// The number of a value's chunks, if there are few enough to be removed in the same entry as its head.
+/// The number of a value's chunks and possible patches, if there are few enough to be removed in the same entry as its head.
 pub(crate) fn chunks_removed_at_once(head: &Head) -> Option<u32> {
-    head.chunked.map(|chunked| chunked.count()).filter(|chunks| *chunks <= CHUNKS_REMOVED_AT_ONCE)
+    head.chunked
+        .map(|chunked| chunked.count() << u8::from(chunked.is_patched()))
+        .filter(|chunks| *chunks <= CHUNKS_REMOVED_AT_ONCE)
 }
 
 /// Orphans become due at multiples of this time, so that one sweep handles those of many writes.

@@ -152,6 +152,8 @@ pub struct Features {
     pub has_arrays_and_time_series: bool,
     /// The setting `databases`, and with it the databases from 16 on.
     pub has_more_databases: bool,
+    /// Patches for the chunks of strings.
+    pub has_patches: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,
     /// The format in which indexes are built, and by whose rules they are searched.
@@ -207,6 +209,7 @@ impl Default for Features {
             has_sketches: true,
             has_arrays_and_time_series: true,
             has_more_databases: true,
+            has_patches: true,
             has_search_of_redis_8: true,
             segment_format: SegmentFormat::default(),
         }

@@ -237,7 +237,8 @@ impl Evaluation<'_> {
         self.put_new_chunks(slot, chunked, chunks, expires_at_ms)
     }
 
-    /// Stores a string as chunks. `chunks` are the changed ones, or all of them if the slot had no chunks before.
+    /// Stores a string as chunks. `chunks` are the changed ones, or all of them if the slot had no chunks before. They lose their
+    /// patches.
     pub(crate) fn put_chunks(
         &mut self,
         slot: &Slot,
@@ -245,14 +246,25 @@ impl Evaluation<'_> {
         chunks: impl Iterator<Item = (usize, Bytes)>,
         expires_at_ms: Option<u64>,
     ) -> Result<u64, Stop> {
-        let Some(generation) = slot.live().and_then(|record| record.chunks()).map(|chunks| chunks.generation) else {
+        let Some(Chunks { generation, is_patched, .. }) = slot.live().and_then(|record| record.chunks()) else {
             return self.put_new_chunks(slot, chunked, chunks, expires_at_ms);
         };
         let version = self.next_version();
-        self.put_each_chunk(slot, generation, chunks);
+        for (index, chunk) in chunks {
+            self.put_each_chunk(slot, generation, std::iter::once((index, chunk)));
+            if is_patched {
+                self.put_patch(slot, generation, index, None);
+            }
+        }
         let (generation, chunked) = (Some(generation), Some(chunked));
         self.put_head(slot, Head { generation, chunked, ..Head::string(version, expires_at_ms) }, [b"", b""]);
         Ok(version)
+    }
+
+    /// Writes or removes the patch of a chunk. The string's head must be written too, and say that it has patches.
+    pub(crate) fn put_patch(&mut self, slot: &Slot, generation: u64, index: usize, record: Option<Bytes>) {
+        self.changes
+            .push(Change::Sub { key: chunk::patch_key(&slot.data_key, generation, chunk_index(index)), record });
     }
 
     /// Stores a string as these chunks, in a new generation.
@@ -291,7 +303,8 @@ impl Evaluation<'_> {
                 None => self.changes.push(Change::Sub { key, record: Some(record) }),
             }
         })?;
-        let (generation, chunked) = (Some(version), Some(chunked));
+        // The copies include the patches.
+        let (generation, chunked) = (Some(version), Some(Chunked { bits: source.bits, ..chunked }));
         self.put_head(slot, Head { generation, chunked, ..Head::of(kind, version, expires_at_ms) }, [b"", b""]);
         Ok(())
     }

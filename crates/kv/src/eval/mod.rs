@@ -28,6 +28,7 @@ pub(crate) mod number;
 pub(crate) mod overflow;
 pub(crate) mod page_writes;
 pub(crate) mod pass;
+pub(crate) mod patch;
 pub(crate) mod receipt_totals;
 pub(crate) mod remote;
 pub(crate) mod scan_options;

@@ -2,6 +2,7 @@
 //!
 //! A string of up to [`WHOLE_BYTES_MAX`] is stored in its head record and read with one lookup. A longer one is split
 //! into chunks (`dstore_storage::layout::chunk`), so that partial reads and writes touch only the chunks they need.
+//! A shorter bitmap or HyperLogLog is split too once it changes, so that its chunks can get [patches](crate::eval::patch).
 //! Earlier versions stored longer strings whole: they remain readable and are split when they are changed.
 
 use std::ops::{ControlFlow, Range};
@@ -12,6 +13,7 @@ use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Chunked, Stamp, chunk, key};
 
 use crate::eval::error::{CorruptReason, ViewError};
+use crate::eval::patch::Patch;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 
@@ -26,6 +28,9 @@ const CHUNK_KEY_RATIO: usize = 128;
 
 /// So many chunks are looked up together.
 const CHUNKS_PRELOADED: usize = 32;
+
+/// A scan loads the patches of so many chunks at a time.
+const PATCHES_LOADED: usize = 1024;
 
 /// The chunk size for a value at `data_key`, as a power of two.
 pub(crate) fn chunk_bits(data_key: &[u8]) -> u8 {
@@ -84,7 +89,12 @@ impl Record {
     pub(crate) fn chunks(&self) -> Option<Chunks<'_>> {
         let chunked = self.head.chunked?;
         let generation = self.head.generation.expect("checked when it was decoded");
-        Some(Chunks { data_key: &self.data_key, generation, bits: chunked.bits })
+        Some(Chunks {
+            data_key: &self.data_key,
+            generation,
+            bits: chunked.size_bits(),
+            is_patched: chunked.is_patched(),
+        })
     }
 
     /// The value; shares the record's memory if it is stored whole.
@@ -95,7 +105,7 @@ impl Record {
     /// The value of a small collection or document, from its head or its only chunk. Unlike a string, it has no gaps.
     pub(crate) fn packed(&self, view: &dyn View) -> Result<Bytes, ViewError> {
         let Some(chunks) = self.chunks() else { return Ok(self.head.value(&self.stored)) };
-        let stored = chunks.chunk(view, 0)?;
+        let stored = chunks.unpatched_chunk(view, 0)?;
         if stored.len() != self.len() {
             return Err(ViewError::corrupt(&self.data_key, CorruptReason::Collection));
         }
@@ -135,6 +145,8 @@ pub(crate) struct Chunks<'a> {
     pub(crate) data_key: &'a [u8],
     pub(crate) generation: u64,
     pub(crate) bits: u8,
+    /// Whether a chunk may have a patch.
+    pub(crate) is_patched: bool,
 }
 
 impl Chunks<'_> {
@@ -185,8 +197,9 @@ impl Chunks<'_> {
             let keys: Vec<Bytes> = (first..indexes.end.min(first + CHUNKS_PRELOADED)).map(key_of).collect();
             view.preload(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
             for (index, chunk_key) in (first..).zip(&keys) {
-                let mut stored = view.get_unread(chunk_key)?.unwrap_or_default();
+                let stored = view.get_unread(chunk_key)?.unwrap_or_default();
                 self.check(chunk_key, stored.len())?;
+                let mut stored = self.patched(view, index, stored)?;
                 let base = index << self.bits;
                 let (from, to) = (range.start.saturating_sub(base), (range.end - base).min(1 << self.bits));
                 stored.truncate(to);
@@ -205,32 +218,50 @@ impl Chunks<'_> {
     fn read_one(self, view: &dyn View, index: usize, range: Range<usize>) -> Result<Bytes, ViewError> {
         let base = index << self.bits;
         let (from, to) = (range.start - base, range.end - base);
-        let stored = self.chunk(view, index)?;
-        if to <= stored.len() {
+        let (stored, patch) = (self.unpatched_chunk(view, index)?, self.patch(view, index)?);
+        if to <= stored.len() && patch.is_empty() {
             return Ok(stored.slice(from..to));
         }
-        let mut out = stored.get(from..).unwrap_or_default().to_vec();
+        let mut out = stored.get(from..to.min(stored.len())).unwrap_or_default().to_vec();
         out.resize(to - from, 0);
+        patch.apply(from, &mut out);
         Ok(Bytes::from(out))
     }
 
-    /// The stored bytes of one chunk.
-    pub(crate) fn chunk(self, view: &dyn View, index: usize) -> Result<Bytes, ViewError> {
+    /// The patch of a chunk. It is empty if there is none.
+    #[inline]
+    pub(crate) fn patch(self, view: &dyn View, index: usize) -> Result<Patch, ViewError> {
+        if !self.is_patched {
+            return Ok(Patch::default());
+        }
+        let key = chunk::patch_key(self.data_key, self.generation, chunk_index(index));
+        Patch::decode(view.get(&key)?.unwrap_or_default(), self.bits)
+            .ok_or_else(|| ViewError::corrupt(&key, CorruptReason::Chunk))
+    }
+
+    #[inline]
+    fn patched(self, view: &dyn View, index: usize, stored: Bytes) -> Result<Bytes, ViewError> {
+        let patch = self.patch(view, index)?;
+        Ok(if patch.is_empty() { stored } else { patch.applied_to(&stored).into() })
+    }
+
+    /// The stored bytes of one chunk, without its patch.
+    pub(crate) fn unpatched_chunk(self, view: &dyn View, index: usize) -> Result<Bytes, ViewError> {
         let chunk_key = chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
         let stored = view.get(&chunk_key)?.unwrap_or_default();
         self.check(&chunk_key, stored.len())?;
         Ok(stored)
     }
 
-    /// The stored bytes of one chunk, read with [`View::get_unread`].
+    /// The bytes of one chunk with its patch, read with [`View::get_unread`].
     pub(crate) fn unread_chunk(self, view: &dyn View, index: usize) -> Result<Bytes, ViewError> {
         let chunk_key = chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
         let stored = view.get_unread(&chunk_key)?.unwrap_or_default();
         self.check(&chunk_key, stored.len())?;
-        Ok(stored)
+        self.patched(view, index, stored)
     }
 
-    /// Visits the existing chunks with these indexes, in order.
+    /// Visits the existing chunks with these indexes, in order and with their patches applied.
     pub(crate) fn visit(
         self,
         view: &dyn View,
@@ -245,6 +276,62 @@ impl Chunks<'_> {
 
     /// Like [`Chunks::visit`], for as long as `visit` returns true.
     pub(crate) fn visit_while(
+        self,
+        view: &dyn View,
+        indexes: Range<usize>,
+        visit: &mut impl FnMut(usize, &[u8]) -> Result<bool, ViewError>,
+    ) -> Result<(), ViewError> {
+        if !self.is_patched {
+            return self.scan(view, indexes, visit);
+        }
+        let mut goes_on = true;
+        for first in indexes.clone().step_by(PATCHES_LOADED) {
+            let part = first..indexes.end.min(first + PATCHES_LOADED);
+            let mut patches = self.patches(view, part.clone())?.into_iter().peekable();
+            let mut visit_and_note = |index: usize, bytes: &[u8]| {
+                goes_on = visit(index, bytes)?;
+                Ok::<_, ViewError>(goes_on)
+            };
+            // Without a chunk, the meter has not seen the zeros that the patch adds.
+            let alone = |patch: Patch| {
+                let bytes = patch.applied_to(&[]);
+                view.meter().map_or(Ok(()), |meter| meter.spend(bytes.len() as u64)).map(|()| bytes)
+            };
+            self.scan(view, part, &mut |index, stored| {
+                while let Some((missing, patch)) = patches.next_if(|(patched, _)| *patched < index) {
+                    if !visit_and_note(missing, &alone(patch)?)? {
+                        return Ok(false);
+                    }
+                }
+                match patches.next_if(|(patched, _)| *patched == index) {
+                    Some((_, patch)) => visit_and_note(index, &patch.applied_to(stored)),
+                    None => visit_and_note(index, stored),
+                }
+            })?;
+            while goes_on && let Some((missing, patch)) = patches.next() {
+                goes_on = visit(missing, &alone(patch)?)?;
+            }
+            if !goes_on {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The patches of the chunks with these indexes, in order.
+    fn patches(self, view: &dyn View, indexes: Range<usize>) -> Result<Vec<(usize, Patch)>, ViewError> {
+        let (first, mut patches) = (chunk::PATCH_INDEX as usize, Vec::new());
+        self.scan(view, first + indexes.start..first + indexes.end, &mut |index, stored| {
+            let patch = Patch::decode(Bytes::copy_from_slice(stored), self.bits);
+            patches
+                .push((index - first, patch.ok_or_else(|| ViewError::corrupt(self.data_key, CorruptReason::Chunk))?));
+            Ok(true)
+        })?;
+        Ok(patches)
+    }
+
+    /// Visits the records with these indexes as they are stored.
+    fn scan(
         self,
         view: &dyn View,
         indexes: Range<usize>,

@@ -288,6 +288,9 @@ fn show_key(encoded: &[u8]) -> String {
     if let Ok(key) = key::decode(encoded) {
         let shown = format!("key {}/{}", key.db, quote(&key.key));
         return match (chunk::decode(key.sub), Generation::decode_whole(key.sub)) {
+            (Some((generation, index @ chunk::PATCH_INDEX..)), _) => {
+                format!("{shown} patch of chunk {} of {}", index - chunk::PATCH_INDEX, version(generation))
+            }
             (Some((generation, index)), _) => format!("{shown} chunk {index} of {}", version(generation)),
             (None, Some(generation)) => format!("{shown} chunks of {}", version(generation.number)),
             (None, None) => shown,
@@ -310,7 +313,7 @@ fn show_record(encoded: &[u8], value: &Bytes) -> String {
         let head = Head::decode(value).unwrap();
         let expires = head.expires_at_ms.map_or(String::new(), |ms| format!(" expires {ms}"));
         if let (Some(chunked), Some(generation)) = (head.chunked, head.generation) {
-            let (len, size) = (chunked.len, 1 << chunked.bits);
+            let (len, size) = (chunked.len, 1 << chunked.size_bits());
             let version = version(head.version);
             return format!(
                 "{shown} = string {version}{expires} {len} bytes in chunks of {size}, generation {}",

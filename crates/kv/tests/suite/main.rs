@@ -28,6 +28,7 @@ mod member_pages;
 mod meter;
 mod model;
 mod partial_reads;
+mod patches;
 mod recorded;
 mod redis;
 mod scripts;

@@ -125,7 +125,9 @@ fn a_repeated_bitop_writes_only_the_chunks_that_changed() {
         let args = words("bitop or out k");
         let mode = Mode::Write { stamp: store.next_stamp(), ordinal: 0 };
         let outcome = store.evaluate_metered(resolve(&args).unwrap(), &args, mode, &Meter::new(u64::MAX)).unwrap();
-        assert_eq!(outcome.changes.len(), 1 + chunks, "{len} bytes at {at}");
+        // The destination has patches, so each rewritten chunk loses its own.
+        let (written, removed): (Vec<_>, Vec<_>) = outcome.changes.iter().partition(|change| change.record().is_some());
+        assert!(written.len() == 1 + chunks && removed.len() <= chunks, "{len} bytes at {at}");
         store.run(&args);
         assert_eq!(store.run(&words("digest out")), Reply::Bulk(format!("{:016x}", xxh3_64(&plain)).into()));
         assert_eq!(store.run(&words("ttl out")), Reply::Integer(-1));

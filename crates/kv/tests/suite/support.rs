@@ -89,7 +89,8 @@ impl Data {
     }
 
     /// Puts a value in chunks together, as plainly as can be.
-    fn chunked_value(&self, data_key: &[u8], head: Head, Chunked { len, bits }: Chunked) -> Vec<u8> {
+    fn chunked_value(&self, data_key: &[u8], head: Head, chunked: Chunked) -> Vec<u8> {
+        let (len, bits) = (chunked.len, chunked.size_bits());
         let mut value = vec![0; len as usize];
         for index in 0..=(len >> bits) as u32 {
             let chunk_key = chunk::chunk_key(data_key, head.generation.unwrap(), index);
@@ -97,6 +98,13 @@ impl Data {
                 let at = (index as usize) << bits;
                 assert!(chunk.len() <= 1 << bits && at + chunk.len() <= value.len(), "a chunk beyond the value");
                 value[at..at + chunk.len()].copy_from_slice(chunk);
+            }
+            if let Some(patch) = self.0.get(&chunk::patch_key(data_key, head.generation.unwrap(), index)[..]) {
+                assert!(chunked.is_patched(), "a patch that the head does not announce");
+                for entry in patch.chunks(3) {
+                    value[((index as usize) << bits) + usize::from(u16::from_be_bytes([entry[0], entry[1]]))] =
+                        entry[2];
+                }
             }
         }
         value

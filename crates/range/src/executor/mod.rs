@@ -88,6 +88,7 @@ impl Executor {
         state.features.has_vector_centres = false;
         state.features.has_hash_chunks = false;
         state.features.has_receipts = false;
+        state.features.has_patches = false;
         state.features.has_search_of_redis_8 = false;
         state.features.segment_format = SegmentFormat::V2;
         Executor {
@@ -204,6 +205,7 @@ impl Executor {
             state.features.has_attribute_indexes |= level::features_at_level(applied).has_attribute_indexes;
             state.features.has_vector_centres |= level::features_at_level(applied).has_vector_centres;
             state.features.has_hash_chunks |= level::features_at_level(applied).has_hash_chunks;
+            state.features.has_patches |= level::features_at_level(applied).has_patches;
             state.features.has_receipts |= level::features_at_level(applied).has_receipts;
             state.features.has_search_of_redis_8 |= level::features_at_level(applied).has_search_of_redis_8;
             state.features.segment_format =

@@ -25,7 +25,7 @@
 //! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
 //!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE; blocking pops within a batch
 //! level 19   sketches: Bloom and cuckoo filters, count-min sketches, top-k and t-digest
-//! level 20   arrays; time series; databases from 16 on
+//! level 20   arrays; time series; databases from 16 on; patches for the chunks of strings
 //! ```
 
 use bytes::Bytes;
@@ -136,6 +136,9 @@ const SKETCHES_LEVEL: u32 = 19;
 /// A cluster must be upgraded to this feature level before it can store arrays and time series.
 const ARRAYS_AND_TIME_SERIES_LEVEL: u32 = 20;
 
+/// A cluster must be upgraded to this feature level before small changes of strings are stored as patches.
+const PATCHES_LEVEL: u32 = 20;
+
 /// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features_at_level(level: u32) -> Features {
     Features {
@@ -159,6 +162,7 @@ pub(crate) fn features_at_level(level: u32) -> Features {
         has_sketches: level >= SKETCHES_LEVEL,
         has_arrays_and_time_series: level >= ARRAYS_AND_TIME_SERIES_LEVEL,
         has_more_databases: level >= Features::MORE_DATABASES_LEVEL,
+        has_patches: level >= PATCHES_LEVEL,
         has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
         segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
     }

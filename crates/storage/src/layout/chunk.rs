@@ -2,11 +2,15 @@
 //!
 //! ```text
 //! data key of the head | 0x01 | generation (u64) | index (u32)        up to `1 << bits` bytes of the value
+//! data key of the head | 0x01 | generation (u64) | 2^31 + index       offset (u16) | byte, ...
 //! ```
 //!
 //! Chunk `n` covers the bytes `n << bits ..` of the value, up to the value's length. Missing data counts as zeros: a
 //! missing chunk, or the end of a chunk that is shorter than the part it covers. So writing a few bytes far beyond the
 //! end costs one chunk.
+//!
+//! The second record is a *patch*: the bytes that have changed since the chunk was written, by ascending offset within the chunk. They may
+//! lie behind its end, and the chunk may be missing. Only a string whose head [says so](super::Chunked::is_patched) has patches.
 //!
 //! Only the chunks of the head's current [`Generation`] are valid.
 
@@ -26,6 +30,14 @@ pub fn chunk_key(data_key: &[u8], number: u64, index: u32) -> Bytes {
     let mut out = generation(number).prefix(data_key);
     out.extend_from_slice(&index.to_be_bytes());
     Bytes::from(out)
+}
+
+/// A patch is stored like a chunk, at the index of its chunk plus this number.
+pub const PATCH_INDEX: u32 = 1 << 31;
+
+/// The key of a chunk's patch.
+pub fn patch_key(data_key: &[u8], number: u64, index: u32) -> Bytes {
+    chunk_key(data_key, number, PATCH_INDEX | index)
 }
 
 /// The key span of chunks with these indexes.

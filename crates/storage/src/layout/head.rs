@@ -125,7 +125,7 @@ const HEAD_BYTES_MAX: usize = 43;
 pub struct Chunked {
     /// Bytes of the value.
     pub len: u64,
-    /// A chunk covers `1 << bits` bytes of the value.
+    /// A chunk covers `1 << bits` bytes of the value. From feature level 20 on, a string may have [`Chunked::PATCHED`] added to this.
     pub bits: u8,
 }
 
@@ -136,10 +136,27 @@ impl Chunked {
     /// Maximum length of a value: far above any setting, and chunk indexes fit.
     pub const LEN_MAX: u64 = 1 << 32;
 
+    /// The flag in [`Chunked::bits`] of a string whose chunks may have [patches](chunk::patch_key).
+    pub const PATCHED: u8 = 0x80;
+
+    /// [`Chunked::bits`] without the flag.
+    #[inline]
+    #[must_use]
+    pub fn size_bits(&self) -> u8 {
+        self.bits & !Chunked::PATCHED
+    }
+
+    /// Whether its chunks may have patches.
+    #[inline]
+    #[must_use]
+    pub fn is_patched(&self) -> bool {
+        self.bits & Chunked::PATCHED != 0
+    }
+
     /// Number of chunks that cover the value.
     #[must_use]
     pub fn count(&self) -> u32 {
-        u32::try_from(self.len.div_ceil(1 << self.bits)).unwrap_or(u32::MAX)
+        u32::try_from(self.len.div_ceil(1 << self.size_bits())).unwrap_or(u32::MAX)
     }
 }
 
@@ -275,7 +292,8 @@ impl Head {
                 return Err(if rest.is_empty() { truncated(needed) } else { HeadError::Chunks });
             };
             let may_have_chunks = matches!(kind, Kind::String | Kind::Hash) && generation.is_some();
-            if !may_have_chunks || !Chunked::BITS.contains(&bits) || len > Chunked::LEN_MAX {
+            let size_bits = if kind == Kind::String { bits & !Chunked::PATCHED } else { bits };
+            if !may_have_chunks || !Chunked::BITS.contains(&size_bits) || len > Chunked::LEN_MAX {
                 return Err(HeadError::Chunks);
             }
             chunked = Some(Chunked { len, bits });

@@ -1,4 +1,4 @@
-//! The head record as the first releases had it, for programs that match on all its kinds. It refuses the records of later kinds.
+//! The head record as the first releases had it, for programs that match on all its kinds. It refuses the records of later kinds, and strings with patches.
 
 #![allow(deprecated, reason = "it defines the deprecated types")]
 
@@ -69,6 +69,9 @@ impl Head {
         let head::Head { kind, version, expires_at_ms, generation, chunked, members_expire_from_ms } =
             head::Head::decode(record)?;
         let kind = *Kind::ALL.get(kind as usize - 1).ok_or(HeadError::UnknownKind(kind as u8))?;
+        if chunked.is_some_and(|chunked| chunked.is_patched()) {
+            return Err(HeadError::Chunks);
+        }
         Ok(Head { kind, version, expires_at_ms, generation, chunked, members_expire_from_ms })
     }
 

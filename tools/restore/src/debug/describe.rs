@@ -95,6 +95,9 @@ pub(crate) fn format_storage_key(bytes: &[u8]) -> String {
         let name = format!("db{} {}", user.db, quote_truncated(&user.key, usize::MAX));
         return match (chunk::decode(user.sub), collection::decode(user.sub)) {
             _ if user.sub.is_empty() => name,
+            (Some((generation, index @ chunk::PATCH_INDEX..)), _) => {
+                format!("{name} patch of chunk {} of generation {generation}", index - chunk::PATCH_INDEX)
+            }
             (Some((generation, index)), _) => format!("{name} chunk {index} of generation {generation}"),
             (_, Some((generation, table, rest))) => {
                 format!("{name} table {table} {} of generation {generation}", quote_truncated(rest, usize::MAX))

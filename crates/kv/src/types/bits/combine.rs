@@ -107,7 +107,7 @@ fn changed_chunks(
     // Fetching the old value from another node would cost more than writing the new one.
     let old = old.filter(|_| len > WHOLE_BYTES_MAX && evaluation.view.remote().is_none());
     let Some((old, chunked)) = old.and_then(|old| Some((old, old.head.chunked?))) else { return Ok(None) };
-    let (bits, mut changed) = (chunked.bits, Indexed::new());
+    let (bits, mut changed) = (chunked.size_bits(), Indexed::new());
     // Longer sources must be scanned, so that they evict nothing from the cache.
     let step = if len > LOOKED_UP_BYTES_MAX { len } else { COMPARED_BYTES.max(1 << bits) };
     for start in (0..len).step_by(step) {

@@ -96,7 +96,7 @@ pub(crate) fn bitfield(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
         return Err(Stop::error("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     let slot = evaluation.open_as(Kind::String, &command.args[1])?;
-    let mut draft = Draft::new(evaluation.view, slot)?;
+    let mut draft = Draft::new(evaluation, slot)?;
     let mut changed = draft.len() <= last_bit / 8;
     draft.grow(last_bit / 8 + 1);
     let mut replies = Vec::with_capacity(operations.len());
@@ -107,7 +107,7 @@ pub(crate) fn bitfield(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
     }
     // Clients that watch the key need not see a write that changed nothing.
     if changed {
-        draft.store(evaluation)?;
+        draft.store_for_patches(evaluation)?;
     }
     Ok(Reply::Array(replies))
 }

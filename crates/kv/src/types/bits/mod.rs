@@ -43,7 +43,7 @@ pub(crate) fn setbit(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     };
     let (at, shift) = (offset / 8, 7 - offset % 8);
     let slot = evaluation.open_as(Kind::String, &command.args[1])?;
-    let mut draft = Draft::new(evaluation.view, slot)?;
+    let mut draft = Draft::new(evaluation, slot)?;
     let mut byte = [0];
     draft.read(evaluation.view, at, &mut byte)?;
     let before = byte[0] >> shift & 1;
@@ -51,7 +51,7 @@ pub(crate) fn setbit(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     if before != bit || draft.len() <= at {
         byte[0] = byte[0] & !(1 << shift) | bit << shift;
         draft.write(evaluation.view, at, &byte)?;
-        draft.store(evaluation)?;
+        draft.store_for_patches(evaluation)?;
     }
     Ok(Reply::Integer(before.into()))
 }

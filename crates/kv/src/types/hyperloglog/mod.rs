@@ -27,10 +27,13 @@ use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::murmur::murmur64a;
+use crate::types::string::draft::Draft;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
 const CACHE: std::ops::Range<usize> = 8..16;
+/// A bit of the last byte of the cached count.
+const CACHE_IS_STALE: u8 = 0x80;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 
@@ -49,6 +52,9 @@ const VALUES_MAX: usize = 4;
 /// Maximum value in a run.
 const VALUE_MAX: u8 = 32;
 
+/// A PFADD that raises more registers rewrites the whole value, since they would fill a patch at once.
+const PATCHED_REGISTERS_MAX: usize = 64;
+
 const INVALID: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
 const CORRUPT: &str = "INVALIDOBJ Corrupted HLL object detected";
 
@@ -60,14 +66,34 @@ pub(crate) fn pfadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         None => (Sketch::new(), true),
     };
     let sparse_bytes_max = evaluation.context.limits.hll_sparse_max_bytes;
+    let (was_dense, mut raised) = (sketch.0[4] == DENSE, SmallVec::<[usize; 8]>::new());
     for element in &command.args[2..] {
         let (index, run) = place(element);
-        has_changed |= sketch.raise(index, run, sparse_bytes_max)?;
+        if sketch.raise(index, run, sparse_bytes_max)? {
+            has_changed = true;
+            raised.extend((was_dense && raised.len() <= PATCHED_REGISTERS_MAX).then_some(index));
+        }
     }
-    if has_changed {
+    if (1..=PATCHED_REGISTERS_MAX).contains(&raised.len()) && evaluation.context.state.features.has_patches {
+        let bytes = sketch.0.into_owned();
+        store_registers(evaluation, slot, &bytes, &raised)?;
+    } else if has_changed {
         sketch.store(evaluation, &slot)?;
     }
     Ok(Reply::Integer(has_changed.into()))
+}
+
+/// Stores a dense HyperLogLog in which only these registers have changed.
+fn store_registers(evaluation: &mut Evaluation<'_>, slot: Slot, bytes: &[u8], indexes: &[usize]) -> Result<(), Stop> {
+    let mut draft = Draft::new(evaluation, slot)?;
+    if bytes[CACHE.end - 1] & CACHE_IS_STALE == 0 {
+        draft.write(evaluation.view, CACHE.end - 1, &[bytes[CACHE.end - 1] | CACHE_IS_STALE])?;
+    }
+    for index in indexes {
+        let (at, bit) = Sketch::dense_at(*index);
+        draft.write(evaluation.view, at, &bytes[at..at + (bit + REGISTER_BITS).div_ceil(8)])?;
+    }
+    draft.store_for_patches(evaluation)
 }
 
 /// `PFCOUNT key [key ...]`: the count of their union.
@@ -243,7 +269,7 @@ impl<'a> Sketch<'a> {
     }
 
     fn store(mut self, evaluation: &mut Evaluation<'_>, slot: &Slot) -> Result<(), Stop> {
-        self.0.to_mut()[CACHE.end - 1] |= 0x80;
+        self.0.to_mut()[CACHE.end - 1] |= CACHE_IS_STALE;
         let expires_at_ms = slot.expires_at_ms();
         evaluation.put_unbounded(slot, &self.0, expires_at_ms).map(drop)
     }

@@ -216,7 +216,7 @@ pub(crate) fn append(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let tail = &command.args[2];
     let len = slot.live().map_or(0, Record::len);
     check_len(evaluation, len, tail.len())?;
-    let mut draft = Draft::new(evaluation.view, slot)?;
+    let mut draft = Draft::new(evaluation, slot)?;
     draft.write(evaluation.view, len, tail)?;
     draft.store(evaluation)?;
     Ok(Reply::Integer((len + tail.len()) as i64))
@@ -232,7 +232,7 @@ pub(crate) fn setrange(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
         return Ok(Reply::Integer(slot.live().map_or(0, Record::len) as i64));
     }
     check_len(evaluation, offset, part.len())?;
-    let mut draft = Draft::new(evaluation.view, slot)?;
+    let mut draft = Draft::new(evaluation, slot)?;
     draft.write(evaluation.view, offset, part)?;
     let len = draft.len();
     draft.store(evaluation)?;

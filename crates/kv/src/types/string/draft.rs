@@ -1,10 +1,9 @@
-//! [`Draft`]: a string being modified by a command that changes a part of it: APPEND, SETRANGE, SETBIT, BITFIELD.
+//! [`Draft`]: a string being modified by a command that changes a part of it: APPEND, SETRANGE, SETBIT, BITFIELD, PFADD.
 //!
 //! It holds the changed parts and reads others on demand: a short string completely, a long one as the chunks that were
-//! touched. [`Draft::store`] writes only those.
+//! touched. [`Draft::store`] writes only those, or only their [patches](crate::eval::patch).
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -12,9 +11,13 @@ use dstore_storage::layout::Chunked;
 
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::patch::{PATCHED_CHUNK_BITS_MAX, Patch};
 use crate::eval::stop::Stop;
 use crate::eval::value::{Chunks, WHOLE_BYTES_MAX, chunk_bits};
 use crate::eval::view::View;
+
+/// A bitmap or HyperLogLog of this size is worth a chunk and a patch, although reading it then takes three lookups.
+const SPLIT_EARLY_BYTES_MIN: usize = 4 << 10;
 
 /// A string being modified.
 pub(crate) struct Draft {
@@ -22,27 +25,38 @@ pub(crate) struct Draft {
     /// The current length. It never decreases.
     len: usize,
     content: Content,
+    /// Whether the feature level allows patches.
+    may_patch: bool,
 }
 
 enum Content {
     /// The whole string, up to [`WHOLE_BYTES_MAX`] (or longer if an earlier version stored it whole, until it changes).
     Whole(Vec<u8>),
     /// The changed chunks; others are as stored, or zeros.
-    Chunks { bits: u8, changed: BTreeMap<usize, Vec<u8>> },
+    Chunks { bits: u8, changed: BTreeMap<usize, Changed> },
+}
+
+/// What will be written for a chunk.
+enum Changed {
+    /// All its bytes. The stored patch no longer counts.
+    Chunk(Vec<u8>),
+    /// A patch in place of the stored one.
+    Patch(Patch),
 }
 
 impl Draft {
     /// Starts with the current value of a slot; a missing key is an empty string.
-    pub(crate) fn new(view: &dyn View, slot: Slot) -> Result<Draft, ViewError> {
+    pub(crate) fn new(evaluation: &Evaluation<'_>, slot: Slot) -> Result<Draft, ViewError> {
+        let may_patch = evaluation.context.state.features.has_patches;
         let Some(record) = slot.live() else {
-            return Ok(Draft { slot, len: 0, content: Content::Whole(Vec::new()) });
+            return Ok(Draft { slot, len: 0, content: Content::Whole(Vec::new()), may_patch });
         };
         let len = record.len();
-        let content = match record.head.chunked {
-            Some(Chunked { bits, .. }) => Content::Chunks { bits, changed: BTreeMap::new() },
-            None => Content::Whole(record.value(view)?.to_vec()),
+        let content = match record.chunks() {
+            Some(Chunks { bits, .. }) => Content::Chunks { bits, changed: BTreeMap::new() },
+            None => Content::Whole(record.value(evaluation.view)?.to_vec()),
         };
-        Ok(Draft { slot, len, content })
+        Ok(Draft { slot, len, content, may_patch })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -66,9 +80,15 @@ impl Draft {
             let target = &mut out[part.start - at..part.end - at];
             let (from, to) = (part.start - base, part.end - base);
             match (changed.get(&index), self.stored()) {
-                (Some(chunk), _) => copy_into(target, chunk, from..to),
-                (None, Some(stored)) => copy_into(target, &stored.chunk(view, index)?, from..to),
-                (None, None) => {}
+                (Some(Changed::Chunk(chunk)), _) => copy_into(target, chunk, from..to),
+                (changed, Some(stored)) => {
+                    copy_into(target, &stored.unpatched_chunk(view, index)?, from..to);
+                    match changed {
+                        Some(Changed::Patch(patch)) => patch.apply(from, target),
+                        _ => stored.patch(view, index)?.apply(from, target),
+                    }
+                }
+                (_, None) => {}
             }
         }
         Ok(())
@@ -87,25 +107,28 @@ impl Draft {
         self.split();
         let Content::Chunks { bits, changed } = &mut self.content else { unreachable!("it has just been split") };
         let (bits, stored) = (*bits, self.slot.live().and_then(|record| record.chunks()));
+        let may_patch = self.may_patch && bits <= PATCHED_CHUNK_BITS_MAX;
         for (index, part) in pieces(bits, at..end) {
-            let base = index << bits;
-            let source = &bytes[part.start - at..part.end - at];
-            if part.len() == 1 << bits {
-                changed.insert(index, source.to_vec());
-                continue;
-            }
-            let chunk = match changed.entry(index) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => {
-                    let before = stored.map_or(Ok(Bytes::new()), |stored| stored.chunk(view, index))?;
-                    entry.insert(before.to_vec())
+            let (from, source) = (part.start - (index << bits), &bytes[part.start - at..part.end - at]);
+            let before = match (changed.remove(&index), stored) {
+                _ if part.len() == 1 << bits => Changed::Chunk(Vec::new()),
+                (Some(before), _) => before,
+                (None, Some(stored)) => Changed::Patch(stored.patch(view, index)?),
+                (None, None) => Changed::Chunk(Vec::new()),
+            };
+            let mut chunk = match before {
+                Changed::Chunk(chunk) => chunk,
+                Changed::Patch(patch) => {
+                    if let Some(patch) = may_patch.then(|| patch.with(from, source)).flatten() {
+                        changed.insert(index, Changed::Patch(patch));
+                        continue;
+                    }
+                    patch.applied_to(&stored.expect("only a stored chunk is patched").unpatched_chunk(view, index)?)
                 }
             };
-            let (from, to) = (part.start - base, part.end - base);
-            if chunk.len() < to {
-                chunk.resize(to, 0);
-            }
-            chunk[from..to].copy_from_slice(source);
+            chunk.resize(chunk.len().max(from + source.len()), 0);
+            chunk[from..from + source.len()].copy_from_slice(source);
+            changed.insert(index, Changed::Chunk(chunk));
         }
         Ok(())
     }
@@ -129,7 +152,7 @@ impl Draft {
         let Content::Whole(bytes) = &mut self.content else { return };
         let bytes = std::mem::take(bytes);
         let bits = chunk_bits(self.slot.data_key());
-        let changed = bytes.chunks(1 << bits).map(<[u8]>::to_vec).enumerate().collect();
+        let changed = bytes.chunks(1 << bits).map(|chunk| Changed::Chunk(chunk.to_vec())).enumerate().collect();
         self.content = Content::Chunks { bits, changed };
     }
 
@@ -138,15 +161,36 @@ impl Draft {
         self.slot.live().and_then(|record| record.chunks())
     }
 
+    /// Stores a bitmap or a HyperLogLog. More small changes will follow, so one that existed before is split although it is short.
+    pub(crate) fn store_for_patches(mut self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
+        let was_large = self.slot.live().is_some_and(|record| record.len() >= SPLIT_EARLY_BYTES_MIN);
+        if self.may_patch && was_large && chunk_bits(self.slot.data_key()) <= PATCHED_CHUNK_BITS_MAX {
+            self.split();
+        }
+        self.store(evaluation)
+    }
+
     /// Stores the string, keeping its expiry.
     pub(crate) fn store(self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
         let expires_at_ms = self.slot.expires_at_ms();
         match self.content {
             Content::Whole(bytes) => evaluation.put_unbounded(&self.slot, &bytes, expires_at_ms)?,
             Content::Chunks { bits, changed } => {
-                let chunked = Chunked { len: self.len as u64, bits };
-                let changed = changed.into_iter().map(|(index, chunk)| (index, chunk.into()));
-                evaluation.put_chunks(&self.slot, chunked, changed, expires_at_ms)?
+                let stored = self.slot.live().and_then(|record| record.chunks());
+                let (mut chunks, mut is_patched) = (Vec::new(), stored.is_some_and(|stored| stored.is_patched));
+                for (index, changed) in changed {
+                    match changed {
+                        Changed::Chunk(chunk) => chunks.push((index, Bytes::from(chunk))),
+                        Changed::Patch(patch) => {
+                            let generation = stored.expect("only a stored chunk is patched").generation;
+                            evaluation.put_patch(&self.slot, generation, index, Some(patch.into_record()));
+                            is_patched = true;
+                        }
+                    }
+                }
+                let chunked =
+                    Chunked { len: self.len as u64, bits: if is_patched { bits | Chunked::PATCHED } else { bits } };
+                evaluation.put_chunks(&self.slot, chunked, chunks.into_iter(), expires_at_ms)?
             }
         };
         Ok(())
