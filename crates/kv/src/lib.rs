@@ -65,7 +65,7 @@ pub use eval::context::{Context, Features, Mode, Outcome, RangeState};
 pub use eval::cursors::{CursorTable, Cursors};
 pub use eval::databases::{DatabaseSet, PerDatabase};
 pub use eval::error::{CorruptReason, ViewError};
-pub use eval::errors::NO_REDIS_8;
+pub use eval::errors::{NO_REDIS_8, TOO_MANY_PAGES};
 pub use eval::events::{Events, KeyspaceEvent};
 pub use eval::growth::Growth;
 pub use eval::key_sample::KeySample;

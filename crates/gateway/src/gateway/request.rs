@@ -21,8 +21,8 @@ use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::run::{CHANGED_KEYS_MAX, PlainCommand};
-use crate::session::{Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
+use crate::run::{CHANGED_KEYS_MAX, PlainCommand, many_items};
+use crate::session::{Addition, Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
 
 /// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
 /// before the commands in its body are read, as in Redis.
@@ -140,6 +140,8 @@ impl Gateway {
         let has_level = |level| env.node.lacks_level(u32::MAX) && !env.node.lacks_level(level);
         if command.args.len() > 1 + CHANGED_KEYS_MAX && Deletion::takes(command.spec) {
             self.submit_chunk(env, id, Box::new(ChunkedRequest::Keys(Deletion::new(command))));
+        } else if many_items(command.spec, &command.args).is_some() {
+            self.submit_chunk(env, id, Box::new(ChunkedRequest::Items(Addition::new(command))));
         } else if IndexDrop::takes(&command) && has_level(Features::SEARCH_OF_REDIS_8_LEVEL) {
             self.submit_chunk(env, id, Box::new(ChunkedRequest::Index(IndexDrop::new(command))));
         } else {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, Reply, parse_i64};
 use dstore_wire::{Command, bytes_of};
 
-use super::IndexDrop;
+use super::{Addition, IndexDrop};
 use crate::reply::{WRONG_OUTCOME, error_text};
 
 /// A chunk ends at so many keys or bytes. It takes the event loop a few milliseconds.
@@ -19,6 +19,7 @@ pub(super) const CHUNK_BYTES_MAX: usize = 256 << 10;
 pub(crate) enum ChunkedRequest {
     Keys(Deletion),
     Index(IndexDrop),
+    Items(Addition),
 }
 
 impl ChunkedRequest {
@@ -26,6 +27,7 @@ impl ChunkedRequest {
         match self {
             ChunkedRequest::Keys(deletion) => deletion.memory_bytes(),
             ChunkedRequest::Index(index_drop) => index_drop.memory_bytes(),
+            ChunkedRequest::Items(addition) => addition.memory_bytes(),
         }
     }
 
@@ -33,6 +35,7 @@ impl ChunkedRequest {
         match self {
             ChunkedRequest::Keys(deletion) => deletion.next_chunk(),
             ChunkedRequest::Index(index_drop) => index_drop.next_command(),
+            ChunkedRequest::Items(addition) => addition.next_command(),
         }
     }
 
@@ -41,6 +44,7 @@ impl ChunkedRequest {
         match self {
             ChunkedRequest::Keys(deletion) => deletion.handle_reply(reply),
             ChunkedRequest::Index(index_drop) => index_drop.handle_reply(reply),
+            ChunkedRequest::Items(addition) => addition.handle_reply(reply),
         }
     }
 }

@@ -8,6 +8,7 @@
 //! Invariants: each pending slot belongs to one item in the dispatcher, in the same order. A reply is sent when its slot is
 //! the first.
 
+mod addition;
 mod client;
 mod deletion;
 mod index_drop;
@@ -28,6 +29,7 @@ use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
+pub(crate) use self::addition::Addition;
 pub(crate) use self::client::Client;
 pub use self::client::ClientAddress;
 pub(crate) use self::deletion::{ChunkedRequest, Deletion};
@@ -169,7 +171,7 @@ pub(crate) enum Expects {
     Exec(Vec<Step>),
     /// The versions of watched keys, for the transaction with this number.
     Versions { transaction: u64 },
-    /// The reply to one chunk of a large deletion.
+    /// The reply to one chunk of a large deletion or addition.
     Chunk(Box<ChunkedRequest>),
 }
 

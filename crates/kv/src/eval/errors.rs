@@ -18,6 +18,9 @@ pub(crate) const NO_STREAMS: &str =
 /// The error for a command or option that needs a higher feature level than the cluster's.
 pub const NO_REDIS_8: &str = "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it, \
     or the upgrade is still open. Upgrade all nodes, then run `dstore cluster upgrade --finalize`";
+/// The error for work that would change too much of a sketch. A gateway may then send the items in several commands.
+pub const TOO_MANY_PAGES: &str =
+    "ERR too many items: one command, MULTI or script may change 20 MiB of a sketch's pages. Send fewer at a time";
 pub(crate) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub(crate) const BAD_FORMAT: &str = "ERR Bad data format";
 pub(crate) const SYNTAX: &str = "ERR syntax error";

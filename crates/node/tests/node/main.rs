@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // tests fail by panicking
 
 mod abuse;
+mod additions;
 mod archives;
 mod basics;
 mod caches;

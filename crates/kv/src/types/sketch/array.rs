@@ -6,6 +6,7 @@ use std::ops::{Bound, ControlFlow, Range};
 use bytes::Bytes;
 use dstore_storage::Direction;
 
+use crate::eval::errors::TOO_MANY_PAGES;
 use crate::eval::meter::{Meter, RECORD_BYTES};
 use crate::eval::overflow::CHANGE_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
@@ -20,8 +21,6 @@ const LOOKUPS_MAX: usize = 256;
 /// The bytes of existing sketches that one command, MULTI or script may change. Each page is a record of its log entry, and replicas apply
 /// an entry without a pause. One of Redis's chunks of 16 MiB fits.
 pub(crate) const REWRITTEN_BYTES_MAX: usize = 20 << 20;
-const TOO_MANY_PAGES: &str =
-    "ERR too many items: one command, MULTI or script may change 20 MiB of a sketch's pages. Send fewer at a time";
 
 type Page = [u8; PAGE_BYTES];
 
