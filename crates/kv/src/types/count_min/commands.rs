@@ -1,5 +1,7 @@
 //! The commands `CMS.*`.
 
+use std::ops::{AddAssign, Mul, Range};
+
 use bytes::Bytes;
 use dstore_rdb::CountMinHeader;
 use dstore_resp::{CommandId, Reply};
@@ -112,18 +114,29 @@ pub(super) fn merge(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 }
 
 /// A span of the counters of the merged sketch.
-fn weighted_sum(sources: &[(CountMin<'_>, i128)], span: std::ops::Range<u64>) -> Result<Vec<u8>, Stop> {
-    // A product has 96 bits, so no request has enough of them to overflow.
-    let mut sums = vec![0_i128; (span.end - span.start) as usize / COUNTER_BYTES];
+fn weighted_sum(sources: &[(CountMin<'_>, i128)], span: Range<u64>) -> Result<Vec<u8>, Stop> {
+    let weights = sources.iter().fold(0_i128, |sum, (_, weight)| sum.saturating_add(weight.abs()));
+    // A product has 96 bits, so no request has enough of them to overflow. Usual weights allow a narrower and faster type.
+    if weights <= i32::MAX.into() { sum_as::<i64>(sources, span) } else { sum_as::<i128>(sources, span) }
+}
+
+/// [`weighted_sum`] in a type that holds each weight and each partial sum.
+fn sum_as<T>(sources: &[(CountMin<'_>, i128)], span: Range<u64>) -> Result<Vec<u8>, Stop>
+where
+    T: Copy + From<u32> + TryFrom<i128> + TryInto<u32> + AddAssign + Mul<Output = T>,
+{
+    let mut sums = vec![T::from(0); (span.end - span.start) as usize / COUNTER_BYTES];
     for (source, weight) in sources {
+        let weight = T::try_from(*weight).map_err(|_| Stop::error(MERGE_OVERFLOW))?;
         let counters = source.sketch.array.to_vec(span.clone())?;
         for (sum, counter) in sums.iter_mut().zip(counters.as_chunks().0) {
-            *sum = sum.wrapping_add(i128::from(u32::from_le_bytes(*counter)).wrapping_mul(*weight));
+            *sum += T::from(u32::from_le_bytes(*counter)) * weight;
         }
     }
-    let mut counters = Vec::with_capacity(sums.len() * COUNTER_BYTES);
-    for sum in sums {
-        counters.extend(u32::try_from(sum).map_err(|_| Stop::error(MERGE_OVERFLOW))?.to_le_bytes());
+    let mut counters = vec![[0; COUNTER_BYTES]; sums.len()];
+    for (counter, sum) in counters.iter_mut().zip(sums) {
+        let Ok(sum): Result<u32, _> = sum.try_into() else { return Err(Stop::error(MERGE_OVERFLOW)) };
+        *counter = sum.to_le_bytes();
     }
-    Ok(counters)
+    Ok(counters.into_flattened())
 }
