@@ -152,7 +152,7 @@ pub struct Features {
     pub has_arrays_and_time_series: bool,
     /// The setting `databases`, and with it the databases from 16 on.
     pub has_more_databases: bool,
-    /// Patches for the chunks of strings.
+    /// Patches for the chunks of strings, and pending bits of Bloom filters.
     pub has_patches: bool,
     /// The records, requests and settings of search that level 17 adds.
     pub has_search_of_redis_8: bool,

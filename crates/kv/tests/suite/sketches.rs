@@ -168,11 +168,81 @@ fn sizes_beyond_the_limits_are_refused_before_anything_is_stored() {
 
 #[test]
 fn a_write_of_too_many_pages_is_refused_and_changes_nothing() {
+    for (has_patches, too_many, allowed) in [(false, 12_000, 10_000), (true, 400_000, 200_000)] {
+        let store = &mut Store::new(1_000);
+        store.state.features.has_patches = has_patches;
+        converse(store, "BF.RESERVE k 0.01 500000000 => OK\nBF.RESERVE small 0.01 1000000 => OK");
+        let items = joined(0..too_many, "");
+        converse(
+            store,
+            &format!("BF.MADD k {items} => ERR too many items\nBF.CARD k => 0\nBF.MADD small {items} => 1 1"),
+        );
+        assert_eq!(claimed(store, "BF.MADD k", 0..allowed), allowed as usize);
+    }
+}
+
+#[test]
+fn pending_bits_change_no_reply_and_no_dump() {
+    // Without levels; growing through the first ones; and with all five.
+    for (capacity, steps) in [("4000 NONSCALING", 400), ("30 EXPANSION 3", 6_000), ("400000000", 6_000)] {
+        let (mut stores, mut random) = ([(); 2].map(|()| Store::new(1_000)), Random(5));
+        stores[1].state.features.has_patches = false;
+        let mut run = |args: &[Bytes], has_patches: bool| {
+            stores[0].state.features.has_patches = has_patches;
+            let [pending, plain] = stores.each_mut().map(|store| store.run(args));
+            assert!(pending == plain, "{capacity}: {:?}", &args[..3]);
+            plain
+        };
+        run(&words(&format!("BF.RESERVE k 0.01 {capacity}")), true);
+        for step in 1..=steps {
+            let items = joined((0..=random.below(40)).map(|_| random.below(30 * step)), "");
+            // A node that lags behind the level must respect the pending bits of others.
+            run(
+                &words(&format!("{} k {items}", ["BF.MADD", "BF.MADD", "BF.MEXISTS"][step as usize % 3])),
+                !random.one_in(20),
+            );
+            if step % 100 == 0 {
+                let Reply::Array(chunk) = run(&words(&format!("BF.SCANDUMP k {}", 1 + random.below(step))), true)
+                else {
+                    panic!()
+                };
+                let Reply::Integer(end @ 200..) = chunk[0] else { continue };
+                // Zeros must also overwrite the bits that are pending.
+                run(
+                    &[words(&format!("BF.LOADCHUNK k {end}")), vec![vec![0; (end as usize / 4).min(40_000)].into()]]
+                        .concat(),
+                    true,
+                );
+            }
+        }
+        run(&words("COPY k copy REPLACE"), true);
+        run(&words(&format!("BF.MEXISTS copy {}", joined(0..30 * steps, ""))), true);
+        assert!(stores[0].run(&words("DUMP copy")) == stores[1].run(&words("DUMP k")));
+        converse(&mut stores[0], "DEL k copy => 2");
+        stores[0].data.check(true);
+    }
+}
+
+#[test]
+fn an_item_of_a_bloom_filter_changes_about_one_record_and_never_very_many() {
     let store = &mut Store::new(1_000);
-    converse(store, "BF.RESERVE k 0.01 500000000 => OK\nBF.RESERVE small 0.01 1000000 => OK");
-    let items = joined(0..12_000, "");
-    converse(store, &format!("BF.MADD k {items} => ERR too many items\nBF.CARD k => 0\nBF.MADD small {items} => 1 1"));
-    assert_eq!(claimed(store, "BF.MADD k", 0..10_000), 10_000);
+    converse(store, "BF.RESERVE k 0.01 1000000 => OK");
+    let records = Vec::from_iter((0..200_000).map(|item| {
+        let args = words(&format!("BF.ADD k {item}"));
+        store.log_with_effects(resolve(&args).unwrap(), &args).1.len()
+    }));
+    let (mean, most) = (records.iter().sum::<usize>() as f64 / records.len() as f64, records.iter().max().unwrap());
+    println!("records with the head: mean {mean}, most {most}");
+    assert!(mean < 2.2 && *most < 200, "mean {mean}, most {most}");
+}
+
+#[test]
+fn a_page_of_zeros_is_not_stored() {
+    let store = &mut Store::new(1_000);
+    converse(store, "CF.RESERVE k 100000 => OK\nCF.ADD k item => 1");
+    assert_eq!(parts(store).len(), 1);
+    converse(store, "CF.DEL k item => 1");
+    assert_eq!(parts(store).len(), 0);
 }
 
 #[test]

@@ -25,7 +25,7 @@
 //! level 18   format 3 of the segments of search indexes; indexes of the attributes of vector sets; hashes in one chunk;
 //!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE; blocking pops within a batch
 //! level 19   sketches: Bloom and cuckoo filters, count-min sketches, top-k and t-digest
-//! level 20   arrays; time series; databases from 16 on; patches for the chunks of strings
+//! level 20   arrays; time series; databases from 16 on; patches for the chunks of strings; pending bits of Bloom filters
 //! ```
 
 use bytes::Bytes;
@@ -136,7 +136,7 @@ const SKETCHES_LEVEL: u32 = 19;
 /// A cluster must be upgraded to this feature level before it can store arrays and time series.
 const ARRAYS_AND_TIME_SERIES_LEVEL: u32 = 20;
 
-/// A cluster must be upgraded to this feature level before small changes of strings are stored as patches.
+/// A cluster must be upgraded to this feature level before small changes of strings and Bloom filters are stored beside their chunks and pages.
 const PATCHES_LEVEL: u32 = 20;
 
 /// Returns the features that commands may use at feature level `level`.

@@ -99,7 +99,7 @@ fn add_items(
     };
     let mut replies = Vec::with_capacity(items.len());
     for item in items {
-        match filter.add(item)? {
+        match filter.add(item, evaluation.context.state.features.has_patches)? {
             Added::New => replies.push(Reply::Boolean(true)),
             Added::Present => replies.push(Reply::Boolean(false)),
             Added::Refused(error) => {

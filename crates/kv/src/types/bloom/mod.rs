@@ -59,13 +59,11 @@ impl Hashes {
         Hashes(first, murmur64a(item, first))
     }
 
-    /// The offset and the mask of each of its bits, in a sub-filter that begins at `start`.
-    fn bits(self, sub_filter: &BloomSubFilter, start: u64) -> impl ExactSizeIterator<Item = (u64, u8)> + use<> {
+    /// The position of each of its bits, in a sub-filter that begins at the byte `start`.
+    fn bits(self, sub_filter: &BloomSubFilter, start: u64) -> impl ExactSizeIterator<Item = u64> + use<> {
         let bits = sub_filter.bits;
-        (0..sub_filter.hashes).map(move |number| {
-            let bit = self.0.wrapping_add(self.1.wrapping_mul(number.into())) % bits;
-            (start + bit / 8, 1 << (bit % 8))
-        })
+        (0..sub_filter.hashes)
+            .map(move |number| 8 * start + self.0.wrapping_add(self.1.wrapping_mul(number.into())) % bits)
     }
 }
 
@@ -112,9 +110,9 @@ impl<'a> BloomFilter<'a> {
         // The newest sub-filter is the largest, and so has most items.
         'sub_filters: for sub_filter in self.header.sub_filters.iter().rev() {
             end -= sub_filter.bytes;
-            for (offset, mask) in hashes.bits(sub_filter, end) {
+            for position in hashes.bits(sub_filter, end) {
                 array.spend(BIT_COST)?;
-                if array.get::<1>(offset)?[0] & mask == 0 {
+                if !array.has_bit(position)? {
                     continue 'sub_filters;
                 }
             }
@@ -127,15 +125,18 @@ impl<'a> BloomFilter<'a> {
         *self.header.sub_filters.last().expect("a valid header has a sub-filter")
     }
 
-    /// The offset and the mask of each bit of an item in the last sub-filter.
-    fn last_bits(&self, hashes: Hashes) -> impl ExactSizeIterator<Item = (u64, u8)> + use<> {
+    /// The position of each bit of an item in the last sub-filter.
+    fn last_bits(&self, hashes: Hashes) -> impl ExactSizeIterator<Item = u64> + use<> {
         let last = self.last();
         hashes.bits(&last, self.sketch.array.len() - last.bytes)
     }
 
-    fn add(&mut self, item: &[u8]) -> Result<Added, Stop> {
+    /// `may_wait`: whether the feature level allows pending bits.
+    fn add(&mut self, item: &[u8], may_wait: bool) -> Result<Added, Stop> {
         let hashes = self.hash(item)?;
-        self.sketch.array.preload(self.last_bits(hashes).map(|(offset, _)| offset))?;
+        if !may_wait {
+            self.sketch.array.preload(self.last_bits(hashes).map(|position| position / 8))?;
+        }
         if self.has(hashes)? {
             return Ok(Added::Present);
         }
@@ -148,9 +149,7 @@ impl<'a> BloomFilter<'a> {
             }
         }
         self.sketch.array.spend(self.last().hashes as usize * BIT_COST)?;
-        for (offset, mask) in self.last_bits(hashes) {
-            self.sketch.array.update(offset, |[byte]: &mut [u8; 1]| *byte |= mask)?;
-        }
+        self.sketch.array.set_bits(self.last_bits(hashes), may_wait)?;
         self.header.items = self.header.items.saturating_add(1);
         self.header.sub_filters.last_mut().expect("a valid header has a sub-filter").items += 1;
         Ok(Added::New)

@@ -100,6 +100,8 @@ pub(crate) enum Table {
     SketchPages = 38,
     /// The items that a top-k sketch lists, by id.
     TopItems = 39,
+    /// The buffers with the pending bits of a Bloom filter.
+    SketchBits = 44,
     /// The leaves of an array's tree, by id.
     ArrayLeaves = 40,
     /// Its branches, by id.

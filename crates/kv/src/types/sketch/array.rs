@@ -6,6 +6,7 @@ use std::ops::{Bound, ControlFlow, Range};
 use bytes::Bytes;
 use dstore_storage::Direction;
 
+use super::pending::{BUFFER_BYTES_MEAN, PendingBits};
 use crate::eval::errors::TOO_MANY_PAGES;
 use crate::eval::meter::{Meter, RECORD_BYTES};
 use crate::eval::overflow::CHANGE_OVERHEAD_BYTES;
@@ -14,6 +15,7 @@ use crate::types::collection::records::{Records, Table};
 
 /// Part of the stored format. An item of a Bloom filter changes about ten pages, so they are small.
 pub(super) const PAGE_BYTES: usize = 256;
+const PAGE_BITS: u64 = 8 * PAGE_BYTES as u64;
 /// An array up to this length stays in the head, as a small collection does.
 const HEAD_BYTES_MAX: u64 = 1 << 10;
 /// A read of up to so many pages uses lookups, which the record cache answers. A longer one is a scan.
@@ -30,6 +32,8 @@ pub(crate) struct PagedArray<'a> {
     len: u64,
     stored: Stored<'a>,
     changed: BTreeMap<u32, Box<Page>>,
+    /// Set once a Bloom filter in records has deferred a bit. Only the methods for bits, `to_vec` and `write` know of them.
+    pub(super) pending: Option<PendingBits>,
 }
 
 /// Where the bytes from before the command are.
@@ -58,13 +62,35 @@ fn copy_from(source: &[u8], start: usize, target: &mut [u8]) {
     target[..len].copy_from_slice(&source[..len]);
 }
 
+/// Counts a page or a buffer, named by its generation and number, against [`REWRITTEN_BYTES_MAX`].
+fn count_rewrite(meter: &Meter<'_>, record: (u64, u32), bytes: usize) -> Result<(), Stop> {
+    if meter.page_writes.try_rewrite(record, bytes, REWRITTEN_BYTES_MAX) {
+        Ok(())
+    } else {
+        Err(Stop::error(TOO_MANY_PAGES))
+    }
+}
+
+/// The length of a page without the zeros at its end.
+fn stored_len(page: &Page) -> usize {
+    let words = page.as_chunks::<8>().0;
+    let Some(last) = words.iter().rposition(|word| *word != [0; 8]) else { return 0 };
+    8 * (last + 1) - u64::from_le_bytes(words[last]).leading_zeros() as usize / 8
+}
+
 impl<'a> PagedArray<'a> {
     pub(super) fn in_head(meter: &'a Meter<'a>, bytes: Bytes) -> PagedArray<'a> {
-        PagedArray { meter, len: bytes.len() as u64, stored: Stored::Head(bytes), changed: BTreeMap::new() }
+        PagedArray {
+            meter,
+            len: bytes.len() as u64,
+            stored: Stored::Head(bytes),
+            changed: BTreeMap::new(),
+            pending: None,
+        }
     }
 
     pub(super) fn in_records(meter: &'a Meter<'a>, records: Records<'a>, len: u64) -> PagedArray<'a> {
-        PagedArray { meter, len, stored: Stored::Records(records), changed: BTreeMap::new() }
+        PagedArray { meter, len, stored: Stored::Records(records), changed: BTreeMap::new(), pending: None }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -163,7 +189,56 @@ impl<'a> PagedArray<'a> {
         self.spend(len)?;
         self.meter.hold(len)?;
         let mut bytes = vec![0; len];
-        self.read(span.start, &mut bytes).map(|()| bytes)
+        self.read(span.start, &mut bytes)?;
+        if let Some((pending, records)) = self.pending.as_ref().zip(self.records()) {
+            pending.apply(records, self.len, span.start, &mut bytes)?;
+        }
+        Ok(bytes)
+    }
+
+    /// Whether a bit is set. Position 0 is the lowest bit of the first byte.
+    pub(crate) fn has_bit(&self, position: u64) -> Result<bool, Stop> {
+        if self.get::<1>(position / 8)?[0] >> (position % 8) & 1 != 0 {
+            return Ok(true);
+        }
+        self.pending
+            .as_ref()
+            .zip(self.records())
+            .map_or(Ok(false), |(pending, records)| pending.has(records, self.len, position))
+    }
+
+    /// Sets bits. If they `may_wait`, an array that has pages only notes them as [pending](super::pending).
+    pub(crate) fn set_bits(
+        &mut self,
+        positions: impl ExactSizeIterator<Item = u64>,
+        may_wait: bool,
+    ) -> Result<(), Stop> {
+        let (Stored::Records(records), true) = (&mut self.stored, may_wait) else {
+            return positions.into_iter().try_for_each(|position| self.set_in_page(&[position]));
+        };
+        let (meter, generation, key_bytes) = (self.meter, records.generation(), records.prefix_len());
+        let count_write = |key: u32, bytes: usize| {
+            meter.spend(RECORD_BYTES + (key_bytes + bytes) as u64)?;
+            // A buffer counts only once, and the command may add more to it.
+            count_rewrite(meter, (generation, key), bytes.max(BUFFER_BYTES_MEAN))
+        };
+        let pending = self.pending.get_or_insert_with(|| PendingBits::new(Bytes::new()));
+        let due = pending.add(records, self.len, positions, &count_write)?;
+        records.hold(0)?;
+        let pages = due.chunk_by(|one, other| one / PAGE_BITS == other / PAGE_BITS);
+        if !due.is_empty() {
+            self.preload(Vec::from_iter(pages.clone().map(|positions| positions[0] / 8)).into_iter())?;
+        }
+        pages.into_iter().try_for_each(|positions| self.set_in_page(positions))
+    }
+
+    /// Sets bits that are all in one page.
+    fn set_in_page(&mut self, positions: &[u64]) -> Result<(), Stop> {
+        self.change((positions[0] / PAGE_BITS) as u32, 0..PAGE_BYTES, |page| {
+            for position in positions {
+                page[(position % PAGE_BITS / 8) as usize] |= 1 << (position % 8);
+            }
+        })
     }
 
     /// Lets `change` edit a part of a page. A page that stays the same is not written.
@@ -176,10 +251,8 @@ impl<'a> PagedArray<'a> {
         let mut page = before;
         let result = change(&mut page[part.clone()]);
         if page[part.clone()] != before[part] {
-            if let Stored::Records(records) = &self.stored
-                && !self.meter.page_writes.try_rewrite((records.generation(), number), PAGE_BYTES, REWRITTEN_BYTES_MAX)
-            {
-                return Err(Stop::error(TOO_MANY_PAGES));
+            if let Stored::Records(records) = &self.stored {
+                count_rewrite(self.meter, (records.generation(), number), PAGE_BYTES)?;
             }
             self.changed.insert(number, Box::new(page));
             let key_bytes = self.records().map_or(0, Records::prefix_len);
@@ -203,6 +276,9 @@ impl<'a> PagedArray<'a> {
 
     pub(crate) fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Stop> {
         self.spend(bytes.len())?;
+        if let (Some(pending), Stored::Records(records)) = (&mut self.pending, &mut self.stored) {
+            pending.clear(records, self.len, offset..offset + bytes.len() as u64)?;
+        }
         for (number, part, done) in pages_of(offset..offset + bytes.len() as u64) {
             self.change(number, part, |target| target.copy_from_slice(&bytes[done..done + target.len()]))?;
         }
@@ -210,7 +286,9 @@ impl<'a> PagedArray<'a> {
     }
 
     pub(super) fn has_changed(&self) -> bool {
-        !self.changed.is_empty() || self.records().is_some_and(Records::has_changes)
+        !self.changed.is_empty()
+            || self.pending.as_ref().is_some_and(PendingBits::has_changed)
+            || self.records().is_some_and(Records::has_changes)
     }
 
     pub(super) fn has_outgrown_head(&self) -> bool {
@@ -232,8 +310,11 @@ impl<'a> PagedArray<'a> {
             Stored::Head(_) => unreachable!("the array is in the head"),
         };
         for (number, page) in self.changed {
-            let len = page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-            records.put_parts(Table::SketchPages, &number.to_be_bytes(), &[&page[..len]]);
+            match stored_len(&page) {
+                0 if is_new => {}
+                0 => records.remove(Table::SketchPages, &number.to_be_bytes()),
+                len => records.put_parts(Table::SketchPages, &number.to_be_bytes(), &[&page[..len]]),
+            }
             if is_new {
                 records.maybe_spill(&[]);
             }

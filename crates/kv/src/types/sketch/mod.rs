@@ -2,21 +2,25 @@
 //!
 //! ```text
 //! head with a generation   length of the array (u64) | header
+//! ... and pending bits      2^63 + length (u64) | bytes of positions (u16) | positions | header
 //! head without one         length of the array (u64) | the array | header
 //! table SketchPages        number (u32)  =  256 bytes of the array, without the zeros at their end
 //! ```
 //!
 //! A missing page holds zeros. So a large sketch is created at once, and a write logs only the head and the pages that it changes.
+//! A Bloom filter collects its new bits first: see [`pending`].
 
 mod array;
 pub(super) mod chunks;
 pub(super) mod descriptor;
+mod pending;
 
 use bytes::{Buf, Bytes};
 use dstore_resp::Reply;
 use dstore_storage::layout::head::{Head, Kind};
 
 pub(super) use self::array::{PagedArray, REWRITTEN_BYTES_MAX};
+use self::pending::PendingBits;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
@@ -25,6 +29,9 @@ use crate::types::collection::records::Records;
 
 /// The bytes of a DUMP payload besides the arrays of its sketch, at most.
 const PAYLOAD_OVERHEAD_BYTES: u64 = 128;
+
+/// The flag in the stored length of an array that may have pending bits.
+const HAS_PENDING: u64 = 1 << 63;
 
 /// The sketch at a key, with the changes of a command.
 pub(super) struct StoredSketch<'a> {
@@ -83,7 +90,14 @@ impl<'a> StoredSketch<'a> {
         let (meter, len) = (evaluation.context.meter, header.try_get_u64());
         let array = match (record.head.generation, len) {
             (Some(generation), Ok(len)) => {
-                PagedArray::in_records(meter, Records::new(evaluation.view, slot.data_key(), generation), len)
+                let records = Records::new(evaluation.view, slot.data_key(), generation);
+                let mut array = PagedArray::in_records(meter, records, len & !HAS_PENDING);
+                if len & HAS_PENDING != 0 {
+                    let bytes = header.try_get_u16().ok().map(usize::from).filter(|bytes| *bytes <= header.len());
+                    let bytes = bytes.ok_or_else(|| Record::corrupt(slot.data_key()))?;
+                    array.pending = Some(PendingBits::new(header.split_to(bytes)));
+                }
+                array
             }
             (None, Ok(len)) if len <= header.len() as u64 => PagedArray::in_head(meter, header.split_to(len as usize)),
             _ => return Err(Record::corrupt(slot.data_key())),
@@ -134,8 +148,12 @@ impl<'a> StoredSketch<'a> {
             let bytes = self.array.to_vec(0..self.array.len())?;
             return evaluation.put_whole(self.slot, head, [&[&len[..], &bytes].concat(), header]);
         }
-        let records = self.array.into_records();
-        evaluation.put_whole(self.slot, Head { generation: Some(records.generation()), ..head }, [&len, header])?;
+        let with_pending = self.array.pending.as_ref().map(PendingBits::encoded).map(|positions| {
+            let bytes = u16::try_from(positions.len()).expect("a full head is flushed").to_be_bytes();
+            [&(self.array.len() | HAS_PENDING).to_be_bytes()[..], &bytes, positions].concat()
+        });
+        let (start, records) = (with_pending.as_deref().unwrap_or(&len), self.array.into_records());
+        evaluation.put_whole(self.slot, Head { generation: Some(records.generation()), ..head }, [start, header])?;
         records.store(&mut evaluation.changes);
         Ok(())
     }
