@@ -549,6 +549,6 @@ mod tests {
             assert!(!is_read(1, ONE, vec![wire(line, 0)]), "{line}");
             assert!(!is_read(1, BLOCK, vec![wire("GET k", 0), wire(line, 0)]), "{line}");
         }
-        assert!(!is_read(1, WATCH, vec![wire("k", 16)]));
+        assert!(!is_read(1, WATCH, vec![wire("k", 256)]));
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_acl::{PasswordHash, Users};
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec};
+use dstore_resp::{CommandId, CommandSpec, DatabaseCount};
 use dstore_wire::SessionId;
 
 use super::{Auth, brings_password};
@@ -144,6 +144,11 @@ impl Auth {
         if brings_password(spec.id, args) && !session.transaction.is_open() {
             return wait_until(login_deadline(), Gate::Open);
         }
+        let deadline = self.waiting.get(&session.id()).map_or(now, |since| *since) + timeout;
+        if session.is_authenticated() && self.selects_doubtful_database(session, spec, args) {
+            // After an error, the requests behind it would run in the wrong database.
+            return wait_until(deadline, Gate::Close(NOT_CONFIRMED));
+        }
         if spec.id == CommandId::Quit || !(*is_provisional || self.is_outdated()) {
             return Gate::Open;
         }
@@ -165,7 +170,15 @@ impl Auth {
         if only_prepares(session, spec) || ((shows_status(spec, args) || stops) && !(is_suspect && *is_provisional)) {
             return Gate::Open;
         }
-        wait_until(self.waiting.get(&session.id()).map_or(now, |since| *since) + timeout, Gate::Refuse(NOT_CONFIRMED))
+        wait_until(deadline, Gate::Refuse(NOT_CONFIRMED))
+    }
+
+    /// Whether a request is a SELECT whose answer depends on the number of databases, which is in doubt with the users. A provisional session
+    /// may see a number that is not even committed.
+    fn selects_doubtful_database(&self, session: &Session, spec: &CommandSpec, args: &[Bytes]) -> bool {
+        let certain = if session.login.is_provisional { DatabaseCount::default() } else { self.databases() };
+        spec.id == CommandId::Select
+            && spec.named_databases_of(DatabaseCount::MAX, args).any(|(_, db)| db > certain.last())
     }
 
     /// Takes in the users as of the end of the log, for the provisional sessions. Before the first confirmation there are no others.

@@ -227,3 +227,18 @@ fn further_databases_wait_for_their_feature_level() {
     }
     assert_eq!(driver.settle(client, "SELECT 16"), NO_SUCH_DATABASE);
 }
+
+#[test]
+fn a_node_that_has_missed_the_new_number_does_not_refuse_a_further_database() {
+    let mut cluster = Cluster::of_three();
+    cluster.machine(3).away = true;
+    assert_eq!(ask(&mut cluster, 1, "CONFIG SET databases 32"), "+OK");
+    cluster.pass(300);
+    let client = cluster.connect(3);
+    cluster.send(3, client, "SELECT 31");
+    cluster.pass(10);
+    assert_eq!(cluster.take_replies(3), [""; 0]);
+    cluster.back(3);
+    cluster.pass(100);
+    assert_eq!(cluster.take_replies(3), ["+OK"]);
+}
