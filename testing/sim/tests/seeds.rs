@@ -144,7 +144,7 @@ fn time_series_agree_with_their_rules_and_their_index_with_and_without_moves() {
 fn arrays_equal_their_twins_with_and_without_moves() {
     // This seed has array writers.
     for moves in [false, true] {
-        assert_all_good(2_300_022, 1, Narrow { moves: Some(moves), ..Narrow::default() });
+        assert_all_good(2_300_068, 1, Narrow { moves: Some(moves), ..Narrow::default() });
     }
 }
 
