@@ -259,6 +259,7 @@ def repair_series(importer: list[str], source: Server, ours: Connection) -> None
                     send(ours, "DEL cpu cpu:max")
                 process.send_signal(signal.SIGUSR1)
     assert process.returncode == 0 and output.count("repaired:") == 2, output
+    oracle = source.connect()
     send(oracle, "CLIENT UNPAUSE")
     assert send(ours, SERIES_SEQUEL) == send(oracle, SERIES_SEQUEL)
     print("repair: the rules of time series go on")

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_kv::{Meter, Mode, NO_REDIS_8, sweep};
 use dstore_rdb::{TimeSeriesValue, seal_payload};
-use dstore_resp::{Reply, resolve};
+use dstore_resp::{ProtocolVersion, Reply, encode, resolve};
 use dstore_storage::WriteOp;
 use dstore_testkit::requests::Random;
 
@@ -20,14 +20,11 @@ fn run(store: &mut Store, line: &str) -> Reply {
 }
 
 fn rows(store: &mut Store, line: &str) -> Vec<(u64, f64)> {
-    let Reply::Array(rows) = run(store, line) else { panic!("{line}") };
-    let row = |row: &Reply| match row {
-        Reply::Array(row) if let [Reply::Integer(time_ms), Reply::Status(value)] = &row[..] => {
-            (time_ms.cast_unsigned(), str::from_utf8(value).unwrap().parse().unwrap())
-        }
-        _ => panic!("{line}: {row:?}"),
-    };
-    rows.iter().map(row).collect()
+    let mut encoded = Vec::new();
+    encode(&run(store, line), ProtocolVersion::Resp2, &mut encoded);
+    let lines = Vec::from_iter(str::from_utf8(&encoded).unwrap().lines());
+    assert_eq!(lines[0], format!("*{}", lines.len() / 3), "{line}");
+    lines[1..].chunks(3).map(|row| (row[1][1..].parse().unwrap(), row[2][1..].parse().unwrap())).collect()
 }
 
 fn dump(store: &mut Store, key: &str) -> Bytes {
@@ -103,6 +100,29 @@ fn samples_in_any_order_and_their_rule_equal_a_model() {
                 converse(store, &format!("TS.INFO k => totalSamples {} ", model.len()));
             }
         }
+        store.data.check(true);
+    }
+}
+
+#[test]
+fn a_very_large_deletion_copies_the_rest() {
+    let source = &mut Store::new(1_000);
+    converse(
+        source,
+        "TS.CREATE k LABELS a b => OK\nTS.CREATE n => OK\nTS.CREATERULE k n AGGREGATION count 7000000 => OK",
+    );
+    fill(source, "k", 0..1_200_000);
+    for (from, to) in [(0, 1_190_000), (5_000, 1_195_000), (9_000, 2_000_000)] {
+        let store = &mut Store::new(source.now_ms);
+        (store.data.0, store.applied, store.last_used) = (source.data.0.clone(), source.applied, source.last_used);
+        let args = words(&format!("TS.DEL k {} {}", from * 1000, to * 1000));
+        let (outcome, effects) = store.log_with_effects(resolve(&args).unwrap(), &args);
+        let rest =
+            Vec::from_iter((0..from).chain(to + 1..1_200_000).map(|second| (second * 1000, (second as f64).sin())));
+        assert_eq!(outcome.reply, Reply::Integer(1_200_000 - rest.len() as i64));
+        assert!(effects.len() < 1_000 && rows(store, "TS.RANGE k - +") == rest, "{from}: {} effects", effects.len());
+        assert_eq!(rows(store, "TS.RANGE n - + LATEST"), rows(store, "TS.RANGE k - + AGGREGATION count 7000000"));
+        converse(store, &format!("TS.QUERYINDEX a=b => k\nTS.INFO k => totalSamples {} ", rest.len()));
         store.data.check(true);
     }
 }

@@ -159,7 +159,7 @@ impl<'a> Records<'a> {
     }
 
     /// The records of another generation, in the same view.
-    pub(super) fn empty_at(&self, data_key: &[u8], generation: u64) -> Records<'a> {
+    pub(crate) fn empty_at(&self, data_key: &[u8], generation: u64) -> Records<'a> {
         Records::new(self.view, data_key, generation)
     }
 

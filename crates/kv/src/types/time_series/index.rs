@@ -39,7 +39,7 @@ const COLLECTING_SHARE: u64 = 16;
 const CHECKED_SERIES: usize = 48;
 
 /// A search first reads this many postings of each expression, and then [`POSTINGS_GROWTH`] times as many, until one has no more.
-const FIRST_POSTINGS: usize = 256;
+const FIRST_POSTINGS: usize = 16;
 const POSTINGS_GROWTH: usize = 8;
 /// The memory of a key that a search has found, besides its bytes.
 const FOUND_KEY_BYTES: usize = 64;

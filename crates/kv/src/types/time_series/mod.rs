@@ -159,14 +159,17 @@ impl<'a> Series<'a> {
     }
 
     /// Stores the series, if it has changed.
-    fn store(self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
+    fn store(mut self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
         if !self.is_changed {
             return Ok(());
+        }
+        let version = self.version.unwrap_or_else(|| evaluation.next_version());
+        if self.samples.needs_copy() {
+            self.samples = self.samples.copy_to(self.slot.data_key(), version)?;
         }
         let mut fields = Vec::with_capacity(128);
         self.header.encode(&mut fields);
         let newest_bits = self.samples.encode(&mut fields);
-        let version = self.version.unwrap_or_else(|| evaluation.next_version());
         let generation = Some(self.samples.records.generation());
         let head = Head { generation, ..Head::of(Kind::TimeSeries, version, self.expires_at_ms) };
         evaluation.put_whole(self.slot, head, [&fields, newest_bits])?;

@@ -3,13 +3,17 @@
 //! The newest chunk is in the head, and is empty only if the series is. Each older one has a record, under the time of its last sample.
 //! So the first record from a time on is the first chunk that a read from that time needs.
 
-use std::ops::{Bound, ControlFlow, RangeInclusive};
+use std::collections::BTreeSet;
+use std::ops::{AddAssign, Bound, ControlFlow, RangeInclusive, SubAssign};
 
 use dstore_rdb::{ChunkReader, ChunkState, CompressedChunk, Sample};
 use dstore_storage::Direction;
+use smallvec::{SmallVec, smallvec};
 
 use super::codec::{put_numbers, put_sample, take_numbers, take_sample};
+use crate::eval::meter::RECORD_BYTES;
 use crate::eval::stop::Stop;
+use crate::eval::view::Visitor;
 use crate::types::collection::records::{Records, Table};
 
 /// The newest chunk gets a record at this size. Each new sample logs the newest chunk, so it is short.
@@ -17,7 +21,9 @@ const CHUNK_BYTES: usize = 256;
 /// A chunk that grows beyond this by samples out of order is split.
 const CHUNK_BYTES_MAX: usize = CHUNK_BYTES * 3 / 2;
 /// The most chunks that one write removes for the retention.
-const TRIMMED_CHUNKS_MAX: usize = 64;
+const TRIMMED_CHUNKS_MAX: usize = 256;
+/// A deletion of more chunks copies the rest instead. Each removed record takes about 600 bytes of memory until it is applied.
+const REMOVED_CHUNKS_MAX: u64 = 32 << 10;
 /// What the meter charges for decoding a sample.
 const SAMPLE_COST: usize = 16;
 
@@ -63,6 +69,43 @@ struct Totals {
     bytes: u64,
 }
 
+impl From<Extent> for Totals {
+    fn from(extent: Extent) -> Totals {
+        Totals { chunks: 1, samples: extent.count, bytes: extent.bytes }
+    }
+}
+
+impl AddAssign<Extent> for Totals {
+    fn add_assign(&mut self, extent: Extent) {
+        *self =
+            Totals { chunks: self.chunks + 1, samples: self.samples + extent.count, bytes: self.bytes + extent.bytes };
+    }
+}
+
+impl SubAssign for Totals {
+    fn sub_assign(&mut self, other: Totals) {
+        self.chunks -= other.chunks;
+        self.samples -= other.samples;
+        self.bytes -= other.bytes;
+    }
+}
+
+/// The records of a deletion that is too large to remove them one by one. The command copies the others into a new generation instead.
+struct Dropped {
+    times: RangeInclusive<u64>,
+    /// The records within these times that the command has written afterwards.
+    written_ms: BTreeSet<u64>,
+}
+
+impl Dropped {
+    /// The times of the records that stay, in order.
+    fn other_spans(&self) -> SmallVec<[RangeInclusive<u64>; 2]> {
+        let before = self.times.start().checked_sub(1).map(|to_ms| 0..=to_ms);
+        let written = self.written_ms.iter().map(|time_ms| *time_ms..=*time_ms);
+        before.into_iter().chain(written).chain([self.times.end() + 1..=*ALL_TIMES.end()]).collect()
+    }
+}
+
 /// See the [module](self). It also holds samples beyond the retention, until their whole chunk is.
 pub(super) struct Samples<'a> {
     pub(super) records: Records<'a>,
@@ -70,11 +113,12 @@ pub(super) struct Samples<'a> {
     /// No record has an earlier time. Scans begin here, so that they do not pass the tombstones of removed chunks.
     floor_ms: u64,
     newest: CompressedChunk,
+    dropped: Option<Dropped>,
 }
 
 impl<'a> Samples<'a> {
     pub(super) fn new(records: Records<'a>) -> Samples<'a> {
-        Samples { records, older: Totals::default(), floor_ms: 0, newest: CompressedChunk::default() }
+        Samples { records, older: Totals::default(), floor_ms: 0, newest: CompressedChunk::default(), dropped: None }
     }
 
     /// Reads the end of a head.
@@ -88,7 +132,13 @@ impl<'a> Samples<'a> {
         bits.extend_from_slice(bytes);
         let newest = CompressedChunk { count, first, state, bit_len, bytes: bits };
         let older = Totals { chunks, samples, bytes: older_bytes };
-        (bit_len.div_ceil(8) == bytes.len() as u64).then_some(Samples { records, older, floor_ms, newest })
+        (bit_len.div_ceil(8) == bytes.len() as u64).then_some(Samples {
+            records,
+            older,
+            floor_ms,
+            newest,
+            dropped: None,
+        })
     }
 
     /// Adds its fields to a head, and returns the bytes that follow them.
@@ -101,9 +151,26 @@ impl<'a> Samples<'a> {
         bytes
     }
 
-    /// The same samples, with a copy of all records in a new generation of the key at `data_key`.
+    /// Whether the series must be [copied](Samples::copy_to) before it is stored.
+    pub(super) fn needs_copy(&self) -> bool {
+        self.dropped.is_some()
+    }
+
+    /// The same samples and labels in a new generation of the key at `data_key`. Their records are spilled, so they take little memory.
     pub(super) fn copy_to(&self, data_key: &[u8], generation: u64) -> Result<Samples<'a>, Stop> {
-        Ok(Samples { records: self.records.copy_to(data_key, generation)?, newest: self.newest.clone(), ..*self })
+        let mut records = self.records.empty_at(data_key, generation);
+        if self.older.chunks > 0 {
+            self.scan_records(self.floor_ms..=*ALL_TIMES.end(), Direction::Forward, &mut |key, record| {
+                records.put_parts(Table::SampleChunks, key, &[record]);
+                records.maybe_spill(&[]);
+                ControlFlow::Continue(())
+            })?;
+        }
+        if let Some(labels) = self.records.get(Table::Labels, b"")? {
+            records.put(Table::Labels, b"", labels);
+        }
+        records.maybe_spill_rest();
+        Ok(Samples { records, newest: self.newest.clone(), dropped: None, ..*self })
     }
 
     pub(super) fn last(&self) -> Option<Sample> {
@@ -167,10 +234,8 @@ impl<'a> Samples<'a> {
         if self.older.chunks == 0 || start_ms > end_ms || start_ms >= self.newest.first.time_ms {
             return Ok(ControlFlow::Continue(()));
         }
-        let (start, end) = (start_ms.to_be_bytes(), end_ms.to_be_bytes());
         let mut flow = Ok(ControlFlow::Continue(()));
-        let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
-        self.records.scan(Table::SampleChunks, bounds, direction, &mut |key, record| {
+        self.scan_records(start_ms..=end_ms, direction, &mut |key, record| {
             match StoredChunk::decode(key, record) {
                 Some(chunk) if chunk.first.time_ms > to_ms => return ControlFlow::Break(()),
                 Some(chunk) => flow = visit(chunk),
@@ -179,6 +244,32 @@ impl<'a> Samples<'a> {
             *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
         })?;
         flow
+    }
+
+    /// Visits the records that are stored under these times, except the dropped ones.
+    fn scan_records(
+        &self,
+        times: RangeInclusive<u64>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Stop> {
+        let mut spans = self.dropped.as_ref().map_or_else(|| smallvec![ALL_TIMES], Dropped::other_spans);
+        if direction == Direction::Backward {
+            spans.reverse();
+        }
+        let mut flow = ControlFlow::Continue(());
+        for span in spans {
+            let (start, end) =
+                (span.start().max(times.start()).to_be_bytes(), span.end().min(times.end()).to_be_bytes());
+            if start <= end && flow.is_continue() {
+                let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+                self.records.scan(Table::SampleChunks, bounds, direction, &mut |key, record| {
+                    flow = visit(key, record);
+                    flow
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Visits the samples within these times, until `visit` breaks or fails.
@@ -207,6 +298,15 @@ impl<'a> Samples<'a> {
             }
             Ok(ControlFlow::Continue(()))
         })
+    }
+
+    /// Fails at once if the meter would stop a read of these times, were the samples evenly spread. So a long read is not begun twice.
+    pub(super) fn expect(&self, times: &RangeInclusive<u64>) -> Result<(), Stop> {
+        let (from_ms, to_ms) = (self.floor_ms, self.newest.first.time_ms);
+        let read_ms = to_ms.min(*times.end()).saturating_sub(from_ms.max(*times.start()));
+        let share = read_ms as f64 / to_ms.saturating_sub(from_ms).max(1) as f64;
+        let whole = self.older.samples * SAMPLE_COST as u64 + self.older.chunks * RECORD_BYTES + self.older.bytes;
+        Ok(self.records.expect((share * whole as f64) as u64)?)
     }
 
     /// The first sample within these times, in this direction, that is `wanted`.
@@ -286,19 +386,26 @@ impl<'a> Samples<'a> {
         let before = self.len();
         let rest_of =
             |samples: ChunkReader<'_>| compress(&Vec::from_iter(samples.filter(|it| !times.contains(&it.time_ms))));
-        let (mut removed, mut rests) = (Vec::new(), Vec::new());
+        let (mut removed, mut removed_ms, mut rests) = (Totals::default(), Vec::new(), Vec::new());
         let _ = self.scan(times.clone(), Direction::Forward, &mut |chunk| {
-            removed.push(chunk.extent());
+            removed += chunk.extent();
+            removed_ms
+                .extend((removed.chunks <= REMOVED_CHUNKS_MAX || self.dropped.is_some()).then_some(chunk.last_ms));
             if !(times.contains(&chunk.first.time_ms) && times.contains(&chunk.last_ms)) {
                 rests.push(rest_of(chunk.samples()));
             }
-            self.records.hold(removed.len() * (self.records.prefix_len() + 128))?;
             Ok(ControlFlow::Continue(()))
         })?;
-        if let Some(last) = removed.last().filter(|_| self.scan_begins_with(&removed, *times.start())) {
-            self.floor_ms = last.last_ms;
+        self.older -= removed;
+        if removed.chunks > removed_ms.len() as u64 {
+            self.dropped = Some(Dropped { times: times.clone(), written_ms: BTreeSet::new() });
+        } else {
+            removed_ms.iter().for_each(|time_ms| self.records.remove(Table::SampleChunks, &time_ms.to_be_bytes()));
+            self.records.hold(0)?;
         }
-        removed.into_iter().for_each(|extent| self.remove_record(extent));
+        if times.contains(&self.floor_ms) {
+            self.floor_ms = times.end() + 1;
+        }
         rests.iter().for_each(|rest| self.put_record(rest));
         let rest = rest_of(self.newest.samples());
         if rest.count == 0 {
@@ -307,11 +414,6 @@ impl<'a> Samples<'a> {
             self.newest = rest
         }
         Ok(before - self.len())
-    }
-
-    /// Whether no record lies before those that a scan from `from_ms` has found.
-    fn scan_begins_with(&self, found: &[Extent], from_ms: u64) -> bool {
-        from_ms <= self.floor_ms || found.len() as u64 == self.older.chunks
     }
 
     /// Replaces the newest chunk by the one before it.
@@ -353,16 +455,15 @@ impl<'a> Samples<'a> {
         let last_ms = chunk.state.last.time_ms;
         self.records.put_parts(Table::SampleChunks, &last_ms.to_be_bytes(), &[&fields, &chunk.bytes]);
         self.floor_ms = if self.older.chunks == 0 { last_ms } else { self.floor_ms.min(last_ms) };
-        self.older.chunks += 1;
-        self.older.samples += chunk.count;
-        self.older.bytes += chunk.bytes.len() as u64;
+        self.older += Extent { last_ms, count: chunk.count, bytes: chunk.bytes.len() as u64 };
+        if let Some(dropped) = self.dropped.as_mut().filter(|dropped| dropped.times.contains(&last_ms)) {
+            dropped.written_ms.insert(last_ms);
+        }
     }
 
     fn remove_record(&mut self, extent: Extent) {
         self.records.remove(Table::SampleChunks, &extent.last_ms.to_be_bytes());
-        self.older.chunks -= 1;
-        self.older.samples -= extent.count;
-        self.older.bytes -= extent.bytes;
+        self.older -= Totals::from(extent);
     }
 }
 

@@ -34,7 +34,6 @@ pub(crate) fn alter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let mut series = Series::existing(evaluation, &command.args[1])?;
     let (options, labels) = parse(command, keywords, series.header.options)?;
     series.header.options = SeriesOptions { is_compressed: series.header.options.is_compressed, ..options };
-    series.samples.trim(series.retained_from_ms())?;
     if let Some(labels) = labels {
         series.set_labels(evaluation, &labels)?;
     }

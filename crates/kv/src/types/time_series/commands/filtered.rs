@@ -10,7 +10,8 @@ use dstore_storage::Direction;
 use super::arguments::{Keywords, OrError, arity_error, is};
 use super::query::RangeQuery;
 use super::read::{last_row, rows};
-use super::replies::RowWriter;
+use super::replies::{RowWriter, Rows};
+use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
 use crate::types::time_series::aggregate::Accumulator;
@@ -192,7 +193,7 @@ impl<'r> Groups<'r> {
             });
             accumulator.add(Sample { time_ms, value: values[0] }, time_ms, None);
             if self.bytes > evaluation.context.limits.reply_bytes_max {
-                return Err(Stop::error(crate::eval::errors::REPLY_TOO_LONG));
+                return Err(Stop::error(errors::REPLY_TOO_LONG));
             }
             Ok(evaluation.context.meter.hold(self.bytes)?)
         })
@@ -221,11 +222,16 @@ impl<'r> Groups<'r> {
                 Direction::Forward => rows.next(),
                 Direction::Backward => rows.next_back(),
             });
-            let row = |(time_ms, accumulator): (u64, Accumulator)| match accumulator.aggregator {
-                Aggregator::Sum if accumulator.is_empty() => writer.row(time_ms, &[f64::NAN]),
-                _ => writer.row(time_ms, &[accumulator.finish(time_ms, None)]),
-            };
-            parts.push(Reply::Array(ordered.take(query.count).map(row).collect::<Result<_, _>>()?));
+            let mut reduced = Rows::default();
+            for (time_ms, accumulator) in ordered.take(query.count) {
+                let is_unknown = accumulator.aggregator == Aggregator::Sum && accumulator.is_empty();
+                writer.push(
+                    &mut reduced,
+                    time_ms,
+                    &[if is_unknown { f64::NAN } else { accumulator.finish(time_ms, None) }],
+                )?;
+            }
+            parts.push(writer.finish(reduced)?);
             entries.push((name, parts));
         }
         Ok(writer.by_name(entries))

@@ -134,7 +134,12 @@ impl RangeQuery {
                     }
                 }
             }
-            None => series.samples.visit(times, self.direction, &mut filtered)?,
+            None => {
+                if self.count == usize::MAX {
+                    series.samples.expect(&times)?;
+                }
+                series.samples.visit(times, self.direction, &mut filtered)?;
+            }
         }
         if let Some(latest) = latest.filter(|_| is_forward) {
             let _ = filtered(latest)?;

@@ -7,7 +7,7 @@ use dstore_storage::Direction;
 
 use super::arguments::{Keywords, arity_error, is};
 use super::query::{RangeQuery, latest};
-use super::replies::{RowWriter, integer};
+use super::replies::{RowWriter, Rows, integer};
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -53,9 +53,9 @@ pub(super) fn rows<'a>(
     query: &RangeQuery,
     writer: &mut RowWriter<'_>,
 ) -> Result<Reply, Stop> {
-    let mut rows = Vec::new();
-    query.each_row(evaluation, series, |time_ms, values| writer.row(time_ms, values).map(|row| rows.push(row)))?;
-    Ok(Reply::Array(rows))
+    let mut rows = Rows::default();
+    query.each_row(evaluation, series, |time_ms, values| writer.push(&mut rows, time_ms, values))?;
+    writer.finish(rows)
 }
 
 /// `TS.INFO key [DEBUG]`

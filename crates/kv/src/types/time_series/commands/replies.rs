@@ -1,38 +1,102 @@
 //! [`RowWriter`]: the samples in a reply.
 
 use bytes::Bytes;
-use dstore_resp::{ProtocolVersion, Reply};
+use dstore_rdb::ScoreText;
+use dstore_resp::{ProtocolVersion, Reply, encode};
 use smallvec::SmallVec;
 
 use crate::eval::copies::Copies;
 use crate::eval::evaluation::{Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
 
-/// The memory of a value in a row.
-const VALUE_BYTES: usize = size_of::<Reply>() + 16;
+/// The memory of a time or a value in a row.
+const FIELD_BYTES: usize = size_of::<Reply>() + 16;
+/// From this many rows on, those of a series are encoded at once. That takes a fifth of the memory.
+const ENCODED_ROWS_MIN: usize = 16;
+/// The size of the pieces of encoded rows.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// The rows of one series.
+#[derive(Default)]
+pub(super) struct Rows {
+    count: usize,
+    /// The first rows, or all of them for a script.
+    plain: Vec<Reply>,
+    /// The later ones.
+    pieces: Vec<Bytes>,
+    piece: Vec<u8>,
+}
 
 /// Makes the rows of one reply, and counts their memory.
 pub(super) struct RowWriter<'a> {
     pub(super) room: ReplyRoom<'a>,
     pub(super) is_resp3: bool,
+    /// A script reads its replies, so they cannot be encoded.
+    may_encode: bool,
     copies: Copies,
 }
 
 impl<'a> RowWriter<'a> {
     pub(super) fn new(evaluation: &Evaluation<'a>) -> RowWriter<'a> {
         let is_resp3 = evaluation.context.meter.protocol() == ProtocolVersion::Resp3;
-        RowWriter { room: ReplyRoom::new(evaluation), is_resp3, copies: Copies::default() }
+        RowWriter {
+            room: ReplyRoom::new(evaluation),
+            is_resp3,
+            may_encode: !evaluation.context.meter.has_script(),
+            copies: Copies::default(),
+        }
     }
 
     /// A time with its values. In RESP2, each value is a status line.
     pub(super) fn row(&mut self, time_ms: u64, values: &[f64]) -> Result<Reply, Stop> {
-        self.room.take(values.len() * VALUE_BYTES)?;
+        self.room.take((1 + values.len()) * FIELD_BYTES)?;
         let mut row = Vec::with_capacity(1 + values.len());
         row.push(integer(time_ms));
         for value in values {
             row.push(if self.is_resp3 { Reply::Double(*value) } else { Reply::Status(self.copies.of(&text(*value))) });
         }
         Ok(Reply::Array(row))
+    }
+
+    /// Adds a row to those of a series.
+    pub(super) fn push(&mut self, rows: &mut Rows, time_ms: u64, values: &[f64]) -> Result<(), Stop> {
+        rows.count += 1;
+        if rows.count <= ENCODED_ROWS_MIN || !self.may_encode {
+            return self.row(time_ms, values).map(|row| rows.plain.push(row));
+        }
+        let (piece, mut digits) = (&mut rows.piece, itoa::Buffer::new());
+        put_line(piece, b'*', digits.format(1 + values.len()).as_bytes());
+        put_line(piece, b':', digits.format(time_ms).as_bytes());
+        for value in values {
+            if self.is_resp3 {
+                put_line(piece, b',', &ScoreText::new(*value))
+            } else {
+                put_line(piece, b'+', &text(*value))
+            }
+        }
+        if piece.len() >= PIECE_BYTES { self.seal(rows) } else { Ok(()) }
+    }
+
+    fn seal(&mut self, rows: &mut Rows) -> Result<(), Stop> {
+        self.room.take(rows.piece.len())?;
+        rows.pieces.push(Bytes::copy_from_slice(&rows.piece));
+        rows.piece.clear();
+        Ok(())
+    }
+
+    /// The array of a series's rows.
+    pub(super) fn finish(&mut self, mut rows: Rows) -> Result<Reply, Stop> {
+        if rows.count == rows.plain.len() {
+            return Ok(Reply::Array(rows.plain));
+        }
+        self.seal(&mut rows)?;
+        put_line(&mut rows.piece, b'*', itoa::Buffer::new().format(rows.count).as_bytes());
+        let version = if self.is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
+        for row in &rows.plain {
+            encode(row, version, &mut rows.piece);
+        }
+        rows.pieces.insert(0, Bytes::copy_from_slice(&rows.piece));
+        Ok(Reply::Pieces(rows.pieces))
     }
 
     /// Names with their parts: a map in RESP3, and in RESP2 an array for each name that begins with it.
@@ -43,6 +107,13 @@ impl<'a> RowWriter<'a> {
         }
         Reply::Array(entries.map(|(name, parts)| Reply::Array([name].into_iter().chain(parts).collect())).collect())
     }
+}
+
+#[inline]
+fn put_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
+    out.push(kind);
+    out.extend_from_slice(text);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// A time or a count.
