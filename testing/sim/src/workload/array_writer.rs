@@ -26,8 +26,6 @@ const STRIDE: u64 = 1_000_003;
 pub struct WriteArrays {
     /// Number of replies that are still due.
     owed: usize,
-    /// Whether all reads have once succeeded. Until then a range may lack the feature level, and execute only a part of a MULTI.
-    has_level: bool,
     is_recovering: bool,
     is_done: bool,
 }
@@ -98,7 +96,7 @@ impl Errand for WriteArrays {
     fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
         let mut lines = vec!["MULTI".to_owned()];
         lines.extend(reads(random));
-        if self.has_level && !self.is_recovering && random.one_in(2) {
+        if !self.is_recovering && random.one_in(2) {
             lines.extend(writes(random));
         }
         lines.push("EXEC".to_owned());
@@ -114,13 +112,10 @@ impl Errand for WriteArrays {
             // A new cluster takes a moment to reach its feature level.
             Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
-            Reply::Array(replies) if !self.has_level && replies.contains(&Reply::error(dstore_kv::NO_REDIS_8)) => {
-                return Ok(());
-            }
             Reply::Array(replies) => check(replies),
             _ => Err("an array writer got an invalid reply"),
         };
-        (self.has_level, self.is_done) = (true, self.is_recovering);
+        self.is_done = self.is_recovering;
         // The first line names the failure for the shrinker.
         checked.map_err(|what| format!("{what}\n    {reply:?}"))
     }

@@ -113,12 +113,10 @@ impl Errand for Sample {
 
     fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
-        let lacks_level = Reply::error(dstore_kv::NO_REDIS_8);
         let checked = match reply {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
             // A new cluster takes a moment to reach its feature level.
-            _ if *reply == lacks_level => return Ok(()),
-            Reply::Array(replies) if replies.contains(&lacks_level) => return Ok(()),
+            Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
             Reply::Array(_) if self.asked == Asked::Creation => Ok(()),
             Reply::Array(replies) => check(self.asked, replies),
