@@ -319,6 +319,12 @@ impl Evaluation<'_> {
     /// Changes or removes the expiry of a slot. Its chunks are not rewritten.
     pub(crate) fn set_expiry(&mut self, slot: Slot, expires_at_ms: Option<u64>) -> Result<(), Stop> {
         let record = slot.live().expect("only what is there has an expiry");
+        if record.head.kind == Kind::String
+            && record.head.chunked.is_some()
+            && self.context.meter.needs_whole(record.len())
+        {
+            return self.put_unbounded(&slot, &record.value(self.view)?, expires_at_ms).map(drop);
+        }
         let value = if record.head.chunked.is_some() { Bytes::new() } else { record.value(self.view)? };
         let version = self.next_version();
         let head = Head { version, expires_at_ms, ..record.head };

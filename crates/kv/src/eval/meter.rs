@@ -21,6 +21,7 @@ use crate::eval::arena::Arena;
 use crate::eval::error::ViewError;
 use crate::eval::overflow::Overflow;
 use crate::eval::page_writes::PageWrites;
+use crate::eval::value::WHOLE_BYTES_MAX;
 
 /// The cost of a record besides its bytes: a lookup takes about as long as reading this much.
 pub const RECORD_BYTES: u64 = 512;
@@ -72,6 +73,7 @@ pub struct Meter<'a> {
     /// The caller of the next script.
     caller: Cell<Option<Arc<Caller>>>,
     protocol: Cell<ProtocolVersion>,
+    is_unwatched: Cell<bool>,
     shown_version: Cell<u64>,
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
@@ -102,6 +104,7 @@ impl<'a> Meter<'a> {
             script_calls: RefCell::default(),
             caller: Cell::new(None),
             protocol: Cell::default(),
+            is_unwatched: Cell::new(false),
             shown_version: Cell::new(0),
             miss_bytes: Cell::new(0),
             page_writes: PageWrites::default(),
@@ -240,6 +243,17 @@ impl<'a> Meter<'a> {
     /// The protocol of the reply. Some commands of JSON and search give other values in RESP3, and not only another encoding.
     pub fn protocol(&self) -> ProtocolVersion {
         self.protocol.get()
+    }
+
+    /// Says whether the changes of the next commands certainly go to no feed of KV.WATCH. Only a range's leader knows that.
+    #[inline]
+    pub fn set_unwatched(&self, is_unwatched: bool) {
+        self.is_unwatched.set(is_unwatched);
+    }
+
+    /// Whether a string of this length must be stored in its head, where a feed of KV.WATCH finds its value.
+    pub(crate) fn needs_whole(&self, len: usize) -> bool {
+        len <= WHOLE_BYTES_MAX && !self.is_unwatched.get()
     }
 
     /// Names the caller of the next script.

@@ -16,7 +16,7 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::number::parse_int;
 use crate::eval::stop::Stop;
-use crate::eval::value::{Record, chunk_bits};
+use crate::eval::value::{Record, WHOLE_BYTES_MAX, chunk_bits};
 use crate::eval::walk::walk;
 use crate::types::collection::copy_scanned;
 use crate::types::collection::records::Records;
@@ -187,7 +187,7 @@ fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, links: Links
         let copy_records = if record.head.kind == Kind::List { list::copy_records } else { copy_scanned };
         return evaluation.copy_collection(to, record, copy_records, expires_at_ms);
     }
-    let same_chunks = record.chunks().zip(record.head.chunked);
+    let same_chunks = record.chunks().zip(record.head.chunked).filter(|_| record.len() > WHOLE_BYTES_MAX);
     let Some((chunks, chunked)) = same_chunks.filter(|(chunks, _)| chunk_bits(to.data_key()) <= chunks.bits) else {
         return evaluation.put_unbounded(&to, &record.value(view)?, expires_at_ms).map(|_| ());
     };

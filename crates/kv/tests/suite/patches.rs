@@ -38,6 +38,22 @@ fn setbit_and_pfadd_log_a_few_hundred_bytes() {
     }
 }
 
+#[test]
+fn a_short_string_returns_to_its_head_while_a_feed_may_need_its_value() {
+    for line in ["setbit bits 9 1", "append bits x", "expire bits 100", "copy bits copy", "rename bits copy"] {
+        let store = &mut Store::new(1_000);
+        store.run(&["set".into(), "bits".into(), Bytes::from(vec![0; 10_000])]);
+        store.run(&words("setbit bits 1 1"));
+        store.run(&words("setbit bits 2 1"));
+        assert!(store.data.heads()[0].2.chunked.is_some());
+        store.is_watched = true;
+        store.run(&words(line));
+        let (_, _, head, value) = store.data.heads().pop().unwrap();
+        assert!(head.chunked.is_none() && value[0] == 0b0110_0000, "{line}");
+        store.data.check(true);
+    }
+}
+
 fn draw(random: &mut Random) -> String {
     let [key, other] = [(); 2].map(|()| ["a", "b", "c"][random.below(3) as usize]);
     // Most writes meet near the ends of a few chunks, so that their patches fill.
@@ -78,6 +94,7 @@ fn patches_change_no_reply_and_leave_nothing_behind() {
     for step in 1..=20_000 {
         // A node that lags behind the level must respect the patches of others.
         patched.state.features.has_patches = random.below(100) > 0;
+        patched.is_watched = random.below(50) == 0;
         let line = draw(&mut random);
         let reply = patched.run(&words(&line));
         assert!(reply == plain.run(&words(&line)), "KV_SEED={seed}, step {step}: {line}");

@@ -198,17 +198,31 @@ pub(crate) struct Store {
     pub(crate) limits: Limits,
     pub(crate) state: RangeState,
     pub(crate) cursors: Cursors,
+    /// Whether the range may have a feed of KV.WATCH.
+    pub(crate) is_watched: bool,
 }
 
 impl Store {
     pub(crate) fn new(now_ms: u64) -> Store {
         let (data, limits, cursors) = (Data::default(), Limits::default(), Cursors::new(7));
-        Store { data, db: 0, now_ms, applied: Stamp::ZERO, last_used: 0, limits, state: RangeState::default(), cursors }
+        Store {
+            data,
+            db: 0,
+            now_ms,
+            applied: Stamp::ZERO,
+            last_used: 0,
+            limits,
+            state: RangeState::default(),
+            cursors,
+            is_watched: false,
+        }
     }
 
     /// Evaluates in this mode and changes nothing.
     pub(crate) fn evaluate(&mut self, spec: &'static CommandSpec, args: &[Bytes], mode: Mode) -> Outcome {
-        self.evaluate_metered(spec, args, mode, &Meter::new(u64::MAX)).expect("a map does not fail")
+        let meter = Meter::new(u64::MAX);
+        meter.set_unwatched(!self.is_watched);
+        self.evaluate_metered(spec, args, mode, &meter).expect("a map does not fail")
     }
 
     /// The same, reading no more than the meter allows.

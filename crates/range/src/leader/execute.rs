@@ -340,6 +340,7 @@ impl Leader {
         let mode = self.proposals.next_evaluation_mode(now, replica);
         let has_arena = matches!(work, Work::One(_)) && !work.runs_script();
         meter.replace_arena(has_arena.then(|| std::mem::take(self.proposals.arena_mut())));
+        meter.set_unwatched(self.proposals.feeds().is_empty());
         let outcome = {
             let view = self.proposals.view(io, replica).restricted_to(self.proposals.ownership());
             #[cfg(feature = "planted")]

@@ -164,7 +164,8 @@ impl Draft {
     /// Stores a bitmap or a HyperLogLog. More small changes will follow, so one that existed before is split although it is short.
     pub(crate) fn store_for_patches(mut self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
         let was_large = self.slot.live().is_some_and(|record| record.len() >= SPLIT_EARLY_BYTES_MIN);
-        if self.may_patch && was_large && chunk_bits(self.slot.data_key()) <= PATCHED_CHUNK_BITS_MAX {
+        let may_split = self.may_patch && !evaluation.context.meter.needs_whole(self.len);
+        if may_split && was_large && chunk_bits(self.slot.data_key()) <= PATCHED_CHUNK_BITS_MAX {
             self.split();
         }
         self.store(evaluation)
@@ -173,6 +174,11 @@ impl Draft {
     /// Stores the string, keeping its expiry.
     pub(crate) fn store(self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
         let expires_at_ms = self.slot.expires_at_ms();
+        if matches!(self.content, Content::Chunks { .. }) && evaluation.context.meter.needs_whole(self.len) {
+            let mut bytes = vec![0; self.len];
+            self.read(evaluation.view, 0, &mut bytes)?;
+            return evaluation.put_unbounded(&self.slot, &bytes, expires_at_ms).map(drop);
+        }
         match self.content {
             Content::Whole(bytes) => evaluation.put_unbounded(&self.slot, &bytes, expires_at_ms)?,
             Content::Chunks { bits, changed } => {
