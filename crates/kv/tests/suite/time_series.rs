@@ -220,7 +220,8 @@ fn new_series_remove_expired_ones_from_the_index() {
     let store = &mut Store::new(1_000);
     for round in 0..20 {
         for number in 0..500 {
-            run(store, &format!("TS.CREATE s:{round}:{number} LABELS job batch"));
+            run(store, &format!("TS.CREATE s:{round}:{number}{}", ["", " LABELS job batch"][round / 10]));
+            run(store, &format!("TS.ALTER s:{round}:{number}{}", [" LABELS job batch", ""][round / 10]));
             run(store, &format!("PEXPIRE s:{round}:{number} 50"));
         }
         sweep_all(store);
@@ -303,6 +304,37 @@ fn restored_series_go_on_with_their_open_buckets() {
 }
 
 #[test]
+fn an_open_bucket_without_numbers_stays_empty_when_it_is_restored() {
+    for aggregator in ["min", "max", "range", "sum", "last"] {
+        let store = &mut Store::new(1_000);
+        converse(
+            store,
+            &format!(
+                "TS.CREATE k => OK\nTS.CREATE d => OK\nTS.CREATERULE k d AGGREGATION {aggregator} 10 => OK\nTS.ADD k 1 nan => 1"
+            ),
+        );
+        let payload = dump(store, "k");
+        assert_eq!(restore(store, "k", payload), Reply::OK);
+        run(store, "TS.MADD k 20 0 k 30 1");
+        assert_eq!(rows(store, "TS.RANGE d - +"), [(20, 0.0)], "{aggregator}");
+    }
+}
+
+#[test]
+fn the_work_of_rules_is_metered_and_their_size_is_limited() {
+    let store = &mut Store::new(1_000);
+    run(store, "TS.CREATE k");
+    for number in 0..100 {
+        converse(store, &format!("TS.CREATE d{number} => OK\nTS.CREATERULE k d{number} AGGREGATION sum 10 => OK"));
+    }
+    let args = words(&format!("TS.MADD{}", String::from_iter((0..1_000).map(|time| format!(" k {} 1", time * 10)))));
+    let mode = Mode::Write { stamp: store.next_stamp(), ordinal: 0 };
+    assert!(store.evaluate_metered(resolve(&args).unwrap(), &args, mode, &Meter::new(10 << 20)).is_err());
+    let rename = |number| store.run(&words(&format!("RENAME d{number} {number:060000}"))) == Reply::OK;
+    assert_eq!(Vec::from_iter((0..5).map(rename)), [true, true, true, true, false]);
+}
+
+#[test]
 fn a_damaged_payload_is_refused_or_gives_a_series_that_works() {
     let (store, random) = (&mut with_rules(), &mut Random(1));
     let (payloads, mut accepted) = ([dump(store, "k"), dump(store, "avg")], 0);
@@ -340,7 +372,10 @@ fn a_rule_follows_a_renamed_series_and_ends_with_a_deleted_one() {
         TS.CREATE sums => OK
         TS.ADD source 21 1 => 21
         TS.INFO sums => totalSamples 0
-        TS.CREATERULE copy sums AGGREGATION max 10 => OK",
+        TS.CREATERULE copy sums AGGREGATION max 10 => OK
+        TS.ALTER sums DUPLICATE_POLICY LAST IGNORE 9 9 => OK
+        DEL copy => 1
+        TS.MADD sums 1 1 sums 2 1 => 1 1",
     );
 }
 

@@ -119,7 +119,8 @@ impl CompactionRule {
     pub(super) fn write(&self, parts: &mut ModuleWriter) {
         parts.string(&self.destination);
         parts.integers([self.bucket_ms, self.alignment_ms, self.aggregator as u64]);
-        parts.integer(self.open_bucket_ms.unwrap_or(u64::MAX));
+        // The state of a sum cannot tell that its bucket has only NaN.
+        parts.integer(self.open_bucket_ms.filter(|_| self.partial.count > 0).unwrap_or(u64::MAX));
         let PartialAggregate { count, value, second, begin_ms, last_ms } = self.partial;
         let mut doubles = |doubles: &[f64]| doubles.iter().for_each(|double| parts.double(*double));
         match self.aggregator {

@@ -46,8 +46,23 @@ def a_large_array_comes_back_with_its_cursor() -> None:
     assert_equal(state(client, "array"), before)
 
 
+def either_series_of_a_rule_comes_back_with_that_rule() -> None:
+    do("TS.CREATE load LABELS kind cpu", "TS.CREATE counts", "TS.CREATERULE load counts AGGREGATION count 100000")
+    for start in range(0, 150_000, 5_000):
+        client.execute_command(
+            "TS.MADD", *(word for at in range(start, start + 5_000) for word in ("load", at, chance.random()))
+        )
+    for key in ("load", "counts"):
+        assert undo_counts(mistake(f"DEL {key}"), f"--match {key}") == {"brought": 1}
+    do("TS.ADD load 200000 1")
+    assert_equal({at: float(count) for at, count in do("TS.RANGE counts - +")}, {0: 100_000, 100_000: 50_000})
+    assert [float(row[1]) for row in do("TS.RANGE load - + AGGREGATION count 1000000")] == [150_001]
+    assert list(do("TS.QUERYINDEX kind=cpu")) == [b"load"]
+
+
 run_cases(
     values_beyond_a_log_entry_are_written_in_place_exactly_once,
     large_groups_and_documents_come_back,
     a_large_array_comes_back_with_its_cursor,
+    either_series_of_a_rule_comes_back_with_that_rule,
 )

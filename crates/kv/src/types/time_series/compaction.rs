@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
-use dstore_rdb::{Aggregator, CompactionRule, DuplicatePolicy, Sample};
+use dstore_rdb::{Aggregator, CompactionRule, CompressedChunk, DuplicatePolicy, Sample};
 use dstore_storage::Direction;
 
 use super::aggregate::{Accumulator, Bucket, Bucketing, is_number};
@@ -24,6 +24,10 @@ const BEYOND_RETENTION: &str = "ERR TSDB: When a series has compactions, deletin
 
 /// The memory of an open series besides its name, about.
 const OPEN_SERIES_BYTES: usize = 1 << 10;
+/// What the meter charges for a sample, and for each rule that takes it.
+const SAMPLE_COST: usize = 64;
+/// The memory of a keyspace event with its messages, besides the key. It is also the cost of the event.
+const EVENT_BYTES: usize = 2 << 10;
 
 /// What a rule does to its destination.
 enum Compaction {
@@ -42,6 +46,8 @@ type Compactions = Vec<(Vec<u8>, Compaction)>;
 #[derive(Default)]
 pub(super) struct SeriesWriter<'a> {
     opened: BTreeMap<Bytes, Series<'a>>,
+    /// The memory of what the rules have written and reported, at most.
+    compacted_bytes: usize,
 }
 
 impl<'a> SeriesWriter<'a> {
@@ -51,12 +57,16 @@ impl<'a> SeriesWriter<'a> {
 
     /// Opens a key unless it is open. Returns whether it holds a series.
     pub(super) fn open(&mut self, evaluation: &Evaluation<'a>, name: &Bytes) -> Result<bool, Stop> {
-        evaluation.context.meter.hold(self.opened.len() * OPEN_SERIES_BYTES)?;
+        self.hold(evaluation)?;
         if let Entry::Vacant(entry) = self.opened.entry(name.clone()) {
             let Opened::Found(series) = Series::open(evaluation, name)? else { return Ok(false) };
             entry.insert(series);
         }
         Ok(true)
+    }
+
+    fn hold(&self, evaluation: &Evaluation<'_>) -> Result<(), Stop> {
+        Ok(evaluation.context.meter.hold(self.opened.len() * OPEN_SERIES_BYTES + self.compacted_bytes)?)
     }
 
     /// Adds a sample to an open series. Returns its time, or that of the last sample if it is ignored. An error reply means that nothing
@@ -74,9 +84,12 @@ impl<'a> SeriesWriter<'a> {
         if sample.time_ms < series.retained_from_ms() {
             return Err(Stop::error("ERR TSDB: Timestamp is older than retention"));
         }
+        evaluation.spend((1 + series.header.rules.len()) * SAMPLE_COST)?;
         let mut compactions = Compactions::new();
         match series.samples.last() {
-            Some(last) if policy == DuplicatePolicy::Last && series.ignores(last, sample) => return Ok(last.time_ms),
+            Some(last) if policy == DuplicatePolicy::Last && series.ignores(evaluation, last, sample)? => {
+                return Ok(last.time_ms);
+            }
             Some(last) if sample.time_ms <= last.time_ms => {
                 series.samples.upsert(sample, |old| merge(policy, old, sample.value))?;
                 series.correct_rules(sample.time_ms, &mut compactions)?;
@@ -119,6 +132,11 @@ impl<'a> SeriesWriter<'a> {
 
     fn compact(&mut self, evaluation: &mut Evaluation<'a>, source: &[u8], all: Compactions) -> Result<(), Stop> {
         for (name, compaction) in all {
+            let event_bytes =
+                if evaluation.context.state.shared.events.is_any() { EVENT_BYTES + 3 * name.len() } else { 0 };
+            self.compacted_bytes += CompressedChunk::SAMPLE_BYTES_MAX + event_bytes;
+            evaluation.context.meter.count_record(name.len() + event_bytes)?;
+            self.hold(evaluation)?;
             if !self.opened.contains_key(&name[..]) {
                 Series::find(evaluation, &name)?.into_iter().for_each(|found| self.insert(found));
             }
@@ -144,13 +162,13 @@ impl<'a> SeriesWriter<'a> {
     }
 }
 
-impl Series<'_> {
-    /// Whether a sample is so near the last one that the option IGNORE drops it.
-    fn ignores(&self, last: Sample, sample: Sample) -> bool {
+impl<'a> Series<'a> {
+    /// Whether a sample is so near the last one that the option IGNORE drops it. That does not apply to a rule's destination.
+    fn ignores(&self, evaluation: &Evaluation<'a>, last: Sample, sample: Sample) -> Result<bool, Stop> {
         let options = &self.header.options;
-        self.header.source.is_none()
-            && sample.time_ms.checked_sub(last.time_ms).is_some_and(|later_ms| later_ms <= options.ignored_ms)
+        Ok(sample.time_ms.checked_sub(last.time_ms).is_some_and(|later_ms| later_ms <= options.ignored_ms)
             && (sample.value - last.value).abs() <= options.ignored_difference
+            && self.source(evaluation)?.is_none())
     }
 
     /// Adds a sample that is later than all others.

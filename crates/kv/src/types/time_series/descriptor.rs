@@ -6,12 +6,11 @@ use bytes::Bytes;
 use dstore_rdb::TimeSeriesValue;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::key;
 
 use super::labels::Labels;
 use super::samples::ALL_TIMES;
+use super::transfer::name_of;
 use super::{Series, index};
-use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
@@ -23,7 +22,7 @@ use crate::types::payload::{Dumped, refuse};
 /// What the meter charges for each byte of a payload. A byte may hold four samples, which are decoded and encoded twice.
 const PAYLOAD_BYTE_COST: usize = 32;
 /// The count and the first sample of a chunk.
-const CHUNK_FIELD_BYTES: usize = 16;
+pub(super) const CHUNK_FIELD_BYTES: usize = 16;
 
 pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     encoding: |_, _, _| Ok("raw"),
@@ -44,7 +43,8 @@ pub(super) fn record_bytes(series: &Series<'_>) -> Result<u64, Stop> {
 /// The payload has the rules and the source, as a value in Redis's files does. Redis's own DUMP leaves them out, but its RESTORE takes them.
 fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
     let mut series = Series::existing(evaluation, &Bytes::copy_from_slice(key))?;
-    series.drop_broken_links(evaluation)?;
+    // An undo reads a backup that has only the keys that it brings back.
+    series.drop_links(evaluation, true)?;
     let mut value = TimeSeriesValue::default();
     value.labels = series.labels()?.0.iter().map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
     (value.name, value.options) = (key.to_vec(), series.header.options);
@@ -80,7 +80,7 @@ fn restore(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
     let mut value = decode(evaluation, &dumped)?;
-    let name = key::decode(slot.data_key()).map_err(|error| ViewError::corrupt(slot.data_key(), error))?.key.into();
+    let name = name_of(&slot)?;
     let mut series = Series { expires_at_ms, ..Series::new(evaluation, &name, slot, value.options)? };
     (series.header.source, series.header.rules) = (value.source.take(), std::mem::take(&mut value.rules));
     series.header.check_size()?;

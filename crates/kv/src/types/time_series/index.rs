@@ -135,7 +135,7 @@ fn has_labels(record: &Record) -> bool {
     Header::decode(&mut record.behind_head()).is_some_and(|header| header.has_labels)
 }
 
-/// Removes some series that are gone from the index. A command calls it once, for the series with labels that it creates.
+/// Removes some series that are gone from the index. A command calls it once, for the series that it lists.
 pub(super) fn collect_garbage(evaluation: &mut Evaluation<'_>, created: &[u8]) -> Result<(), Stop> {
     if !xxh3_64(created).is_multiple_of(COLLECTING_SHARE) {
         return Ok(());

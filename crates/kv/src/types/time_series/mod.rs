@@ -141,12 +141,19 @@ impl<'a> Series<'a> {
 
     /// Forgets the links that no longer count.
     fn drop_broken_links(&mut self, evaluation: &Evaluation<'a>) -> Result<(), Stop> {
-        if self.source(evaluation)?.is_none() {
+        self.drop_links(evaluation, false)
+    }
+
+    /// Forgets the links to series that do not link back, and those to missing series unless it `keeps_missing`.
+    fn drop_links(&mut self, evaluation: &Evaluation<'a>, keeps_missing: bool) -> Result<(), Stop> {
+        if let Some(name) = &self.header.source
+            && !Series::find(evaluation, name)?.map_or(keeps_missing, |source| source.rule_for(self).is_some())
+        {
             self.header.source = None;
         }
         for at in (0..self.header.rules.len()).rev() {
             let destination = Series::find(evaluation, &self.header.rules[at].destination)?;
-            if destination.is_none_or(|destination| self.rule_for(&destination).is_none()) {
+            if !destination.map_or(keeps_missing, |destination| self.rule_for(&destination).is_some()) {
                 self.header.rules.remove(at);
             }
         }

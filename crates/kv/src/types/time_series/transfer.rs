@@ -24,6 +24,9 @@ pub(crate) fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, l
     evaluation.check_key(&to)?;
     let (mut header, samples) = decode_head(evaluation, from.live().expect("the caller has looked"))?;
     index::update(evaluation, &to, &labels_in(&header, &samples.records)?)?;
+    if header.has_labels && links != Links::Kept {
+        index::collect_garbage(evaluation, &name_of(&to)?)?;
+    }
     let version = evaluation.next_version();
     let samples = samples.copy_to(to.data_key(), version)?;
     if links == Links::Dropped {
@@ -37,7 +40,7 @@ pub(crate) fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, l
     series.store(evaluation)
 }
 
-fn name_of(slot: &Slot) -> Result<Bytes, Stop> {
+pub(super) fn name_of(slot: &Slot) -> Result<Bytes, Stop> {
     Ok(key::decode(slot.data_key()).map_err(|error| ViewError::corrupt(slot.data_key(), error))?.key.into())
 }
 
@@ -58,6 +61,7 @@ fn redirect_links(evaluation: &mut Evaluation<'_>, series: &Series<'_>, old_name
                 (*link, partner.is_changed) = (series.name.to_vec(), true);
             }
         }
+        partner.header.check_size()?;
         partner.store(evaluation)?;
     }
     Ok(())

@@ -36,6 +36,7 @@ pub(crate) fn alter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     series.header.options = SeriesOptions { is_compressed: series.header.options.is_compressed, ..options };
     if let Some(labels) = labels {
         series.set_labels(evaluation, &labels)?;
+        index::collect_garbage(evaluation, &series.name)?;
     }
     series.is_changed = true;
     series.tell(evaluation, "ts.alter");
@@ -71,6 +72,9 @@ pub(super) fn create_for_write<'a>(
         let (open_bucket_ms, partial) = (None, PartialAggregate::default());
         let rule = CompactionRule { destination, aggregator, bucket_ms, alignment_ms, open_bucket_ms, partial };
         series.header.rules.push(rule);
+    }
+    if labels.is_empty() && !series.header.rules.is_empty() {
+        index::collect_garbage(evaluation, name)?;
     }
     series.header.check_size()?;
     writer.insert(series);

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use dstore_rdb::Sample;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
 
@@ -12,11 +13,8 @@ use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::time_series::Series;
-use crate::types::time_series::descriptor::record_bytes;
+use crate::types::time_series::descriptor::{CHUNK_FIELD_BYTES, record_bytes};
 use crate::types::time_series::samples::ALL_TIMES;
-
-/// The size of a sample in Redis's encoding UNCOMPRESSED.
-const UNCOMPRESSED_SAMPLE_BYTES: u64 = 16;
 
 /// `TS.GET key [LATEST]`
 pub(crate) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -68,7 +66,7 @@ pub(crate) fn info(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let (samples, options, from_ms) = (&series.samples, series.header.options, series.retained_from_ms());
     let first = samples.find(from_ms..=*ALL_TIMES.end(), Direction::Forward, |_| true)?;
     let stored_bytes = record_bytes(&series)? + series.slot.live().map_or(0, Record::len) as u64;
-    let uncompressed_bytes = if options.is_compressed { 0 } else { samples.len() * UNCOMPRESSED_SAMPLE_BYTES };
+    let uncompressed_bytes = if options.is_compressed { 0 } else { samples.len() * size_of::<Sample>() as u64 };
     let policy = options.duplicate_policy.or(evaluation.context.state.shared.time_series.options().duplicate_policy);
     let rules = series.header.rules.iter().map(|rule| {
         let aggregator = Reply::Status(rule.aggregator.name().to_ascii_uppercase().into());
@@ -100,7 +98,7 @@ pub(crate) fn info(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
 fn chunks(evaluation: &Evaluation<'_>, series: &Series<'_>) -> Result<Reply, Stop> {
     let (mut chunks, mut room) = (Vec::new(), ReplyRoom::new(evaluation));
     series.samples.visit_chunks(ALL_TIMES, Direction::Forward, &mut |chunk| {
-        let bytes = UNCOMPRESSED_SAMPLE_BYTES + chunk.bits.len() as u64;
+        let bytes = (CHUNK_FIELD_BYTES + chunk.bits.len()) as u64;
         let described = map(vec![
             ("startTimestamp", integer(chunk.first.time_ms)),
             ("endTimestamp", integer(chunk.last_ms)),
