@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking
 
-use dstore_testkit::client::{Client, Reply};
+use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::process::{PATIENCE, SMALL, until};
 
@@ -69,4 +69,31 @@ fn rules_filters_rights_and_events_work_across_ranges() {
         DBSIZE => 2
         KEYS * => all cpu",
     );
+}
+
+#[test]
+fn a_pipeline_whose_rules_reach_into_another_range_shares_its_transactions() {
+    const SERIES: usize = 400;
+    let cluster = Plan::new("series-pipeline").nodes(1).flags(&SMALL).cuts("h,p").start();
+    let client = &mut Client::connect(cluster.address(0), PATIENCE).unwrap();
+    until("the feature level", || (said(client, "TS.CREATE first") == "OK").then_some(()));
+    let entries = || cluster.info(0, "stats", "dstore_log_entries").unwrap().parse::<u64>().unwrap();
+    for (line, expected) in [
+        ("TS.CREATE sums:#", "OK"),
+        ("TS.CREATE load:# DUPLICATE_POLICY SUM LABELS kind load", "OK"),
+        ("TS.CREATERULE load:# sums:# AGGREGATION sum 10", "OK"),
+        ("TS.ADD load:# 1 5", "1"),
+        ("TS.ADD load:# 11 7", "11"),
+        ("TS.RANGE sums:# - + LATEST", "0 5 10 7"),
+        ("DEL load:#", "1"),
+    ] {
+        let (mut requests, before) = (Vec::new(), entries());
+        for line in (0..SERIES).map(|number| line.replace('#', &number.to_string())) {
+            pack(&mut requests, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        }
+        client.send(&requests).unwrap();
+        (0..SERIES).for_each(|_| assert_eq!(flat(client.receive().unwrap()), expected, "{line}"));
+        assert!(entries() - before < SERIES as u64 / 3, "{line}: {} log entries", entries() - before);
+    }
+    assert_eq!(said(client, "TS.QUERYINDEX kind=load"), "");
 }

@@ -13,7 +13,7 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::waits::Stopwatch;
-use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of, is_blocking_pop};
+use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of, is_blocking_pop, joining};
 
 use super::fences::LastPublisher;
 use super::router::{Router, Target};
@@ -112,6 +112,11 @@ pub(super) struct Queue {
     /// Commands up to this sequence number must not be combined into a cross-range transaction. Either a range may already have a
     /// deduplication record for them, or they were excluded from such a transaction before.
     by_runs_until: u64,
+    /// The sequence number of the last command that was sent as part of a cross-range transaction.
+    joined_until: u64,
+    /// Whether a range has refused the last command although it seemed to have all its keys. The next commands are likely to need other
+    /// ranges too, so they run as one cross-range transaction.
+    joins_next: bool,
     /// When this queue last received results. The timeout of the commands still queued starts no earlier than this.
     pub(super) answered: Time,
     /// After this sequence number, commands on different keys may run out of order. It is `None` if the session has never enabled per-key
@@ -245,6 +250,10 @@ impl Queue {
             xread = replace_xread_with_id_lookup(&mut items[0]);
         }
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
+        self.joins_next = false;
+        if joined > 0 {
+            self.joined_until = self.by_runs_until;
+        }
         let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch: Stopwatch::new(start, late_at) });
         let home = if target == Target::Coordinator { router.initial_forward_target(&batch) } else { None };
         self.sub_batch = Some(SubBatch {
@@ -310,7 +319,8 @@ impl Queue {
             .unsent
             .iter()
             .take_while(|(_, of)| of.is_none_or(|number| watches.iter().all(|(of, _)| *of != number)));
-        router.cross_range_prefix_len(unwatched.map(|(item, _)| item))
+        let items = unwatched.map(|(item, _)| item);
+        if self.joins_next { joining(items).count() } else { router.cross_range_prefix_len(items) }
     }
 
     /// Reroutes commands that went to [the wrong range](dstore_wire::RefusalCode::Elsewhere). The first command gets a new destination, and
@@ -334,6 +344,11 @@ impl Queue {
             .map(|home| (Target::Range(home), Routing::ToHome));
         let (target, routing) =
             target.map(|target| (target, Routing::Direct)).or(home).unwrap_or((Target::Coordinator, Routing::Returned));
+        // The range has run none of the commands. Those that have left a transaction before must not join one again.
+        let was_direct = sub_batch.routing == Routing::Direct && sub_batch.target != Target::Coordinator;
+        if was_direct && routing == Routing::Returned && !rest.is_empty() && self.last_number >= self.joined_until {
+            (self.joins_next, self.by_runs_until) = (true, self.last_number + 1);
+        }
         self.sub_batch = Some(SubBatch {
             target,
             routing,
