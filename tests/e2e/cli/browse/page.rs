@@ -30,6 +30,10 @@ const TYPES: [(&str, &str, &[&str]); 10] = [
 ];
 
 fn fill(site: &mut Site) {
+    until("the feature level", || {
+        matches!(site.client.call(&[b"TS.CREATE", b"first"]), Ok(Reply::Simple(_))).then_some(())
+    });
+    site.call("DEL first");
     site.call("FT.CREATE notes SCHEMA text TEXT");
     for (name, command, _) in TYPES {
         let line = command.replace("KEY", &format!("app:{name}@"));

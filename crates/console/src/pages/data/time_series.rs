@@ -19,6 +19,11 @@ pub(super) struct SeriesPage {
     table: Table,
     /// Names and values, in turn.
     labels: Vec<Cell>,
+    retention_ms: u64,
+    /// The key whose rule writes to the series.
+    source: Cell,
+    /// The destination, the duration and the aggregator of each rule.
+    rules: Vec<Vec<Cell>>,
     /// The start of each bucket, with its minimum, mean and maximum. The last one has the page's first sample.
     points: Vec<Vec<Cell>>,
     bucket_ms: u64,
@@ -45,5 +50,7 @@ pub(super) fn page(client: &Client, key: &[u8], from: &[u8], count: u64) -> Resu
     let points = call("TS.RANGE", &format!("{start_ms} {end_ms} ALIGN start AGGREGATION min,avg,max {bucket_ms}"))?;
     let labels = rows_of(info.field("labels").items()).into_iter().flatten().collect();
     let table = Table { columns: &["Time", "Sample"], rows, next };
-    Ok(SeriesPage { table, labels, points: rows_of(points.items()), bucket_ms })
+    let (source, rules) = (Cell::of(info.field("sourceKey")), rows_of(info.field("rules").items()));
+    let retention_ms = info.field("retentionTime").number().unwrap_or(0);
+    Ok(SeriesPage { table, labels, retention_ms, source, rules, points: rows_of(points.items()), bucket_ms })
 }

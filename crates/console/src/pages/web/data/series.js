@@ -1,4 +1,4 @@
-// The labels and the chart of a time series.
+// The labels, the rules and the chart of a time series.
 
 import { svg } from "/chart.js";
 import { date, h, period, raw, soft } from "/data/format.js";
@@ -62,15 +62,26 @@ function draw(plot, points) {
   );
 }
 
-/** @param {{ labels: Text[], points: [number, Text, Text, Text][], bucket_ms: number }} page */
-export function seriesChart({ labels, points: rows, bucket_ms }) {
+/** @param {number} ms */
+const duration = (ms) => (ms < 1000 ? `${ms} ms` : period(ms / 1000));
+
+/** @param {{ labels: Text[], retention_ms: number, source: Text | null, rules: [Text, number, Text][] }} page */
+export function seriesFacts({ labels, retention_ms, source, rules }) {
+  const named = labels.map((label, place) => (place % 2 ? raw(label.text) : [place > 0 && ", ", soft(raw(label.text), "=")]));
+  return [
+    labels.length > 0 && h("p", {}, "Labels: ", named),
+    h("p", {}, retention_ms === 0 ? "Keeps all samples." : `Keeps the samples of the last ${duration(retention_ms)}.`),
+    source && h("p", {}, "Filled by a rule of ", raw(source.text)),
+    ...rules.map(([key, ms, aggregator]) => h("p", {}, `Rule: ${aggregator.text} of every ${duration(ms)} into `, raw(key.text))),
+  ];
+}
+
+/** @param {{ points: [number, Text, Text, Text][], bucket_ms: number }} page */
+export function seriesChart({ points: rows, bucket_ms }) {
   const all = rows.map(([ms, min, mean, max]) => ({ ms, min: Number(min.text), mean: Number(mean.text), max: Number(max.text) }));
   const points = all.filter(({ min, max }) => Number.isFinite(max - min));
-  const named = labels.map((label, place) => (place % 2 ? [raw(label.text), " "] : soft(raw(label.text), "=")));
-  const list = labels.length > 0 && h("p", {}, named);
-  if (points.length === 0) return [list];
+  if (points.length === 0) return [];
   const plot = svg("svg", { class: "plot", role: "img", "aria-label": "The samples over time" });
   new ResizeObserver(() => draw(plot, points)).observe(plot);
-  const bucket = bucket_ms < 1000 ? `${bucket_ms} ms` : period(bucket_ms / 1000);
-  return [list, h("figure", {}, h("figcaption", { class: "legend" }, `Mean, minimum and maximum of every ${bucket}`), plot)];
+  return [h("figure", {}, h("figcaption", { class: "legend" }, `Mean, minimum and maximum of every ${duration(bucket_ms)}`), plot)];
 }

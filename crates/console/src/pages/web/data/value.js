@@ -2,7 +2,7 @@
 
 import { ask } from "/data/ask.js";
 import { address, badge, bytesOf, count, date, facts, h, heading, link, name, pager, period, pieces, plural, problem, raw, rowsOf, size, soft, typeLabels } from "/data/format.js";
-import { sampleTime, sampleValue, seriesChart } from "/data/series.js";
+import { sampleTime, sampleValue, seriesChart, seriesFacts } from "/data/series.js";
 
 const unknown = ({ error }) => h("span", { class: "soft", title: error }, "unknown");
 const remaining = (ms) => `in ${period(Math.max(0, ms - Date.now()) / 1000)}`;
@@ -165,7 +165,7 @@ function content(view, value) {
   }
   const order = typeLabels[value.type]?.order;
   const remark = `${count(value.rows.length)}${value.len === null ? "" : ` of ${count(value.len)}`}${order ? `, ${order}` : ""}`;
-  return [...(value.points ? seriesChart(value) : []), pager(view, value.next, remark), table(view, value, "Nothing on this page.")];
+  return [...(value.points ? [...seriesFacts(value), ...seriesChart(value)] : []), pager(view, value.next, remark), table(view, value, "Nothing on this page.")];
 }
 
 export async function showKey(view, signal, show) {
