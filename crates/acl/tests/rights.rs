@@ -237,8 +237,8 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
             "user default on nopass sanitize-payload ~* &* +@all",
         ),
         (
-            "user a +@all -@timeseries -FT.synadd -migrate -cluster|meet (+ts.get ~k +get +@timeseries)",
-            "user a +@all (~k +get)",
+            "user a +@all -@timeseries -FT.synadd -migrate -cluster|meet (+ts.read ~k +get +ts.nrange)",
+            "user a +@all -@timeseries (~k +get)",
         ),
         ("user\ta\u{a0}on ~k\t+get # reads", "user a on ~k +get"),
         (" 1) \"user a on\"\n10) \"user b off\"", "user a on\nuser b"),

@@ -138,15 +138,15 @@ fn a_huge_value_passes_through_in_little_memory() {
     let mut input = import.process.stdin.take().unwrap();
     // An array of 200 strings of 1 MiB.
     input.write_all(b"REDIS0014\x1C\x01k\x40\xC8\0").unwrap();
-    let element = [&b"\0\0\x80\0\x10\0\0"[..], &vec![0; 1 << 20]].concat();
-    (0..200).for_each(|_| input.write_all(&element).unwrap());
+    let element = |index: u8| [&[0x40, index][..], b"\0\x80\0\x10\0\0", &vec![0; 1 << 20]].concat();
+    (0..200).for_each(|index| input.write_all(&element(index)).unwrap());
     let status = fs::read_to_string(format!("/proc/{}/status", import.process.id())).unwrap();
     let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
     assert!(peak_kib < 100 << 10, "{peak_kib} KiB");
     input.write_all(b"\0\x01a\x01v\xFF\0\0\0\0\0\0\0\0").unwrap();
     drop(input);
-    import.ends_with(Some(1));
-    assert_eq!(pair.node("GET a"), "v");
+    import.ends_with(Some(0));
+    assert_eq!(pair.node("GET a; ARCOUNT k"), "v 200");
 }
 
 #[test]
