@@ -380,6 +380,24 @@ fn a_rule_follows_a_renamed_series_and_ends_with_a_deleted_one() {
 }
 
 #[test]
+fn a_rule_that_has_ended_does_not_come_back_with_a_rename() {
+    converse(
+        &mut Store::new(1_000),
+        "TS.CREATE a => OK
+        TS.CREATE b => OK
+        TS.CREATE sums => OK
+        TS.CREATERULE a sums AGGREGATION sum 10 => OK
+        DEL sums => 1
+        TS.CREATE sums => OK
+        TS.CREATERULE b sums AGGREGATION sum 10 => OK
+        DEL b => 1
+        RENAME a b => OK
+        TS.MADD b 1 2 b 11 3 => 1 11
+        TS.INFO sums => totalSamples 0",
+    );
+}
+
+#[test]
 fn settings_give_the_options_and_rules_of_new_series() {
     let store = &mut Store::new(1_000);
     let shared = &mut store.state.shared;

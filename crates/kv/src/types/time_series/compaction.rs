@@ -158,7 +158,10 @@ impl<'a> SeriesWriter<'a> {
 
     /// Stores the series that have changed, in the order of their keys.
     pub(super) fn store(self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
-        self.opened.into_values().try_for_each(|series| series.store(evaluation))
+        self.opened.into_values().try_for_each(|mut series| {
+            series.header.is_restored = false;
+            series.store(evaluation)
+        })
     }
 }
 
@@ -205,10 +208,15 @@ impl<'a> Series<'a> {
             let bucketing = Bucketing::of(rule);
             let [first, last] = [*times.start(), *times.end()].map(|time_ms| bucketing.bucket_at(time_ms));
             let open = retained.samples.last().map(|sample| bucketing.bucket_at(sample.time_ms));
-            let whole_from_ms = if first.start_ms == *times.start() { first.start_ms } else { first.end_ms };
+            let keeps_samples = |bucket: Bucket| -> Result<bool, Stop> {
+                Ok(retained.samples.find(bucket.start_ms..=bucket.end_ms - 1, Direction::Forward, |_| true)?.is_some())
+            };
+            let whole_from_ms = if keeps_samples(first)? { first.end_ms } else { first.start_ms };
+            let stays_closed = open.is_some_and(|open| last.start_ms < open.start_ms) && keeps_samples(last)?;
+            let removed_to_ms = last.start_ms.saturating_sub(if stays_closed { rule.bucket_ms } else { 0 });
             // The bucket of the new last sample is open again, so it leaves the destination.
             let removed_from_ms = open.map_or(first.start_ms, |open| open.start_ms.min(whole_from_ms));
-            compactions.push((rule.destination.clone(), Compaction::Remove(removed_from_ms..=last.start_ms)));
+            compactions.push((rule.destination.clone(), Compaction::Remove(removed_from_ms..=removed_to_ms)));
             for bucket in [Some(first), (last != first).then_some(last)].into_iter().flatten() {
                 if open.is_some_and(|open| bucket.start_ms < open.start_ms) {
                     compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));

@@ -83,6 +83,7 @@ fn restore(
     let name = name_of(&slot)?;
     let mut series = Series { expires_at_ms, ..Series::new(evaluation, &name, slot, value.options)? };
     (series.header.source, series.header.rules) = (value.source.take(), std::mem::take(&mut value.rules));
+    series.header.is_restored = true;
     series.header.check_size()?;
     let labels = Labels(value.labels.drain(..).map(|(name, value)| (name.into(), value.into())).collect());
     series.set_labels(evaluation, &labels)?;

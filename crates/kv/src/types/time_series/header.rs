@@ -9,6 +9,7 @@ const IS_COMPRESSED: u64 = 1;
 const HAS_LABELS: u64 = 2;
 const HAS_SOURCE: u64 = 4;
 const IGNORES_SAMPLES: u64 = 8;
+const IS_RESTORED: u64 = 16;
 
 /// Each write logs the header, so it must stay short.
 const LINK_BYTES_MAX: usize = 256 << 10;
@@ -20,6 +21,8 @@ const RULE_BYTES_MAX: usize = 80;
 pub(super) struct Header {
     pub(super) options: SeriesOptions,
     pub(super) has_labels: bool,
+    /// Whether the series is as RESTORE has made it. Then its links may be meant for the name that a RENAME will give it.
+    pub(super) is_restored: bool,
     /// The series that had a rule for this one when it was last looked at.
     pub(super) source: Option<Vec<u8>>,
     /// The rules, oldest first. Their destinations may be gone.
@@ -41,7 +44,8 @@ impl Header {
         let flags = u64::from(options.is_compressed) * IS_COMPRESSED
             + u64::from(self.has_labels) * HAS_LABELS
             + u64::from(self.source.is_some()) * HAS_SOURCE
-            + u64::from(ignores_samples) * IGNORES_SAMPLES;
+            + u64::from(ignores_samples) * IGNORES_SAMPLES
+            + u64::from(self.is_restored) * IS_RESTORED;
         let policy = options.duplicate_policy.map_or(0, |policy| policy as u64);
         put_numbers(out, [flags, options.retention_ms, options.chunk_bytes.into(), policy, self.rules.len() as u64]);
         if ignores_samples {
@@ -70,7 +74,13 @@ impl Header {
         };
         let source = if flags & HAS_SOURCE == 0 { None } else { Some(take_string(bytes)?.to_vec()) };
         let rules = (0..rule_count).map(|_| decode_rule(bytes)).collect::<Option<_>>()?;
-        Some(Header { options, has_labels: flags & HAS_LABELS != 0, source, rules })
+        Some(Header {
+            options,
+            has_labels: flags & HAS_LABELS != 0,
+            is_restored: flags & IS_RESTORED != 0,
+            source,
+            rules,
+        })
     }
 }
 

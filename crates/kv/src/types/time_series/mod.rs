@@ -101,7 +101,7 @@ impl<'a> Series<'a> {
         evaluation.check_key(&slot)?;
         let version = evaluation.next_version();
         let samples = Samples::new(Records::new(evaluation.view, slot.data_key(), version));
-        let header = Header { options, has_labels: false, source: None, rules: Vec::new() };
+        let header = Header { options, has_labels: false, is_restored: false, source: None, rules: Vec::new() };
         let (name, version) = (name.clone(), Some(version));
         Ok(Series { name, slot, expires_at_ms: None, header, samples, version, is_changed: true })
     }

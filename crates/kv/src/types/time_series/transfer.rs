@@ -32,10 +32,16 @@ pub(crate) fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, l
     if links == Links::Dropped {
         (header.source, header.rules) = (None, Vec::new());
     }
-    let (name, expires_at_ms) = (name_of(&to)?, from.expires_at_ms());
-    let series = Series { name, slot: to, expires_at_ms, header, samples, version: Some(version), is_changed: true };
+    let (name, expires_at_ms) = (name_of(from)?, from.expires_at_ms());
+    let mut series =
+        Series { name, slot: to, expires_at_ms, header, samples, version: Some(version), is_changed: true };
+    // A link that has ended must not count again under the new name.
+    if links == Links::Renamed && !std::mem::take(&mut series.header.is_restored) {
+        series.drop_broken_links(evaluation)?;
+    }
+    let old_name = std::mem::replace(&mut series.name, name_of(&series.slot)?);
     if links == Links::Renamed {
-        redirect_links(evaluation, &series, &name_of(from)?)?;
+        redirect_links(evaluation, &series, &old_name)?;
     }
     series.store(evaluation)
 }
