@@ -1,4 +1,4 @@
-//! Replays the requests of JSON, search and sketches that `make test-oracle` has recorded, and expects the same bytes in reply.
+//! Replays the requests of JSON, search, sketches and time series that `make test-oracle` has recorded, and expects the same bytes in reply.
 //!
 //! The first character of a line in `recorded/` gives its meaning:
 //!

@@ -209,6 +209,10 @@ def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
         theirs, ours = last_samples(request, expected), last_samples(request, actual)
         if any(ours.get(key, 0) > theirs.get(key, 0) for key in COMPACTED):
             return "the oracle forgets the last sample of a destination if a correction has added it"
+    if request[0] == "TS.RANGE" and "LATEST" in request and len(expected.items) > 1:
+        *earlier, latest = expected.items
+        if int(latest.items[0].text) < int(earlier[-1].items[0].text) and earlier == list(actual.items):
+            return "the oracle puts an open bucket behind the later samples of an earlier rule"
     if request[-1] == "count" and "EMPTY" in request and "nan" in str(expected).lower():
         return "the oracle counts NaN among empty buckets, and Redis 8 documents 0"
     if any(word in request for word in ("var.p", "var.s")) and re.search(r"[+,]-\d", str(expected)):
