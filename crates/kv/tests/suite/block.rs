@@ -40,6 +40,8 @@ fn in_a_block(store: &mut Store, requests: &[Request]) -> Vec<Reply> {
     for (db, request) in requests {
         let mode = Mode::Write { stamp, ordinal: 0 };
         let (now_ms, limits, cursors) = (store.now_ms, &store.limits, &mut store.cursors);
+        let meter = &Meter::new(u64::MAX);
+        meter.set_unwatched(!store.is_watched);
         let context = Context {
             db: *db,
             mode,
@@ -47,7 +49,7 @@ fn in_a_block(store: &mut Store, requests: &[Request]) -> Vec<Reply> {
             limits,
             state: &store.state,
             cursors,
-            meter: &Meter::new(u64::MAX),
+            meter,
             user: None,
             spare: Vec::new(),
         };

@@ -51,6 +51,7 @@ impl View for Failing<'_> {
 fn run(spec: &'static CommandSpec, request: &[Bytes], view: &dyn View, stamp: Stamp) -> Result<Outcome, ViewError> {
     let (limits, mut cursors, mode) = (Limits::default(), Cursors::new(0), Mode::Write { stamp, ordinal: 0 });
     let (cursors, meter) = (&mut cursors, &Meter::new(u64::MAX));
+    meter.set_unwatched(true);
     let context = Context {
         db: 0,
         mode,
