@@ -126,8 +126,14 @@ fn the_status_shows_places_missing_copies_and_their_repair_and_a_removal_its_pro
     assert_eq!(wait_for_status(&cluster, "degraded: 4 of 5")["placement"]["ranges_short"], 0);
     cluster.remove(0, 4, &ids[4]);
 
+    // The moves must last long enough for a report of their progress.
+    let noise = String::from_iter((1..6_000u64).map(|at| format!("{:016x}", at.wrapping_mul(0x9E37_79B9_7F4A_7C15))));
+    for key in ["b", "f", "j", "o", "y"] {
+        query::<()>(cluster.address(0), &format!("SET {key} {noise}"));
+    }
+    administer(&cluster, 0, &["placement", "--move-bytes-per-second", "64KiB"]);
     let printed = administer(&cluster, 0, &["remove", &ids[3]]);
-    assert!(printed.contains(" B moved") && printed.ends_with("is removed\n"), "{printed}");
+    assert!(printed.contains("B moved") && printed.ends_with("is removed\n"), "{printed}");
     assert_eq!(cluster.wait_ended(3), Some(4));
     wait_for_status(&cluster, "healthy: 3 of 3");
     assert_eq!(query::<Vec<u64>>(cluster.address(1), "MGET a e i n z"), [1, 2, 3, 4, 5]);
