@@ -164,10 +164,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let has_upgrade = choose_level(&options, !temper.is_calm() && outage.is_none(), &mut limits);
-    if outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX {
-        move_tenant(options.seed, &mut habits);
-    }
-    add_retriers(&options, outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX, &mut habits);
+    use_newest_features(&options, outage.is_none() && limits.level_max >= dstore_node::LEVEL_MAX, &mut habits);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
     let mut settings = ClusterSettings {
@@ -241,6 +238,14 @@ fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -
         limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX + 1;
     }
     has_upgrade
+}
+
+/// Adds the habits that need the highest feature level, if the run `has_level`.
+fn use_newest_features(options: &Options, has_level: bool, habits: &mut Habits) {
+    if has_level {
+        move_tenant(options.seed, habits);
+    }
+    add_retriers(options, has_level, habits);
 }
 
 /// Gives the tenant a database from 16 on, in three fifths of the high seeds that have one.

@@ -60,7 +60,7 @@ pub(crate) fn valid_chunk_bytes(bytes: i64) -> Option<u32> {
     u32::try_from(bytes).ok().filter(|bytes| SeriesOptions::CHUNK_BYTES.contains(bytes) && bytes.is_multiple_of(8))
 }
 
-/// See the [module](self).
+/// The options and the rules that a new time series gets.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TimeSeriesDefaults {
     options: SeriesOptions,
