@@ -337,15 +337,15 @@ fn a_file_is_loaded() {
 #[test]
 fn a_source_with_more_databases_changes_no_other_one() {
     let scratch = Scratch::new("import-databases");
-    let redis = start_redis(&scratch, scratch.path(), &["--save", "", "--databases", "32"]);
+    let redis = start_redis(&scratch, scratch.path(), &["--save", "", "--databases", "512"]);
     let cluster = Plan::new("import-databases-nodes").start();
     let mut client = Client::connect(redis.address(), PATIENCE).unwrap();
-    client.call(&[b"SELECT", b"20"]).unwrap();
-    client.call(&[b"SET", b"key", b"of database 20"]).unwrap();
+    client.call(&[b"SELECT", b"256"]).unwrap();
+    client.call(&[b"SET", b"key", b"of database 256"]).unwrap();
     let mut import = Import::start(&format!("redis://{}", redis.address()), &cluster, &scratch);
-    assert!(!import.process.wait().unwrap().success());
+    assert!(!until("the import ends", || import.process.try_wait().unwrap()).success());
     let errors = std::fs::read_to_string(scratch.path().join("import.stderr")).unwrap();
-    assert!(errors.contains("database 20, which the cluster does not have"), "{errors}");
+    assert!(errors.contains("database 256, which the cluster does not have"), "{errors}");
     let size = Client::connect(cluster.address(0), PATIENCE).unwrap().call(&[b"EXISTS", b"key"]).unwrap();
     assert_eq!(format!("{size:?}"), "Integer(0)");
 }
