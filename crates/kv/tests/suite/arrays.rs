@@ -82,6 +82,29 @@ fn overwriting_with_a_value_of_the_same_size_splits_nothing() {
 }
 
 #[test]
+fn a_removal_of_most_elements_keeps_the_others_in_little_memory() {
+    let (store, values) = (&mut Store::new(1_000), format!(" {}", "x".repeat(170)).repeat(1_000));
+    (1..=40).for_each(|batch| converse(store, &format!("ARINSERT k{values} => {}", batch * 1_000 - 1)));
+    converse(store, "ARMSET k 0 first 20000 middle 9000000000 last => 1\nEXPIRE k 100 => 1");
+    let request = words("ARDELRANGE k 1 19999 39989 20001");
+    let (mode, may_hold) = (Mode::Write { stamp: store.next_stamp(), ordinal: 0 }, |bytes: usize| bytes < 1 << 20);
+    let meter = Meter::new(u64::MAX).with_memory(&may_hold);
+    assert!(store.evaluate_metered(resolve(&request).unwrap(), &request, mode, &meter).is_ok());
+    assert_eq!(store.run(&request), Reply::Integer(39_988));
+    converse(
+        store,
+        "ARCOUNT k => 13
+        ARLEN k => 9000000001
+        ARSCAN k 0 39989 => 0 first 20000 middle
+        AROP k 39990 39999 USED => 10
+        ARGET k 9000000000 => last
+        ARNEXT k => 40000
+        TTL k => 100",
+    );
+    store.data.check(true);
+}
+
+#[test]
 fn arrays_are_copied_restored_and_swept_like_other_keys() {
     for count in [5, 80_000] {
         let store = &mut filled(count, 3);

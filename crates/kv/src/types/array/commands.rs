@@ -106,7 +106,7 @@ fn remove(
         is_joined
     });
     let mut array = Array::open(evaluation, key)?;
-    let removed = array.elements.remove(&edits)?;
+    let removed = array.remove(evaluation, &edits)?;
     if removed > 0 {
         array.store(evaluation)?;
     }

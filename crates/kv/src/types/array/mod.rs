@@ -43,6 +43,11 @@ const ELEMENT_WORK: usize = 16;
 /// The bytes of elements that [`Filler`] stores at once.
 const FILLED_BYTES: usize = 1 << 20;
 
+/// A deleted record takes about 500 bytes of memory until it is applied. A removal of more copies the other elements to a new generation.
+const DELETED_RECORDS_MAX: u64 = 1 << 18;
+/// So does a removal of more than this, if it takes most elements.
+const FEW_DELETED_RECORDS: u64 = 1 << 14;
+
 /// Receives the value of an element with its index.
 type VisitValue<'v> = dyn FnMut(u64, &[u8]) -> Result<ControlFlow<()>, Stop> + 'v;
 
@@ -137,17 +142,26 @@ impl Elements<'_> {
         Ok(added)
     }
 
+    /// Whether one of these removals takes all elements.
+    fn is_emptied_by(&self, edits: &[Edit<'_>]) -> Result<bool, Stop> {
+        let top = edits.iter().find(|edit| edit.end >= self.len).filter(|top| top.end - top.start >= self.count);
+        top.map_or(Ok(false), |top| Ok(self.tree.first_index(0..top.start, false)?.is_none()))
+    }
+
+    /// Whether to copy the elements that these removals leave, instead of deleting the others.
+    fn is_rewritten_by(&self, edits: &[Edit<'_>]) -> Result<bool, Stop> {
+        // The count below takes at least one element, and 128 bytes, for a record.
+        let indexes: u64 = edits.iter().map(|edit| edit.end - edit.start).sum();
+        if indexes.min((self.bytes + 2 * self.count) / 128) <= FEW_DELETED_RECORDS {
+            return Ok(false);
+        }
+        let (records, elements) = self.tree.count_removed(edits, DELETED_RECORDS_MAX)?;
+        Ok(records > DELETED_RECORDS_MAX || (records > FEW_DELETED_RECORDS && elements > self.count / 2))
+    }
+
     /// Applies edits that remove elements. Returns their number.
     fn remove(&mut self, edits: &[Edit<'_>]) -> Result<u64, Stop> {
         let before = self.count;
-        if let Some(top) = edits.iter().find(|edit| edit.end >= self.len)
-            && top.end - top.start >= self.count
-            && self.tree.first_index(0..top.start, false)?.is_none()
-        {
-            // The sweep removes the records of the generation.
-            *self = Elements::default();
-            return Ok(before);
-        }
         let (mut slices, mut lost_last) = (SmallVec::<[u64; 4]>::new(), false);
         self.tree.edit(edits, false, &mut |index, bytes| {
             self.count -= 1;
@@ -202,6 +216,25 @@ impl<'a> Array<'a> {
         }
         evaluation.spend(edits.len() * ELEMENT_WORK)?;
         self.elements.set(edits)
+    }
+
+    /// Applies edits that remove elements. Returns their number. The sweep deletes the records of a generation that this ends.
+    fn remove(&mut self, evaluation: &mut Evaluation<'a>, edits: &[Edit<'_>]) -> Result<u64, Stop> {
+        if self.elements.is_emptied_by(edits)? {
+            return Ok(std::mem::take(&mut self.elements).count);
+        }
+        if !self.elements.is_rewritten_by(edits)? {
+            return self.elements.remove(edits);
+        }
+        let (old, mut filler) = (std::mem::take(&mut self.elements), Filler::default());
+        let starts = [0].into_iter().chain(edits.iter().map(|edit| edit.end));
+        for (start, end) in starts.zip(edits.iter().map(|edit| edit.start).chain([u64::MAX])) {
+            old.each(Span { indexes: start..end, is_reverse: false }, &mut |index, value| {
+                filler.push(evaluation, self, index, value).map(ControlFlow::Continue)
+            })?;
+        }
+        filler.finish(evaluation, self)?;
+        Ok(old.count - self.elements.count)
     }
 
     /// Stores the changes. An array without elements is removed.

@@ -208,7 +208,7 @@ impl<'a> Tree<'a> {
             }
             Stored::Float(bits) => {
                 let (digits, suffix) = array_float_text(f64::from_bits(bits));
-                float = SmallVec::<[u8; 40]>::from_iter(digits.iter().chain(suffix).copied());
+                float = SmallVec::<[u8; 64]>::from_iter(digits.iter().chain(suffix).copied());
                 &float
             }
         }))
@@ -296,6 +296,20 @@ impl<'a> Tree<'a> {
             Ok(ControlFlow::Break(()))
         })?;
         Ok(first)
+    }
+
+    /// The records and the elements that these removals would delete. Leaves count as if they were full. It stops behind `records_max`.
+    pub(super) fn count_removed(&self, edits: &[Edit<'_>], records_max: u64) -> Result<(u64, u64), Stop> {
+        let (mut bytes, mut elements) = (0, 0);
+        let records = |bytes: usize| (bytes / LEAF_BYTES) as u64;
+        for edit in edits {
+            self.each(edit.start..edit.end, false, &mut |_, stored| {
+                bytes += if matches!(stored, Stored::Long(_)) { LEAF_BYTES } else { 2 + stored.len() };
+                elements += 1;
+                Ok(if records(bytes) > records_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+        }
+        Ok((records(bytes), elements))
     }
 
     /// Applies edits that ascend and do not overlap. Each node is read and written once. See [`Pass`] for the other arguments.
