@@ -118,12 +118,14 @@ fmt:
 	scripts/lint --fix
 
 # The format comes first: it needs nothing installed. Clippy also compiles `tests/releases`, which guards the libraries' public items.
+# The server is checked alone too, as `make run` builds it: the rest of the workspace turns on more features of its dependencies.
 lint:
 	cargo fmt --all --check
 	@$(MAKE) --no-print-directory check-packages
 	scripts/lint
 	scripts/audit --offline
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+	cargo check --locked -p dstore-server
 
 check: lint
 	@scripts/count-skipped scripts/some-tests quick
