@@ -73,6 +73,21 @@ fn a_bloom_filter_has_no_false_negative_and_keeps_its_error_rate() {
 }
 
 #[test]
+fn many_items_get_the_same_answers_together_as_alone() {
+    for (fill, command) in [(FILLS[0], "BF.MEXISTS k"), (FILLS[2], "CMS.QUERY k")] {
+        let store = &mut filled(fill);
+        let mut ask = |items: std::ops::Range<u64>| match store.run(&words(&format!("{command} {}", joined(items, ""))))
+        {
+            Reply::Array(replies) => replies,
+            other => panic!("{other:?}"),
+        };
+        let alone = Vec::from_iter((1_000..2_000).flat_map(|item| ask(item..item + 1)));
+        assert!(alone.iter().any(|reply| *reply != alone[0]), "{command}");
+        assert_eq!(ask(1_000..2_000), alone, "{command}");
+    }
+}
+
+#[test]
 fn a_cuckoo_filter_loses_no_item_while_it_grows_and_is_compacted() {
     let (store, mut random, mut items) = (&mut Store::new(1_000), Random(1), Vec::new());
     converse(store, "CF.RESERVE k 256 EXPANSION 2 => OK");

@@ -29,6 +29,14 @@ impl View for Data {
         Ok(self.0.get(key).cloned())
     }
 
+    /// Two of three records count as cached, so that commands take both ways.
+    fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) -> Result<(), ViewError> {
+        for (at, key) in keys.iter().enumerate().filter(|(at, _)| at % 3 != 1) {
+            self.0.get(*key).into_iter().for_each(|value| visit(at, value));
+        }
+        Ok(())
+    }
+
     fn read_indexed(&self, _: Range<&[u8]>, _: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         Ok(true)
     }

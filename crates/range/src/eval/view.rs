@@ -63,10 +63,12 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
 
     fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) -> Result<(), ViewError> {
         self.engine.visit_cached(keys, &mut |at, value| {
-            if self.ownership.is_none_or(|ownership| ownership.has_unlocked(keys[at]))
-                && self.overlay.is_none_or(|overlay| matches!(overlay.get(keys[at]), OverlayLookup::Miss))
-            {
-                visit(at, value);
+            if self.ownership.is_none_or(|ownership| ownership.has_unlocked(keys[at])) {
+                match self.overlay.map_or(OverlayLookup::Miss, |overlay| overlay.get(keys[at])) {
+                    OverlayLookup::Value(newer) => visit(at, newer),
+                    OverlayLookup::Deleted => {}
+                    OverlayLookup::Miss => visit(at, value),
+                }
             }
         });
         Ok(())

@@ -14,6 +14,9 @@ use crate::eval::stop::Stop;
 use crate::types::sketch::chunks::{self, Misfit};
 use crate::types::sketch::{self, Opened, StoredSketch, arity_error, count, double, integer, one_or_all, within};
 
+/// The records of so many items are loaded together, and stay in the processor's cache until they are read.
+const PRELOADED_ITEMS: usize = 32;
+
 const BAD_DATA: &str = "ERR received bad data";
 
 fn check_error_rate(rate: f64, error: &'static str) -> Result<f64, Stop> {
@@ -98,13 +101,15 @@ fn add_items(
         (Opened::Missing(_), None) => return Err(Stop::error(NOT_FOUND)),
     };
     let mut replies = Vec::with_capacity(items.len());
-    for item in items {
-        match filter.add(item, evaluation.context.state.features.has_patches)? {
-            Added::New => replies.push(Reply::Boolean(true)),
-            Added::Present => replies.push(Reply::Boolean(false)),
-            Added::Refused(error) => {
-                replies.push(errors::constant(error));
-                break;
+    'items: for items in items.chunks(PRELOADED_ITEMS) {
+        for hashes in filter.hash_added(items)? {
+            match filter.add(hashes, evaluation.context.state.features.has_patches)? {
+                Added::New => replies.push(Reply::Boolean(true)),
+                Added::Present => replies.push(Reply::Boolean(false)),
+                Added::Refused(error) => {
+                    replies.push(errors::constant(error));
+                    break 'items;
+                }
             }
         }
     }
@@ -116,9 +121,13 @@ fn add_items(
 pub(super) fn exists(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let filter =
         StoredSketch::find(evaluation, Kind::BloomFilter, &command.args[1])?.map(BloomFilter::decode).transpose()?;
-    let has =
-        |item: &Bytes| filter.as_ref().map_or(Ok(false), |filter| filter.has(filter.hash(item)?)).map(Reply::Boolean);
-    let replies = command.args[2..].iter().map(has).collect::<Result<_, _>>()?;
+    let mut replies = Vec::with_capacity(command.args.len() - 2);
+    for items in command.args[2..].chunks(sketch::BATCH_PAGES_MAX) {
+        match &filter {
+            Some(filter) => replies.extend(filter.has_each(items)?.into_iter().map(Reply::Boolean)),
+            None => replies.extend(items.iter().map(|_| Reply::Boolean(false))),
+        }
+    }
     Ok(one_or_all(replies, command.spec.id == CommandId::BfExists))
 }
 

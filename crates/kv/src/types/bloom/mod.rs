@@ -7,13 +7,14 @@ mod commands;
 pub(super) mod descriptor;
 pub(crate) mod handlers;
 
+use bytes::Bytes;
 use dstore_rdb::{BloomHeader, BloomSubFilter};
 use dstore_storage::layout::head::Kind;
 
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::types::murmur::murmur64a;
-use crate::types::sketch::StoredSketch;
+use crate::types::sketch::{Batch, StoredSketch};
 
 const HASH_SEED: u64 = 0xC6A4_A793_5BD1_E995;
 /// The error rate of a sub-filter over that of the one before it.
@@ -61,9 +62,13 @@ impl Hashes {
 
     /// The position of each of its bits, in a sub-filter that begins at the byte `start`.
     fn bits(self, sub_filter: &BloomSubFilter, start: u64) -> impl ExactSizeIterator<Item = u64> + use<> {
-        let bits = sub_filter.bits;
-        (0..sub_filter.hashes)
-            .map(move |number| 8 * start + self.0.wrapping_add(self.1.wrapping_mul(number.into())) % bits)
+        let sub_filter = *sub_filter;
+        (0..sub_filter.hashes).map(move |number| self.bit(&sub_filter, start, number))
+    }
+
+    /// The position of one of these bits.
+    fn bit(self, sub_filter: &BloomSubFilter, start: u64, number: u32) -> u64 {
+        8 * start + self.0.wrapping_add(self.1.wrapping_mul(number.into())) % sub_filter.bits
     }
 }
 
@@ -100,8 +105,8 @@ impl<'a> BloomFilter<'a> {
         Ok(BloomFilter { sketch: StoredSketch::new(evaluation, Kind::BloomFilter, slot, header.bytes())?, header })
     }
 
-    fn hash(&self, item: &[u8]) -> Result<Hashes, Stop> {
-        self.sketch.array.spend(item.len()).map(|()| Hashes::of(item))
+    fn hash_each(&self, items: &[Bytes]) -> Result<Batch<Hashes>, Stop> {
+        items.iter().map(|item| self.sketch.array.spend(item.len()).map(|()| Hashes::of(item))).collect()
     }
 
     fn has(&self, hashes: Hashes) -> Result<bool, Stop> {
@@ -121,6 +126,32 @@ impl<'a> BloomFilter<'a> {
         Ok(false)
     }
 
+    /// [`BloomFilter::has`] for a [batch](super::sketch::BATCH_PAGES_MAX) of items. It reads the first bits of all together, then the second, and so on.
+    fn has_each(&self, items: &[Bytes]) -> Result<Batch<bool>, Stop> {
+        let hashes = self.hash_each(items)?;
+        if let [only] = hashes[..] {
+            return self.has(only).map(|has| Batch::from_elem(has, 1));
+        }
+        let (array, mut found) = (&self.sketch.array, Batch::from_elem(false, items.len()));
+        let mut start = array.len();
+        for sub_filter in self.header.sub_filters.iter().rev() {
+            start -= sub_filter.bytes;
+            let mut candidates = Batch::from_iter((0..items.len()).filter(|at| !found[*at]));
+            for number in 0..sub_filter.hashes {
+                if candidates.is_empty() {
+                    break;
+                }
+                array.spend(candidates.len() * BIT_COST)?;
+                let positions =
+                    Batch::from_iter(candidates.iter().map(|at| hashes[*at].bit(sub_filter, start, number)));
+                let mut are_set = array.has_bits(&positions)?.into_iter();
+                candidates.retain(|_| are_set.next() == Some(true));
+            }
+            candidates.into_iter().for_each(|at| found[at] = true);
+        }
+        Ok(found)
+    }
+
     fn last(&self) -> BloomSubFilter {
         *self.header.sub_filters.last().expect("a valid header has a sub-filter")
     }
@@ -131,9 +162,18 @@ impl<'a> BloomFilter<'a> {
         hashes.bits(&last, self.sketch.array.len() - last.bytes)
     }
 
+    /// The hashes of items that are about to be added. The first bits of several are loaded together.
+    fn hash_added(&self, items: &[Bytes]) -> Result<Batch<Hashes>, Stop> {
+        let hashes = self.hash_each(items)?;
+        if hashes.len() > 1 {
+            let first_bits = Batch::from_iter(hashes.iter().filter_map(|hashes| self.last_bits(*hashes).next()));
+            self.sketch.array.preload_bits(&first_bits)?;
+        }
+        Ok(hashes)
+    }
+
     /// `may_wait`: whether the feature level allows pending bits.
-    fn add(&mut self, item: &[u8], may_wait: bool) -> Result<Added, Stop> {
-        let hashes = self.hash(item)?;
+    fn add(&mut self, hashes: Hashes, may_wait: bool) -> Result<Added, Stop> {
         if !may_wait {
             self.sketch.array.preload(self.last_bits(hashes).map(|position| position / 8))?;
         }

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use crate::eval::change::{Change, Changes};
 use crate::eval::layer::{Bounds, Layer};
 
-/// More changes are kept in a tree, because an insertion into a vector moves half of it.
+/// More changes are kept in a tree, because an insertion into a vector moves half of it. Changes in ascending order move nothing.
 const FEW_MAX: usize = 96;
 
 /// Changed records in the order of their keys. A record of `None` stands for a removal.
@@ -84,10 +84,14 @@ impl Changed {
     pub(super) fn insert(&mut self, key: Bytes, record: Option<Bytes>) -> bool {
         let (word, bit) = filter_bit(&key);
         self.filter[word] |= bit;
-        if !self.many.is_empty() || self.few.len() == FEW_MAX {
+        let word = self.word_of(&key);
+        if self.many.is_empty() && self.few.last().is_none_or(|last| (last.word, &last.key) < (word, &key)) {
+            self.few.push(Entry { word, key, record });
+            return true;
+        }
+        if !self.many.is_empty() || self.few.len() >= FEW_MAX {
             return self.as_tree().insert(key, record).is_none();
         }
-        let word = self.word_of(&key);
         let found = self.search(word, &key);
         match found {
             Ok(at) => self.few[at] = Entry { word, key, record },
@@ -98,7 +102,7 @@ impl Changed {
 
     fn as_tree(&mut self) -> &mut BTreeMap<Bytes, Option<Bytes>> {
         if !self.few.is_empty() {
-            self.many = self.few.drain(..).map(|entry| (entry.key, entry.record)).collect();
+            self.many = std::mem::take(&mut self.few).into_iter().map(|entry| (entry.key, entry.record)).collect();
         }
         &mut self.many
     }
@@ -165,5 +169,19 @@ mod tests {
             }
         }
         assert!(tree.len() > FEW_MAX);
+    }
+
+    #[test]
+    fn a_change_behind_many_ascending_ones_finds_its_place() {
+        let key_of = |number: u64| Bytes::from([&b"a prefixT"[..], &number.to_be_bytes()].concat());
+        let mut changed = Changed::new(8);
+        assert!((0..1_000).all(|number| changed.insert(key_of(2 * number), None)));
+        assert_eq!(
+            (changed.few.len(), changed.get(&key_of(500)), changed.get(&key_of(501))),
+            (1_000, Some(&None), None)
+        );
+        assert!(!changed.insert(key_of(1_998), None) && changed.insert(key_of(501), None));
+        let behind = changed.nearest((Excluded(&key_of(500)[..]), Unbounded), Direction::Forward);
+        assert_eq!((behind, changed.many.len()), (Some((&key_of(501), None)), 1_001));
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn increment(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
 /// `CMS.QUERY key item...`
 pub(super) fn query(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let sketch = CountMin::existing(evaluation, &command.args[1])?;
-    command.args[2..].iter().map(|item| sketch.estimate(item).map(count)).collect::<Result<_, _>>().map(Reply::Array)
+    Ok(Reply::Array(sketch.estimates(&command.args[2..])?.into_iter().map(count).collect()))
 }
 
 /// `CMS.INFO key`

@@ -10,14 +10,14 @@ mod commands;
 pub(super) mod descriptor;
 pub(crate) mod handlers;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use dstore_rdb::CountMinHeader;
 use dstore_storage::layout::head::Kind;
 
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::types::murmur::murmur32;
-use crate::types::sketch::{StoredSketch, check_restorable};
+use crate::types::sketch::{BATCH_PAGES_MAX, Batch, StoredSketch, check_restorable};
 
 const COUNTER_BYTES: usize = size_of::<u32>();
 /// What the meter charges for finding a counter, besides its page and the item's bytes.
@@ -54,13 +54,21 @@ impl<'a> CountMin<'a> {
         Ok((row * self.header.width + column) * COUNTER_BYTES as u64)
     }
 
-    /// The lowest of an item's counters.
-    fn estimate(&self, item: &[u8]) -> Result<u32, Stop> {
-        let mut estimate = u32::MAX;
-        for row in 0..self.header.depth {
-            estimate = estimate.min(u32::from_le_bytes(self.sketch.array.get(self.offset(item, row)?)?));
+    /// The lowest of each item's counters.
+    fn estimates(&self, items: &[Bytes]) -> Result<Batch<u32>, Stop> {
+        let mut estimates = Batch::from_elem(u32::MAX, items.len());
+        let mut counters = (0..items.len()).flat_map(|at| (0..self.header.depth).map(move |row| (at, row)));
+        loop {
+            let batch = Batch::from_iter(counters.by_ref().take(BATCH_PAGES_MAX));
+            if batch.is_empty() {
+                return Ok(estimates);
+            }
+            let offsets: Result<Batch<u64>, Stop> =
+                batch.iter().map(|&(at, row)| self.offset(&items[at], row)).collect();
+            for ((at, _), counter) in batch.into_iter().zip(self.sketch.array.get_each(&offsets?)?) {
+                estimates[at] = estimates[at].min(u32::from_le_bytes(counter));
+            }
         }
-        Ok(estimate)
     }
 
     /// Returns the new estimate. Counters stay at their maximum.

@@ -5,6 +5,7 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
+use smallvec::SmallVec;
 
 use super::pending::{BUFFER_BYTES_MEAN, PendingBits};
 use crate::eval::errors::TOO_MANY_PAGES;
@@ -18,13 +19,18 @@ pub(super) const PAGE_BYTES: usize = 256;
 const PAGE_BITS: u64 = 8 * PAGE_BYTES as u64;
 /// An array up to this length stays in the head, as a small collection does.
 const HEAD_BYTES_MAX: u64 = 1 << 10;
-/// A read of up to so many pages uses lookups, which the record cache answers. A longer one is a scan.
-const LOOKUPS_MAX: usize = 256;
+/// The record cache is asked for up to so many pages at once, which costs half as much as a lookup for each.
+pub(crate) const BATCH_PAGES_MAX: usize = 256;
+/// Fewer pages are looked up one by one.
+const BATCH_PAGES_MIN: usize = 8;
 /// The bytes of existing sketches that one command, MULTI or script may change. Each page is a record of its log entry, and replicas apply
 /// an entry without a pause. One of Redis's chunks of 16 MiB fits.
 pub(crate) const REWRITTEN_BYTES_MAX: usize = 20 << 20;
 
 type Page = [u8; PAGE_BYTES];
+type PageFlags = [bool; BATCH_PAGES_MAX];
+/// A value for each page of a batch. Those of a usual command need no allocation.
+pub(crate) type Batch<T> = SmallVec<[T; 32]>;
 
 /// An array of bytes, with the changes of a command on top. Bytes that were never written are zero.
 pub(crate) struct PagedArray<'a> {
@@ -132,6 +138,14 @@ impl<'a> PagedArray<'a> {
         Ok(())
     }
 
+    /// The same for bits, which may be pending.
+    pub(crate) fn preload_bits(&self, positions: &[u64]) -> Result<(), Stop> {
+        if let (Some(_), Some(records)) = (&self.pending, self.records()) {
+            PendingBits::preload(records, self.len, positions);
+        }
+        self.preload(positions.iter().map(|position| position / 8))
+    }
+
     /// Copies a stored page from `start` on. `out` must hold zeros.
     fn read_stored(&self, number: u32, start: usize, out: &mut [u8]) -> Result<(), Stop> {
         match &self.stored {
@@ -146,19 +160,41 @@ impl<'a> PagedArray<'a> {
         Ok(())
     }
 
-    /// Fills `out`, which must hold zeros, with the bytes from `offset` on.
-    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), Stop> {
-        let span = offset..offset + out.len() as u64;
-        let is_scanned = out.len() > LOOKUPS_MAX * PAGE_BYTES && matches!(self.stored, Stored::Records(_));
-        if is_scanned {
-            self.scan(offset, out)?;
+    /// Lends `visit` those of these stored pages that the record cache has, each with its position. Returns which these are.
+    fn visit_cached(&self, numbers: &[u32], mut visit: impl FnMut(usize, &[u8])) -> Result<PageFlags, Stop> {
+        let mut is_cached = [false; BATCH_PAGES_MAX];
+        if let (Stored::Records(records), BATCH_PAGES_MIN..) = (&self.stored, numbers.len()) {
+            records.visit_cached(Table::SketchPages, numbers, |at, page| {
+                is_cached[at] = true;
+                visit(at, page);
+            })?;
         }
-        for (number, part, done) in pages_of(span) {
-            let out = &mut out[done..done + part.len()];
-            match self.changed.get(&number) {
-                Some(page) => out.copy_from_slice(&page[part]),
-                None if is_scanned => {}
-                None => self.read_stored(number, part.start, out)?,
+        Ok(is_cached)
+    }
+
+    /// [`PagedArray::read`] for many pages. If the record cache lacks a quarter of a batch, a scan reads the rest.
+    fn read_in_batches(&self, offset: u64, out: &mut [u8]) -> Result<(), Stop> {
+        let span = offset..offset + out.len() as u64;
+        let mut pages = pages_of(span.clone());
+        loop {
+            let batch = Vec::from_iter(pages.by_ref().take(BATCH_PAGES_MAX));
+            let Some(&(_, _, start)) = batch.first() else { break };
+            let is_cached = self.visit_cached(&Vec::from_iter(batch.iter().map(|page| page.0)), |at, page| {
+                let (_, part, done) = &batch[at];
+                copy_from(page, part.start, &mut out[*done..done + part.len()]);
+            })?;
+            let others = batch.iter().zip(is_cached).filter(|(_, is_cached)| !is_cached);
+            if others.clone().count() > BATCH_PAGES_MAX / 4 && matches!(self.stored, Stored::Records(_)) {
+                self.scan(offset + start as u64, &mut out[start..])?;
+                break;
+            }
+            for ((number, part, done), _) in others {
+                self.read_stored(*number, part.start, &mut out[*done..done + part.len()])?;
+            }
+        }
+        for (number, part, done) in pages_of(span).filter(|_| !self.changed.is_empty()) {
+            if let Some(page) = self.changed.get(&number) {
+                out[done..done + part.len()].copy_from_slice(&page[part]);
             }
         }
         Ok(())
@@ -178,9 +214,36 @@ impl<'a> PagedArray<'a> {
         Ok(())
     }
 
+    /// Fills `out`, which must hold zeros, with the bytes from `offset` on.
+    pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), Stop> {
+        for (number, part, done) in pages_of(offset..offset + out.len() as u64) {
+            let out = &mut out[done..done + part.len()];
+            match self.changed.get(&number) {
+                Some(page) => out.copy_from_slice(&page[part]),
+                None => self.read_stored(number, part.start, out)?,
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn get<const N: usize>(&self, offset: u64) -> Result<[u8; N], Stop> {
         let mut bytes = [0; N];
         self.read(offset, &mut bytes).map(|()| bytes)
+    }
+
+    /// The `N` bytes at each of up to [`BATCH_PAGES_MAX`] offsets. These must be multiples of `N`, and `N` a power of two.
+    pub(crate) fn get_each<const N: usize>(&self, offsets: &[u64]) -> Result<Batch<[u8; N]>, Stop> {
+        let numbers = Batch::from_iter(offsets.iter().map(|offset| (offset / PAGE_BYTES as u64) as u32));
+        let mut values = Batch::from_elem([0; N], offsets.len());
+        let is_cached = self.visit_cached(&numbers, |at, page| {
+            copy_from(page, offsets[at] as usize % PAGE_BYTES, &mut values[at]);
+        })?;
+        for (at, value) in values.iter_mut().enumerate() {
+            if !is_cached[at] || self.changed.contains_key(&numbers[at]) {
+                *value = self.get(offsets[at])?;
+            }
+        }
+        Ok(values)
     }
 
     /// A copy of a span, which counts as work and as memory of the command.
@@ -189,7 +252,11 @@ impl<'a> PagedArray<'a> {
         self.spend(len)?;
         self.meter.hold(len)?;
         let mut bytes = vec![0; len];
-        self.read(span.start, &mut bytes)?;
+        if len < BATCH_PAGES_MIN * PAGE_BYTES {
+            self.read(span.start, &mut bytes)?;
+        } else {
+            self.read_in_batches(span.start, &mut bytes)?;
+        }
         if let Some((pending, records)) = self.pending.as_ref().zip(self.records()) {
             pending.apply(records, self.len, span.start, &mut bytes)?;
         }
@@ -198,7 +265,18 @@ impl<'a> PagedArray<'a> {
 
     /// Whether a bit is set. Position 0 is the lowest bit of the first byte.
     pub(crate) fn has_bit(&self, position: u64) -> Result<bool, Stop> {
-        if self.get::<1>(position / 8)?[0] >> (position % 8) & 1 != 0 {
+        self.has_bit_of(self.get(position / 8)?, position)
+    }
+
+    /// The same for up to [`BATCH_PAGES_MAX`] bits.
+    pub(crate) fn has_bits(&self, positions: &[u64]) -> Result<Batch<bool>, Stop> {
+        let bytes = self.get_each(&Batch::from_iter(positions.iter().map(|position| position / 8)))?;
+        bytes.into_iter().zip(positions).map(|(byte, position)| self.has_bit_of(byte, *position)).collect()
+    }
+
+    /// Whether a bit is set in its byte, or is pending.
+    fn has_bit_of(&self, [byte]: [u8; 1], position: u64) -> Result<bool, Stop> {
+        if byte >> (position % 8) & 1 != 0 {
             return Ok(true);
         }
         self.pending
@@ -246,15 +324,15 @@ impl<'a> PagedArray<'a> {
         if let Some(page) = self.changed.get_mut(&number) {
             return Ok(change(&mut page[part]));
         }
-        let mut before = [0; PAGE_BYTES];
-        self.read_stored(number, 0, &mut before)?;
-        let mut page = before;
+        let (mut page, mut before) = (Box::new([0; PAGE_BYTES]), [0; PAGE_BYTES]);
+        self.read_stored(number, 0, &mut page[..])?;
+        before[part.clone()].copy_from_slice(&page[part.clone()]);
         let result = change(&mut page[part.clone()]);
         if page[part.clone()] != before[part] {
             if let Stored::Records(records) = &self.stored {
                 count_rewrite(self.meter, (records.generation(), number), PAGE_BYTES)?;
             }
-            self.changed.insert(number, Box::new(page));
+            self.changed.insert(number, page);
             let key_bytes = self.records().map_or(0, Records::prefix_len);
             self.meter.spend(RECORD_BYTES + key_bytes as u64)?;
             self.meter.hold(self.changed.len() * (PAGE_BYTES + CHANGE_OVERHEAD_BYTES + key_bytes))?;

@@ -19,7 +19,7 @@ use bytes::{Buf, Bytes};
 use dstore_resp::Reply;
 use dstore_storage::layout::head::{Head, Kind};
 
-pub(super) use self::array::{PagedArray, REWRITTEN_BYTES_MAX};
+pub(super) use self::array::{BATCH_PAGES_MAX, Batch, PagedArray, REWRITTEN_BYTES_MAX};
 use self::pending::PendingBits;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::number::parse_i64;

@@ -127,6 +127,14 @@ impl PendingBits {
         self.encoded().as_chunks().0.iter().copied().map(u64::from_le_bytes)
     }
 
+    /// Says that these positions are about to be searched. The few buffers of higher levels stay in the processor's cache anyway.
+    pub(super) fn preload(records: &Records<'_>, len: u64, positions: &[u64]) {
+        for level in 1..levels(len).saturating_sub(1) {
+            let keys = positions.iter().map(|position| BufferId::covering(level, *position).key());
+            records.preload_numbered(Table::SketchBits, keys);
+        }
+    }
+
     /// Whether the head or a buffer has this position.
     pub(super) fn has(&self, records: &Records<'_>, len: u64, position: u64) -> Result<bool, Stop> {
         let wanted = position as u32;
