@@ -85,6 +85,26 @@ fn a_pipeline_that_meets_a_hot_key_sends_only_that_command_alone() {
 }
 
 #[test]
+fn a_pipeline_of_samples_whose_rules_reach_into_another_range_shares_its_transactions() {
+    let cluster = &mut cut_cluster();
+    let for_each_series = |cluster: &mut Cluster, line: &str, reply: &str| {
+        let (client, before) = (cluster.connect(3), entries(cluster));
+        (0..50).for_each(|number| cluster.send(3, client, &line.replace('#', &number.to_string())));
+        assert_eq!(replies(cluster, 3, 50), [reply; 50], "{line}");
+        entries(cluster) - before
+    };
+    for line in ["TS.CREATE k#", "TS.CREATE z#", "TS.CREATERULE k# z# AGGREGATION sum 10"] {
+        for_each_series(cluster, line, "+OK");
+    }
+    for_each_series(cluster, "TS.ADD k# 1 5", ":1");
+    // Each of these samples closes a bucket.
+    let logged = for_each_series(cluster, "TS.ADD k# 11 7", ":11");
+    assert!(logged <= 12, "{logged} entries");
+    assert_eq!(run(cluster, 3, "TS.GET z49"), "*2 :0 +5");
+    assert_nothing_is_left(cluster);
+}
+
+#[test]
 fn a_long_write_waits_in_the_queue_for_a_transaction_that_has_read_its_key() {
     let cluster = &mut cut_cluster();
     let add = "EVAL for\ti=1,30000\tdo\tredis.call('incr',KEYS[1])end\treturn(1) 1 a";
