@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use anyhow::Context;
-use dstore_resp::DATABASES;
+use dstore_resp::{DATABASES, DatabaseCount};
 use dstore_transfer::command::{Command, format_key_name, parse_number};
 use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
 
@@ -175,7 +175,9 @@ pub(crate) fn report_uncopied_scripts_and_config(
     let theirs = source.config_get("databases")?.and_then(|count| parse_number::<u64>(&count)).unwrap_or(0);
     if theirs > u64::from(DATABASES) && theirs > cluster.count_cluster_databases()? {
         report.print_message(&format!(
-            "the source has {theirs} databases. The import adds to the cluster only as many as their keys need; CONFIG SET databases adds more"
+            "warning: the source has {theirs} databases, and the import adds only those that have keys. For clients that select the \
+             others, run CONFIG SET databases {} on the cluster",
+            theirs.min(DatabaseCount::MAX.get() as u64)
         ));
     }
     // Servers print the same fraction with more or fewer zeros.

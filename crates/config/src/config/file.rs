@@ -99,7 +99,13 @@ fn fit<T: DeserializeOwned>(key: &str, value: Value) -> Result<Value, String> {
     };
     let Err(why) = check(&value) else { return Ok(value) };
     if why.starts_with("unknown field") {
-        return Err(why);
+        let is_shared = ["databases", "maxmemory", "maxmemory_policy", "notify_keyspace_events"].contains(&key);
+        let command = || format!("CONFIG SET {}", key.replace('_', "-"));
+        return Err(if is_shared {
+            format!("{key} is a setting of the whole cluster: use {}", command())
+        } else {
+            why
+        });
     }
     let forms = match &value {
         Value::String(text) => readings(text.trim()),

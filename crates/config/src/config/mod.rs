@@ -219,6 +219,12 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_of_the_cluster_is_refused_with_its_command() {
+        let error = parse("data_dir = \"x\"\nmaxmemory-policy = \"allkeys-lru\"\n").unwrap_err().to_string();
+        assert!(error.contains("use CONFIG SET maxmemory-policy"), "{error}");
+    }
+
+    #[test]
     fn a_malformed_value_is_refused_with_its_line() {
         let error = parse("data_dir = \"x\"\n\nmemory_bytes_max = \"lots\"\n").unwrap_err().to_string();
         assert!(error.contains("line 3"), "{error}");

@@ -39,7 +39,7 @@ fn further_databases_are_imported_split_backed_up_and_exported() {
         run(command.args(args).args(["--connect", &address.to_string()]).current_dir(pair.scratch.path()), b"")
     };
     tool(&["backup", "backups"]);
-    tool(&["export", "dump.rdb"]);
+    assert_has(&tool(&["export", "dump.rdb"]), "the server needs `databases 64` or more");
     for restore in [&["undo", "backups", "--at", "2"][..], &["import", "dump.rdb"]] {
         assert_eq!(pair.node("FLUSHALL; SELECT 40; DBSIZE; SELECT 63; DBSIZE"), "OK OK 0 OK 0");
         tool(restore);

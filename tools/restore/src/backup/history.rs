@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args;
 use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, RemovalCause};
 use dstore_config::terminal::say;
+use dstore_import::undo::is_mergeable;
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
@@ -91,6 +92,11 @@ impl ListKeyHistory {
                 true => ("what has expired at", " --persist-expired"),
                 false => ("the largest loss, which began at", ""),
             };
+            if last.and_then(|last| last.after.as_ref()).is_some_and(|now| !is_mergeable(now.head.kind)) {
+                say(
+                    "this type cannot be merged: add --into-db N for a copy of the old value, or --overwrite to replace the key\n",
+                );
+            }
             say(&format!("to get back {what} {}:\n  {} --merge{flag}\n", time(stamp.ms()), undo(stamp)));
         }
         let Some(last) = last.filter(|last| loss.is_none_or(|loss| loss.last_stamp != last.stamp)) else { return };

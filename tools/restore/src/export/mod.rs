@@ -208,6 +208,10 @@ fn print_export_summary(written: &ExportSummary) -> ExitCode {
         }
         RdbFormat::Valkey => "Valkey loads it from 9.0 on\n",
     });
+    if written.last_database >= dstore_resp::DATABASES {
+        let count = u16::from(written.last_database) + 1;
+        say(&format!("the server needs `databases {count}` or more in its configuration\n"));
+    }
     if written.documents > 0 {
         say(&format!(
             "{} keys are JSON documents: only a server with a JSON module loads the file\n",

@@ -95,6 +95,8 @@ impl RdbFormat {
 pub(super) struct ExportSummary {
     pub(super) format: RdbFormat,
     pub(super) keys: u64,
+    /// The highest database that the file selects.
+    pub(super) last_database: u8,
     /// The number of exported keys that are JSON documents.
     pub(super) documents: u64,
     /// The same for sketches, such as Bloom filters.
@@ -191,6 +193,12 @@ pub(super) fn write_rdb_file(
             Err(error) => format = error.downcast::<FormatTooOldError>()?.0,
         }
     }
+}
+
+/// The name of a key, with its database unless that is 0.
+fn describe_key(db: u8, name: &[u8]) -> String {
+    let name = name.escape_ascii();
+    if db == 0 { name.to_string() } else { format!("{name} (database {db})") }
 }
 
 fn add_to_listing(listing: &mut CappedListing, line: impl std::fmt::Display) {
@@ -327,6 +335,7 @@ impl RdbExporter {
             if key::is_head(data_key)? {
                 if std::mem::take(&mut is_first) {
                     self.rdb.database(db.into());
+                    self.written.last_database = db;
                 }
                 let name = Bytes::from(key::decode(data_key)?.key);
                 let head = Head::decode(record)?;
@@ -336,15 +345,15 @@ impl RdbExporter {
                     Some(_) if head.expires_at_ms.is_some_and(|ms| ms <= last.ms()) => {}
                     Some(needed) if self.may_upgrade => return Err(FormatTooOldError(needed).into()),
                     Some(_) if head.kind.is_sketch() => {
-                        add_to_listing(&mut self.written.sketches_left_out, name.escape_ascii())
+                        add_to_listing(&mut self.written.sketches_left_out, describe_key(db, &name))
                     }
                     Some(_) if head.kind == Kind::TimeSeries => {
-                        add_to_listing(&mut self.written.time_series_left_out, name.escape_ascii())
+                        add_to_listing(&mut self.written.time_series_left_out, describe_key(db, &name))
                     }
                     Some(_) if head.kind == Kind::Array => {
-                        add_to_listing(&mut self.written.arrays_left_out, name.escape_ascii())
+                        add_to_listing(&mut self.written.arrays_left_out, describe_key(db, &name))
                     }
-                    Some(_) => add_to_listing(&mut self.written.vector_sets_left_out, name.escape_ascii()),
+                    Some(_) => add_to_listing(&mut self.written.vector_sets_left_out, describe_key(db, &name)),
                 }
                 line.show(|_| format!("{} keys are written", HumanCount(self.written.keys)));
             }
@@ -378,7 +387,7 @@ impl RdbExporter {
             other => bail!("key {} cannot be written: {other:?}", name.escape_ascii()),
         };
         let deadline_ms = deadline_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        if let Some(payload) = self.convert_dump_to_rdb_format(name, payload)? {
+        if let Some(payload) = self.convert_dump_to_rdb_format(db, name, payload)? {
             self.rdb.dumped(&name[..], deadline_ms, &payload)?;
             self.written.keys += 1;
             self.written.documents += u64::from(is_json(&payload));
@@ -389,11 +398,11 @@ impl RdbExporter {
     }
 
     /// Converts a DUMP payload to the file's RDB format. None if the format cannot hold the value.
-    fn convert_dump_to_rdb_format(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
+    fn convert_dump_to_rdb_format(&mut self, db: u8, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
         let parts = payload.strip_prefix(&[RDB_TYPE_MODULE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
         if parts.is_some_and(|parts| parts.name() == ModuleName::SUGGESTIONS) {
             if !self.has_search {
-                add_to_listing(&mut self.written.suggestions_left_out, name.escape_ascii());
+                add_to_listing(&mut self.written.suggestions_left_out, describe_key(db, name));
                 return Ok(None);
             }
             self.require_search_module()?;
@@ -403,13 +412,13 @@ impl RdbExporter {
         match (RdbFormat::oldest_for_payload(&payload), self.written.format) {
             (needed, format) if self.may_upgrade && needed > format => Err(FormatTooOldError(needed).into()),
             (RdbFormat::Redis74, RdbFormat::Common) => {
-                add_to_listing(&mut self.written.left_out, name.escape_ascii());
+                add_to_listing(&mut self.written.left_out, describe_key(db, name));
                 Ok(None)
             }
             (RdbFormat::Redis74, RdbFormat::Valkey) => hash(Dialect::Valkey, u64::MAX),
             (RdbFormat::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
             (RdbFormat::Redis88, format) if format != RdbFormat::Redis88 => {
-                add_to_listing(&mut self.written.downgraded_streams, name.escape_ascii());
+                add_to_listing(&mut self.written.downgraded_streams, describe_key(db, name));
                 Ok(Some(payload))
             }
             _ => Ok(Some(payload)),
