@@ -43,8 +43,8 @@ const ELEMENT_WORK: usize = 16;
 /// The bytes of elements that [`Filler`] stores at once.
 const FILLED_BYTES: usize = 1 << 20;
 
-/// A deleted record takes about 500 bytes of memory until it is applied. A removal of more copies the other elements to a new generation.
-const DELETED_RECORDS_MAX: u64 = 1 << 18;
+/// A deleted record takes about 800 bytes of memory until it is applied. A removal of more copies the other elements to a new generation.
+const DELETED_RECORDS_MAX: u64 = 200_000;
 /// So does a removal of more than this, if it takes most elements.
 const FEW_DELETED_RECORDS: u64 = 1 << 14;
 
