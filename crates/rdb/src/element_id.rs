@@ -2,10 +2,10 @@
 
 use crate::value::StreamId;
 
-/// Identifies an element of a hash, set, sorted set or stream, whatever its value is.
+/// Identifies an element of a hash, set, sorted set, stream or time series, whatever its value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElementId<'a> {
-    /// A field of a hash, or a member of a set or sorted set, by its name.
+    /// A field of a hash, or a member of a set or sorted set, by its name. The name of a sample is its time, as a big-endian `u64`.
     Member(&'a [u8]),
     /// An entry of a stream.
     Entry(StreamId),

@@ -85,6 +85,9 @@ pub(crate) fn restore(value: &[u8]) {
     run(&[b"sort", b"key", b"by", b"nosort"]);
     run(&[b"kv.vrestore", b"copy", &payload]);
     run(&[b"kv.tsrestore", b"copy", &payload]);
+    run(&[b"kv.tsmerge", b"merged", b"0", &payload]);
+    run(&[b"kv.tsbackfill", b"merged", b"0", &payload]);
+    run(&[b"kv.tsdump", b"key", b"0"]);
     run(&[b"vsim", b"key", b"ele", b"a"]);
     run(&[b"vrem", b"key", b"a"]);
     for line in SKETCH_USES.into_iter().chain(ARRAY_USES).chain(SERIES_USES) {

@@ -11,6 +11,7 @@ use dstore_storage::layout::head::{Head, Kind};
 use super::collection::members::{names_in_page, split_place};
 use super::collection::records::Table;
 use super::stream::stored_ids::{self, GroupNames};
+use super::time_series::times_in_record;
 use super::{hash, set};
 
 /// The records of one key that a write has changed, by what follows the key's name in their storage keys. That is empty for the head.
@@ -71,8 +72,28 @@ fn each_in_record(kind: Kind, sub: &[u8], record: &Bytes, groups: &GroupNames, v
     }
 }
 
-/// Visits the elements that a write has removed from a hash, set, sorted set or stream. `changed` must be of the key's current generation,
-/// and `read_before` returns one of these records as it was before the write.
+/// [`each_removed_element`] for a time series. Each write has a chunk with hundreds of samples, so their ids are not encoded to be compared.
+fn each_removed_sample<E>(
+    changed: &ChangedRecords<'_>,
+    read_before: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
+    visit: &mut dyn FnMut(Removal<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let times_in =
+        |sub: &[u8], record: Option<&Bytes>| record.and_then(|it| times_in_record(sub, it)).unwrap_or_default();
+    let mut stored = Vec::from_iter(changed.iter().flat_map(|(sub, after)| times_in(sub, after.as_ref())));
+    stored.sort();
+    for sub in changed.keys() {
+        for time_ms in times_in(sub, read_before(sub)?.as_ref()) {
+            if stored.binary_search(&time_ms).is_err() {
+                visit(Removal { element: ElementId::Member(&time_ms.to_be_bytes()), is_acknowledgement: false })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Visits the elements that a write has removed from a hash, set, sorted set, stream or time series. `changed` must be of the key's current
+/// generation, and `read_before` returns one of these records as it was before the write.
 ///
 /// Members that a sorted set only detaches count as removed when the sweep deletes them.
 ///
@@ -84,6 +105,9 @@ pub fn each_removed_element<E>(
     read_before: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
     visit: &mut dyn FnMut(Removal<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
+    if kind == Kind::TimeSeries {
+        return each_removed_sample(changed, read_before, visit);
+    }
     // Each change of a consumer or a pending entry also writes or deletes the record of its group.
     let mut groups = GroupNames::new();
     for (sub, after) in changed.iter().filter(|(sub, _)| is_in(sub, Table::Groups)) {

@@ -23,7 +23,7 @@ pub(crate) fn call(store: &mut Store, args: &[&str]) -> Reply {
 }
 
 /// The strings and numbers of a reply, with spaces between them.
-fn flat(reply: &Reply) -> String {
+pub(crate) fn flat(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => (*text).to_owned(),
         Reply::Bulk(text) | Reply::Error(text) | Reply::Status(text) => String::from_utf8_lossy(text).into_owned(),

@@ -40,6 +40,7 @@ mod stream_merges;
 mod streams;
 mod support;
 mod time_series;
+mod time_series_parts;
 mod vector_filters;
 mod vector_requests;
 mod vector_sets;

@@ -13,13 +13,13 @@ use dstore_testkit::requests::Random;
 use crate::json::{converse, run_examples};
 use crate::support::{Store, owner, words};
 
-fn run(store: &mut Store, line: &str) -> Reply {
+pub(crate) fn run(store: &mut Store, line: &str) -> Reply {
     let reply = store.run(&words(line));
     assert!(!matches!(reply, Reply::Error(_)), "{line:.100}: {reply:?}");
     reply
 }
 
-fn rows(store: &mut Store, line: &str) -> Vec<(u64, f64)> {
+pub(crate) fn rows(store: &mut Store, line: &str) -> Vec<(u64, f64)> {
     let mut encoded = Vec::new();
     encode(&run(store, line), ProtocolVersion::Resp2, &mut encoded);
     let lines = Vec::from_iter(str::from_utf8(&encoded).unwrap().lines());
@@ -27,17 +27,17 @@ fn rows(store: &mut Store, line: &str) -> Vec<(u64, f64)> {
     lines[1..].chunks(3).map(|row| (row[1][1..].parse().unwrap(), row[2][1..].parse().unwrap())).collect()
 }
 
-fn dump(store: &mut Store, key: &str) -> Bytes {
+pub(crate) fn dump(store: &mut Store, key: &str) -> Bytes {
     let Reply::Bulk(payload) = run(store, &format!("DUMP {key}")) else { panic!("{key} has no payload") };
     payload
 }
 
-fn restore(store: &mut Store, key: &str, payload: Bytes) -> Reply {
+pub(crate) fn restore(store: &mut Store, key: &str, payload: Bytes) -> Reply {
     store.run(&[words(&format!("RESTORE {key} 0")), vec![payload, "REPLACE".into()]].concat())
 }
 
 /// Adds a sample for each of these seconds, with values that hardly compress.
-fn fill(store: &mut Store, key: &str, seconds: std::ops::Range<u64>) {
+pub(crate) fn fill(store: &mut Store, key: &str, seconds: std::ops::Range<u64>) {
     for part in Vec::from_iter(seconds).chunks(500) {
         let samples = part.iter().map(|second| format!(" {key} {} {}", second * 1000, (*second as f64).sin()));
         run(store, &format!("TS.MADD{}", String::from_iter(samples)));

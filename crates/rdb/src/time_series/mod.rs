@@ -131,6 +131,9 @@ pub struct TimeSeriesValue {
 }
 
 impl TimeSeriesValue {
+    /// The samples in each part but the last, when a series moves in parts. They fit into 160 KiB.
+    pub const PART_SAMPLES: usize = 8192;
+
     /// Whether a value that begins with these bytes, from its RDB type on, is a time series.
     pub fn is_value(value: &[u8]) -> bool {
         ModuleParts::of_value(value, 0).is_ok_and(|parts| parts.name() == ModuleName::TIME_SERIES)

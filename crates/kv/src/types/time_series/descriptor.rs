@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_rdb::TimeSeriesValue;
-use dstore_resp::Reply;
 use dstore_storage::Direction;
 
 use super::labels::Labels;
@@ -12,7 +11,7 @@ use super::samples::ALL_TIMES;
 use super::transfer::name_of;
 use super::{Series, index};
 use crate::eval::errors;
-use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
+use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -40,15 +39,21 @@ pub(super) fn record_bytes(series: &Series<'_>) -> Result<u64, Stop> {
     Ok(series.samples.older_bytes() + series.samples.older_chunks() * chunk_bytes + series.labels()?.bytes_len() as u64)
 }
 
-/// The payload has the rules and the source, as a value in Redis's files does. Redis's own DUMP leaves them out, but its RESTORE takes them.
-fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
-    let mut series = Series::existing(evaluation, &Bytes::copy_from_slice(key))?;
+/// A series without its samples. It has the rules and the source, as a value in Redis's files does. Redis's own DUMP leaves them out, but
+/// its RESTORE takes them.
+pub(super) fn definition<'a>(evaluation: &Evaluation<'a>, series: &mut Series<'a>) -> Result<TimeSeriesValue, Stop> {
     // An undo reads a backup that has only the keys that it brings back.
     series.drop_links(evaluation, true)?;
     let mut value = TimeSeriesValue::default();
     value.labels = series.labels()?.0.iter().map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
-    (value.name, value.options) = (key.to_vec(), series.header.options);
+    (value.name, value.options) = (series.name.to_vec(), series.header.options);
     (value.source, value.rules) = (series.header.source.take(), std::mem::take(&mut series.header.rules));
+    Ok(value)
+}
+
+fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
+    let mut series = Series::existing(evaluation, &Bytes::copy_from_slice(key))?;
+    let mut value = definition(evaluation, &mut series)?;
     let (mut room, mut counted_bytes) = (ReplyRoom::new(evaluation), 0);
     series.samples.visit(series.retained_from_ms()..=*ALL_TIMES.end(), Direction::Forward, |sample| {
         value.push(sample);
@@ -62,7 +67,7 @@ fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec
     Ok(Some(value.dump()))
 }
 
-fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<TimeSeriesValue, Stop> {
+pub(super) fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<TimeSeriesValue, Stop> {
     if !evaluation.context.state.features.has_arrays_and_time_series {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
@@ -85,11 +90,7 @@ fn restore(
     (series.header.source, series.header.rules) = (value.source.take(), std::mem::take(&mut value.rules));
     series.header.is_restored = true;
     series.header.check_size()?;
-    let labels = Labels(value.labels.drain(..).map(|(name, value)| (name.into(), value.into())).collect());
-    series.set_labels(evaluation, &labels)?;
-    if !labels.is_empty() {
-        index::collect_garbage(evaluation, &name)?;
-    }
+    restore_labels(evaluation, &mut series, &mut value)?;
     for sample in value.samples() {
         if series.samples.push(sample) {
             series.samples.records.maybe_spill(&[]);
@@ -100,19 +101,13 @@ fn restore(
     series.store(evaluation)
 }
 
-/// `KV.TSRESTORE key payload`: appends the samples of a payload, and passes the rules by. So a series can be restored in pieces.
-pub(super) fn restore_more(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let mut series = Series::existing(evaluation, &command.args[1])?;
-    let value = decode(evaluation, &Dumped::new(&command.args[2], evaluation.context.limits.value_bytes_max)?)?;
-    if value.samples().next().zip(series.samples.last()).is_some_and(|(next, last)| next.time_ms <= last.time_ms) {
-        return Err(Stop::error("ERR TSDB: the samples must be later than those of the series"));
-    }
-    for sample in value.samples() {
-        if series.samples.push(sample) {
-            series.samples.records.hold(value.chunk_bytes())?;
-        }
-    }
-    series.is_changed = true;
-    series.tell(evaluation, "ts.add");
-    series.store(evaluation).map(|()| Reply::OK)
+/// Gives a series the labels of a payload.
+pub(super) fn restore_labels(
+    evaluation: &mut Evaluation<'_>,
+    series: &mut Series<'_>,
+    value: &mut TimeSeriesValue,
+) -> Result<(), Stop> {
+    let labels = Labels(value.labels.drain(..).map(|(name, value)| (name.into(), value.into())).collect());
+    series.set_labels(evaluation, &labels)?;
+    if labels.is_empty() { Ok(()) } else { index::collect_garbage(evaluation, &series.name) }
 }

@@ -2,8 +2,7 @@
 
 use dstore_resp::CommandId;
 
-use super::commands::{create, filtered, read, rules, write};
-use super::descriptor;
+use super::commands::{create, filtered, parts, read, rules, write};
 use crate::eval::evaluation::Handler;
 
 pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
@@ -22,7 +21,10 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::TsMRange | CommandId::TsMRevRange => filtered::range,
         CommandId::TsQueryIndex => filtered::keys,
         CommandId::TsRange | CommandId::TsRevRange => read::range,
-        CommandId::KvTsRestore => descriptor::restore_more,
+        CommandId::KvTsBackfill => parts::backfill,
+        CommandId::KvTsDump => parts::dump,
+        CommandId::KvTsMerge => parts::merge,
+        CommandId::KvTsRestore => parts::restore,
         _ => return None,
     })
 }

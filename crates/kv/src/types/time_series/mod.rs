@@ -24,6 +24,7 @@ mod header;
 mod index;
 mod labels;
 mod samples;
+mod stored_times;
 mod transfer;
 
 use bytes::Bytes;
@@ -34,6 +35,7 @@ use self::header::Header;
 pub(crate) use self::index::forget_removed;
 use self::labels::Labels;
 use self::samples::Samples;
+pub(crate) use self::stored_times::times_in_record;
 pub(crate) use self::transfer::{Links, transfer};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;

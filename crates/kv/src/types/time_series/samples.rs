@@ -39,12 +39,12 @@ pub(super) struct StoredChunk<'r> {
 }
 
 impl<'r> StoredChunk<'r> {
-    fn decode(key: &[u8], mut record: &'r [u8]) -> Option<StoredChunk<'r>> {
+    pub(super) fn decode(key: &[u8], mut record: &'r [u8]) -> Option<StoredChunk<'r>> {
         let ([count], first) = (take_numbers(&mut record)?, take_sample(&mut record)?);
         Some(StoredChunk { count, first, last_ms: u64::from_be_bytes(key.try_into().ok()?), bits: record })
     }
 
-    fn samples(&self) -> ChunkReader<'r> {
+    pub(super) fn samples(&self) -> ChunkReader<'r> {
         ChunkReader::new(self.count, self.first, self.bits)
     }
 
@@ -122,23 +122,9 @@ impl<'a> Samples<'a> {
     }
 
     /// Reads the end of a head.
-    pub(super) fn decode(records: Records<'a>, mut bytes: &[u8]) -> Option<Samples<'a>> {
-        let [chunks, samples, older_bytes, floor_ms] = take_numbers(&mut bytes)?;
-        let [count, bit_len, distance_ms, leading_zeros, trailing_zeros] = take_numbers(&mut bytes)?;
-        let (first, last) = (take_sample(&mut bytes)?, take_sample(&mut bytes)?);
-        let (leading_zeros, trailing_zeros) = (leading_zeros.try_into().ok()?, trailing_zeros.try_into().ok()?);
-        let state = ChunkState { last, distance_ms, leading_zeros, trailing_zeros };
-        let mut bits = Vec::with_capacity(bytes.len() + CompressedChunk::SAMPLE_BYTES_MAX);
-        bits.extend_from_slice(bytes);
-        let newest = CompressedChunk { count, first, state, bit_len, bytes: bits };
-        let older = Totals { chunks, samples, bytes: older_bytes };
-        (bit_len.div_ceil(8) == bytes.len() as u64).then_some(Samples {
-            records,
-            older,
-            floor_ms,
-            newest,
-            dropped: None,
-        })
+    pub(super) fn decode(records: Records<'a>, bytes: &[u8]) -> Option<Samples<'a>> {
+        let (older, floor_ms, newest) = decode_fields(bytes)?;
+        Some(Samples { records, older, floor_ms, newest, dropped: None })
     }
 
     /// Adds its fields to a head, and returns the bytes that follow them.
@@ -347,10 +333,10 @@ impl<'a> Samples<'a> {
         is_full
     }
 
-    /// Stores a sample that is not later than all others. If its time is taken, `merge` makes the value from the old one.
-    pub(super) fn upsert(&mut self, sample: Sample, merge: impl FnOnce(f64) -> Result<f64, Stop>) -> Result<(), Stop> {
+    /// The samples of the chunk that a time belongs in, with its record unless it is the newest. The meter counts them as rewritten.
+    fn chunk_for(&self, time_ms: u64) -> Result<(Option<Extent>, Vec<Sample>), Stop> {
         let (mut extent, mut samples) = (None, Vec::new());
-        let _ = self.scan(sample.time_ms..=*ALL_TIMES.end(), Direction::Forward, &mut |chunk| {
+        let _ = self.scan(time_ms..=*ALL_TIMES.end(), Direction::Forward, &mut |chunk| {
             (extent, samples) = (Some(chunk.extent()), chunk.samples().collect());
             Ok(ControlFlow::Break(()))
         })?;
@@ -358,6 +344,12 @@ impl<'a> Samples<'a> {
             samples.extend(self.newest.samples());
         }
         self.records.spend(2 * samples.len() * SAMPLE_COST)?;
+        Ok((extent, samples))
+    }
+
+    /// Stores a sample that is not later than all others. If its time is taken, `merge` makes the value from the old one.
+    pub(super) fn upsert(&mut self, sample: Sample, merge: impl FnOnce(f64) -> Result<f64, Stop>) -> Result<(), Stop> {
+        let (extent, mut samples) = self.chunk_for(sample.time_ms)?;
         match samples.binary_search_by_key(&sample.time_ms, |it| it.time_ms) {
             Ok(at) => samples[at].value = merge(samples[at].value)?,
             Err(at) => samples.insert(at, sample),
@@ -374,6 +366,41 @@ impl<'a> Samples<'a> {
                 self.put_record(&chunk);
             }
             None => self.newest = chunk,
+        }
+        Ok(())
+    }
+
+    /// Those of these ascending samples whose times are free.
+    pub(super) fn lacking(&self, mut samples: &[Sample]) -> Result<Vec<Sample>, Stop> {
+        let mut lacking = Vec::new();
+        while let Some(first) = samples.first() {
+            let (extent, present) = self.chunk_for(first.time_ms)?;
+            let is_free = |sample: &&Sample| present.binary_search_by_key(&sample.time_ms, |it| it.time_ms).is_err();
+            lacking.extend(split_off_for(extent, &mut samples).iter().filter(is_free));
+        }
+        Ok(lacking)
+    }
+
+    /// Adds ascending samples whose times are free. Each chunk is rewritten once.
+    pub(super) fn insert_all(&mut self, mut added: &[Sample]) -> Result<(), Stop> {
+        while let Some(first) = added.first() {
+            let (extent, mut samples) = self.chunk_for(first.time_ms)?;
+            samples.extend(split_off_for(extent, &mut added));
+            samples.sort_by_key(|sample| sample.time_ms);
+            extent.into_iter().for_each(|extent| self.remove_record(extent));
+            let mut chunk = CompressedChunk::default();
+            for sample in samples {
+                if chunk.bytes.len() >= CHUNK_BYTES {
+                    self.put_record(&std::mem::take(&mut chunk));
+                }
+                chunk.push(sample);
+            }
+            if extent.is_some() {
+                self.put_record(&chunk)
+            } else {
+                self.newest = chunk
+            }
+            self.records.hold(0)?;
         }
         Ok(())
     }
@@ -465,6 +492,31 @@ impl<'a> Samples<'a> {
         self.records.remove(Table::SampleChunks, &extent.last_ms.to_be_bytes());
         self.older -= Totals::from(extent);
     }
+}
+
+/// Reads the end of a head: the totals, the floor and the newest chunk.
+fn decode_fields(mut bytes: &[u8]) -> Option<(Totals, u64, CompressedChunk)> {
+    let [chunks, samples, older_bytes, floor_ms] = take_numbers(&mut bytes)?;
+    let [count, bit_len, distance_ms, leading_zeros, trailing_zeros] = take_numbers(&mut bytes)?;
+    let (first, last) = (take_sample(&mut bytes)?, take_sample(&mut bytes)?);
+    let (leading_zeros, trailing_zeros) = (leading_zeros.try_into().ok()?, trailing_zeros.try_into().ok()?);
+    let state = ChunkState { last, distance_ms, leading_zeros, trailing_zeros };
+    let mut bits = Vec::with_capacity(bytes.len() + CompressedChunk::SAMPLE_BYTES_MAX);
+    bits.extend_from_slice(bytes);
+    let newest = CompressedChunk { count, first, state, bit_len, bytes: bits };
+    let older = Totals { chunks, samples, bytes: older_bytes };
+    (bit_len.div_ceil(8) == bytes.len() as u64).then_some((older, floor_ms, newest))
+}
+
+/// The newest chunk, from the end of a head.
+pub(super) fn newest_chunk(bytes: &[u8]) -> Option<CompressedChunk> {
+    decode_fields(bytes).map(|(.., newest)| newest)
+}
+
+/// Takes the ascending samples that belong in a chunk from the front. The newest chunk has no extent, and takes all.
+fn split_off_for<'s>(extent: Option<Extent>, samples: &mut &'s [Sample]) -> &'s [Sample] {
+    let len = samples.partition_point(|sample| extent.is_none_or(|extent| sample.time_ms <= extent.last_ms));
+    samples.split_off(..len).unwrap_or_default()
 }
 
 fn compress(samples: &[Sample]) -> CompressedChunk {

@@ -55,6 +55,15 @@ rows! {
         in Generic("1.4.0", "O(K) in the number of samples between the times", "Gives the samples between two times, newest first")
         args("key from:string to:string LATEST? FILTER_BY_TS=timestamp:integer?* FILTER_BY_VALUE=values{min:double max:double}? COUNT=count:integer? ALIGN=alignment:string? AGGREGATION=aggregation{aggregators:string duration:integer BUCKETTIMESTAMP=position:string? EMPTY?}?");
 
+    KvTsBackfill "kv.tsbackfill" 4 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
+        in Generic("0.1.0", "O(N*M) in the samples after the payload and the number of rules", "Writes the buckets that the rules of a DUMP payload have missed")
+        args("key end:integer payload:string");
+    KvTsDump "kv.tsdump" -2 [READONLY] @[] keys(1, 1, 1: RO ACCESS)
+        in Generic("0.1.0", "O(1)", "Gives a part of a time series as a DUMP payload")
+        args("key from:integer?");
+    KvTsMerge "kv.tsmerge" 4 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
+        in Generic("0.1.0", "O(N*M) in the samples of the payload and the number of rules", "Adds what a time series lacks of a DUMP payload")
+        args("key end:integer payload:string");
     KvTsRestore "kv.tsrestore" 3 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
         in Generic("0.1.0", "O(N) in the samples of the payload", "Appends the samples of a DUMP payload to a time series")
         args("key payload:string");

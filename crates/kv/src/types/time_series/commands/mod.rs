@@ -3,6 +3,7 @@
 mod arguments;
 pub(super) mod create;
 pub(super) mod filtered;
+pub(super) mod parts;
 mod query;
 pub(super) mod read;
 mod replies;

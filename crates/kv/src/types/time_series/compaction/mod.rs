@@ -3,6 +3,8 @@
 //! A rule keeps its open bucket in the head of its source. So most new samples touch one key, and one range. The destination is read and
 //! written only when a bucket closes, or when a closed one changes.
 
+mod merge;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -11,6 +13,7 @@ use bytes::Bytes;
 use dstore_rdb::{Aggregator, CompactionRule, CompressedChunk, DuplicatePolicy, Sample};
 use dstore_storage::Direction;
 
+pub(super) use self::merge::CopiedTimes;
 use super::aggregate::{Accumulator, Bucket, Bucketing, is_number};
 use super::samples::{ALL_TIMES, Samples};
 use super::{Opened, Series};
@@ -207,7 +210,7 @@ impl<'a> Series<'a> {
         for rule in &mut self.header.rules {
             let bucketing = Bucketing::of(rule);
             let [first, last] = [*times.start(), *times.end()].map(|time_ms| bucketing.bucket_at(time_ms));
-            let open = retained.samples.last().map(|sample| bucketing.bucket_at(sample.time_ms));
+            let open = retained.open_bucket(rule);
             let keeps_samples = |bucket: Bucket| -> Result<bool, Stop> {
                 Ok(retained.samples.find(bucket.start_ms..=bucket.end_ms - 1, Direction::Forward, |_| true)?.is_some())
             };
@@ -250,6 +253,11 @@ impl Retained<'_, '_> {
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(accumulator)
+    }
+
+    /// The bucket of the last sample.
+    fn open_bucket(&self, rule: &CompactionRule) -> Option<Bucket> {
+        self.samples.last().map(|last| Bucketing::of(rule).bucket_at(last.time_ms))
     }
 
     fn reopen(&self, rule: &mut CompactionRule, bucket: Bucket) -> Result<(), Stop> {

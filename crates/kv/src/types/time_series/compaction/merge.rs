@@ -1,0 +1,195 @@
+//! Merges an older copy into a series that is in use: its samples, its links, and the buckets that its rules have missed.
+
+use std::ops::ControlFlow;
+
+use dstore_rdb::{CompactionRule, PartialAggregate, Sample, SeriesOptions};
+use dstore_storage::Direction;
+
+use super::{Compactions, Retained, SAMPLE_COST, SeriesWriter, advance};
+use crate::eval::evaluation::Evaluation;
+use crate::eval::stop::Stop;
+use crate::types::time_series::Series;
+use crate::types::time_series::aggregate::{Bucket, Bucketing};
+use crate::types::time_series::samples::{ALL_TIMES, Samples};
+
+/// The memory of a bucket that is to be written, besides the key of its destination.
+const COMPACTION_BYTES: usize = 96;
+
+/// The times for which an older copy had all samples.
+#[derive(Clone, Copy)]
+pub(in crate::types::time_series) struct CopiedTimes {
+    /// The first time within its retention.
+    from_ms: u64,
+    /// The time after its last sample.
+    end_ms: u64,
+}
+
+impl CopiedTimes {
+    pub(in crate::types::time_series) fn new(options: &SeriesOptions, end_ms: u64) -> CopiedTimes {
+        CopiedTimes { from_ms: options.retained_from_ms(end_ms.saturating_sub(1)), end_ms }
+    }
+}
+
+impl<'a> SeriesWriter<'a> {
+    /// Adds those of these ascending samples of an older copy that an open series lacks, and returns their number.
+    ///
+    /// A destination has its own older copy. So the rules aggregate only the buckets that now have samples of both.
+    pub(in crate::types::time_series) fn merge(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        name: &[u8],
+        samples: &[Sample],
+        copied: CopiedTimes,
+    ) -> Result<u64, Stop> {
+        let series = self.opened.get_mut(name).expect("the caller has opened it");
+        let Some(newest) = samples.last() else { return Ok(0) };
+        evaluation.spend((1 + series.header.rules.len()) * samples.len() * SAMPLE_COST)?;
+        let from_ms = series.retained_from_ms().max(series.header.options.retained_from_ms(newest.time_ms));
+        let lacking = series.samples.lacking(&samples[samples.partition_point(|it| it.time_ms < from_ms)..])?;
+        if lacking.is_empty() {
+            return Ok(0);
+        }
+        let (mut shared, mut held_bytes) = (Vec::new(), 0);
+        for rule in &series.header.rules {
+            let buckets = shared_buckets(&series.samples, rule, &lacking)?;
+            held_bytes += buckets.len() * (COMPACTION_BYTES + rule.destination.len());
+            evaluation.context.meter.hold(held_bytes)?;
+            shared.push(buckets);
+        }
+        series.samples.insert_all(&lacking)?;
+        series.is_changed = true;
+
+        let (retained, mut compactions) = (Retained { from_ms, samples: &series.samples }, Compactions::new());
+        for (rule, buckets) in series.header.rules.iter_mut().zip(shared) {
+            let open = retained.open_bucket(rule).expect("samples were added");
+            if open.start_ms <= lacking[lacking.len() - 1].time_ms {
+                retained.reopen(rule, open)?;
+            }
+            for bucket in buckets.into_iter().filter(|it| *it != open && it.start_ms >= from_ms.max(copied.from_ms)) {
+                compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));
+            }
+        }
+        self.compact(evaluation, name, compactions).map(|()| lacking.len() as u64)
+    }
+
+    /// Takes a rule of an older copy. If the open series still has it, its destination gets the closed buckets that it lacks, from the one
+    /// that was open in that copy on. Returns their number.
+    pub(in crate::types::time_series) fn backfill(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        name: &[u8],
+        old: &CompactionRule,
+        copied: CopiedTimes,
+    ) -> Result<u64, Stop> {
+        if !self.opened.contains_key(&old.destination[..]) {
+            Series::find(evaluation, &old.destination)?.into_iter().for_each(|found| self.insert(found));
+        }
+        let series = &self.opened[name];
+        let rule = self.opened.get(&old.destination[..]).and_then(|destination| series.rule_for(destination));
+        if old.destination == name || rule.is_none_or(|rule| unstarted(rule) != unstarted(old)) {
+            return Ok(0);
+        }
+        let (_, closed) = replay(series, old, copied)?;
+        let destination = self.opened.get_mut(&old.destination[..]).expect("it has the rule");
+        let lacking = destination.samples.lacking(&closed)?;
+        if !lacking.is_empty() {
+            destination.samples.insert_all(&lacking)?;
+            destination.is_changed = true;
+            destination.tell(evaluation, "ts.add:dest");
+        }
+        self.hold(evaluation).map(|()| lacking.len() as u64)
+    }
+}
+
+impl<'a> Series<'a> {
+    /// Adds the links of an older copy, as far as TS.CREATERULE would allow them. Each counts once the other series links back.
+    pub(in crate::types::time_series) fn add_links(
+        &mut self,
+        evaluation: &Evaluation<'a>,
+        source: Option<Vec<u8>>,
+        rules: &[CompactionRule],
+        copied: CopiedTimes,
+    ) -> Result<(), Stop> {
+        if self.header.source.is_none() && self.header.rules.is_empty() && source.is_some() {
+            (self.header.source, self.is_changed) = (source, true);
+        }
+        for old in rules {
+            evaluation.spend(self.header.rules.len() * SAMPLE_COST)?;
+            let is_taken = self.header.rules.iter().any(|own| own.destination == old.destination);
+            if self.header.source.is_none() && !is_taken && old.destination != self.name {
+                let rule = self.with_open_bucket(old, copied)?;
+                self.header.rules.push(rule);
+                self.is_changed = true;
+            }
+            self.header.check_size()?;
+        }
+        self.header.check_size()
+    }
+
+    /// A rule of an older copy, with the bucket that is open now.
+    fn with_open_bucket(&self, old: &CompactionRule, copied: CopiedTimes) -> Result<CompactionRule, Stop> {
+        let (retained, mut rule) =
+            (Retained { from_ms: self.retained_from_ms(), samples: &self.samples }, unstarted(old));
+        match retained.open_bucket(old) {
+            Some(open) if old.open_bucket_ms.map_or(open.start_ms < copied.end_ms, |ms| ms == open.start_ms) => {
+                (rule, _) = replay(self, old, copied)?
+            }
+            Some(open) => retained.reopen(&mut rule, open)?,
+            None => {}
+        }
+        Ok(rule)
+    }
+}
+
+/// The same rule before its first sample.
+fn unstarted(rule: &CompactionRule) -> CompactionRule {
+    CompactionRule { open_bucket_ms: None, partial: PartialAggregate::default(), ..rule.clone() }
+}
+
+/// Runs a rule of an older copy over the samples from its open bucket on. Returns its last state, and the buckets that it has closed.
+fn replay(
+    series: &Series<'_>,
+    old: &CompactionRule,
+    copied: CopiedTimes,
+) -> Result<(CompactionRule, Vec<Sample>), Stop> {
+    let (samples, retained_from_ms) = (&series.samples, series.retained_from_ms());
+    // If the copy's retention had cut the open bucket, only the rule remembers the first samples.
+    let resumes = old.open_bucket_ms.is_none_or(|ms| ms < copied.from_ms) && retained_from_ms <= copied.end_ms;
+    let (mut rule, from_ms) = match resumes {
+        true => (old.clone(), copied.end_ms),
+        false => (unstarted(old), old.open_bucket_ms.unwrap_or(0).max(retained_from_ms)),
+    };
+    // The aggregator twa also needs the sample before a bucket.
+    let mut last = match from_ms.checked_sub(1) {
+        Some(to_ms) => samples.find(retained_from_ms..=to_ms, Direction::Backward, |_| true)?,
+        None => None,
+    };
+    if let Some(before) = last.filter(|_| !resumes) {
+        advance(&mut rule, None, before);
+    }
+    let mut closed = Vec::new();
+    samples.visit(from_ms..=*ALL_TIMES.end(), Direction::Forward, |sample| {
+        let bucket = advance(&mut rule, last.replace(sample), sample);
+        closed.extend(bucket.filter(|bucket| resumes || bucket.time_ms >= from_ms));
+        samples.records.hold(closed.len() * COMPACTION_BYTES)?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok((rule, closed))
+}
+
+/// The buckets of a rule that have samples and will get some of the `added` ones; and the open bucket, if these will close it.
+fn shared_buckets(samples: &Samples<'_>, rule: &CompactionRule, added: &[Sample]) -> Result<Vec<Bucket>, Stop> {
+    let (bucketing, mut buckets, mut rest) = (Bucketing::of(rule), Vec::new(), added);
+    while let Some(first) = rest.first() {
+        let times = bucketing.bucket_at(first.time_ms).start_ms..=*ALL_TIMES.end();
+        let Some(present) = samples.find(times, Direction::Forward, |_| true)? else { break };
+        let bucket = bucketing.bucket_at(present.time_ms);
+        let [start, end] = [bucket.start_ms, bucket.end_ms].map(|ms| rest.partition_point(|it| it.time_ms < ms));
+        buckets.extend((start < end).then_some(bucket));
+        rest = &rest[end..];
+    }
+    let open = samples.last().map(|last| bucketing.bucket_at(last.time_ms));
+    buckets.extend(open.filter(|open| added.last().is_some_and(|last| last.time_ms >= open.end_ms)));
+    buckets.dedup();
+    Ok(buckets)
+}

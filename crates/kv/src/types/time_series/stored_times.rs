@@ -1,0 +1,20 @@
+//! [`times_in_record`]: reads the times of samples from one record, without the others of its series.
+
+use bytes::Bytes;
+use dstore_storage::layout::collection;
+use dstore_storage::layout::head::Head;
+
+use super::header::Header;
+use super::samples::{StoredChunk, newest_chunk};
+use crate::types::collection::records::Table;
+
+/// The times in a record, ascending. `sub` follows the key's name in its storage key. None if it has no chunk, or is damaged.
+pub(crate) fn times_in_record(sub: &[u8], record: &Bytes) -> Option<Vec<u64>> {
+    if sub.is_empty() {
+        let mut fields = &Head::decode(record).ok()?.into_value(record.clone())[..];
+        Header::decode(&mut fields)?;
+        return Some(newest_chunk(fields)?.samples().map(|sample| sample.time_ms).collect());
+    }
+    let (_, _, last_ms) = collection::decode(sub).filter(|(_, table, _)| *table == Table::SampleChunks as u8)?;
+    Some(StoredChunk::decode(last_ms, record)?.samples().map(|sample| sample.time_ms).collect())
+}
