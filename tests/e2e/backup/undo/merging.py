@@ -110,6 +110,50 @@ def removed_members_come_back_until_the_mistake_has_ended() -> None:
     assert do("XADD m:ids 2 n newer") == b"2-0" and do("XLEN m:ids") == 2
 
 
+def samples(key: str, *options: str | int) -> dict[int, float]:
+    return {at: float(value) for at, value in client.execute_command("TS.RANGE", key, "-", "+", *options)}
+
+
+def a_series_that_a_writer_has_created_again_gets_its_history_and_rules() -> None:
+    do("TS.CREATE s:load LABELS kind cpu", "TS.CREATE z:sums", "TS.CREATERULE s:load z:sums AGGREGATION sum 1000")
+    for start in range(0, 20_500, 500):
+        client.execute_command("TS.MADD", *(word for at in range(start, start + 500) for word in ("s:load", at, at)))
+    to = mistake("DEL s:load z:sums")
+    do("TS.ADD s:load 7 -1", "TS.ADD s:load 8 -1", "TS.ADD s:load 20700 1", "TS.ADD s:load 22000 2")
+    mistake("TS.ADD s:load 23000 3", "TS.DEL s:load 8 8")
+    output = undo(to, "--match [sz]:* --merge")
+    assert counts(output) == {"merged": 1, "brought": 1} and re.search("left out.*: 1$", output, re.MULTILINE)
+    do("TS.ADD s:load 24000 4")
+    old = {at: float(at) for at in range(20_500) if at != 8}
+    assert_equal(samples("s:load"), old | {7: -1.0, 20_700: 1.0, 22_000: 2.0, 23_000: 3.0, 24_000: 4.0})
+    # The first bucket keeps its old value.
+    assert_equal(samples("z:sums", "LATEST"), samples("s:load", "AGGREGATION", "sum", 1000) | {0: 499_500.0})
+    assert list(do("TS.QUERYINDEX kind=cpu")) == [b"s:load"]
+
+
+def deleted_samples_come_back_and_deleted_labels_do_not() -> None:
+    do("TS.CREATE d:load LABELS kind disk", "TS.CREATE d:sums", "TS.CREATERULE d:load d:sums AGGREGATION sum 100")
+    run(client, (("TS.ADD", "d:load", at, at) for at in range(2000)))
+    to = mistake("TS.DEL d:load 150 1249")
+    after = mistake("TS.ALTER d:load LABELS", "TS.DEL d:load 1300 1599")
+    assert undo_counts(to, f"--match d:* --merge --keep-after '{after}'") == {"merged": 2}
+    assert_equal(samples("d:load"), {at: float(at) for at in (*range(1300), *range(1600, 2000))})
+    assert_equal(samples("d:sums", "LATEST"), samples("d:load", "AGGREGATION", "sum", 100))
+    assert not do("TS.QUERYINDEX kind=disk")
+
+
+def a_rule_that_has_stayed_writes_the_buckets_that_it_has_missed() -> None:
+    for prefix, wrong in (("e", "TS.DEL e:load 500 +"), ("f", "DEL f:sums")):
+        load, sums = f"{prefix}:load", f"{prefix}:sums"
+        do(f"TS.CREATE {load}", f"TS.CREATE {sums}", f"TS.CREATERULE {load} {sums} AGGREGATION sum 100")
+        run(client, (("TS.ADD", load, at, at) for at in range(1000)))
+        to = mistake(wrong)
+        mistake(*(f"TS.ADD {load} {at} 1" for at in range(1000, 2000, 40)))
+        undo(to, f"--match {prefix}:* --merge")
+        assert len(samples(load)) == 1025
+        assert_equal(samples(sums, "LATEST"), samples(load, "AGGREGATION", "sum", 100))
+
+
 def another_database_gets_every_type_and_keeps_its_own_keys() -> None:
     run(client, [*every_type("t:", 5), ("COPY", "t:set", "t:set", "DB", 1), ("COPY", "t:list", "t:hash", "DB", 3)])
     before, to = state(client, "t:*"), mistake("DEL t:stream", "SET t:hash new")
@@ -127,5 +171,8 @@ run_cases(
     a_flush_under_a_writing_application_loses_nothing,
     what_the_application_has_removed_stays_away,
     removed_members_come_back_until_the_mistake_has_ended,
+    a_series_that_a_writer_has_created_again_gets_its_history_and_rules,
+    deleted_samples_come_back_and_deleted_labels_do_not,
+    a_rule_that_has_stayed_writes_the_buckets_that_it_has_missed,
     another_database_gets_every_type_and_keeps_its_own_keys,
 )

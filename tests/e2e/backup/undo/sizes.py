@@ -60,9 +60,19 @@ def either_series_of_a_rule_comes_back_with_that_rule() -> None:
     assert list(do("TS.QUERYINDEX kind=cpu")) == [b"load"]
 
 
+def a_series_whose_payload_is_far_larger_than_its_records_comes_back() -> None:
+    do("TS.CREATE plain ENCODING UNCOMPRESSED")
+    for start in range(0, 100_000, 5_000):
+        client.execute_command("TS.MADD", *(word for at in range(start, start + 5_000) for word in ("plain", at, 1)))
+    before, to = do("DUMP plain"), mistake("DEL plain")
+    assert undo_counts(to, "--match plain") == {"brought": 1} and do("DUMP plain") == before
+    assert undo_counts(to, "--match plain --overwrite") == {"already": 1}
+
+
 run_cases(
     values_beyond_a_log_entry_are_written_in_place_exactly_once,
     large_groups_and_documents_come_back,
     a_large_array_comes_back_with_its_cursor,
     either_series_of_a_rule_comes_back_with_that_rule,
+    a_series_whose_payload_is_far_larger_than_its_records_comes_back,
 )

@@ -139,11 +139,9 @@ impl<'a> InPlaceWrite<'a> {
     fn send_once(&mut self, number: u64, mut commands: Vec<Command>) -> anyhow::Result<()> {
         commands.push(self.store_progress(number + 1));
         let (key, progress, began) = (self.value.key, self.progress.clone(), Instant::now());
-        // Pieces of a string, a document, a filter or a time series would damage a value that an application has put in its place.
-        let is_guarded = matches!(
-            self.value.old.kind,
-            Kind::String | Kind::Json | Kind::BloomFilter | Kind::CuckooFilter | Kind::TimeSeries
-        );
+        // Pieces of a string, a document or a filter would damage a value that an application has put in its place.
+        let is_guarded =
+            matches!(self.value.old.kind, Kind::String | Kind::Json | Kind::BloomFilter | Kind::CuckooFilter);
         let names = [&progress.name, &key.name];
         let watched = 1 + usize::from(is_guarded);
         while self.executed <= number {

@@ -33,17 +33,16 @@ const UNMERGEABLE_ERRORS: [&str; 4] = [
 /// A list cannot: its elements have no identity, and only the application knows at which end the older ones belong.
 pub fn is_mergeable(kind: Kind) -> bool {
     match kind {
-        Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream => true,
+        Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::TimeSeries => true,
         Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet | Kind::Array => false,
         Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => false,
-        Kind::TimeSeries => false,
     }
 }
 
 /// What merging has done to the elements of one or more keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MergeCounts {
-    /// The members, fields, entries, groups, consumers and pending entries that were added.
+    /// The members, fields, samples, entries, groups, consumers and pending entries that were added.
     pub added: u64,
     /// Those that were left out, because applications have removed them since.
     pub withheld: u64,
@@ -112,8 +111,10 @@ impl<'a> KeyMerger<'a> {
 
     /// Merges the key. `value_bytes_max` is the longest argument that the cluster accepts.
     pub(super) fn run(mut self, value_bytes_max: usize) -> anyhow::Result<Result<MergeCounts, MergeFailure>> {
-        let (mut commands, is_stream) = (MergeCommands::new(self.source, self.key), self.old.kind == Kind::Stream);
-        let mut is_check = is_stream;
+        let (mut commands, kind) = (MergeCommands::new(self.source, self.key), self.old.kind);
+        let is_written_in_place = !self.yields_to_deletion;
+        let is_new = self.creates_key || is_written_in_place || self.source.later_changes(self.key)?.is_replaced;
+        let mut is_check = kind == Kind::Stream;
         let sink = &mut |command: Command| {
             if let Some(refusal) = refuse_if_oversized(&command, value_bytes_max) {
                 return self.give_up_if_refused(refusal);
@@ -121,7 +122,11 @@ impl<'a> KeyMerger<'a> {
             self.queue(command)?;
             if std::mem::take(&mut is_check) { self.flush() } else { Ok(()) }
         };
-        let emitted = if is_stream { commands.emit_stream(sink) } else { commands.emit_members(sink) };
+        let emitted = match kind {
+            Kind::Stream => commands.emit_stream(sink),
+            Kind::TimeSeries => commands.emit_series(is_new, sink),
+            _ => commands.emit_members(sink),
+        };
         let sent = emitted.and_then(|()| self.flush());
         match self.failure {
             Some(failure) => Ok(Err(failure)),

@@ -4,12 +4,14 @@
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use dstore_rdb::{Element, ElementId, ScoreText, StreamEntry, StreamId, StreamPart};
+use dstore_rdb::{Element, ElementId, ScoreText, StreamEntry, StreamId, StreamPart, TimeSeriesValue};
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::pieces::CommandSink;
 use dstore_transfer::reply::{parse_array, parse_integer, parse_string};
+use dstore_transfer::types::time_series::{SeriesReader, reader_of_backup};
 
 use super::UndoSource;
+use super::series::OldSeries;
 
 /// The limits of one SADD or ZADD.
 const COMMAND_ARGS_MAX: usize = 1000;
@@ -88,6 +90,41 @@ impl<'a> MergeCommands<'a> {
             open.take().map_or(Ok(()), &mut *sink)
         })?;
         open.map_or(Ok(()), sink)
+    }
+
+    /// Emits the commands for a time series. Only one that `is_new` gets the old labels and links: any other has lost them on purpose.
+    pub(super) fn emit_series(&mut self, is_new: bool, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+        let (key, old) = (self.key, OldSeries::read(self.source, self.key)?);
+        let mut emit = |part: &TimeSeriesValue| sink(key.build_command("KV.TSMERGE", &[&old.end, &part.dump()]));
+        let mut unlinked = old.definition.without_samples();
+        (unlinked.source, unlinked.rules) = Default::default();
+        if !is_new {
+            unlinked.labels.clear();
+        }
+        emit(&unlinked)?;
+        let mut reader = SeriesReader::new(reader_of_backup(self.source), key);
+        while let Some(part) = reader.next_part()? {
+            let mut part = self.admit_samples(part)?;
+            part.options.retention_ms = old.definition.options.retention_ms;
+            emit(&part)?;
+        }
+        // The links come last, so that the rules do not aggregate buckets that are still incomplete.
+        let has_links = old.definition.source.is_some() || !old.definition.rules.is_empty();
+        if is_new && has_links { emit(&old.definition) } else { Ok(()) }
+    }
+
+    /// Those of these old samples that are to come back.
+    fn admit_samples(&mut self, part: TimeSeriesValue) -> anyhow::Result<TimeSeriesValue> {
+        if !self.source.later_changes(self.key)?.has_removals {
+            return Ok(part);
+        }
+        let mut admitted = TimeSeriesValue::default();
+        for sample in part.samples() {
+            if self.admit(ElementId::Member(&sample.time_ms.to_be_bytes()))? {
+                admitted.push(sample);
+            }
+        }
+        Ok(admitted)
     }
 
     /// Emits the commands for a stream. The first one checks that the streams can be merged, and must succeed before the others are sent.

@@ -11,6 +11,7 @@ mod in_place;
 mod json_pieces;
 mod merge;
 mod merge_commands;
+mod series;
 mod writer;
 
 use std::path::{Path, PathBuf};

@@ -248,6 +248,17 @@ impl<'a> KeyReverter<'a> {
         Ok(())
     }
 
+    /// Lets the old rules of these time series, which are of one database, write the buckets that they have missed. Call it once their
+    /// destinations are back too. Returns the series for which the cluster refuses that, with the reason.
+    ///
+    /// # Errors
+    ///
+    /// The cluster cannot be reached for minutes, or the undo is stopped.
+    pub fn backfill_rules<'k>(&mut self, series: &'k [Key]) -> anyhow::Result<Vec<(&'k Key, String)>> {
+        self.rules.check_interrupt()?;
+        super::series::backfill_rules(&mut self.cluster, self.past, series)
+    }
+
     fn write_pending_keys(&mut self, tasks: &mut [KeyUndoTask]) -> anyhow::Result<()> {
         let (mut additions, mut changes) = (Vec::new(), Vec::new());
         for task in tasks.iter_mut().filter(|task| task.fate.is_none()) {

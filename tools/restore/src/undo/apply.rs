@@ -13,6 +13,7 @@ use dstore_import::Target;
 use dstore_import::undo::{
     BackedUpKeyMetadata, Key, KeyOutcome, KeyReverter, UndoOptions, UndoSource as _, is_mergeable,
 };
+use dstore_storage::layout::head::Kind;
 
 use super::beside::{BesideWriter, RelocatedKeys};
 use super::old_state::KeyspaceAtCutoff;
@@ -50,6 +51,8 @@ pub(super) struct UndoWritePhase<'a> {
     pub(super) relocation: Option<Relocation>,
     pub(super) connections: usize,
     pub(super) tally: &'a Mutex<OutcomeCounts>,
+    /// The time series that were merged or brought back so far.
+    pub(super) written_series: Mutex<Vec<Key>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -61,11 +64,24 @@ impl UndoWritePhase<'_> {
         let mut writer = KeyReverter::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
         self.run_batches_in_parallel(|send| self.send_keys_to_restore(send))?;
+        self.backfill_rules(&mut writer)?;
         // Delete keys created after the cutoff only if no restore failed: after a RENAME, one may hold a value's only copy.
         if removes_newer && lock(self.tally).failed_key_count() == 0 {
             self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }
         self.remove_temporary_keys(&mut writer)?;
+        Ok(())
+    }
+
+    fn backfill_rules(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<()> {
+        let mut series = lock(&self.written_series);
+        series.sort();
+        for batch in series.chunk_by(|a, b| a.database == b.database).flat_map(|it| it.chunks(UNDO_BATCH_KEYS_MAX)) {
+            for (key, why) in writer.backfill_rules(batch)? {
+                lock(self.tally).add(key.database.try_into()?, &key.name, &KeyOutcome::Failed(why));
+            }
+            lock(self.tally).show_progress();
+        }
         Ok(())
     }
 
@@ -183,6 +199,10 @@ impl UndoWritePhase<'_> {
             let is_left = old.is_some() && matches!(fate, KeyOutcome::Differs | KeyOutcome::Protected);
             if is_left {
                 left.push((name.clone(), old));
+            }
+            let is_written = matches!(fate, KeyOutcome::Merged(_) | KeyOutcome::Added) && !self.rules.is_dry;
+            if is_written && old.is_some_and(|old| old.kind == Kind::TimeSeries) {
+                lock(&self.written_series).push(Key { database: db.into(), name: name.clone() });
             }
             if !is_left || self.relocation.is_none() {
                 lock(self.tally).add(db, name, &fate);

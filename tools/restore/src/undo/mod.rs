@@ -85,7 +85,7 @@ pub struct Undo {
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<OsString>,
 
-    /// Add the missing members, fields, entries and groups to the hashes, sets, sorted sets and streams that have changed since. Newer ones win. With =recreated, only to those that were deleted and created again
+    /// Add the missing members, fields, samples, entries and groups to the hashes, sets, sorted sets, time series and streams that have changed since. Newer ones win. With =recreated, only to those that were deleted and created again
     #[arg(long, value_name = "KEYS", num_args = 0..=1, require_equals = true, default_missing_value = "all",
         value_parser = PossibleValuesParser::new(["all", "recreated"]).map(parse_merge_scope))]
     merge: Option<MergeScope>,
@@ -389,7 +389,9 @@ impl Undo {
         }
         let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
         let connections = self.connections.into();
-        let apply = UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally };
+        let written_series = Mutex::default();
+        let apply =
+            UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally, written_series };
         let result = later.poll_archive_while_running(&rules.is_stopped, || {
             apply.run(self.remove_newer)?;
             definitions.run(target, state, rules)

@@ -120,11 +120,15 @@ impl<'a> RemovalTracker<'a> {
         else {
             if after.is_some() && stamp >= self.keep_after {
                 self.state.set_mark(Mark::Deleted, &[data_key])?;
-            } else if is_applications && before.kind != Kind::Stream {
+            } else if is_applications && !matches!(before.kind, Kind::Stream | Kind::TimeSeries) {
                 self.mark_only_member(data_key, before.kind, chunk.as_deref())?;
             }
             return self.state.set_mark(Mark::Replaced, &[data_key]);
         };
+        // Only a stream has acknowledgements.
+        if !is_applications && before.kind != Kind::Stream {
+            return Ok(());
+        }
         // The sweep deletes the records of earlier values.
         let is_current = |sub: &[u8]| Generation::decode(sub).is_none_or(|(own, _)| Some(own) == after.sub_records());
         let mut records: ChangedRecords<'_> = write.records;

@@ -91,6 +91,9 @@ impl BackedUpValue<'_> {
 
     /// About the size of the value's payload. A sketch stores no pages of zeros, but its payload has them.
     fn payload_bytes(&self) -> u64 {
+        if self.old.kind == head::Kind::TimeSeries {
+            return types::time_series::payload_bytes(self).unwrap_or(u64::MAX);
+        }
         if !self.old.kind.is_sketch() {
             return self.old.bytes;
         }

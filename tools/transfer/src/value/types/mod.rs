@@ -10,7 +10,7 @@ pub mod sketch;
 mod stream;
 pub mod string;
 mod suggestions;
-pub(crate) mod time_series;
+pub mod time_series;
 pub mod vector_set;
 mod zset;
 

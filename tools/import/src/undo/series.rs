@@ -1,0 +1,60 @@
+//! What an undo needs for time series alone: the old definition of one, and the last step, in which rules write their missed buckets.
+
+use anyhow::{Context as _, bail};
+use dstore_rdb::TimeSeriesValue;
+use dstore_resp::Reply;
+use dstore_transfer::command::Key;
+use dstore_transfer::reply::{parse_array, parse_integer};
+use dstore_transfer::types::time_series::{SeriesReader, reader_of_backup};
+
+use super::UndoSource;
+use crate::connection::Connection;
+use crate::target::is_permanent_error_reply;
+
+/// A backed-up time series without its samples.
+pub(super) struct OldSeries {
+    pub(super) definition: TimeSeriesValue,
+    /// The time after its last sample, as the argument `end` of KV.TSMERGE and KV.TSBACKFILL.
+    pub(super) end: Vec<u8>,
+}
+
+impl OldSeries {
+    pub(super) fn read(source: &dyn UndoSource, key: &Key) -> anyhow::Result<OldSeries> {
+        let mut read = reader_of_backup(source);
+        let last_ms = parse_array(&read(&key.build_command("TS.GET", &[]))?)?.first().map(parse_integer).transpose()?;
+        let definition = SeriesReader::new(read, key).definition()?.context("the old series is missing")?;
+        Ok(OldSeries { definition, end: last_ms.map_or(0, |ms| ms.saturating_add(1)).to_string().into() })
+    }
+}
+
+/// Sends KV.TSBACKFILL for those of these series of one database that had rules. Returns the ones that the cluster refuses, with the reason.
+pub(super) fn backfill_rules<'k>(
+    cluster: &mut Connection,
+    source: &dyn UndoSource,
+    keys: &'k [Key],
+) -> anyhow::Result<Vec<(&'k Key, String)>> {
+    let mut commands = Vec::new();
+    for key in keys {
+        let OldSeries { definition, end } = OldSeries::read(source, key)?;
+        if !definition.rules.is_empty() {
+            let mut rules = TimeSeriesValue::default();
+            (rules.rules, rules.options.retention_ms) = (definition.rules, definition.options.retention_ms);
+            commands.push((key, key.build_command("KV.TSBACKFILL", &[&end, &rules.dump()])));
+        }
+    }
+    let Some((first, _)) = commands.first() else { return Ok(Vec::new()) };
+    cluster.run_with_retries(first.database, |client| {
+        commands.iter().for_each(|(_, command)| client.queue_command(&command.args));
+        let mut refusals = Vec::new();
+        for (key, _) in &commands {
+            if let Reply::Error(text) = client.read_reply()? {
+                let why = String::from_utf8_lossy(&text);
+                if !is_permanent_error_reply(&text) {
+                    bail!("{why}");
+                }
+                refusals.push((*key, format!("it is back, but its rules cannot write their missed buckets: {why}")));
+            }
+        }
+        Ok(refusals)
+    })
+}
