@@ -28,9 +28,9 @@ class Server:
             directory.chmod(0o711)
             self.address = str(directory / "oracle/data/socket")
             command = [ROOT / "scripts/oracle", directory / "oracle", "--crash-log-enabled", "no"]
-            command += ["--crash-memcheck-enabled", "no", *options]
+            command += ["--crash-memcheck-enabled", "no"]
         with self._log.open("wb") as log:
-            self._process = subprocess.Popen(command, stdout=log, stderr=log)
+            self._process = subprocess.Popen([*command, *options], stdout=log, stderr=log)
 
     def connect(self) -> Connection:
         deadline = time.monotonic() + 10 * PATIENCE_S  # The oracle's first start downloads it.

@@ -265,6 +265,22 @@ def repair_series(importer: list[str], source: Server, ours: Connection) -> None
     print("repair: the rules of time series go on")
 
 
+def export_long_series(program: pathlib.Path, target: Server) -> None:
+    """A series that is too large for the node's DUMP goes into the running oracle."""
+    with closing(Server(program, ["--memory-bytes-max", "16MiB", "--value-bytes-max", "1MiB"])) as node:
+        ours = node.connect()
+        send(ours, f"{SERIES};TS.CREATE long ENCODING UNCOMPRESSED;TS.CREATE sums")
+        send(ours, "TS.CREATERULE long sums AGGREGATION sum 7000")
+        for start in range(0, 1_200_000, 2000):
+            ours.call(["TS.MADD", *(word for at in range(start, start + 2000) for word in ("long", at, at % 7))])
+        assert ours.call(["DUMP", "long"]).kind == "-"
+        command = [str(program), "export", f"unix://{target.address}", "--connect", node.address]
+        subprocess.run([*command, "--existing", "delete"], check=True)
+        sequel = f"{SERIES_QUESTIONS}{SERIES_SEQUEL};TS.ADD long 2000000 1;TS.RANGE sums - +"
+        assert send(ours, sequel) == send(target.connect(), sequel)
+    print("export into the running oracle: a long series and its rule agree")
+
+
 def transfer(program: pathlib.Path, source: Server, stack: ExitStack) -> None:
     node = stack.enter_context(closing(Server(program)))
     ours, directory = node.connect(), pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -288,6 +304,7 @@ def transfer(program: pathlib.Path, source: Server, stack: ExitStack) -> None:
     sequels = [send(server, SERIES_SEQUEL) for server in (source.connect(), ours, loader.connect())]
     assert sequels[0] == sequels[1] == sequels[2], sequels
     repair_series(importer, source, ours)
+    export_long_series(program, source)
 
 
 def main() -> None:

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use dstore_e2e::writes::write;
+use dstore_rdb::{Sample, TimeSeriesValue};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::ports::free_ports;
@@ -211,6 +212,29 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
     let read =
         "JSON.GET document; VEMB vectors one; FT.SUGGET words a; FT.SEARCH index word; HPEXPIRETIME fields FIELDS 1 f";
     assert_eq!(call(other.address(0), read), call(source, read));
+}
+
+#[test]
+fn a_time_series_beyond_a_reply_is_read_in_parts_and_keeps_its_rule() {
+    let cluster = Plan::new("export-series")
+        .nodes(1)
+        .flags(&["--memory-bytes-max", "16MiB", "--value-bytes-max", "1MiB"])
+        .start();
+    let other = Plan::new("export-series-other").nodes(1).start();
+    let (source, target) = (cluster.address(0), other.address(0));
+    call(source, "TS.CREATE long ENCODING UNCOMPRESSED LABELS kind cpu; TS.CREATE sums; EXPIRE long 3600");
+    let mut samples = TimeSeriesValue::default();
+    (0..1_200_000).for_each(|time_ms| samples.push(Sample { time_ms, value: (time_ms / 1000) as f64 }));
+    send(source, &[b"KV.TSRESTORE", b"long", &samples.dump()]);
+    call(source, "TS.CREATERULE long sums AGGREGATION sum 1000; TS.ADD long 2000000 5");
+    let dumped = Client::connect(source, PATIENCE).unwrap().call(&[b"DUMP", b"long"]).unwrap();
+    assert!(matches!(dumped, Reply::Error(_)), "the series should exceed a reply");
+
+    start_export(&cluster, target, &[]).ends_with(Some(0));
+    let sequel = "TS.MADD long 2000001 2 long 3000000 1; TS.GET sums; PEXPIRETIME long; TS.QUERYINDEX kind=cpu; \
+                  TS.RANGE long - + AGGREGATION sum 100000";
+    assert_eq!(call(target, sequel), call(source, sequel));
+    assert_eq!(call(target, "TS.GET sums; TS.RANGE long 1199999 1199999"), "2000000 7 1199999 1199");
 }
 
 #[test]

@@ -36,10 +36,11 @@ const MODULE_TYPES: [(&str, &[&str], &str); 10] = [
     ("CMSk-TYPE", SKETCH_PROBE, "count-min sketches"),
     ("TopK-TYPE", SKETCH_PROBE, "top-k sketches"),
     ("TDIS-TYPE", SKETCH_PROBE, "t-digests"),
-    ("TSDB-TYPE", &["TS.QUERYINDEX", "dstore=probe"], "time series"),
+    (TIME_SERIES_TYPE, &["TS.QUERYINDEX", "dstore=probe"], "time series"),
 ];
 /// One module has all sketches. Valkey's module lacks this command, and its Bloom filters have another encoding.
 const SKETCH_PROBE: &[&str] = &["CF.EXISTS", PROBE_KEY, "item"];
+pub(super) const TIME_SERIES_TYPE: &str = "TSDB-TYPE";
 pub(super) const VECTOR_SET_TYPE: &str = "vectorset";
 
 /// Why the target cannot hold a value.

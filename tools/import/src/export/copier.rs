@@ -22,9 +22,10 @@ use dstore_transfer::reply::{parse_integer, parse_string, unexpected_reply_error
 use dstore_transfer::types::array::{ArrayCommands, ArrayDecoder};
 use dstore_transfer::types::sketch::is_filter;
 use dstore_transfer::types::string::emit_append_commands;
+use dstore_transfer::types::time_series::SeriesReader;
 use tempfile::{SpooledTempFile, spooled_tempfile_in};
 
-use super::capabilities::{TargetCapabilities, Unsupported, VECTOR_SET_TYPE};
+use super::capabilities::{TIME_SERIES_TYPE, TargetCapabilities, Unsupported, VECTOR_SET_TYPE};
 use super::writes::{as_failure_of_target, send_writes};
 use crate::compare::{rdb_version_for_type, read_cluster_digests};
 use crate::conditional::ConditionalWriteOutcome;
@@ -197,7 +198,7 @@ impl KeyCopier {
         let span = match &item.route {
             Route::Delete => return Ok(Some(item.key.build_command("UNLINK", &[]))),
             Route::Refuse(why) => return Err(Unsupported(why.clone()).into()),
-            Route::Pages => return self.write_in_pieces(item, None),
+            Route::Pages => return self.copy_from_pages(item),
             Route::Dump(span) => span,
         };
         let bytes = usize::try_from(span.end - span.start)?;
@@ -213,9 +214,29 @@ impl KeyCopier {
         }
         payload.resize(bytes, 0);
         file.read_exact(&mut payload[TYPE_BYTES_MAX..])?;
+        self.build_restore(item, payload).map(Some)
+    }
+
+    fn build_restore(&self, item: &Item, payload: Vec<u8>) -> anyhow::Result<Command> {
         let mut command = item.key.build_command("RESTORE", &[item.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         command.args.extend([self.capabilities.convert_payload(payload.into())?, "REPLACE".into(), "ABSTTL".into()]);
-        Ok(Some(command))
+        Ok(command)
+    }
+
+    /// [`Self::write_or_build_command`] for a value that is too large for DUMP. Redis gets a time series in one RESTORE, because its rules
+    /// would aggregate samples that were added later a second time.
+    fn copy_from_pages(&mut self, item: &Item) -> anyhow::Result<Option<Command>> {
+        let key = &item.key;
+        if self.capabilities.is_dstore
+            || parse_string(&PageSource::call(&mut self.cluster, &key.build_command("TYPE", &[]))?)? != TIME_SERIES_TYPE
+        {
+            return self.write_in_pieces(item, None);
+        }
+        let reader = SeriesReader::new(|command: &Command| PageSource::call(&mut self.cluster, command), key);
+        match reader.into_payload(self.capabilities.argument_bytes_max).map_err(classify_error)? {
+            Some(payload) => self.build_restore(item, payload).map(Some),
+            None => Ok(Some(key.build_command("UNLINK", &[]))),
+        }
     }
 
     /// Builds a value under a temporary name, from its payload or else from the cluster's pages, and renames it. Returns the command that
