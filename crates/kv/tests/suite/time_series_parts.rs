@@ -112,6 +112,46 @@ fn old_rules_write_the_buckets_that_they_have_missed() {
 }
 
 #[test]
+fn a_backfill_corrects_the_buckets_of_a_rule_that_was_created_again() {
+    for (rule, last) in [("sum 7000", 25), ("sum 7000", 600), ("twa 7000", 25), ("twa 7000", 600)] {
+        let [store, unharmed] = &mut [Store::new(1_000), Store::new(1_000)];
+        for store in [&mut *store, &mut *unharmed] {
+            converse(store, &WITH_RULE.replace("sum 70 9", rule));
+            fill(store, "k", 0..5);
+        }
+        let old = dump(store, "k");
+        converse(store, "DEL k sums => 2\nTS.CREATE k => OK\nTS.CREATE sums => OK");
+        fill(store, "k", 5..23);
+        run(store, &format!("TS.CREATERULE k sums AGGREGATION {rule}"));
+        fill(store, "k", 23..last);
+        assert_eq!(merge(store, "k 4001", old.clone()), Reply::Integer(5));
+        // The merge has written the first of the closed buckets.
+        let closed = (last as i64 - 1) / 7;
+        assert_eq!([old.clone(), old].map(|old| backfill(store, "k 4001", old)), [closed - 1, 0].map(Reply::Integer));
+        fill(store, "k", last..700);
+        fill(unharmed, "k", 5..700);
+        assert_eq!(rows(store, "TS.RANGE sums - + LATEST"), rows(unharmed, "TS.RANGE sums - + LATEST"), "{rule}");
+        store.data.check(true);
+    }
+}
+
+#[test]
+fn a_backfill_keeps_the_buckets_whose_samples_a_retention_has_taken() {
+    let store = &mut Store::new(1_000);
+    converse(store, &WITH_RULE.replace("sum 70 9", "sum 50000"));
+    fill(store, "k", 0..70);
+    let old = dump(store, "k");
+    converse(store, "TS.ALTER k RETENTION 2000 => OK");
+    fill(store, "k", 70..540);
+    converse(store, "TS.ALTER k RETENTION 0 => OK");
+    fill(store, "k", 540..700);
+    let buckets = rows(store, "TS.RANGE sums - + LATEST");
+    assert_eq!(merge(store, "k 69001", old.clone()), Reply::Integer(70));
+    assert_eq!(backfill(store, "k 69001", old), Reply::Integer(0));
+    assert_eq!(rows(store, "TS.RANGE sums - + LATEST"), buckets);
+}
+
+#[test]
 fn a_backfill_creates_no_key_and_no_rule() {
     let store = &mut Store::new(1_000);
     converse(store, WITH_RULE);

@@ -50,6 +50,8 @@ pub struct MergeCounts {
     pub made_pending: u64,
     /// The keys that have a deadline, although their old values had none. A merge does not undo a wrong EXPIRE.
     pub new_deadlines: u64,
+    /// The time series that have another retention or duplicate policy than before.
+    pub new_options: u64,
 }
 
 impl AddAssign for MergeCounts {
@@ -58,6 +60,7 @@ impl AddAssign for MergeCounts {
         self.withheld += other.withheld;
         self.made_pending += other.made_pending;
         self.new_deadlines += other.new_deadlines;
+        self.new_options += other.new_options;
     }
 }
 

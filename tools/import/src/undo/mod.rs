@@ -30,6 +30,7 @@ use dstore_transfer::reply::parse_string;
 
 pub use self::definitions::{Definition, DefinitionContent, DefinitionState, DefinitionWriter};
 pub use self::merge::{MergeCounts, is_mergeable};
+pub use self::series::Backfills;
 pub use self::writer::KeyReverter;
 use crate::connection::{Connection, info_field, is_permanent_error};
 use crate::preflight::cluster_time_ms;

@@ -1,9 +1,10 @@
 //! What an undo needs for time series alone: the old definition of one, and the last step, in which rules write their missed buckets.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use dstore_rdb::TimeSeriesValue;
 use dstore_resp::Reply;
 use dstore_transfer::command::Key;
+use dstore_transfer::pages::PageSource as _;
 use dstore_transfer::reply::{parse_array, parse_integer};
 use dstore_transfer::types::time_series::{SeriesReader, reader_of_backup};
 
@@ -27,14 +28,26 @@ impl OldSeries {
     }
 }
 
-/// Sends KV.TSBACKFILL for those of these series of one database that had rules. Returns the ones that the cluster refuses, with the reason.
+/// Whether a series has another retention or duplicate policy now than in the backup.
+pub(super) fn has_other_options(cluster: &mut Connection, source: &dyn UndoSource, key: &Key) -> anyhow::Result<bool> {
+    let old = OldSeries::read(source, key)?.definition.options;
+    // The key may be gone again, or have another type.
+    let Reply::Bulk(payload) = cluster.call_unchecked(&key.build_command("KV.TSDUMP", &[]))? else { return Ok(false) };
+    let new = TimeSeriesValue::decode(&payload, usize::MAX)?.options;
+    Ok((old.retention_ms, old.duplicate_policy) != (new.retention_ms, new.duplicate_policy))
+}
+
+/// For each series with rules: the number of buckets that they have written, or why the cluster refuses that.
+pub type Backfills<'k> = Vec<(&'k Key, Result<u64, String>)>;
+
+/// Sends KV.TSBACKFILL for those of these series of one database that had rules.
 pub(super) fn backfill_rules<'k>(
     cluster: &mut Connection,
     source: &dyn UndoSource,
-    keys: &'k [Key],
-) -> anyhow::Result<Vec<(&'k Key, String)>> {
+    series: &'k [Key],
+) -> anyhow::Result<Backfills<'k>> {
     let mut commands = Vec::new();
-    for key in keys {
+    for key in series {
         let OldSeries { definition, end } = OldSeries::read(source, key)?;
         if !definition.rules.is_empty() {
             let mut rules = TimeSeriesValue::default();
@@ -45,16 +58,13 @@ pub(super) fn backfill_rules<'k>(
     let Some((first, _)) = commands.first() else { return Ok(Vec::new()) };
     cluster.run_with_retries(first.database, |client| {
         commands.iter().for_each(|(_, command)| client.queue_command(&command.args));
-        let mut refusals = Vec::new();
-        for (key, _) in &commands {
-            if let Reply::Error(text) = client.read_reply()? {
-                let why = String::from_utf8_lossy(&text);
-                if !is_permanent_error_reply(&text) {
-                    bail!("{why}");
-                }
-                refusals.push((*key, format!("it is back, but its rules cannot write their missed buckets: {why}")));
-            }
-        }
-        Ok(refusals)
+        let mut read = || match client.read_reply()? {
+            Reply::Error(text) if is_permanent_error_reply(&text) => Ok(Err(format!(
+                "it is back, but its rules cannot write their missed buckets: {}",
+                String::from_utf8_lossy(&text)
+            ))),
+            reply => parse_integer(&reply).map(|count| Ok(count.unsigned_abs())),
+        };
+        commands.iter().map(|(key, _)| Ok((*key, read()?))).collect()
     })
 }

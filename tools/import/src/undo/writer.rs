@@ -14,6 +14,7 @@ use dstore_transfer::reply::{parse_string, parse_strings};
 
 use super::in_place::{InPlaceWrite, is_unfinished};
 use super::merge::{KeyMerger, MergeCounts, MergeFailure, is_mergeable};
+use super::series::{Backfills, backfill_rules, has_other_options};
 use super::{
     BackedUpKeyMetadata, KeyOutcome, MergeScope, TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands,
 };
@@ -239,6 +240,9 @@ impl<'a> KeyReverter<'a> {
                     let deadline = self.cluster.call(&task.key.build_command("PEXPIRETIME", &[]))?;
                     counts.new_deadlines = matches!(deadline, Reply::Integer(0..)).into();
                 }
+                if old.kind == Kind::TimeSeries {
+                    counts.new_options = has_other_options(&mut self.cluster, self.past, &task.key)?.into();
+                }
                 task.fate = Some(KeyOutcome::Merged(counts));
             }
             Err(MergeFailure::Unmergeable(_)) => task.is_unmergeable = true,
@@ -249,14 +253,14 @@ impl<'a> KeyReverter<'a> {
     }
 
     /// Lets the old rules of these time series, which are of one database, write the buckets that they have missed. Call it once their
-    /// destinations are back too. Returns the series for which the cluster refuses that, with the reason.
+    /// destinations are back too.
     ///
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes, or the undo is stopped.
-    pub fn backfill_rules<'k>(&mut self, series: &'k [Key]) -> anyhow::Result<Vec<(&'k Key, String)>> {
+    pub fn backfill_rules<'k>(&mut self, series: &'k [Key]) -> anyhow::Result<Backfills<'k>> {
         self.rules.check_interrupt()?;
-        super::series::backfill_rules(&mut self.cluster, self.past, series)
+        backfill_rules(&mut self.cluster, self.past, series)
     }
 
     fn write_pending_keys(&mut self, tasks: &mut [KeyUndoTask]) -> anyhow::Result<()> {

@@ -77,8 +77,11 @@ impl UndoWritePhase<'_> {
         let mut series = lock(&self.written_series);
         series.sort();
         for batch in series.chunk_by(|a, b| a.database == b.database).flat_map(|it| it.chunks(UNDO_BATCH_KEYS_MAX)) {
-            for (key, why) in writer.backfill_rules(batch)? {
-                lock(self.tally).add(key.database.try_into()?, &key.name, &KeyOutcome::Failed(why));
+            for (key, written) in writer.backfill_rules(batch)? {
+                match written {
+                    Ok(buckets) => lock(self.tally).buckets += buckets,
+                    Err(why) => lock(self.tally).add(key.database.try_into()?, &key.name, &KeyOutcome::Failed(why)),
+                }
             }
             lock(self.tally).show_progress();
         }

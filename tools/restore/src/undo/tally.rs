@@ -56,6 +56,10 @@ pub(super) struct OutcomeCounts {
     merged: MergeCounts,
     /// The first of the merged keys that keep a new deadline.
     expiring: Vec<String>,
+    /// The first of the merged time series that keep new options.
+    altered: Vec<String>,
+    /// The buckets that rules of time series have added or corrected.
+    pub(super) buckets: u64,
     pub(super) leftovers: Leftovers,
 }
 
@@ -68,6 +72,8 @@ impl OutcomeCounts {
             line: ProgressLine::new(),
             merged: MergeCounts::default(),
             expiring: Vec::new(),
+            altered: Vec::new(),
+            buckets: 0,
             leftovers: Leftovers::default(),
         }
     }
@@ -79,8 +85,11 @@ impl OutcomeCounts {
         };
         if let KeyOutcome::Merged(counts) = fate {
             self.merged += *counts;
-            if counts.new_deadlines > 0 && self.expiring.len() < LISTED_KEYS_MAX {
-                self.expiring.push(shown(SHOWN_KEY_BYTES_MAX));
+            for (count, names) in [(counts.new_deadlines, &mut self.expiring), (counts.new_options, &mut self.altered)]
+            {
+                if count > 0 && names.len() < LISTED_KEYS_MAX {
+                    names.push(shown(SHOWN_KEY_BYTES_MAX));
+                }
             }
         }
         let listing = &mut self.rows[outcome_index(fate)];
@@ -120,10 +129,7 @@ impl OutcomeCounts {
                 say(&format!("{:14}{line}\n", ""));
             }
         }
-        print_merge_counts(self.merged);
-        for line in &self.expiring {
-            say(&format!("{:14}{line}\n", ""));
-        }
+        print_merge_counts(self.merged, self.buckets, &self.expiring, &self.altered);
         let has = |fate| self.rows[outcome_index(&fate)].count > 0;
         if has(KeyOutcome::Removed) && (has(KeyOutcome::Differs) || has(KeyOutcome::Protected)) {
             say(
@@ -134,17 +140,26 @@ impl OutcomeCounts {
     }
 }
 
-fn print_merge_counts(MergeCounts { added, withheld, made_pending, new_deadlines }: MergeCounts) {
+fn print_merge_counts(counts: MergeCounts, buckets: u64, expiring: &[String], altered: &[String]) {
+    let MergeCounts { added, withheld, made_pending, new_deadlines, new_options } = counts;
     let lines = [
-        (added, "Elements added by merging"),
-        (withheld, "Elements left out, because an application has removed them since"),
+        (added, "Elements added by merging", &[][..]),
+        (withheld, "Elements left out, because an application has removed them since", &[]),
+        (buckets, "Buckets that the rules of time series have added or corrected", &[]),
         (
             made_pending,
             "Unread stream entries that are now pending, because their group is past them (XAUTOCLAIM gets them)",
+            &[],
         ),
-        (new_deadlines, "Merged keys that WILL EXPIRE, but had no deadline before (PERSIST removes it)"),
+        (new_deadlines, "Merged keys that WILL EXPIRE, but had no deadline before (PERSIST removes it)", expiring),
+        (
+            new_options,
+            "Merged time series with ANOTHER RETENTION or duplicate policy than before (TS.ALTER sets them)",
+            altered,
+        ),
     ];
-    for (count, what) in lines.into_iter().filter(|(count, _)| *count > 0) {
+    for (count, what, names) in lines.into_iter().filter(|(count, ..)| *count > 0) {
         say(&format!("{what}: {}\n", HumanCount(count)));
+        names.iter().for_each(|name| say(&format!("{:14}{name}\n", "")));
     }
 }

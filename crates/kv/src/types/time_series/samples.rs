@@ -381,12 +381,13 @@ impl<'a> Samples<'a> {
         Ok(lacking)
     }
 
-    /// Adds ascending samples whose times are free. Each chunk is rewritten once.
+    /// Adds or replaces ascending samples. Each chunk is rewritten once.
     pub(super) fn insert_all(&mut self, mut added: &[Sample]) -> Result<(), Stop> {
         while let Some(first) = added.first() {
-            let (extent, mut samples) = self.chunk_for(first.time_ms)?;
-            samples.extend(split_off_for(extent, &mut added));
+            let (extent, present) = self.chunk_for(first.time_ms)?;
+            let mut samples = [split_off_for(extent, &mut added), &present].concat();
             samples.sort_by_key(|sample| sample.time_ms);
+            samples.dedup_by_key(|sample| sample.time_ms);
             extent.into_iter().for_each(|extent| self.remove_record(extent));
             let mut chunk = CompressedChunk::default();
             for sample in samples {
@@ -508,9 +509,9 @@ fn decode_fields(mut bytes: &[u8]) -> Option<(Totals, u64, CompressedChunk)> {
     (bit_len.div_ceil(8) == bytes.len() as u64).then_some((older, floor_ms, newest))
 }
 
-/// The newest chunk, from the end of a head.
-pub(super) fn newest_chunk(bytes: &[u8]) -> Option<CompressedChunk> {
-    decode_fields(bytes).map(|(.., newest)| newest)
+/// The number of samples in records, and the newest chunk, from the end of a head.
+pub(super) fn head_samples(bytes: &[u8]) -> Option<(u64, CompressedChunk)> {
+    decode_fields(bytes).map(|(older, _, newest)| (older.samples, newest))
 }
 
 /// Takes the ascending samples that belong in a chunk from the front. The newest chunk has no extent, and takes all.

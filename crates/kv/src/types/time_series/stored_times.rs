@@ -1,11 +1,11 @@
-//! [`times_in_record`]: reads the times of samples from one record, without the others of its series.
+//! Reads the times and the number of samples from one record, without the others of its series.
 
 use bytes::Bytes;
 use dstore_storage::layout::collection;
-use dstore_storage::layout::head::Head;
+use dstore_storage::layout::head::{Head, Kind};
 
 use super::header::Header;
-use super::samples::{StoredChunk, newest_chunk};
+use super::samples::{StoredChunk, head_samples};
 use crate::types::collection::records::Table;
 
 /// The times in a record, ascending. `sub` follows the key's name in its storage key. None if it has no chunk, or is damaged.
@@ -13,8 +13,17 @@ pub(crate) fn times_in_record(sub: &[u8], record: &Bytes) -> Option<Vec<u64>> {
     if sub.is_empty() {
         let mut fields = &Head::decode(record).ok()?.into_value(record.clone())[..];
         Header::decode(&mut fields)?;
-        return Some(newest_chunk(fields)?.samples().map(|sample| sample.time_ms).collect());
+        return Some(head_samples(fields)?.1.samples().map(|sample| sample.time_ms).collect());
     }
     let (_, _, last_ms) = collection::decode(sub).filter(|(_, table, _)| *table == Table::SampleChunks as u8)?;
     Some(StoredChunk::decode(last_ms, record)?.samples().map(|sample| sample.time_ms).collect())
+}
+
+/// The number of samples that a time series stores, with those beyond its retention that are not removed yet. None for other types.
+pub fn sample_count(head: &Head, mut behind_head: &[u8]) -> Option<u64> {
+    if head.kind != Kind::TimeSeries {
+        return None;
+    }
+    Header::decode(&mut behind_head)?;
+    head_samples(behind_head).map(|(older, newest)| older + newest.count)
 }

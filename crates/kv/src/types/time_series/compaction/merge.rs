@@ -72,8 +72,10 @@ impl<'a> SeriesWriter<'a> {
         self.compact(evaluation, name, compactions).map(|()| lacking.len() as u64)
     }
 
-    /// Takes a rule of an older copy. If the open series still has it, its destination gets the closed buckets that it lacks, from the one
-    /// that was open in that copy on. Returns their number.
+    /// Takes a rule of an older copy. If the open series still has it, it writes its buckets again, from the first one that it has missed
+    /// since that copy. Returns their number.
+    ///
+    /// Earlier buckets stay: they may have samples that a retention has taken from the source.
     pub(in crate::types::time_series) fn backfill(
         &mut self,
         evaluation: &mut Evaluation<'a>,
@@ -89,15 +91,21 @@ impl<'a> SeriesWriter<'a> {
         if old.destination == name || rule.is_none_or(|rule| unstarted(rule) != unstarted(old)) {
             return Ok(0);
         }
-        let (_, closed) = replay(series, old, copied)?;
+        let (replayed, closed) = replay(series, old, copied)?;
         let destination = self.opened.get_mut(&old.destination[..]).expect("it has the rule");
-        let lacking = destination.samples.lacking(&closed)?;
-        if !lacking.is_empty() {
-            destination.samples.insert_all(&lacking)?;
-            destination.is_changed = true;
-            destination.tell(evaluation, "ts.add:dest");
+        let closed = &closed[closed.partition_point(|it| it.time_ms < destination.retained_from_ms())..];
+        let Some(missed) = destination.samples.lacking(closed)?.first().copied() else { return Ok(0) };
+        let written = &closed[closed.partition_point(|it| it.time_ms < missed.time_ms)..];
+        destination.samples.insert_all(written)?;
+        destination.is_changed = true;
+        destination.tell(evaluation, "ts.add:dest");
+
+        // A rule that was created again lacks the earlier samples of its open bucket.
+        let series = self.opened.get_mut(name).expect("the caller has opened it");
+        if let Some(rule) = series.header.rules.iter_mut().find(|rule| rule.destination == old.destination) {
+            (*rule, series.is_changed) = (replayed, true);
         }
-        self.hold(evaluation).map(|()| lacking.len() as u64)
+        self.hold(evaluation).map(|()| written.len() as u64)
     }
 }
 
