@@ -154,6 +154,20 @@ def a_rule_that_has_stayed_writes_the_buckets_that_it_has_missed() -> None:
         assert_equal(samples(sums, "LATEST"), samples(load, "AGGREGATION", "sum", 100))
 
 
+def the_history_finds_deleted_samples_and_the_undo_corrects_later_buckets() -> None:
+    for load in "g:load", "twin":
+        do(f"TS.CREATE {load}", f"TS.CREATE {load}:mean", f"TS.CREATERULE {load} {load}:mean AGGREGATION twa 1000")
+        do(f"TS.MADD {load} 100 10 {load} 900 100")
+    since = mistake("TS.DEL g:load - +")
+    for load in "g:load", "twin":
+        mistake(f"TS.MADD {load} 1500 0 {load} 2100 0 {load} 3100 0", f"TS.ALTER {load} RETENTION 9000")
+    history = program.run("backup", "history", "backup", "g:load", "--since", since)
+    assert "samples: from 2 to 0" in history and "both series" in history, history
+    output = paste(re.findall(r"largest loss.*\n(.*)", history)[0])
+    assert re.search(r"corrected: 3\n.*ANOTHER RETENTION.*: 1\n +db0 \"g:load\"", output), output
+    assert samples("g:load:mean", "LATEST") == samples("twin:mean", "LATEST")
+
+
 def another_database_gets_every_type_and_keeps_its_own_keys() -> None:
     run(client, [*every_type("t:", 5), ("COPY", "t:set", "t:set", "DB", 1), ("COPY", "t:list", "t:hash", "DB", 3)])
     before, to = state(client, "t:*"), mistake("DEL t:stream", "SET t:hash new")
@@ -174,5 +188,6 @@ run_cases(
     a_series_that_a_writer_has_created_again_gets_its_history_and_rules,
     deleted_samples_come_back_and_deleted_labels_do_not,
     a_rule_that_has_stayed_writes_the_buckets_that_it_has_missed,
+    the_history_finds_deleted_samples_and_the_undo_corrects_later_buckets,
     another_database_gets_every_type_and_keeps_its_own_keys,
 )

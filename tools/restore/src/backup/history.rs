@@ -11,6 +11,7 @@ use clap::Args;
 use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, RemovalCause};
 use dstore_config::terminal::say;
 use dstore_import::undo::is_mergeable;
+use dstore_kv::{member_count, sample_count};
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
@@ -97,6 +98,14 @@ impl ListKeyHistory {
                     "this type cannot be merged: add --into-db N for a copy of the old value, or --overwrite to replace the key\n",
                 );
             }
+            if last
+                .and_then(|last| last.after.as_ref().or(last.before.as_ref()))
+                .is_some_and(|it| it.head.kind == Kind::TimeSeries)
+            {
+                say(
+                    "if this time series has a rule or gets its samples from one, let --match include both series of that rule\n",
+                );
+            }
             say(&format!("to get back {what} {}:\n  {} --merge{flag}\n", time(stamp.ms()), undo(stamp)));
         }
         let Some(last) = last.filter(|last| loss.is_none_or(|loss| loss.last_stamp != last.stamp)) else { return };
@@ -127,8 +136,10 @@ fn describe_change(change: &KeyChange) -> String {
         (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
     };
     // Show the member count too: several members share a storage record, so removing a member may remove no record.
-    let members = match [before, Some(after)].map(|state| dstore_kv::member_count(&state?.head, &state?.value)) {
-        [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
+    let count = |KeyState { head, value }: &KeyState| member_count(head, value).or_else(|| sample_count(head, value));
+    let noun = if after.head.kind == Kind::TimeSeries { "samples" } else { "members" };
+    let members = match [before, Some(after)].map(|state| count(state?)) {
+        [Some(old), Some(new)] if old != new => format!("; {noun}: from {} to {}", HumanCount(old), HumanCount(new)),
         _ => String::new(),
     };
     format!("{verb}: {}{records}{members}{}", describe_value(after), describe_expiry_changes(before, after))

@@ -33,7 +33,11 @@ pub(super) fn expiry_stamp(change: &KeyChange) -> Option<Stamp> {
     change.before.as_ref()?.head.expires_at_ms.filter(|ms| *ms <= change.stamp.ms()).map(Stamp::from_ms)
 }
 
-fn size_of_value(value: &KeyValue<'_>) -> u64 {
+fn size_of_value(state: &KeyState, value: &KeyValue<'_>) -> u64 {
+    if let Some(samples) = dstore_kv::sample_count(&state.head, &state.value) {
+        // A series also exists without samples.
+        return 1 + samples;
+    }
     let groups = (value.head.kind == Kind::Stream).then(|| value.groups()).flatten().map_or(0, |groups| groups.len());
     value.count().map_or(1, i64::unsigned_abs) + groups as u64
 }
@@ -54,8 +58,8 @@ impl LossFinder {
         let is_same_value =
             |after: &&KeyState| change.removal.is_none() && expiry.is_none() && after.head.kind == before.head.kind;
         let after = change.after.as_ref().filter(is_same_value);
-        let old = size_of_value(&KeyValue::before(db, name, before.head, records));
-        let new = after.map_or(0, |after| size_of_value(&KeyValue::after(db, name, after.head, records)));
+        let old = size_of_value(before, &KeyValue::before(db, name, before.head, records));
+        let new = after.map_or(0, |after| size_of_value(after, &KeyValue::after(db, name, after.head, records)));
         // A value that goes as a whole is a loss of its own: an earlier time would lack its latest elements.
         self.decline = self.decline.filter(|_| after.is_some());
         self.add_sizes(expiry.unwrap_or(change.stamp), change.stamp, [old, new], expiry.is_some());
