@@ -275,7 +275,13 @@ def export_long_series(program: pathlib.Path, target: Server) -> None:
             ours.call(["TS.MADD", *(word for at in range(start, start + 2000) for word in ("long", at, at % 7))])
         assert ours.call(["DUMP", "long"]).kind == "-"
         command = [str(program), "export", f"unix://{target.address}", "--connect", node.address]
-        subprocess.run([*command, "--existing", "delete"], check=True)
+        command += ["--existing", "delete"]
+        send(target.connect(), "CONFIG SET proto-max-bulk-len 2mb")
+        refused = subprocess.run(command, check=False, capture_output=True, text=True)
+        assert refused.returncode != 0 and "proto-max-bulk-len" in refused.stdout + refused.stderr, refused
+        assert target.connect().call(["EXISTS", "long"]).text == "0"
+        send(target.connect(), "CONFIG SET proto-max-bulk-len 512mb")
+        subprocess.run(command, check=True)
         sequel = f"{SERIES_QUESTIONS}{SERIES_SEQUEL};TS.ADD long 2000000 1;TS.RANGE sums - +"
         assert send(ours, sequel) == send(target.connect(), sequel)
     print("export into the running oracle: a long series and its rule agree")

@@ -157,10 +157,16 @@ impl TargetCapabilities {
         if !self.has_types_of_redis_7_2 {
             payload = downgrade_for_redis_7_0(&payload)?.map_or(payload, Bytes::from);
         }
-        if payload.len() > self.argument_bytes_max {
-            return Err(Unsupported("it exceeds the target's proto-max-bulk-len".to_owned()).into());
-        }
+        self.check_argument_bytes(payload.len())?;
         Ok(payload)
+    }
+
+    /// Fails if the target takes no argument of this length.
+    pub(super) fn check_argument_bytes(&self, bytes: usize) -> Result<(), Unsupported> {
+        if bytes > self.argument_bytes_max {
+            return Err(Unsupported("it exceeds the target's proto-max-bulk-len".to_owned()));
+        }
+        Ok(())
     }
 
     /// Converts one of the commands that build a large value, and passes the result to `sink`. The error may be [`Unsupported`].

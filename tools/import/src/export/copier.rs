@@ -232,11 +232,15 @@ impl KeyCopier {
         {
             return self.write_in_pieces(item, None);
         }
-        let reader = SeriesReader::new(|command: &Command| PageSource::call(&mut self.cluster, command), key);
-        match reader.into_payload(self.capabilities.argument_bytes_max).map_err(classify_error)? {
-            Some(payload) => self.build_restore(item, payload).map(Some),
-            None => Ok(Some(key.build_command("UNLINK", &[]))),
+        let mut reader = SeriesReader::new(|command: &Command| PageSource::call(&mut self.cluster, command), key);
+        let Some(mut series) = reader.definition().map_err(classify_error)? else {
+            return Ok(Some(key.build_command("UNLINK", &[])));
+        };
+        while let Some(part) = reader.next_part().map_err(classify_error)? {
+            part.samples().for_each(|sample| series.push(sample));
+            self.capabilities.check_argument_bytes(series.chunk_bytes())?;
         }
+        self.build_restore(item, series.dump()).map(Some)
     }
 
     /// Builds a value under a temporary name, from its payload or else from the cluster's pages, and renames it. Returns the command that

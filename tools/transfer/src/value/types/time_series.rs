@@ -78,17 +78,6 @@ impl<'a, R: FnMut(&Command) -> anyhow::Result<Reply>> SeriesReader<'a, R> {
         self.from_ms = full.and_then(|part| part.last()?.time_ms.cast_signed().checked_add(1));
         Ok(part)
     }
-
-    /// The DUMP payload of the whole series. It lacks samples if it is longer than `bytes_max`.
-    pub fn into_payload(mut self, bytes_max: usize) -> anyhow::Result<Option<Vec<u8>>> {
-        let Some(mut series) = self.definition()? else { return Ok(None) };
-        while series.chunk_bytes() <= bytes_max
-            && let Some(part) = self.next_part()?
-        {
-            part.samples().for_each(|sample| series.push(sample));
-        }
-        Ok(Some(series.dump()))
-    }
 }
 
 fn copy_parts(
