@@ -5,7 +5,7 @@ use dstore_rdb::TimeSeriesValue;
 use dstore_resp::Reply;
 use dstore_transfer::command::Key;
 use dstore_transfer::pages::PageSource as _;
-use dstore_transfer::reply::{parse_array, parse_integer};
+use dstore_transfer::reply::{parse_array, parse_integer, parse_string};
 use dstore_transfer::types::time_series::{SeriesReader, reader_of_backup};
 
 use super::UndoSource;
@@ -31,8 +31,12 @@ impl OldSeries {
 /// Whether a series has another retention or duplicate policy now than in the backup.
 pub(super) fn has_other_options(cluster: &mut Connection, source: &dyn UndoSource, key: &Key) -> anyhow::Result<bool> {
     let old = OldSeries::read(source, key)?.definition.options;
-    // The key may be gone again, or have another type.
-    let Reply::Bulk(payload) = cluster.call_unchecked(&key.build_command("KV.TSDUMP", &[]))? else { return Ok(false) };
+    let payload = match cluster.call(&key.build_command("KV.TSDUMP", &[])) {
+        // The key may be gone again, or have another type.
+        Ok(Reply::Null) => return Ok(false),
+        Err(error) if error.root_cause().to_string().starts_with("WRONGTYPE ") => return Ok(false),
+        reply => parse_string(&reply?)?,
+    };
     let new = TimeSeriesValue::decode(&payload, usize::MAX)?.options;
     Ok((old.retention_ms, old.duplicate_policy) != (new.retention_ms, new.duplicate_policy))
 }
