@@ -79,7 +79,7 @@ impl UndoWritePhase<'_> {
         for batch in series.chunk_by(|a, b| a.database == b.database).flat_map(|it| it.chunks(UNDO_BATCH_KEYS_MAX)) {
             for (key, written) in writer.backfill_rules(batch)? {
                 match written {
-                    Ok(buckets) => lock(self.tally).buckets += buckets,
+                    Ok(buckets) => lock(self.tally).merges.buckets += buckets,
                     Err(why) => lock(self.tally).add(key.database.try_into()?, &key.name, &KeyOutcome::Failed(why)),
                 }
             }

@@ -53,13 +53,7 @@ pub(super) struct OutcomeCounts {
     old_keys: u64,
     lists_all: bool,
     line: ProgressLine,
-    merged: MergeCounts,
-    /// The first of the merged keys that keep a new deadline.
-    expiring: Vec<String>,
-    /// The first of the merged time series that keep new options.
-    altered: Vec<String>,
-    /// The buckets that rules of time series have added or corrected.
-    pub(super) buckets: u64,
+    pub(super) merges: MergeSummary,
     pub(super) leftovers: Leftovers,
 }
 
@@ -70,10 +64,7 @@ impl OutcomeCounts {
             old_keys,
             lists_all,
             line: ProgressLine::new(),
-            merged: MergeCounts::default(),
-            expiring: Vec::new(),
-            altered: Vec::new(),
-            buckets: 0,
+            merges: MergeSummary::default(),
             leftovers: Leftovers::default(),
         }
     }
@@ -84,13 +75,7 @@ impl OutcomeCounts {
             format!("db{db} {}{why}", quote_truncated(name, bytes_max))
         };
         if let KeyOutcome::Merged(counts) = fate {
-            self.merged += *counts;
-            for (count, names) in [(counts.new_deadlines, &mut self.expiring), (counts.new_options, &mut self.altered)]
-            {
-                if count > 0 && names.len() < LISTED_KEYS_MAX {
-                    names.push(shown(SHOWN_KEY_BYTES_MAX));
-                }
-            }
+            self.merges.add(*counts, || shown(SHOWN_KEY_BYTES_MAX));
         }
         let listing = &mut self.rows[outcome_index(fate)];
         listing.count += 1;
@@ -129,7 +114,7 @@ impl OutcomeCounts {
                 say(&format!("{:14}{line}\n", ""));
             }
         }
-        print_merge_counts(self.merged, self.buckets, &self.expiring, &self.altered);
+        self.merges.print();
         let has = |fate| self.rows[outcome_index(&fate)].count > 0;
         if has(KeyOutcome::Removed) && (has(KeyOutcome::Differs) || has(KeyOutcome::Protected)) {
             say(
@@ -140,26 +125,53 @@ impl OutcomeCounts {
     }
 }
 
-fn print_merge_counts(counts: MergeCounts, buckets: u64, expiring: &[String], altered: &[String]) {
-    let MergeCounts { added, withheld, made_pending, new_deadlines, new_options } = counts;
-    let lines = [
-        (added, "Elements added by merging", &[][..]),
-        (withheld, "Elements left out, because an application has removed them since", &[]),
-        (buckets, "Buckets that the rules of time series have added or corrected", &[]),
-        (
-            made_pending,
-            "Unread stream entries that are now pending, because their group is past them (XAUTOCLAIM gets them)",
-            &[],
-        ),
-        (new_deadlines, "Merged keys that WILL EXPIRE, but had no deadline before (PERSIST removes it)", expiring),
-        (
-            new_options,
-            "Merged time series with ANOTHER RETENTION or duplicate policy than before (TS.ALTER sets them)",
-            altered,
-        ),
-    ];
-    for (count, what, names) in lines.into_iter().filter(|(count, ..)| *count > 0) {
-        say(&format!("{what}: {}\n", HumanCount(count)));
-        names.iter().for_each(|name| say(&format!("{:14}{name}\n", "")));
+/// What merging has done to all keys, and examples of the keys that need the user's attention.
+#[derive(Default)]
+pub(super) struct MergeSummary {
+    counts: MergeCounts,
+    /// The buckets that rules of time series have added or corrected.
+    pub(super) buckets: u64,
+    /// The first of the keys that keep a new deadline.
+    expiring: Vec<String>,
+    /// The first of the time series that keep new options.
+    altered: Vec<String>,
+}
+
+impl MergeSummary {
+    fn add(&mut self, counts: MergeCounts, name: impl Fn() -> String) {
+        self.counts += counts;
+        for (count, names) in [(counts.new_deadlines, &mut self.expiring), (counts.new_options, &mut self.altered)] {
+            if count > 0 && names.len() < LISTED_KEYS_MAX {
+                names.push(name());
+            }
+        }
+    }
+
+    fn print(&self) {
+        let MergeCounts { added, withheld, made_pending, new_deadlines, new_options } = self.counts;
+        let lines = [
+            (added, "Elements added by merging", &[][..]),
+            (withheld, "Elements left out, because an application has removed them since", &[]),
+            (self.buckets, "Buckets that the rules of time series have added or corrected", &[]),
+            (
+                made_pending,
+                "Unread stream entries that are now pending, because their group is past them (XAUTOCLAIM gets them)",
+                &[],
+            ),
+            (
+                new_deadlines,
+                "Merged keys that WILL EXPIRE, but had no deadline before (PERSIST removes it)",
+                &self.expiring,
+            ),
+            (
+                new_options,
+                "Merged time series with ANOTHER RETENTION or duplicate policy than before (TS.ALTER sets them)",
+                &self.altered,
+            ),
+        ];
+        for (count, what, names) in lines.into_iter().filter(|(count, ..)| *count > 0) {
+            say(&format!("{what}: {}\n", HumanCount(count)));
+            names.iter().for_each(|name| say(&format!("{:14}{name}\n", "")));
+        }
     }
 }
