@@ -1,5 +1,6 @@
 """Checks `dstore undo --merge` and `--into-db`."""
 
+import math
 import re
 import threading
 from itertools import count
@@ -154,6 +155,28 @@ def a_rule_that_has_stayed_writes_the_buckets_that_it_has_missed() -> None:
         assert_equal(samples(sums, "LATEST"), samples(load, "AGGREGATION", "sum", 100))
 
 
+def a_killed_merge_of_a_series_is_finished_by_the_next_run() -> None:
+    # The undo dies among the samples, or after them and before the rule has written its missed buckets.
+    for prefix, trigger, skipped in (("k", b"EXISTS\r\n$6\r\nk:load", 1), ("l", b"KV.TSDUMP", 0)):
+        load, sums = f"{prefix}:load", f"{prefix}:sums"
+        do(f"TS.CREATE {load} LABELS run {prefix}", f"TS.CREATE {sums}")
+        do(f"TS.CREATERULE {load} {sums} AGGREGATION max 700")
+        old = {at: math.sin(at) for at in range(60_000)}
+        for start in range(0, len(old), 500):
+            client.execute_command(
+                "TS.MADD", *(word for at in range(start, start + 500) for word in (load, at, old[at]))
+            )
+        to = mistake(f"DEL {load} {sums}")
+        new = dict.fromkeys(range(60_000, 63_000, 100), 0.5)
+        mistake(*(f"TS.ADD {load} {at} {value}" for at, value in new.items()))
+        kill_undo(to, f"--match {prefix}:* --merge", trigger, skipped)
+        assert not client.exists(sums) or 61_600 not in samples(sums)
+        undo(to, f"--match {prefix}:* --merge")
+        assert_equal(samples(load), old | new)
+        assert_equal(samples(sums, "LATEST"), samples(load, "AGGREGATION", "max", 700))
+        assert list(do(f"TS.QUERYINDEX run={prefix}")) == [load.encode()]
+
+
 def the_history_finds_deleted_samples_and_the_undo_corrects_later_buckets() -> None:
     for load in "g:load", "twin":
         do(f"TS.CREATE {load}", f"TS.CREATE {load}:mean", f"TS.CREATERULE {load} {load}:mean AGGREGATION twa 1000")
@@ -188,6 +211,7 @@ run_cases(
     a_series_that_a_writer_has_created_again_gets_its_history_and_rules,
     deleted_samples_come_back_and_deleted_labels_do_not,
     a_rule_that_has_stayed_writes_the_buckets_that_it_has_missed,
+    a_killed_merge_of_a_series_is_finished_by_the_next_run,
     the_history_finds_deleted_samples_and_the_undo_corrects_later_buckets,
     another_database_gets_every_type_and_keeps_its_own_keys,
 )
