@@ -3,7 +3,10 @@
 //! Two series get the same samples, and a rule sums the first up into a third. So one TS.MRANGE must find the same total in all three,
 //! whatever became of earlier requests, and wherever the series are. A fourth series is created, renamed and deleted, and the index must
 //! list it exactly while it exists.
+//!
+//! Some samples come as they do in an undo: by KV.TSMERGE, after which KV.TSBACKFILL must give the third series its missing buckets.
 
+use dstore_rdb::{Aggregator, CompactionRule, PartialAggregate, TimeSeriesValue};
 use dstore_resp::Reply;
 
 use super::caller::{Caller, Errand, refusal};
@@ -69,20 +72,45 @@ impl Sample {
         line
     }
 
-    fn draw(&mut self, random: &mut Random) -> (Asked, Vec<String>) {
-        let owned = |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
-        match random.below(16) {
-            _ if !self.has_series => (Asked::Creation, owned(&CREATION)),
-            _ if self.is_recovering => (Asked::Totals, owned(&[TOTALS])),
-            0..4 => (Asked::Totals, owned(&[TOTALS])),
-            4..6 => (Asked::Listing, owned(&LISTING)),
-            6..9 => (Asked::Change, owned(&[MOVES[random.below(4) as usize]])),
+    /// Merges samples of the past and of the future. It skips some times, so that later merges find buckets without samples.
+    fn merge(&mut self, random: &mut Random) -> Vec<Vec<u8>> {
+        let (mut copy, mut time_ms) = (TimeSeriesValue::default(), self.time_ms.saturating_sub(random.below(1000)));
+        for _ in 0..=random.below(30) {
+            time_ms += 1 + random.below(40);
+            copy.push(dstore_rdb::Sample { time_ms, value: random.below(1 << 36) as f64 });
+        }
+        self.time_ms = self.time_ms.max(time_ms) + random.below(200);
+        copy.rules.push(CompactionRule {
+            destination: b"sums".to_vec(),
+            aggregator: Aggregator::Sum,
+            bucket_ms: 50,
+            alignment_ms: 0,
+            open_bucket_ms: None,
+            partial: PartialAggregate::default(),
+        });
+        let with_rule = copy.dump();
+        copy.rules.clear();
+        let request = |name: &str, key: &str, payload: &[u8]| encode(&[name.as_bytes(), key.as_bytes(), b"0", payload]);
+        let [first, second] = ["first", "second"].map(|key| request("KV.TSMERGE", key, &copy.dump()));
+        vec![encode(&["MULTI"]), first, second, request("KV.TSBACKFILL", "first", &with_rule), encode(&["EXEC"])]
+    }
+
+    fn draw(&mut self, random: &mut Random) -> (Asked, Vec<Vec<u8>>) {
+        let encoded =
+            |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| encode(&Vec::from_iter(line.split(' ')))));
+        match random.below(18) {
+            _ if !self.has_series => (Asked::Creation, encoded(&CREATION)),
+            _ if self.is_recovering => (Asked::Totals, encoded(&[TOTALS])),
+            0..4 => (Asked::Totals, encoded(&[TOTALS])),
+            4..6 => (Asked::Listing, encoded(&LISTING)),
+            6..9 => (Asked::Change, encoded(&[MOVES[random.below(4) as usize]])),
             9 => {
                 let from_ms = random.below(self.time_ms + 1);
                 let [one, other] = ["first", "second"].map(|key| format!("TS.DEL {key} {from_ms} {}", from_ms + 80));
-                (Asked::Change, owned(&["MULTI", &one, &other, "EXEC"]))
+                (Asked::Change, encoded(&["MULTI", &one, &other, "EXEC"]))
             }
-            _ => (Asked::Change, vec![self.add(random)]),
+            10..12 => (Asked::Change, self.merge(random)),
+            _ => (Asked::Change, encoded(&[&self.add(random)])),
         }
     }
 }
@@ -105,10 +133,9 @@ fn check(asked: Asked, replies: &[Reply]) -> Result<(), &'static str> {
 
 impl Errand for Sample {
     fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
-        let (asked, lines) = self.draw(random);
-        (self.asked, self.owed) = (asked, 1 + lines.len());
-        let requests = lines.iter().flat_map(|line| encode(&Vec::from_iter(line.split(' '))));
-        (select(DB).into_iter().chain(requests).collect(), 0)
+        let (asked, requests) = self.draw(random);
+        (self.asked, self.owed) = (asked, 1 + requests.len());
+        ([select(DB), requests.concat()].concat(), 0)
     }
 
     fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
