@@ -51,7 +51,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     Ok(if count == 0 { Reply::Null } else { Reply::Bulk(part.dump().into()) })
 }
 
-/// `KV.TSRESTORE key payload`: appends the samples of a payload, and passes the rules by.
+/// `KV.TSRESTORE key payload`: appends the samples of a payload. The rules of the series do not see them.
 pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut series = Series::existing(evaluation, &command.args[1])?;
     let value = parse_payload(evaluation, &command.args[2])?;

@@ -33,7 +33,7 @@ impl CopiedTimes {
 impl<'a> SeriesWriter<'a> {
     /// Adds those of these ascending samples of an older copy that an open series lacks, and returns their number.
     ///
-    /// A destination has its own older copy. So the rules aggregate only the buckets that now have samples of both.
+    /// A destination has its own older copy. So the rules aggregate only the buckets in which added samples meet present ones.
     pub(in crate::types::time_series) fn merge(
         &mut self,
         evaluation: &mut Evaluation<'a>,
@@ -72,8 +72,8 @@ impl<'a> SeriesWriter<'a> {
         self.compact(evaluation, name, compactions).map(|()| lacking.len() as u64)
     }
 
-    /// Takes a rule of an older copy. If the open series still has it, it writes its buckets again, from the first one that it has missed
-    /// since that copy. Returns their number.
+    /// Lets the rule `old` of an older copy write its buckets again, from the first one that its destination lacks since that copy. Returns
+    /// their number, which is 0 if the series no longer has that rule.
     ///
     /// Earlier buckets stay: they may have samples that a retention has taken from the source.
     pub(in crate::types::time_series) fn backfill(
