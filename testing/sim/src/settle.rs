@@ -80,10 +80,13 @@ fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: 
 fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
     let requests = world.recorder.retries.request_count() as Moment;
     let (began, mut bound) = (world.now, RESHAPES_MAX + requests * RECEIPT_RESHAPE_MAX);
-    world.wait(began + bound, World::ranges_are_settled);
-    if world.now >= began + bound && !world.has_failed() && world.awaits_merge_pin() {
-        bound += dstore_node::MERGE_PIN_MS * MILLI;
-        world.wait(began + bound, World::ranges_are_settled);
+    let (bound_max, mut waited) = (bound + dstore_node::MERGE_PIN_MS * MILLI, 0);
+    while waited < bound && !world.has_failed() && !world.ranges_are_settled() {
+        if world.awaits_merge_pin() {
+            bound = (bound + SECOND).min(bound_max);
+        }
+        waited = (waited + SECOND).min(bound);
+        world.wait(began + waited, World::ranges_are_settled);
     }
     has_reached(world, bound, World::ranges_are_settled, otherwise)
 }
