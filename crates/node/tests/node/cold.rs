@@ -193,6 +193,29 @@ fn expired_keys_that_are_not_in_memory_are_removed_all_the_same() {
 }
 
 #[test]
+fn a_sweep_goes_on_soon_after_its_prefetch() {
+    let mut driver = cold();
+    let client = driver.connect();
+    set_cold(&driver, false);
+    assert_eq!(driver.settle(client, "PEXPIRE key:0 50"), ":1");
+    let mut driver = driver.lose_power(2);
+    set_cold(&driver, true);
+    driver.end_turn();
+    driver.read_all();
+    let client = driver.connect();
+    // The first step starts the sweep. The others are together shorter than the pause of a sweep that waits.
+    for (ms, keys) in [(100, Some(":10")), (2, None), (2, None), (2, None), (2, Some(":9"))] {
+        set_cold(&driver, true);
+        driver.pass(ms);
+        driver.read_all();
+        set_cold(&driver, false);
+        if let Some(keys) = keys {
+            assert_eq!(driver.settle(client, "DBSIZE"), keys);
+        }
+    }
+}
+
+#[test]
 fn a_blocked_client_is_looked_at_again_when_its_keys_are_in_memory() {
     let mut driver = Driver::with_limits(NodeLimits { cache_bytes_max: 0, ..limits() });
     let (waiting, other) = (driver.connect(), driver.connect());

@@ -54,9 +54,9 @@ impl PrefetchState {
         spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
     }
 
-    /// Marks the running prefetch as finished, if `token` identifies it.
-    pub(crate) fn mark_finished(&mut self, token: Token) {
-        self.running.take_if(|running| *running == token);
+    /// Marks the running prefetch as finished, if `token` identifies it. Returns whether it does.
+    pub(crate) fn mark_finished(&mut self, token: Token) -> bool {
+        self.running.take_if(|running| *running == token).is_some()
     }
 
     pub(crate) fn is_running(&self) -> bool {

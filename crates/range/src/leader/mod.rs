@@ -391,8 +391,9 @@ impl Leader {
     ) -> Result<(), NodeError> {
         self.concurrency.blocked_clients_mut().prefetch_state_mut().mark_finished(token);
         self.eviction.mark_prefetch_finished(token);
-        self.sweeper.handle_prefetch_finished(token);
-        self.receipt_sweeper.handle_prefetch_finished(token);
+        if self.sweeper.handle_prefetch_finished(token) || self.receipt_sweeper.handle_prefetch_finished(token) {
+            self.sweeper.schedule_bulk(&self.proposals, context);
+        }
         self.reshaper.handle_prefetch_finished(token);
         let is_long_write = self.long_writes.oldest_write_token() == Some(token);
         match read {

@@ -128,8 +128,9 @@ impl ReceiptSweeper {
         }
     }
 
-    pub(super) fn handle_prefetch_finished(&mut self, token: Token) {
-        self.prefetches.mark_finished(token);
+    /// Returns whether a sweep has waited for this prefetch.
+    pub(super) fn handle_prefetch_finished(&mut self, token: Token) -> bool {
+        self.prefetches.mark_finished(token)
     }
 
     /// Logs the deletion of some expired receipts. True if more may be due.

@@ -84,7 +84,8 @@ impl Sweeper {
         self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
 
-    /// Brings the next sweep forward as far as replication allows. Called when more has expired than one sweep can delete.
+    /// Brings the next sweep forward as far as replication allows. Called when more has expired than one sweep can delete, and when the
+    /// data that a sweep has waited for is in memory.
     pub(super) fn schedule_bulk(&mut self, proposals: &Proposals, context: &Context<'_, impl Engine>) {
         if proposals.uncommitted_counts(context.replica).sealed_entries <= BULK_SWEEP_UNCOMMITTED_MAX {
             self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
@@ -100,9 +101,9 @@ impl Sweeper {
         }
     }
 
-    pub(super) fn handle_prefetch_finished(&mut self, token: Token) {
-        self.prefetches.mark_finished(token);
-        self.feed_prefetches.mark_finished(token);
+    /// Returns whether a sweep has waited for this prefetch.
+    pub(super) fn handle_prefetch_finished(&mut self, token: Token) -> bool {
+        self.prefetches.mark_finished(token) || self.feed_prefetches.mark_finished(token)
     }
 
     /// Removes expired keys, in a new log entry. Returns whether expired keys remain, or `None` if the sweep could not run.
