@@ -25,6 +25,10 @@ const SWEEP_MAX: Moment = 20 * SECOND;
 /// More time for each trimmer. It leaves thousands of records; with small entries and a slow disk, 40 are swept in a second.
 const TRIMMER_SWEEP_MAX: Moment = 300 * SECOND;
 
+/// More time for each orphan that is left when the wait for the sweep begins. Workers can leave tens of thousands, and with small entries,
+/// a sweep takes seven.
+const ORPHAN_SWEEP_MAX: Moment = MILLI;
+
 /// Maximum time after the last reads until the records of transactions are removed.
 const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 
@@ -60,7 +64,10 @@ pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment
             reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
         }
         && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
-        && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
+        && {
+            let bound = sweep_max + world.orphan_count() as Moment * ORPHAN_SWEEP_MAX;
+            reach(world, bound, World::is_swept, "what has expired or was replaced is not removed")
+        }
         && (habits.searchers + habits.seekers == 0
             || reach(world, CONVERGENCE_MAX, World::indexes_are_at_rest, "an index was repaired, or is not built"))
         && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
