@@ -169,10 +169,6 @@ fn filters_beyond_the_size_of_a_value_move_in_chunks() {
     };
     let original = read(client);
 
-    // This comes before any deletion: a live export takes the sweep of a large value for a write.
-    tool(&["export", &format!("redis://{}", other.address())]);
-    assert!(read(&mut Client::connect(other.address(), PATIENCE).unwrap()) == original, "export into a server");
-
     tool(&["backup", "backups"]);
     tool(&["export", "dump.rdb"]);
     client.call(&[b"FLUSHALL"]).unwrap();
@@ -184,4 +180,7 @@ fn filters_beyond_the_size_of_a_value_move_in_chunks() {
     let summary = tool(&["undo", "backups", "--at", "2", "--overwrite"]);
     assert!(summary.contains(" 1 already as they were"), "{summary}");
     assert!(read(client) == original, "undo");
+
+    tool(&["export", &format!("redis://{}", other.address())]);
+    assert!(read(&mut Client::connect(other.address(), PATIENCE).unwrap()) == original, "export into a server");
 }

@@ -12,8 +12,8 @@ use dstore_import::export::{ChangeLog, ChangeSink, ClusterChange};
 use dstore_import::{Client, Target};
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::WriteOp;
-use dstore_storage::layout::key;
 use dstore_storage::layout::library::{self, Table, catalog};
+use dstore_storage::layout::{Generation, collection, key, local};
 use dstore_storage::snapshot::Records;
 
 use crate::connection::{dial, has_error_code};
@@ -232,9 +232,10 @@ fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow
 }
 
 /// Passes on what an entry's operations change. A change of any record of a key counts, because consumer groups and the expiry times of
-/// fields change without the key's version.
+/// fields change without the key's version. Only the records of [swept generations](swept_generations) do not.
 fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
+    let swept = swept_generations(ops);
     for op in ops {
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
@@ -246,6 +247,7 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
                 if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
                     sink(ClusterChange::Definitions);
                 } else if let Ok(head) = key::head(key)
+                    && Generation::decode(&key[head.len()..]).is_none_or(|(it, _)| !swept.contains(&(head, it)))
                     && previous.replace(head) != Some(head)
                     && let Ok(user) = key::decode(head)
                 {
@@ -256,8 +258,31 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     }
 }
 
+/// The generations, each with the key of its head, whose records an entry may change without a client's write:
+///
+/// - those of a deleted or replaced value. The sweep changes their record in the expiry index whenever it deletes some of them;
+/// - those of a sorted set whose queue of detached pages changes.
+///
+/// A client's write to either also changes the head, so it is still reported.
+fn swept_generations(ops: &[WriteOp]) -> BTreeSet<(&[u8], Generation)> {
+    let generations = ops.iter().filter_map(|op| {
+        let (WriteOp::Put { key, .. } | WriteOp::Delete { key }) = op else { return None };
+        let indexed = local::decode_expiry(key).map(|(_, data_key)| data_key);
+        let data_key = indexed.unwrap_or(key);
+        let (head, sub) = data_key.split_at(key::head(data_key).ok()?.len());
+        let generation = match indexed {
+            Some(_) => Generation::decode_whole(sub),
+            None => collection::decode_detached(sub).map(collection::generation),
+        };
+        Some((head, generation?))
+    });
+    generations.collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use dstore_storage::RangeId;
+
     use super::*;
 
     #[test]
@@ -267,5 +292,27 @@ mod tests {
         let mut changes = Vec::new();
         report_changes(&keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
         assert_eq!(changes, [ClusterChange::Key { database: 2, name: "a\0b".into() }]);
+    }
+
+    fn is_reported(deleted: impl IntoIterator<Item = Bytes>) -> bool {
+        let mut is_reported = false;
+        let ops = Vec::from_iter(deleted.into_iter().map(|key| WriteOp::Delete { key }));
+        report_changes(&ops, &mut |_| is_reported = true);
+        is_reported
+    }
+
+    #[test]
+    fn the_sweep_is_no_change_and_hides_none() {
+        let head = key::encode(0, b"k");
+        let member = |generation| collection::record_key(&head, generation, 1, b"member");
+        let orphans = local::expiry_key(RangeId(1), 7, &collection::generation(5).prefix(&head));
+        let queue = collection::record_key(&head, 5, collection::DETACHED_TABLE, b"");
+        assert!(is_reported([member(5)]));
+        for sign in [orphans, queue] {
+            assert!(!is_reported([member(5), sign.clone()]));
+            assert!(is_reported([member(5), sign.clone(), member(6)]));
+            assert!(is_reported([member(5), sign, head.clone()]));
+        }
+        assert!(is_reported([member(5), local::expiry_key(RangeId(1), 7, &head)]), "the deadline of a field");
     }
 }

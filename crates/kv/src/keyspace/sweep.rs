@@ -153,12 +153,15 @@ impl Removal<'_> {
             // The previous sweep stored where it stopped, so that its deleted records are not scanned again.
             let from = self.view.get(&index_key)?.unwrap_or_default();
             let left = self.remove_orphans([&span.start[..], &from].concat()..span.end)?;
-            if let Some(next) = left {
+            let position = left.map(|next| {
                 let next = &next[span.start.len()..];
-                let value = Bytes::copy_from_slice(&next[..next.len().min(RESUME_KEY_BYTES_MAX)]);
-                self.effects.push(WriteOp::Put { key: index_key, value });
-                return Ok(false);
-            }
+                Bytes::copy_from_slice(&next[..next.len().min(RESUME_KEY_BYTES_MAX)])
+            });
+            let is_done = position.is_none();
+            // The index record changes even without room for it. By that, a reader of the log tells orphans from a client's deletions.
+            self.effects.push(put_or_delete(index_key, position));
+            self.room.records = self.room.records.saturating_sub(1);
+            return Ok(is_done);
         }
         let Some(records) = self.room.records.checked_sub(1) else {
             return Ok(false);

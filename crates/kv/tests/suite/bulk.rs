@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_kv::{Meter, Mode, SweepPosition, sweep};
 use dstore_resp::{Reply, resolve};
-use dstore_storage::layout::{Stamp, collection, key};
+use dstore_storage::layout::{Stamp, collection, key, local};
 use dstore_testkit::requests::Random;
 
 use crate::support::{Store, owner, words};
@@ -227,5 +227,26 @@ fn a_field_that_keeps_its_value_is_not_written_again() {
     for (line, changes) in [("hset h a 1", 1), ("hset h a 1 b 3", 2), ("hset h c 3", 3)] {
         let args = words(line);
         assert_eq!(store.log(resolve(&args).unwrap(), &args).changes.len(), changes, "{line}");
+    }
+}
+
+#[test]
+fn each_sweep_of_orphans_changes_their_index_record() {
+    // The live export tells such sweeps from writes by that record. Some of these limits are reached exactly at the last orphan.
+    for records_max in 1..20 {
+        let mut store = Store::new(1_000);
+        (0..12).for_each(|_| _ = run(&mut store, &format!("rpush k {}", "x".repeat(10_000))));
+        run(&mut store, "del k");
+        store.now_ms += 5_000;
+        assert_eq!(store.data.orphans().len(), 1);
+        while !store.data.expiry_index().is_empty() {
+            let effects = sweep(&store.data, &owner(), store.next_stamp(), 0, records_max).unwrap().effects;
+            assert!(
+                effects.iter().any(|op| op.key().and_then(|key| local::decode_expiry(key)).is_some()),
+                "{records_max}"
+            );
+            store.data.apply(&effects);
+        }
+        assert!(store.data.orphans().is_empty());
     }
 }
