@@ -23,6 +23,7 @@ use crate::settings::Settings;
 pub(crate) const CANNOT_LOG_IN: &str =
     "LOADING this node cannot check passwords until a quorum has confirmed its users; try again, or another node";
 const NOT_CONFIRMED: &str = "NOQUORUM not executed: this node does not know the cluster's users yet";
+const DATABASES_NOT_CONFIRMED: &str = "NOQUORUM not executed: this node does not know the number of databases yet";
 
 /// How long after its start a node delays requests for its status. With a quorum, its users are confirmed by then.
 const STATUS_WAIT: Duration = Duration::from_secs(1);
@@ -147,7 +148,7 @@ impl Auth {
         let deadline = self.waiting.get(&session.id()).map_or(now, |since| *since) + timeout;
         if session.is_authenticated() && self.selects_doubtful_database(session, spec, args) {
             // After an error, the requests behind it would run in the wrong database.
-            return wait_until(deadline, Gate::Close(NOT_CONFIRMED));
+            return wait_until(deadline, Gate::Close(DATABASES_NOT_CONFIRMED));
         }
         if spec.id == CommandId::Quit || !(*is_provisional || self.is_outdated()) {
             return Gate::Open;
