@@ -8,6 +8,7 @@ mod console;
 mod cursor_reads;
 mod discovery;
 mod internal;
+mod level;
 mod local;
 mod lookahead;
 mod once;
@@ -102,7 +103,7 @@ pub struct Gateway {
     maintenance: Maintenance,
     out: Outbox,
     next_check: Time,
-    /// Since when requests of KV.ONCE have waited for their feature level.
+    /// Since when requests have waited for their feature level.
     expects_level_since: Option<Time>,
 }
 

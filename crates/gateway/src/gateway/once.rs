@@ -3,10 +3,9 @@
 //! From here on the request is that command, with [`Command::once`] set. So rights, tracking, the slow log and statistics need nothing else.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{NO_REDIS_8, RECEIPT_LEVEL_UNKNOWN, describe_receipt};
+use dstore_kv::describe_receipt;
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, split_once};
 use dstore_wire::{Command, Now, SessionId, Work, has_caller, publishes};
@@ -25,8 +24,6 @@ const ID_BYTES_MAX: usize = 128;
 /// For how long a receipt is kept without EX, and at most.
 const KEEP_S_DEFAULT: u32 = 600;
 const KEEP_S_MAX: u32 = 30 * 86_400;
-
-const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An admitted KV.ONCE.
 struct OnceRequest {
@@ -63,16 +60,6 @@ impl Gateway {
         attach_receipt(std::slice::from_mut(&mut command), false, &options, session);
         self.announce_command(env.now, id, &mut command);
         self.submit(env, id, Work::One(command), None, Expects::Reply);
-    }
-
-    /// Holds a request back until this node knows the feature level of KV.ONCE, for the request timeout at most.
-    pub(super) fn await_level(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
-        let now = env.now.mono;
-        if now < *self.expects_level_since.get_or_insert(now) + self.settings.limits().request_timeout {
-            self.sessions.defer(id, args, Blocked::LevelExpected, now + LEVEL_POLL_INTERVAL, &mut self.out);
-        } else {
-            self.reject(id, &args[0], Reply::error(RECEIPT_LEVEL_UNKNOWN));
-        }
     }
 
     fn once_must_wait(
@@ -145,15 +132,6 @@ impl Gateway {
         session.user().check(spec, &[Bytes::from_static(spec.full_name.as_bytes())], session.client.db).err()?;
         Some(Reply::error("NOPERM a request that only reads needs the permission to run the 'kv.once' command"))
     }
-}
-
-/// Whether a request of KV.ONCE was refused only because this node has not heard of the cluster's feature level yet. Clients repeat their
-/// requests right after a crash, when that is most likely.
-pub(super) fn is_early_once(env: Env<'_>, args: &[Bytes], refusal: &Reply) -> bool {
-    let spec = CommandSpec::of(CommandId::KvOnce);
-    error_text(refusal) == Some(NO_REDIS_8.as_bytes())
-        && args[0].eq_ignore_ascii_case(spec.full_name.as_bytes())
-        && env.node.expects_level(spec.level())
 }
 
 /// Whether a command may write or publish.

@@ -15,7 +15,7 @@ use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, byt
 
 use super::Gateway;
 use super::console::needs_no_right;
-use super::once::{check_fits_receipt, is_early_once};
+use super::once::check_fits_receipt;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
@@ -80,8 +80,7 @@ impl Gateway {
         let spec = match self.admit(env, id, &args) {
             Ok(spec) if spec.id == CommandId::KvOnce => return self.start_once(env, id, args),
             Ok(spec) => spec,
-            Err(refusal) if is_early_once(env, &args, &refusal) => return self.await_level(env, id, args),
-            Err(refusal) => return self.reject(id, &args[0], refusal),
+            Err(refusal) => return self.reject_or_await_level(env, id, args, refusal),
         };
         if let Some((reason, until)) = self.must_wait(env, id, spec, &args) {
             return self.sessions.defer(id, args, reason, until, &mut self.out);
@@ -280,6 +279,9 @@ impl Gateway {
             && let Some(until) = self.inquire(env.now.mono, id, spec, args)
         {
             return Some((Blocked::ClientQuery, until));
+        }
+        if let Some(until) = self.await_level_of_setting(env, spec, args) {
+            return Some((Blocked::LevelExpected, until));
         }
         let (now, session) = (env.now.mono, self.sessions.get(id)?);
         if self.handover.as_ref().is_some_and(|handover| handover.holds(now, session, spec, &self.maintenance)) {

@@ -69,7 +69,7 @@ pub(crate) enum Blocked {
     Backoff,
     /// No leader has confirmed this node's users yet: see [`crate::auth::Gate`].
     UsersUnknown,
-    /// The next request is KV.ONCE, and this node expects its feature level.
+    /// This node expects the feature level that the next request needs.
     LevelExpected,
     /// Its change of users is not in force on all nodes yet.
     UserChange,

@@ -190,6 +190,24 @@ fn a_new_cluster_has_the_lowest_level_of_its_founders() {
 }
 
 #[test]
+fn a_new_cluster_holds_commands_back_until_it_knows_its_level() {
+    for (request, reply) in [("ARSET a 0 x", ":1"), ("BF.ADD f x", ":1"), ("CONFIG SET databases 64", "+OK")] {
+        for node in [1, 2] {
+            let mut cluster = found(&[LEVEL_MAX; 2]);
+            let session = cluster.connect(node);
+            cluster.send(node, session, request);
+            cluster.pass(5);
+            assert!(cluster.take_replies(node).is_empty(), "{request}");
+            start_founder(&mut cluster, 3, LEVEL_MAX);
+            cluster.pass(300);
+            assert_eq!(cluster.take_replies(node), [reply], "{request}");
+        }
+    }
+    let reply = ask(&mut found(&[LEVEL_MAX; 2]), 1, "ARSET a 0 x");
+    assert!(reply.contains("cannot be used yet"), "a founder stays away: {reply}");
+}
+
+#[test]
 fn a_founding_that_an_old_leader_has_completed_finalizes_no_later_upgrade() {
     let mut cluster = found(&[LEVEL_MAX; 2]);
     run_at_once(&mut cluster, &[1, 2], OLD);

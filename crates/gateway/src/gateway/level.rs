@@ -1,0 +1,52 @@
+//! Requests that come just before this node learns the feature level that they need.
+//!
+//! That happens in the first moments of a new cluster, and right after a crash. Such a request waits, because the error of an open upgrade
+//! would be false.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::{Features, NO_REDIS_8, RECEIPT_LEVEL_UNKNOWN, Shared};
+use dstore_raft::Time;
+use dstore_resp::{CommandId, CommandSpec, Reply, resolve};
+use dstore_wire::SessionId;
+
+use super::Gateway;
+use crate::env::Env;
+use crate::reply::error_text;
+use crate::session::Blocked;
+
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Gateway {
+    /// Answers a request that was not admitted, or holds it back if it only lacks a level that this node expects.
+    #[cold]
+    pub(super) fn reject_or_await_level(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>, refusal: Reply) {
+        let spec = resolve(&args).ok().filter(|_| error_text(&refusal) == Some(NO_REDIS_8.as_bytes()));
+        let Some(spec) = spec.filter(|spec| env.node.expects_level(spec.needed_level(&args))) else {
+            return self.reject(id, &args[0], refusal);
+        };
+        match self.next_level_poll(env.now.mono) {
+            Some(until) => self.sessions.defer(id, args, Blocked::LevelExpected, until, &mut self.out),
+            // A client repeats KV.ONCE after this error.
+            None if spec.id == CommandId::KvOnce => self.reject(id, &args[0], Reply::error(RECEIPT_LEVEL_UNKNOWN)),
+            None => self.reject(id, &args[0], refusal),
+        }
+    }
+
+    /// Until when a `CONFIG SET databases` waits for its level. Admission does not check the levels of settings.
+    pub(super) fn await_level_of_setting(&mut self, env: Env<'_>, spec: &CommandSpec, args: &[Bytes]) -> Option<Time> {
+        let level = Features::MORE_DATABASES_LEVEL;
+        let is_early = spec.id == CommandId::ConfigSet
+            && args[2..].iter().step_by(2).any(|name| name.eq_ignore_ascii_case(Shared::DATABASES.as_bytes()))
+            && env.node.lacks_level(level)
+            && env.node.expects_level(level);
+        if is_early { self.next_level_poll(env.now.mono) } else { None }
+    }
+
+    /// When to check the level again. None once the request timeout has passed since the first request began to wait.
+    fn next_level_poll(&mut self, now: Time) -> Option<Time> {
+        let deadline = *self.expects_level_since.get_or_insert(now) + self.settings.limits().request_timeout;
+        (now < deadline).then(|| now + LEVEL_POLL_INTERVAL)
+    }
+}
