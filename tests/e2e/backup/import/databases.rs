@@ -45,6 +45,21 @@ fn further_databases_are_imported_split_backed_up_and_exported() {
         tool(restore);
         assert_eq!(pair.node(READS), REPLIES, "{restore:?}");
     }
+    let spare = Plan::new("databases-spare").nodes(1).start();
+    let undo_on_spare = |flags: &[&str]| {
+        let mut command = Command::new(dstore_program());
+        command.args(["undo", "backups", "--at", "2", "--other-cluster", "--connect", &spare.address(0).to_string()]);
+        command.args(flags).current_dir(pair.scratch.path()).output().unwrap()
+    };
+    let refused = undo_on_spare(&[]);
+    assert_eq!(refused.status.code(), Some(1));
+    assert_has(&String::from_utf8_lossy(&refused.stderr), "CONFIG SET databases 64 adds it");
+    assert_eq!(call(spare.address(0), "DBSIZE"), "0");
+    for flags in [&["--definition", "setting:databases"][..], &[]] {
+        assert!(undo_on_spare(flags).status.success(), "{flags:?}");
+    }
+    assert_eq!(call(spare.address(0), READS), REPLIES);
+
     pair.source("FLUSHALL");
     tool(&["export", &pair.url()]);
     assert_eq!(pair.source(READS), REPLIES);

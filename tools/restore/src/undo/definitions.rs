@@ -67,6 +67,7 @@ fn read_settings(engine: &RocksEngine) -> anyhow::Result<Vec<(&'static str, Stri
     let shared = Shared::read(&Shared::default(), &OfflineView(engine))?;
     let mut settings = shared.tuning.list(&Limits::default());
     settings.extend(shared.list().into_iter().chain(shared.list_search_settings()).chain(shared.time_series.list()));
+    settings.push((Shared::DATABASES, shared.databases.get().to_string()));
     settings.push(("maxmemory-db", shared.database_quotas.to_string()));
     settings.push(("order-by-key", shared.order_by_key.clone()));
     // Until it is set, each node has its own value.

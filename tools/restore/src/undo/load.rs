@@ -27,7 +27,7 @@ const ENGINE_WRITE_BATCH_BYTES: usize = 1 << 20;
 /// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
 pub(super) struct OldStateLoader<'a> {
     store: &'a Store,
-    /// The storage key spans to load: the selected user keys, and the definitions.
+    /// The storage key spans to load, in order and disjoint: the selected user keys, and the definitions.
     spans: Vec<Range<Bytes>>,
     is_stopped: &'a AtomicBool,
     line: ProgressLine,
@@ -69,6 +69,7 @@ impl<'a> OldStateLoader<'a> {
                     .map(|span| Bytes::copy_from_slice(&span.start)..Bytes::copy_from_slice(&span.end)),
             );
         }
+        spans.sort_unstable_by(|one, other| one.start.cmp(&other.start));
         OldStateLoader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
     }
 
@@ -110,9 +111,12 @@ impl<'a> OldStateLoader<'a> {
                 check_feature_level(key, value)?;
             }
         }
+        let first_ending_after = |key: &Bytes| self.spans.get(self.spans.partition_point(|span| span.end <= key));
         let is_wanted = |op: &WriteOp| match op {
-            WriteOp::Put { key, .. } | WriteOp::Delete { key } => self.spans.iter().any(|span| span.contains(key)),
-            WriteOp::DeleteRange { start, end } => self.spans.iter().any(|span| span.start < *end && *start < span.end),
+            WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
+                first_ending_after(key).is_some_and(|span| span.start <= key)
+            }
+            WriteOp::DeleteRange { start, end } => first_ending_after(start).is_some_and(|span| span.start < end),
         };
         effects.earlier.retain(is_wanted);
         effects.later.retain(is_wanted);

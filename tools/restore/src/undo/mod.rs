@@ -41,6 +41,7 @@ use dstore_import::Target;
 use dstore_import::undo::{
     MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time, read_database_count,
 };
+use dstore_resp::DatabaseCount;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -172,6 +173,11 @@ fn register_stop_signals() -> std::io::Result<Arc<AtomicBool>> {
     Ok(is_stopped)
 }
 
+fn describe_missing_database(db: u8, count: DatabaseCount) -> String {
+    let needed = DatabaseCount::up_to(db).get();
+    format!("the cluster has no database {db}: its last is {}. CONFIG SET databases {needed} adds it", count.last())
+}
+
 impl Undo {
     /// Runs the undo: restores the selected keys in the running cluster to their state at the target time.
     ///
@@ -193,7 +199,8 @@ impl Undo {
             wait_for_cluster_time(&store, &cluster, moment.physical_ms(), now_ms)?;
         }
         let origin = self.choose_backup_and_cutoff(store, &cluster)?;
-        let scope = self.key_filter(&target)?;
+        let count = read_database_count(&target)?;
+        let scope = self.key_filter(count)?;
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
         let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), register_stop_signals()?);
@@ -215,8 +222,11 @@ impl Undo {
         let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
         let state = KeyspaceAtCutoff::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
         let needs_all_definitions = scope.is_everything() || !self.definitions.is_empty();
-        let loader = OldStateLoader::new(&origin.store, &scope, needs_all_definitions, &rules.is_stopped);
+        // The backup's cluster may have had more databases.
+        let loaded = self.key_filter(DatabaseCount::MAX)?;
+        let loader = OldStateLoader::new(&origin.store, &loaded, needs_all_definitions, &rules.is_stopped);
         self.load_keyspace_at_cutoff(&origin, loader, &state)?;
+        Undo::check_old_databases(&state, loaded, count)?;
         if self.persist_expired {
             state.remove_passed_deadlines(&scope)?;
         }
@@ -234,15 +244,28 @@ impl Undo {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn key_filter(&self, target: &Target) -> anyhow::Result<UndoKeyFilter> {
+    /// The selected keys of a cluster with `count` databases.
+    fn key_filter(&self, count: DatabaseCount) -> anyhow::Result<UndoKeyFilter> {
         if !self.definitions.is_empty() && self.db.is_none() && self.pattern.is_none() {
             return Ok(UndoKeyFilter::none());
         }
-        let count = read_database_count(target)?;
-        for db in self.db.into_iter().chain(self.into_db) {
-            ensure!(count.database(db).is_some(), "the cluster has no database {db}: its last is {}", count.last());
+        if let Some(db) = self.db.max(self.into_db).filter(|db| *db > count.last()) {
+            bail!("{}", describe_missing_database(db, count));
         }
         Ok(UndoKeyFilter::new(self.db, count, self.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec())))
+    }
+
+    /// Fails if any of the `loaded` keys is in a database that the cluster lacks.
+    fn check_old_databases(
+        state: &KeyspaceAtCutoff,
+        mut loaded: UndoKeyFilter,
+        count: DatabaseCount,
+    ) -> anyhow::Result<()> {
+        loaded.databases.retain(|db| *db > count.last());
+        if let Some((db, _)) = Undo::count_old_keys(state, &loaded)?.0.pop_last() {
+            bail!("database {db} had keys at {} UTC, but {}", state.moment, describe_missing_database(db, count));
+        }
+        Ok(())
     }
 
     /// Prepares to follow the archive of the running cluster, and that of the backup's cluster if it is another one.
