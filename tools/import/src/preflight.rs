@@ -175,8 +175,8 @@ pub(crate) fn report_uncopied_scripts_and_config(
     let theirs = source.config_get("databases")?.and_then(|count| parse_number::<u64>(&count)).unwrap_or(0);
     if theirs > u64::from(DATABASES) && theirs > cluster.count_cluster_databases()? {
         report.print_message(&format!(
-            "warning: the source has {theirs} databases, and the import adds only those that have keys. For clients that select the \
-             others, run CONFIG SET databases {} on the cluster",
+            "warning: the source has {theirs} databases, and the import adds only as many as its keys need. If clients select \
+             empty ones too, run CONFIG SET databases {} on the cluster",
             theirs.min(DatabaseCount::MAX.get() as u64)
         ));
     }

@@ -85,12 +85,15 @@ impl KnownTargetDatabases {
                     // Another connection may have added it meanwhile, so a refusal counts only if SELECT fails again.
                     refusal = match text.starts_with(b"ERR DB index") && Instant::now() < until {
                         true => add_databases(&mut client, database),
-                        false => Some(text.escape_ascii().to_string()),
+                        false => Some(String::from_utf8_lossy(&text).into_owned()),
                     };
                 }
                 Err(error) if Instant::now() >= until => return Err(error),
                 Ok(Reply::Error(text)) if Instant::now() >= until => {
-                    bail!("the cluster keeps refusing to select database {database}: {}", text.escape_ascii())
+                    bail!(
+                        "the cluster keeps refusing to select database {database}: {}",
+                        String::from_utf8_lossy(&text)
+                    )
                 }
                 // The node has failed, or cannot answer now.
                 Err(_) | Ok(Reply::Error(_)) => std::thread::sleep(RETRY_INTERVAL),
@@ -110,7 +113,7 @@ fn add_databases(client: &mut Client, database: u64) -> Option<String> {
     client.queue_command(&["CONFIG", "SET", "databases", &count]);
     match client.read_reply() {
         Ok(Reply::Error(text)) if is_permanent_error_reply(&text) => {
-            Some(format!("it answers CONFIG SET databases {count} with {}", text.escape_ascii()))
+            Some(format!("it answers CONFIG SET databases {count} with {}", String::from_utf8_lossy(&text)))
         }
         _ => None,
     }

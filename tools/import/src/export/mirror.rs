@@ -144,14 +144,14 @@ impl<'a> Mirror<'a> {
         })
     }
 
-    /// Copies the keys that a scan of the cluster finds, at the allowed rate. `count` gets the number of keys after each batch.
+    /// Copies the keys that a scan of the cluster finds, at the allowed rate. `count` gets the number of copied keys after each batch.
     ///
     /// It stops early if the target has lost keys. The next `check_target` notices that too.
     fn copy_databases(&mut self, mut scan: KeyspaceScan, count: &mut dyn FnMut(&mut Self, u64)) -> anyhow::Result<()> {
         while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
             for names in names.chunks(KEYS_PER_READ_BATCH) {
-                let (began, bytes) = (Instant::now(), self.copy_keys(database, names)?.bytes);
-                count(self, names.len() as u64);
+                let (began, CopyResult { bytes, refused, .. }) = (Instant::now(), self.copy_keys(database, names)?);
+                count(self, (names.len() - refused.len()) as u64);
                 if self.options.bytes_per_second > 0 && !self.is_verifying {
                     let allowed = Duration::from_secs_f64(bytes as f64 / self.options.bytes_per_second as f64);
                     std::thread::sleep(allowed.saturating_sub(began.elapsed()));

@@ -148,7 +148,11 @@ fn describe_missing_features(
     if capabilities.databases < cluster_databases {
         let (databases, keys) =
             (capabilities.databases, count_keys(cluster, capabilities.databases..cluster_databases)?);
-        lines.push(format!("the target has only {databases} databases, and the cluster has {keys} keys in the others"));
+        let place = if capabilities.is_dstore { "by CONFIG SET" } else { "in its configuration" };
+        lines.push(format!(
+            "the target has only {databases} databases, and the cluster has {keys} keys in the others. To copy those, give it \
+             `databases {cluster_databases}` {place}, and export again"
+        ));
     }
     Ok(lines)
 }
