@@ -11,10 +11,10 @@ use bytes::Bytes;
 use dstore_import::export::{ChangeLog, ChangeSink, ClusterChange};
 use dstore_import::{Client, Target};
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
-use dstore_storage::WriteOp;
 use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::layout::{Generation, collection, key, local};
 use dstore_storage::snapshot::Records;
+use dstore_storage::{RangeId, WriteOp};
 
 use crate::connection::{dial, has_error_code};
 use crate::log_source::{
@@ -218,7 +218,7 @@ impl LogPositions {
 
     fn advance(&mut self, at: (u64, u64), entry: Option<&Entry>, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         advance_log_indexes(&mut self.indexes, at, entry).map_err(|why| anyhow!("in its logs, {why}"))?;
-        report_changes(entry.map_or(&[], |entry| &entry.ops), sink);
+        report_changes(RangeId(at.0), entry.map_or(&[], |entry| &entry.ops), sink);
         Ok(())
     }
 }
@@ -232,11 +232,11 @@ fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow
 }
 
 /// Passes on what an entry's operations change. A change of any record of a key counts, because consumer groups and the expiry times of
-/// fields change without the key's version. Only the records of [swept generations](swept_generations) do not.
-fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
+/// fields change without the key's version. Only the work of the sweep does not.
+fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
-    let swept = swept_generations(ops);
-    for op in ops {
+    let sorted_sets = sets_with_detached_pages(ops);
+    for (op, _) in ops.iter().zip(orphan_deletions(range, ops)).filter(|(_, deletes_orphan)| !deletes_orphan) {
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
                 let flushed = key::databases_in(start, end).into_iter().flatten();
@@ -247,7 +247,7 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
                 if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
                     sink(ClusterChange::Definitions);
                 } else if let Ok(head) = key::head(key)
-                    && Generation::decode(&key[head.len()..]).is_none_or(|(it, _)| !swept.contains(&(head, it)))
+                    && generation_of(key).is_none_or(|generation| !sorted_sets.contains(&generation))
                     && previous.replace(head) != Some(head)
                     && let Ok(user) = key::decode(head)
                 {
@@ -258,31 +258,42 @@ fn report_changes(ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     }
 }
 
-/// The generations, each with the key of its head, whose records an entry may change without a client's write:
+/// The head's key and the generation of a sub-record.
+fn generation_of(record_key: &[u8]) -> Option<(&[u8], Generation)> {
+    let (head, sub) = record_key.split_at(key::head(record_key).ok()?.len());
+    Some((head, Generation::decode(sub)?.0))
+}
+
+/// Tells for each operation whether it is the sweep's deletion of an orphan. The sweep changes the range's index record of the generation
+/// directly after such deletions.
 ///
-/// - those of a deleted or replaced value. The sweep changes their record in the expiry index whenever it deletes some of them;
-/// - those of a sorted set whose queue of detached pages changes.
-///
-/// A client's write to either also changes the head, so it is still reported.
-fn swept_generations(ops: &[WriteOp]) -> BTreeSet<(&[u8], Generation)> {
-    let generations = ops.iter().filter_map(|op| {
-        let (WriteOp::Put { key, .. } | WriteOp::Delete { key }) = op else { return None };
-        let indexed = local::decode_expiry(key).map(|(_, data_key)| data_key);
-        let data_key = indexed.unwrap_or(key);
-        let (head, sub) = data_key.split_at(key::head(data_key).ok()?.len());
-        let generation = match indexed {
-            Some(_) => Generation::decode_whole(sub),
-            None => collection::decode_detached(sub).map(collection::generation),
-        };
-        Some((head, generation?))
-    });
-    generations.collect()
+/// The place and the range matter: a large write also deletes an index record of its generation, which is in use. That may begin the entry
+/// after its head, and a split repeats it in the index of the new range.
+fn orphan_deletions(range: RangeId, ops: &[WriteOp]) -> Vec<bool> {
+    let (index, mut orphans) = (local::expiry_span(range), None);
+    let mut is_orphan = vec![false; ops.len()];
+    for (op, is_orphan) in ops.iter().zip(&mut is_orphan).rev() {
+        *is_orphan = matches!(op, WriteOp::Delete { key } if orphans.is_some_and(|prefix| key.starts_with(prefix)));
+        if !*is_orphan {
+            let index_key = op.key().filter(|key| (&index.start[..]..&index.end[..]).contains(&&key[..]));
+            orphans = index_key.and_then(|key| local::decode_expiry(key)).map(|(_, named)| named).filter(|named| {
+                key::head(named).is_ok_and(|head| Generation::decode_whole(&named[head.len()..]).is_some())
+            });
+        }
+    }
+    is_orphan
+}
+
+/// The sorted sets whose queue of detached pages changes. The sweep then changes their sub-records. A client's write is still reported,
+/// because it always changes the head of a sorted set.
+fn sets_with_detached_pages(ops: &[WriteOp]) -> BTreeSet<(&[u8], Generation)> {
+    let is_queue =
+        |key: &[u8]| key::head(key).is_ok_and(|head| collection::decode_detached(&key[head.len()..]).is_some());
+    ops.iter().filter_map(WriteOp::key).filter(|key| is_queue(key)).filter_map(|key| generation_of(key)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use dstore_storage::RangeId;
-
     use super::*;
 
     #[test]
@@ -290,14 +301,14 @@ mod tests {
         let head = key::encode(2, b"a\0b");
         let keys = [[&head[..], b"\x02member"].concat().into(), head, library::key(Table::Scripts, b"s")];
         let mut changes = Vec::new();
-        report_changes(&keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
+        report_changes(RangeId(1), &keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
         assert_eq!(changes, [ClusterChange::Key { database: 2, name: "a\0b".into() }]);
     }
 
     fn is_reported(deleted: impl IntoIterator<Item = Bytes>) -> bool {
         let mut is_reported = false;
         let ops = Vec::from_iter(deleted.into_iter().map(|key| WriteOp::Delete { key }));
-        report_changes(&ops, &mut |_| is_reported = true);
+        report_changes(RangeId(1), &ops, &mut |_| is_reported = true);
         is_reported
     }
 
@@ -305,14 +316,16 @@ mod tests {
     fn the_sweep_is_no_change_and_hides_none() {
         let head = key::encode(0, b"k");
         let member = |generation| collection::record_key(&head, generation, 1, b"member");
-        let orphans = local::expiry_key(RangeId(1), 7, &collection::generation(5).prefix(&head));
+        let orphans = |range| local::expiry_key(RangeId(range), 7, &collection::generation(5).prefix(&head));
         let queue = collection::record_key(&head, 5, collection::DETACHED_TABLE, b"");
         assert!(is_reported([member(5)]));
-        for sign in [orphans, queue] {
+        for sign in [orphans(1), queue] {
             assert!(!is_reported([member(5), sign.clone()]));
             assert!(is_reported([member(5), sign.clone(), member(6)]));
             assert!(is_reported([member(5), sign, head.clone()]));
         }
+        assert!(is_reported([orphans(1), member(5)]), "a write after the end of a large one");
+        assert!(is_reported([member(5), orphans(2)]), "a write during a split");
         assert!(is_reported([member(5), local::expiry_key(RangeId(1), 7, &head)]), "the deadline of a field");
     }
 }

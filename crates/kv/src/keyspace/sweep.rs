@@ -158,7 +158,7 @@ impl Removal<'_> {
                 Bytes::copy_from_slice(&next[..next.len().min(RESUME_KEY_BYTES_MAX)])
             });
             let is_done = position.is_none();
-            // The index record changes even without room for it. By that, a reader of the log tells orphans from a client's deletions.
+            // The index record changes even without room for it. The live export recognizes a sweep by this change.
             self.effects.push(put_or_delete(index_key, position));
             self.room.records = self.room.records.saturating_sub(1);
             return Ok(is_done);

@@ -231,7 +231,7 @@ fn a_field_that_keeps_its_value_is_not_written_again() {
 }
 
 #[test]
-fn each_sweep_of_orphans_changes_their_index_record() {
+fn each_sweep_of_orphans_ends_with_their_index_record() {
     // The live export tells such sweeps from writes by that record. Some of these limits are reached exactly at the last orphan.
     for records_max in 1..20 {
         let mut store = Store::new(1_000);
@@ -241,10 +241,7 @@ fn each_sweep_of_orphans_changes_their_index_record() {
         assert_eq!(store.data.orphans().len(), 1);
         while !store.data.expiry_index().is_empty() {
             let effects = sweep(&store.data, &owner(), store.next_stamp(), 0, records_max).unwrap().effects;
-            assert!(
-                effects.iter().any(|op| op.key().and_then(|key| local::decode_expiry(key)).is_some()),
-                "{records_max}"
-            );
+            assert!(effects.last().and_then(|op| local::decode_expiry(op.key()?)).is_some(), "{records_max}");
             store.data.apply(&effects);
         }
         assert!(store.data.orphans().is_empty());
