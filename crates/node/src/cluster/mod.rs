@@ -348,6 +348,7 @@ impl Controller {
     /// Takes in what the turn has applied. `applied` is the last applied entry of the system range.
     pub(crate) fn end_turn(
         &mut self,
+        now: Now,
         applied: Option<LogIndex>,
         host: &dyn Host,
         ranges: &mut impl Store,
@@ -358,8 +359,15 @@ impl Controller {
         }
         self.refreshed_at = applied;
         self.membership.refresh(ranges, out)?;
+        let level_before = self.level();
         self.level.refresh(ranges)?;
         self.level.maybe_fence(host, ranges);
+        if self.level() > level_before {
+            // The gateway admits the commands of the new level from now on.
+            for range in ranges.served() {
+                ranges.send(now, range, RangeCommand::FollowLevel(self.level()));
+            }
+        }
         self.level.report_fence(ranges, out);
         out.extend(self.invitations.refresh(ranges.data())?);
         self.membership.sync_peers(ranges, out);

@@ -237,6 +237,8 @@ impl<E: Engine> Node<E> {
                 self.cluster.gossip.hurry(range);
             }
             self.cluster.send_reports(now, &mut self.ranges, &mut self.outputs)?;
+            let system_index = self.ranges.get(SYSTEM_RANGE).map(|system| system.applied_state().position.index);
+            self.cluster.end_turn(now, system_index, self.process.host(), &mut self.ranges, &mut self.outputs)?;
             if !has_more && !self.ranges.is_any_touched() {
                 break;
             }
@@ -245,8 +247,6 @@ impl<E: Engine> Node<E> {
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
-        let system_index = self.ranges.get(SYSTEM_RANGE).map(|system| system.applied_state().position.index);
-        self.cluster.end_turn(system_index, self.process.host(), &mut self.ranges, &mut self.outputs)?;
         if let Some(witnessed) = self.cluster.rollback.witness.poll_store(now.mono) {
             self.outputs.push_back(Output::Witnessed(witnessed));
         }
