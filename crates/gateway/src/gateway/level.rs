@@ -1,14 +1,14 @@
 //! Requests that come just before this node learns the feature level that they need.
 //!
-//! That happens in the first moments of a new cluster, and right after a crash. Such a request waits, because the error of an open upgrade
-//! would be false.
+//! That happens in the first moments of a new cluster, and right after a crash. Such a request waits, because the error "cannot be used
+//! yet" would wrongly tell the operator to finish an upgrade.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Features, NO_REDIS_8, RECEIPT_LEVEL_UNKNOWN, Shared};
+use dstore_kv::{Features, NO_REDIS_8, RECEIPT_LEVEL_UNKNOWN};
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, Reply, resolve};
+use dstore_resp::{CommandId, CommandSpec, Reply, resolve, split_once};
 use dstore_wire::SessionId;
 
 use super::Gateway;
@@ -18,12 +18,19 @@ use crate::session::Blocked;
 
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The level that a request needs, with the command inside a KV.ONCE.
+fn needed_level(spec: &CommandSpec, args: &[Bytes]) -> u32 {
+    let inner = Some(args).filter(|_| spec.id == CommandId::KvOnce).map(|args| split_once(args).1);
+    let inner_level = inner.filter(|it| !it.is_empty()).and_then(|it| Some(resolve(it).ok()?.needed_level(it)));
+    spec.needed_level(args).max(inner_level.unwrap_or(0))
+}
+
 impl Gateway {
     /// Answers a request that was not admitted, or holds it back if it only lacks a level that this node expects.
     #[cold]
     pub(super) fn reject_or_await_level(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>, refusal: Reply) {
         let spec = resolve(&args).ok().filter(|_| error_text(&refusal) == Some(NO_REDIS_8.as_bytes()));
-        let Some(spec) = spec.filter(|spec| env.node.expects_level(spec.needed_level(&args))) else {
+        let Some(spec) = spec.filter(|spec| env.node.expects_level(needed_level(spec, &args))) else {
             return self.reject(id, &args[0], refusal);
         };
         match self.next_level_poll(env.now.mono) {
@@ -34,13 +41,10 @@ impl Gateway {
         }
     }
 
-    /// Until when a `CONFIG SET databases` waits for its level. Admission does not check the levels of settings.
-    pub(super) fn await_level_of_setting(&mut self, env: Env<'_>, spec: &CommandSpec, args: &[Bytes]) -> Option<Time> {
+    /// Until when a CONFIG SET waits for the level of the newest settings. Admission does not know which level a setting needs.
+    pub(super) fn await_level_of_settings(&mut self, env: Env<'_>, spec: &CommandSpec) -> Option<Time> {
         let level = Features::MORE_DATABASES_LEVEL;
-        let is_early = spec.id == CommandId::ConfigSet
-            && args[2..].iter().step_by(2).any(|name| name.eq_ignore_ascii_case(Shared::DATABASES.as_bytes()))
-            && env.node.lacks_level(level)
-            && env.node.expects_level(level);
+        let is_early = spec.id == CommandId::ConfigSet && env.node.lacks_level(level) && env.node.expects_level(level);
         if is_early { self.next_level_poll(env.now.mono) } else { None }
     }
 

@@ -280,7 +280,7 @@ impl Gateway {
         {
             return Some((Blocked::ClientQuery, until));
         }
-        if let Some(until) = self.await_level_of_setting(env, spec, args) {
+        if let Some(until) = self.await_level_of_settings(env, spec) {
             return Some((Blocked::LevelExpected, until));
         }
         let (now, session) = (env.now.mono, self.sessions.get(id)?);

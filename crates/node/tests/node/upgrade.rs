@@ -191,7 +191,12 @@ fn a_new_cluster_has_the_lowest_level_of_its_founders() {
 
 #[test]
 fn a_new_cluster_holds_commands_back_until_it_knows_its_level() {
-    for (request, reply) in [("ARSET a 0 x", ":1"), ("BF.ADD f x", ":1"), ("CONFIG SET databases 64", "+OK")] {
+    for (request, reply) in [
+        ("ARSET a 0 x", ":1"),
+        ("KV.ONCE id BF.ADD f x", ":1"),
+        ("CONFIG SET databases 64", "+OK"),
+        ("CONFIG SET ts-duplicate-policy last", "+OK"),
+    ] {
         for node in [1, 2] {
             let mut cluster = found(&[LEVEL_MAX; 2]);
             let session = cluster.connect(node);
