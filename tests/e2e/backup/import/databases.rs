@@ -55,9 +55,10 @@ fn further_databases_are_imported_split_backed_up_and_exported() {
     assert_eq!(refused.status.code(), Some(1));
     assert_has(&String::from_utf8_lossy(&refused.stderr), "CONFIG SET databases 64 adds it");
     assert_eq!(call(spare.address(0), "DBSIZE"), "0");
-    for flags in [&["--definition", "setting:databases"][..], &[]] {
-        assert!(undo_on_spare(flags).status.success(), "{flags:?}");
-    }
+    assert!(undo_on_spare(&["--definition", "setting:databases"]).status.success());
+    let resumed = undo_on_spare(&[]);
+    assert!(resumed.status.success());
+    assert_has(&String::from_utf8_lossy(&resumed.stdout), "when an unfinished run of this undo began");
     assert_eq!(call(spare.address(0), READS), REPLIES);
 
     pair.source("FLUSHALL");

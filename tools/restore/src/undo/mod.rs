@@ -200,8 +200,13 @@ impl Undo {
         }
         let origin = self.choose_backup_and_cutoff(store, &cluster)?;
         let count = read_database_count(&target)?;
-        let scope = self.key_filter(count)?;
-        let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
+        if let Some(db) = self.db.max(self.into_db).filter(|db| *db > count.last()) {
+            bail!("{}", describe_missing_database(db, count));
+        }
+        let scope = self.key_filter(count);
+        // The id stays the same when the cluster gets more databases, so that the next run keeps the same writes.
+        let sum =
+            sha256(format!("{cluster} {} {:?}", origin.moment, self.key_filter(DatabaseCount::default())).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
         let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), register_stop_signals()?);
         let work = WorkDir::create(&parent, &id)
@@ -223,7 +228,7 @@ impl Undo {
         let state = KeyspaceAtCutoff::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
         let needs_all_definitions = scope.is_everything() || !self.definitions.is_empty();
         // The backup's cluster may have had more databases.
-        let loaded = self.key_filter(DatabaseCount::MAX)?;
+        let loaded = self.key_filter(DatabaseCount::MAX);
         let loader = OldStateLoader::new(&origin.store, &loaded, needs_all_definitions, &rules.is_stopped);
         self.load_keyspace_at_cutoff(&origin, loader, &state)?;
         Undo::check_old_databases(&state, loaded, count)?;
@@ -245,14 +250,11 @@ impl Undo {
     }
 
     /// The selected keys of a cluster with `count` databases.
-    fn key_filter(&self, count: DatabaseCount) -> anyhow::Result<UndoKeyFilter> {
+    fn key_filter(&self, count: DatabaseCount) -> UndoKeyFilter {
         if !self.definitions.is_empty() && self.db.is_none() && self.pattern.is_none() {
-            return Ok(UndoKeyFilter::none());
+            return UndoKeyFilter::none();
         }
-        if let Some(db) = self.db.max(self.into_db).filter(|db| *db > count.last()) {
-            bail!("{}", describe_missing_database(db, count));
-        }
-        Ok(UndoKeyFilter::new(self.db, count, self.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec())))
+        UndoKeyFilter::new(self.db, count, self.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec()))
     }
 
     /// Fails if any of the `loaded` keys is in a database that the cluster lacks.
