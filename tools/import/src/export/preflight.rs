@@ -148,11 +148,14 @@ fn describe_missing_features(
     if capabilities.databases < cluster_databases {
         let (databases, keys) =
             (capabilities.databases, count_keys(cluster, capabilities.databases..cluster_databases)?);
-        let place = if capabilities.is_dstore { "by CONFIG SET" } else { "in its configuration" };
-        lines.push(format!(
-            "the target has only {databases} databases, and the cluster has {keys} keys in the others. To copy those, give it \
-             `databases {cluster_databases}` {place}, and export again"
-        ));
+        let mut line =
+            format!("the target has only {databases} databases, and the cluster has {keys} keys in the others");
+        if keys > 0 {
+            let place = if capabilities.is_dstore { "by CONFIG SET" } else { "in its configuration" };
+            line +=
+                &format!(". Give it `databases {cluster_databases}` {place}, and export again with --existing delete");
+        }
+        lines.push(line);
     }
     Ok(lines)
 }
