@@ -2,11 +2,11 @@
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_config::tls::issue::issue;
 use dstore_config::{ByteSize, Settings, private};
@@ -250,11 +250,11 @@ struct Demo {
 /// # Errors
 ///
 /// The node could not start, or it stopped without being asked to.
-pub fn main() -> anyhow::Result<ExitCode> {
+pub fn main() -> anyhow::Result<Outcome> {
     private::keep_to_ourselves();
     match Cli::try_parse().unwrap_or_else(|error| refuse(&error)).command {
-        Command::Start(start) => start.run().map(|()| ExitCode::SUCCESS),
-        Command::Demo(demo) => demo.run().map(|()| ExitCode::SUCCESS),
+        Command::Start(start) => start.run().map(|()| Outcome::complete()),
+        Command::Demo(demo) => demo.run().map(|()| Outcome::complete()),
         Command::Import(import) => import.run(),
         Command::Doctor(doctor) => doctor.run(VERSION),
         Command::Bench(bench) => bench.run(),
@@ -263,10 +263,10 @@ pub fn main() -> anyhow::Result<ExitCode> {
         Command::Undo(undo) => undo.run(),
         Command::Export(export) => export.run(),
         Command::Convert(convert) => convert.run(),
-        Command::Describe { form, directory } => describe(form, directory).map(|()| ExitCode::SUCCESS),
+        Command::Describe { form, directory } => describe(form, directory).map(|()| Outcome::complete()),
         Command::Cert(Cert { dir, name, drop_name }) => {
             say(&issue(&dir, &name, &drop_name)?.text());
-            Ok(ExitCode::SUCCESS)
+            Ok(Outcome::complete())
         }
         Command::Cluster { command } => command.run(),
         Command::Debug { command } => command.run(),

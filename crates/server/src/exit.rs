@@ -8,6 +8,8 @@ use crate::bootstrap::CannotRejoin;
 
 /// Exit code of a node that could not start or was configured wrongly.
 pub const EXIT_REFUSED: u8 = 1;
+/// Exit code of a tool that has ended, but lacks something: see the last lines on stderr.
+pub const EXIT_INCOMPLETE: u8 = 1;
 /// Exit code of a node that stopped because its disk or data failed: see the last line on stderr.
 pub const EXIT_FATAL: u8 = 3;
 /// Exit code of a node that was removed from its cluster, or runs on a copy of a data directory and cannot replace itself.

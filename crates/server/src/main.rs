@@ -30,12 +30,10 @@ mod run;
 mod scratch;
 mod workers;
 
-use std::process::ExitCode;
-
 use dstore_config::private;
-use dstore_config::terminal::complain;
+use dstore_config::terminal::{complain, printable};
 
-use crate::exit::{EXIT_REFUSED, end, exit_code, one_line};
+use crate::exit::{EXIT_INCOMPLETE, EXIT_REFUSED, end, exit_code, one_line};
 use crate::logging::output::flush_lines;
 
 /// The version of the program. The other crates have the workspace's version, so they get this one as an argument.
@@ -55,19 +53,21 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8; 102] =
     b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true,oversize_threshold:0,thp:always\0";
 
-fn main() -> ExitCode {
-    match cli::main() {
-        Ok(code) => {
-            flush_lines();
-            if code == ExitCode::SUCCESS { end(0) } else { code }
+fn main() {
+    let result = cli::main();
+    flush_lines();
+    match result {
+        Ok(outcome) => {
+            for line in outcome.report() {
+                complain(&private::without_logins(&printable(&line)));
+            }
+            end(if outcome.is_complete() { 0 } else { EXIT_INCOMPLETE })
         }
         Err(error) => {
-            let code = error.chain().find_map(exit_code).unwrap_or(EXIT_REFUSED);
-            flush_lines();
             // Other threads may still log, and this line must be the last.
             let _stderr = std::io::stderr().lock();
             complain(&private::without_logins(&one_line(&error)));
-            end(code)
+            end(error.chain().find_map(exit_code).unwrap_or(EXIT_REFUSED))
         }
     }
 }

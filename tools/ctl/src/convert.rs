@@ -2,11 +2,11 @@
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use dstore_acl::{ConvertedUser, convert_redis_users};
+use dstore_client::outcome::Outcome;
 use dstore_config::RedisConf;
 use dstore_config::terminal::say;
 
@@ -28,13 +28,13 @@ impl Convert {
     /// # Errors
     ///
     /// If the file cannot be read or is invalid.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         if self.users {
             self.print_users()?;
         } else {
             say(&RedisConf::read(&self.file)?.toml());
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 
     /// Prints the users on standard output, and the differences on standard error, where the operator sees them despite a pipe.

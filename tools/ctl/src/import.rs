@@ -4,7 +4,6 @@
 
 use std::io::BufRead;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use clap::{Args, ValueEnum};
 use dstore_client::access::{ConnectArgs, Credentials};
+use dstore_client::outcome::Outcome;
 use dstore_client::password_file::PasswordFile;
 use dstore_client::tls::TlsArgs;
 use dstore_config::private::read_secret;
@@ -92,7 +92,7 @@ impl Import {
     /// # Errors
     ///
     /// The options are invalid, or the import fails.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         let Some(source) = self.source else {
             let mut terminal = TerminalOperator::new(false)?;
             let events = Arc::new(ImportObserver::new(&terminal)?);
@@ -100,7 +100,7 @@ impl Import {
             terminal.bar.finish_and_clear();
             restored?;
             say("all keys and fields have their real deadlines\n");
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Outcome::complete());
         };
         let source = if source.contains("://") {
             let mut server = SourceServer::parse(&source)?;
@@ -311,8 +311,8 @@ fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) 
     }
 }
 
-/// Prints the import's summary, and returns the exit code.
-fn print_summary(summary: &ImportSummary) -> ExitCode {
+/// Prints the import's summary, and returns what is missing.
+fn print_summary(summary: &ImportSummary) -> Outcome {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
     let list = |what: &str, CappedListing { count, lines }: &CappedListing| {
         if *count > 0 {
@@ -354,5 +354,5 @@ fn print_summary(summary: &ImportSummary) -> ExitCode {
         }
         (false, _) => {}
     }
-    if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Outcome::complete_if(is_complete, "the cluster lacks some of the source's data")
 }

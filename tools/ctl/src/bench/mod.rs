@@ -6,7 +6,6 @@
 mod stats;
 mod workloads;
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
 use dstore_client::access::{ConnectArgs, Credentials, dialer};
+use dstore_client::outcome::Outcome;
 use dstore_config::random;
 use dstore_config::terminal::say;
 use dstore_load::{Target, run_load};
@@ -67,7 +67,7 @@ impl Bench {
     /// # Errors
     ///
     /// No server answers, or it refuses the login.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         let stop_flag = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             // The first signal only stops the measurement. A second signal ends the process.
@@ -97,7 +97,7 @@ impl Bench {
         removed.with_context(|| format!("keys that begin with {} may be left", keys.prefix))?;
         say(&format_results_table(&results));
         let is_clean = results.iter().all(|(_, stats)| stats.errors.is_empty());
-        Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(Outcome::complete_if(is_clean, "some requests have failed"))
     }
 
     /// Preloads the keys, and runs one workload. Returns `None` if the user interrupts before the measurement begins.

@@ -4,7 +4,6 @@
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -13,6 +12,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_client::access::{ConnectArgs, Credentials};
 use dstore_client::link::ClusterConnection;
+use dstore_client::outcome::Outcome;
 use dstore_client::status::{ClusterStatus, HealthVerdict, RecoveryAdvice};
 use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
@@ -435,7 +435,7 @@ impl ClusterCommand {
     /// # Errors
     ///
     /// The command failed.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         let done = match self {
             ClusterCommand::Status(status) => return status.run(),
             ClusterCommand::Invite(invite) if invite.withdraw => {
@@ -490,7 +490,7 @@ impl ClusterCommand {
             }
         };
         say(&format!("{done}\n"));
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 }
 
@@ -614,7 +614,7 @@ fn print_progress(how_far: &str) {
 }
 
 impl Status {
-    fn run(self) -> anyhow::Result<ExitCode> {
+    fn run(self) -> anyhow::Result<Outcome> {
         let (nodes, credentials) = self.connect.addresses_and_credentials()?;
         let until = Instant::now() + Duration::from_secs(self.wait.unwrap_or(0));
         let mut healthy_at = None;
@@ -638,7 +638,7 @@ impl Status {
             say(&status.format_report());
         }
         let healthy = status.verdict == HealthVerdict::Healthy;
-        Ok(if healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(Outcome::complete_if(healthy, "the cluster is not healthy"))
     }
 
     fn query_cluster_status(nodes: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {

@@ -11,10 +11,10 @@ mod machine;
 mod network;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use dstore_client::outcome::Outcome;
 use dstore_config::terminal::{aligned, say};
 use dstore_config::{Config, Settings};
 
@@ -71,14 +71,14 @@ impl Doctor {
     /// # Errors
     ///
     /// The configuration is invalid.
-    pub fn run(self, version: &str) -> anyhow::Result<ExitCode> {
+    pub fn run(self, version: &str) -> anyhow::Result<Outcome> {
         let file = self.config.map(|path| Settings::read(&path)).transpose()?.unwrap_or_default();
         let mut settings = Settings { data_dir: self.data_dir, ..Settings::default() }.or(file);
         settings.data_dir.get_or_insert_with(|| ".".into());
         let results = run_all_checks(&settings.resolve()?, version);
         say(&format_report(&results));
         let is_wrong = results.iter().any(|result| result.verdict == Severity::Critical);
-        Ok(if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+        Ok(Outcome::complete_if(!is_wrong, "this machine is not fit to run a node"))
     }
 }
 

@@ -5,7 +5,6 @@ mod history;
 mod inspect;
 mod timeline;
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,6 +16,7 @@ use dstore_backup::{
 };
 use dstore_client::access::ConnectArgs;
 use dstore_client::info::{NodeInfo, VOTER_ROLE_NAME};
+use dstore_client::outcome::Outcome;
 use dstore_config::terminal::{complain, say};
 use dstore_config::{ByteSize, Period};
 use dstore_import::Target;
@@ -121,7 +121,7 @@ impl Backup {
     /// # Errors
     ///
     /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         match self.command {
             Some(BackupSubcommand::List(place)) => print_backups(&place.open()?)?,
             Some(BackupSubcommand::Events(events)) => events.run()?,
@@ -134,7 +134,7 @@ impl Backup {
             }
             None => self.take_args.run()?,
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::process::ExitCode;
 
 use clap::Args;
+use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::Look;
 use dstore_config::identity::{Membership, format_for, node_text};
 use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
@@ -57,7 +57,7 @@ pub(crate) fn open_stopped_node_data(look: &Look) -> anyhow::Result<RocksView> {
 }
 
 impl DataOptions {
-    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
+    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<Outcome> {
         let look = self.directory.open_read_only()?;
         let is_whole = print_identity(page, &look)?;
         let view = open_stopped_node_data(&look)?;
@@ -92,7 +92,7 @@ impl DataOptions {
                 self.print_keys(page, &view, db, prefix.as_bytes())?;
             }
         }
-        Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(Outcome::complete_if(is_whole, "the identity of the node cannot be read"))
     }
 
     fn print_keys(&self, page: &mut BufferedStdout, view: &RocksView, db: u8, prefix: &[u8]) -> anyhow::Result<()> {

@@ -1,10 +1,10 @@
 //! `dstore debug log`: prints the segment files, ranges and entries of a stopped node's Raft log, and any corruption. It never writes.
 
 use std::io::Write;
-use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
+use dstore_client::outcome::Outcome;
 use dstore_node::offline::Content;
 use dstore_storage::log::inspect::{EntryReport, Inspection, RangeReport, inspect};
 use dstore_storage::{LogIndex, RangeId};
@@ -40,7 +40,7 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
+    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<Outcome> {
         let look = self.directory.open_read_only()?;
         let path = look.log_dir();
         let log = inspect(&path).with_context(|| format!("there is no log in {}", look.path().display()))?;
@@ -61,7 +61,7 @@ impl LogOptions {
         for (range, report) in &ranges {
             self.print_entries(page, &log, **range, report)?;
         }
-        Ok(if log.refusal.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(Outcome::complete_if(log.refusal.is_none(), "a node refuses to start on this log"))
     }
 
     fn print_entries(

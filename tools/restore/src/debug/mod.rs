@@ -13,9 +13,9 @@ mod stdout;
 mod survivors;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::{DataDir, DataDirError, Look};
 
 /// The argument of all subcommands.
@@ -81,7 +81,7 @@ impl DebugCommand {
     /// # Errors
     ///
     /// The directory cannot be read.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         match self {
             DebugCommand::Log(options) => stdout::print_ignoring_broken_pipe(|page| options.print(page)),
             DebugCommand::Data(options) => stdout::print_ignoring_broken_pipe(|page| options.print(page)),

@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use dstore_client::outcome::Outcome;
 use dstore_config::clock::random_u64;
 use dstore_config::data_dir::{DataDir, Look};
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
@@ -83,7 +83,7 @@ struct SurvivingNode {
 }
 
 impl RecoverOptions {
-    pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
+    pub(super) fn run(&self) -> anyhow::Result<Outcome> {
         let look = self.directory.open_read_only()?;
         let identity = look.identity().map_err(anyhow::Error::msg)?;
         let identity = identity.with_context(|| format!("{} is of no node yet", look.path().display()))?;
@@ -105,7 +105,7 @@ impl RecoverOptions {
                 "{} is written. Copy it to all survivors, and recover each --with all inventories.\n",
                 path.display()
             ));
-            Ok(ExitCode::SUCCESS)
+            Ok(Outcome::complete())
         } else if self.with.is_empty() {
             self.recover_sole_survivor(survivor, &founders)
         } else {
@@ -113,7 +113,7 @@ impl RecoverOptions {
         }
     }
 
-    fn recover_sole_survivor(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<ExitCode> {
+    fn recover_sole_survivor(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<Outcome> {
         let recovery = Recovery::plan(
             &data::open_stopped_node_data(&survivor.look)?,
             &survivor.log,
@@ -126,7 +126,7 @@ impl RecoverOptions {
             &survivor,
             recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect(),
         )? {
-            return Ok(ExitCode::FAILURE);
+            return Ok(Outcome::incomplete("the node is not recovered"));
         }
         let (node, plan) = plan_alone(survivor.address())?;
         let (cluster, membership) = (plan.cluster, Membership::Member(plan));
@@ -137,10 +137,10 @@ impl RecoverOptions {
             "\nDone: it is node {} of cluster {cluster}. Start it, without --peers; then let new nodes join it.\n",
             node_text(node)
         ));
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 
-    fn recover_with_other_survivors(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<ExitCode> {
+    fn recover_with_other_survivors(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<Outcome> {
         let (all, cluster) = survivors::read_inventories(&self.with, survivor.plan.cluster)?;
         let own = all.iter().find(|inventory| inventory.node == survivor.identity.node.0);
         let own = own.context("--with lacks the inventory of this node")?;
@@ -152,7 +152,7 @@ impl RecoverOptions {
         ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, INCOMPLETE_TRANSACTION_ERROR);
         let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
         if !self.check_confirmation_flags(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
-            return Ok(ExitCode::FAILURE);
+            return Ok(Outcome::incomplete("the node is not recovered"));
         }
         let node = NodeId(own.successor);
         let (membership, how) = if own.successor == recovery.first() {
@@ -167,7 +167,7 @@ impl RecoverOptions {
             "\nDone: it is node {} of cluster {cluster}. When all survivors are done, start it {how}.\n",
             node_text(node)
         ));
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 
     /// Returns whether the operator has passed the `--i-know-that-...` flags that this recovery needs, and otherwise prints the command to

@@ -1,7 +1,8 @@
 //! [`BufferedStdout`]: buffered standard output for long listings. A pipe that is closed early, as by `head`, must not cause an error.
 
 use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
-use std::process::ExitCode;
+
+use dstore_client::outcome::Outcome;
 
 /// Buffered standard output.
 pub(crate) type BufferedStdout = BufWriter<StdoutLock<'static>>;
@@ -12,15 +13,15 @@ pub(crate) type BufferedStdout = BufWriter<StdoutLock<'static>>;
 ///
 /// The errors of `text`.
 pub(crate) fn print_ignoring_broken_pipe(
-    text: impl FnOnce(&mut BufferedStdout) -> anyhow::Result<ExitCode>,
-) -> anyhow::Result<ExitCode> {
+    text: impl FnOnce(&mut BufferedStdout) -> anyhow::Result<Outcome>,
+) -> anyhow::Result<Outcome> {
     let mut page = BufWriter::with_capacity(1 << 16, io::stdout().lock());
-    let result = text(&mut page).and_then(|code| Ok(page.flush().map(|()| code)?));
+    let result = text(&mut page).and_then(|outcome| Ok(page.flush().map(|()| outcome)?));
     match result {
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == ErrorKind::BrokenPipe) => {
             // The pipe is closed, so discard the buffered output without flushing it.
             let _unwritten = page.into_parts();
-            Ok(ExitCode::SUCCESS)
+            Ok(Outcome::complete())
         }
         result => result,
     }

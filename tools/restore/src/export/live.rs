@@ -5,7 +5,6 @@
 use std::io::BufRead;
 use std::mem::Discriminant;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +15,7 @@ use dstore_backup::ChangedKeysReader;
 use dstore_client::access::Credentials;
 use dstore_client::info::NodeInfo;
 use dstore_client::link::ClusterConnection;
+use dstore_client::outcome::Outcome;
 use dstore_client::password_file::PasswordFile;
 use dstore_client::tls::TlsArgs;
 use dstore_config::ByteSize;
@@ -97,7 +97,7 @@ enum ExistingData {
 
 impl LiveExportArgs {
     /// Copies the cluster into a server.
-    pub(super) fn run(&self, mut cluster: Target, url: &ServerUrl, rate: ByteSize) -> anyhow::Result<ExitCode> {
+    pub(super) fn run(&self, mut cluster: Target, url: &ServerUrl, rate: ByteSize) -> anyhow::Result<Outcome> {
         let target = self.target(url)?;
         // Fail fast on a wrong address; `connect` would keep retrying for minutes.
         ClusterConnection::connect(cluster.clone())?.call_with_retries(&[b"PING"], false)?;
@@ -252,8 +252,8 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
     }
 }
 
-/// Prints the summary, and returns the exit code.
-fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> ExitCode {
+/// Prints the summary, and returns what is missing.
+fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> Outcome {
     let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, missing_users } = summary;
     say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
     print_listing(different, "keys, libraries or indexes differ");
@@ -277,7 +277,7 @@ fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> ExitCode {
              with --existing delete\n"
         }
     });
-    if equal_at_ms.is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Outcome::complete_if(equal_at_ms.is_some(), "the target lacks some of the cluster's data")
 }
 
 fn print_listing(CappedListing { count, lines }: &CappedListing, what: &str) {

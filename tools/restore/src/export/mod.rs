@@ -12,7 +12,6 @@ mod write;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
@@ -20,6 +19,7 @@ use clap::{Args, ValueEnum};
 use dstore_backup::StoreLocation;
 use dstore_client::access::ConnectArgs;
 use dstore_client::link::ClusterConnection;
+use dstore_client::outcome::Outcome;
 use dstore_config::ByteSize;
 use dstore_config::data_dir::sync_parent;
 use dstore_config::terminal::say;
@@ -119,7 +119,7 @@ impl Export {
     /// # Errors
     ///
     /// The cluster refuses, the backup is damaged, or the file or the server cannot be written.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         match &self.first {
             FirstArgument::Place(first) => {
                 let is_for_file = self.live == LiveExportArgs::default();
@@ -141,7 +141,7 @@ impl Export {
         }
     }
 
-    fn export_file(&self, first: &StoreLocation) -> anyhow::Result<ExitCode> {
+    fn export_file(&self, first: &StoreLocation) -> anyhow::Result<Outcome> {
         let (backups, file) = match (first.as_directory(), self.file.as_deref()) {
             (_, Some(file)) => (Some(self.key.attach_to(first)?), file),
             (Some(file), None) if !file.is_dir() => (None, file),
@@ -159,10 +159,10 @@ impl Export {
         }
         let exported = self.export(backups.as_ref(), &scratch, file);
         let removed = fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()));
-        exported.and_then(|code| removed.map(|()| code))
+        exported.and_then(|outcome| removed.map(|()| outcome))
     }
 
-    fn export(&self, backups: Option<&StoreLocation>, scratch: &Path, file: &Path) -> anyhow::Result<ExitCode> {
+    fn export(&self, backups: Option<&StoreLocation>, scratch: &Path, file: &Path) -> anyhow::Result<Outcome> {
         let own = StoreLocation::directory(scratch.join("backup"));
         if backups.is_none() {
             let target = self.connect.target()?;
@@ -199,7 +199,7 @@ impl Export {
     }
 }
 
-fn print_export_summary(written: &ExportSummary) -> ExitCode {
+fn print_export_summary(written: &ExportSummary) -> Outcome {
     say(match written.format {
         RdbFormat::Common => "Redis and Valkey load it from 7.2 on\n",
         RdbFormat::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
@@ -252,5 +252,5 @@ fn print_export_summary(written: &ExportSummary) -> ExitCode {
         ));
     }
     let is_whole = written.search_commands.is_empty() && written.losses().iter().all(|(listing, _)| listing.count == 0);
-    if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Outcome::complete_if(is_whole, "the file lacks some of the data")
 }

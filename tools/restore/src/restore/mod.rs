@@ -16,7 +16,6 @@ pub(crate) mod partial;
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
@@ -25,6 +24,7 @@ use dstore_backup::{
     AccessMode, ConsistentLogPrefixes, Manifest, RangeBackup, ReplayPlan, RestorePoint, Store, StoreError,
     StoreLocation, TransactionResolution, try_map_in_parallel,
 };
+use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
 use dstore_config::terminal::{complain, say};
@@ -256,14 +256,14 @@ impl Restore {
     /// # Errors
     ///
     /// The backup is damaged, or the directory is in use or cannot be written.
-    pub fn run(mut self) -> anyhow::Result<ExitCode> {
+    pub fn run(mut self) -> anyhow::Result<Outcome> {
         self.place = self.key.attach_to(&self.place)?;
         match (&self.data_dir, &self.part) {
             (Some(path), None) => self.restore_onto_single_node(path)?,
             (Some(path), Some(part)) => self.restore_one_node_of_cluster(path, part)?,
             (None, _) => self.print_per_node_restore_plan(self.nodes.unwrap_or(1))?,
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 
     fn restore_onto_single_node(&self, path: &Path) -> anyhow::Result<()> {

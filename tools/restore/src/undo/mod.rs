@@ -26,7 +26,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -35,6 +34,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser as _};
 use dstore_backup::{ChangeReader, Manifest, Store, StoreLocation, sha256};
 use dstore_client::link::ClusterConnection;
+use dstore_client::outcome::Outcome;
 use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_import::Target;
@@ -184,7 +184,7 @@ impl Undo {
     /// # Errors
     ///
     /// The time is not archived, the backup is damaged, or the cluster refuses.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self) -> anyhow::Result<Outcome> {
         let target = self.access.target()?;
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
@@ -246,7 +246,7 @@ impl Undo {
         if !self.dry_run {
             work.remove_undo_start_time();
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Outcome::complete())
     }
 
     /// The selected keys of a cluster with `count` databases.
