@@ -38,10 +38,13 @@ settings:
   # Clients reach all nodes by the Service's address. Turn it off for clients that are given each pod's name.
   behind_proxy: true
 
+# Lets a cluster run on fewer machines than it has copies. The loss of one machine can then lose data.
+shareMachines: false
+
 zones:
   # Make each pod's zone its place. This needs a ClusterRole that reads Kubernetes nodes.
   enabled: true
-  # DoNotSchedule insists on an even spread over zones and machines.
+  # DoNotSchedule insists on an even spread over zones.
   whenUnsatisfiable: ScheduleAnyway
 
 service:
@@ -49,6 +52,16 @@ service:
   # PreferDualStack gives clients an address of each family.
   ipFamilyPolicy: ""
   annotations: {}
+
+# The pods' ports are closed to all but the cluster's own pods, except for these sources. Each is a list as in a NetworkPolicy's `from`.
+networkPolicy:
+  enabled: true
+  # Port 6379, which asks for the password. All sources if empty.
+  clients: []
+  # Port 9379: metrics and the console. With monitoring.podMonitor, also the pods of the Prometheus Operator's servers.
+  monitoring: []
+  # Port 7379: nodes outside of this release.
+  peers: []
 
 backup:
   # Where the nodes keep backups and an archive of all writes: s3://BUCKET/PREFIX, or a directory below /backup with existingClaim.

@@ -12,6 +12,18 @@
 {{ .Values.auth.existingSecret | default (include "dstore.name" .) }}
 {{- end }}
 
+{{/*
+`helm upgrade --reuse-values` replaces values.yaml by that of the earlier chart. So a value that the first chart lacked needs its default in
+the templates too, unless that is empty or false.
+*/}}
+{{- define "dstore.backup" -}}
+{{- $backup := deepCopy .Values.backup }}
+{{- range $key, $default := dict "every" "1d" "keepFor" "14d" }}
+{{- $_ := set $backup $key (dig $key $default $backup) }}
+{{- end }}
+{{- toJson $backup }}
+{{- end }}
+
 {{/* Selects the nodes' pods, but not those of backups. */}}
 {{- define "dstore.selector" -}}
 app.kubernetes.io/name: dstore

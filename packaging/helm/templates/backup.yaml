@@ -1,7 +1,7 @@
-{{- $backup := .Values.backup }}
+{{- $backup := include "dstore.backup" . | fromJson }}
 {{- if and $backup.to (or $backup.schedule $backup.bucket) }}
 {{- fail "backup.to replaces backup.schedule and backup.bucket: leave those empty" }}
-{{- else if and $backup.to (ne (hasPrefix "/" $backup.to) (not (empty $backup.existingClaim))) }}
+{{- else if and $backup.to (ne (hasPrefix "/" (toString $backup.to)) (not (empty $backup.existingClaim))) }}
 {{- fail "backup.to needs backup.existingClaim if, and only if, it is a directory" }}
 {{- else if and $backup.to (not $backup.keepFor) }}
 {{- fail "backup.to needs backup.keepFor" }}

@@ -1,5 +1,5 @@
 {{- $name := include "dstore.name" . }}
-{{- $backup := ternary .Values.backup dict (not (empty .Values.backup.to)) }}
+{{- $backup := ternary (include "dstore.backup" . | fromJson) dict (not (empty .Values.backup.to)) }}
 {{- $host := printf "$(POD_NAME).%s-peers.%s" $name (include "dstore.domain" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -20,7 +20,9 @@ spec:
   template:
     metadata:
       labels: {{ merge (include "dstore.selector" . | fromYaml) .Values.podLabels | toJson }}
-      {{- $checksum := list .Values.settings .Values.auth.password | toJson | sha256sum | trunc 8 }}
+      {{- /* A pod gets its role for the bucket when it is created. */}}
+      {{- $role := .Values.backup.serviceAccountAnnotations | default dict }}
+      {{- $checksum := list .Values.settings .Values.auth.password $role | toJson | sha256sum | trunc 8 }}
       annotations: {{ merge (dict "checksum/settings" $checksum) .Values.podAnnotations | toJson }}
     spec:
       {{- include "dstore.pod" . | nindent 6 }}
@@ -33,13 +35,25 @@ spec:
       affinity: {{ toJson . }}
       {{- end }}
       topologySpreadConstraints:
-        {{- range compact (list (ternary "topology.kubernetes.io/zone" "" .Values.zones.enabled) "kubernetes.io/hostname") }}
-        - topologyKey: {{ . }}
+        {{- if .Values.zones.enabled }}
+        - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          whenUnsatisfiable: {{ $.Values.zones.whenUnsatisfiable }}
+          whenUnsatisfiable: {{ .Values.zones.whenUnsatisfiable }}
           labelSelector:
-            matchLabels: {{- include "dstore.selector" $ | nindent 14 }}
+            matchLabels: {{- include "dstore.selector" . | nindent 14 }}
         {{- end }}
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          {{- if .Values.shareMachines }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- else }}
+          # No machine gets a second pod while there are fewer machines than copies, or while one has none.
+          whenUnsatisfiable: DoNotSchedule
+          minDomains: {{ int .Values.copies }}
+          nodeTaintsPolicy: Honor
+          {{- end }}
+          labelSelector:
+            matchLabels: {{- include "dstore.selector" . | nindent 14 }}
       containers:
         - name: dstore
           {{- include "dstore.container" . | nindent 10 }}

@@ -1,6 +1,7 @@
 """Lints the chart, and installs, upgrades and uninstalls it under the "restricted" pod security level. No pod runs."""
 
 import json
+import subprocess
 import tomllib
 from collections.abc import Callable
 
@@ -14,6 +15,9 @@ EVERYTHING = (
     "podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,tolerations[0].operator=Exists,image.pullSecrets[0].name=a",
 )
 PROMETHEUS = "monitoring.coreos.com"
+POLICY = f"/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/networkpolicies/dstore"
+# The commit of the chart 0.1.0.
+FIRST_CHART = "22a6e378"
 
 
 def refused(why: str, function: Callable[..., object], *arguments: object) -> None:
@@ -69,6 +73,52 @@ def leave_ids_to_openshift(plane: ControlPlane) -> None:
     assert ids() == {"runAsUser": 1000680000}
 
 
+def open_ports(plane: ControlPlane) -> dict[int, int | None]:
+    """For each port that others may reach: the number of sources, or None for all."""
+    own, *rules = plane.get(POLICY)["spec"]["ingress"]
+    assert own["from"][0]["podSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "dstore"
+    return {rule["ports"][0]["port"]: len(rule["from"]) if "from" in rule else None for rule in rules}
+
+
+def check_safe_defaults(plane: ControlPlane) -> None:
+    def spread() -> tuple[str, int | None]:
+        constraints = plane.get(SET)["spec"]["template"]["spec"]["topologySpreadConstraints"]
+        [machines] = [each for each in constraints if each["topologyKey"] == "kubernetes.io/hostname"]
+        return machines["whenUnsatisfiable"], machines.get("minDomains")
+
+    assert spread() == ("DoNotSchedule", 3) and open_ports(plane) == {6379: None}
+    source = "[0].podSelector.matchLabels.a=b"
+    plane.helm("upgrade", *(f"networkPolicy.{name}{source}" for name in ("clients", "monitoring", "peers")))
+    assert open_ports(plane) == {6379: 1, 7379: 1, 9379: 1}
+    plane.helm("upgrade", "monitoring.podMonitor=true")
+    assert open_ports(plane) == {6379: None, 9379: 1}
+    plane.helm("upgrade", "shareMachines=true,networkPolicy.enabled=false")
+    assert spread() == ("ScheduleAnyway", None) and not plane.get(POLICY)
+
+
+def reuse_values_of_first_chart(plane: ControlPlane) -> None:
+    """Values that the first chart lacked have their defaults."""
+
+    def installed() -> list[object]:
+        backups = plane.get(f"{BATCH}/cronjobs/dstore-backup").get("spec")
+        return [plane.get(SET)["spec"]["template"], plane.get(POLICY)["spec"], backups]
+
+    archive = subprocess.check_output(["git", "archive", FIRST_CHART, "packaging"], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=plane.scratch, check=True)
+    for values in ("backup.schedule=@daily,backup.bucket=s3://a/b", "backup.to=s3://a/b"):
+        plane.helm("uninstall")
+        until("the StatefulSet is gone", lambda: not plane.get(SET))
+        plane.helm("install", chart=plane.scratch / "packaging/helm")
+        plane.helm("upgrade", "--reuse-values", values)
+        reused = installed()
+        plane.helm("upgrade", "--reset-values", values)
+        assert reused == installed()
+
+    plane.helm("upgrade", "--reuse-values", "backup.serviceAccountAnnotations.role=other")
+    assert installed()[0] != reused[0], "the pods keep their old role"
+    plane.helm("upgrade", "--reset-values")
+
+
 def check(plane: ControlPlane) -> None:
     print("lint")
     for values in ((), EVERYTHING):
@@ -88,6 +138,8 @@ def check(plane: ControlPlane) -> None:
     until("three pods are admitted", lambda: len(plane.names(f"{CORE}/pods")) == 3)
     secret = plane.secret("dstore")
     assert len(secret["password"]) == 32
+
+    check_safe_defaults(plane)
 
     print("upgrade")
     plane.helm("upgrade", *EVERYTHING)
@@ -115,6 +167,8 @@ def check(plane: ControlPlane) -> None:
     plane.helm("install")
     assert plane.secret("dstore") == secret
 
+    print("upgrade from the first chart")
+    reuse_values_of_first_chart(plane)
     print("scale with kubectl and with Helm")
     scale_by_either_tool(plane)
     print("OpenShift")

@@ -130,10 +130,10 @@ class ControlPlane:
         data = self.get(f"{CORE}/secrets/{name}")["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
-    def helm(self, verb: str, *words: str) -> str:
+    def helm(self, verb: str, *words: str, chart: Path = CHART) -> str:
         """Installs, upgrades or uninstalls the release, with values and flags. A warning is a failure."""
         flags = (word if word.startswith("--") else f"--set={word}" for word in words)
-        arguments = [] if verb == "uninstall" else [CHART, *flags]
+        arguments = [] if verb == "uninstall" else [chart, *flags]
         output = run(TOOL, "helm", f"--kubeconfig={self.scratch}/kubeconfig", verb, "dstore", *arguments)
         assert "warning" not in output.lower(), output
         return output
