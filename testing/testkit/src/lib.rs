@@ -10,7 +10,7 @@
 //! - [`client`]: a small Redis client that exposes everything; [`ports`]: reusable ports for servers.
 //! - [`powerloss`]: puts the files of a killed process into a state that a power cut could have left.
 //! - [`console`]: sends the requests of the web console.
-//! - [`delays`]: a slower disk and network.
+//! - [`delays`]: a slower disk and network; [`cutting_proxy`]: connections that break.
 //! - [`small_disk`]: a filesystem that a test can fill.
 //! - [`allocations`]: counts allocations.
 //! - [`seed`]: the seed of random tests.
@@ -29,6 +29,7 @@ pub mod client;
 pub mod cluster;
 pub mod collections;
 pub mod console;
+pub mod cutting_proxy;
 pub mod delays;
 pub mod namespaces;
 pub mod npm;

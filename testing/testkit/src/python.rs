@@ -75,6 +75,25 @@ fn program_of(package: &str, program: &str, requirements: &Path) -> PathBuf {
     directory.join("bin").join(program)
 }
 
+/// A directory for `PYTHONPATH` with `package`, such as `redis==5.3.1`, which then hides the version of the requirements. The first call
+/// installs it, which needs the network once.
+///
+/// # Panics
+///
+/// As [`interpreter`].
+pub fn other_version(package: &str) -> PathBuf {
+    let interpreter = interpreter(&requirements());
+    let directory = target_directory().join("python-versions").join(package);
+    let _lock = lock("python-versions");
+    let done = directory.join("installed.txt");
+    if !done.exists() {
+        let install = ["-m", "pip", "install", "--quiet", "--upgrade", package, "--target"];
+        run(Command::new(interpreter).args(install).arg(&directory), b"");
+        std::fs::write(&done, package).expect("the target directory can be written");
+    }
+    directory
+}
+
 /// Lock for the installation called `name`. Tests in other processes wait until it is dropped.
 pub(crate) fn lock(name: &str) -> File {
     std::fs::create_dir_all(target_directory()).expect("the target directory can be written");
