@@ -9,7 +9,7 @@ use dstore_config::data_dir::Look;
 use dstore_config::identity::{Membership, format_for, node_text};
 use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
 use dstore_node::{USER_RANGE, ranges_in, spans_of};
-use dstore_storage::layout::{Generation, key, local};
+use dstore_storage::layout::{Generation, key, local, receipt};
 use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
 use dstore_storage::{Bytes, Direction, RangeId, Reader};
 use dstore_storage_rocksdb::{RocksOptions, RocksView};
@@ -84,6 +84,7 @@ impl DataOptions {
             writeln!(page, "node {}  {}", describe::format_node_id(info.node), describe::format_node_info(&info))?;
         }
         print_key_counts(page, &view)?;
+        writeln!(page, "receipts     {}", count_receipts(&view)?)?;
         if self.checksum {
             print_checksums(page, &view)?;
         }
@@ -195,6 +196,19 @@ fn print_key_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Resu
         writeln!(page, "             in the ranges above; other nodes may have more")?;
     }
     Ok(())
+}
+
+/// The number of stored receipts of KV.ONCE, including those that have expired and wait for the sweep.
+fn count_receipts(view: &RocksView) -> anyhow::Result<u64> {
+    let keys = key::user_span();
+    let span = receipt::span(&keys.start[..]..&keys.end[..]);
+    let mut cursor = view.scan(&span.start[..]..&span.end[..], Direction::Forward)?;
+    let mut count = 0;
+    while cursor.entry().is_some() {
+        count += 1;
+        cursor.advance()?;
+    }
+    Ok(count)
 }
 
 /// Prints each range's checksum, which is equal on replicas with the same applied index. Then prints a checksum of the user keys alone,
