@@ -145,7 +145,7 @@ e2e: check-packages
 	@scripts/count-skipped scripts/some-tests e2e "$(TEST)" $(ARGS)
 
 # OLD is the program to upgrade from. Without it, the last release is built from git's history, once.
-LAST_RELEASE := 22a6e378
+LAST_RELEASE := c7e4a0b6
 test-upgrade: check-packages
 	@old=$$($(if $(OLD),realpath -e $(OLD),scripts/build-release $(LAST_RELEASE))) && \
 		DSTORE_OLD_BIN=$$old scripts/some-tests e2e upgrade:: --ignored --nocapture

@@ -1,4 +1,4 @@
-//! Uses the libraries' macros and what they generate, which `scripts/freeze-libraries` cannot see. Only add to this file.
+//! Uses the libraries' macros and what they generate. Only add to this file.
 
 use dstore_rpc::service::{CallMethod, Caller, Incoming, MessageMethod, Origin, Outcome, Reply};
 use dstore_rpc::{Answer, CallOptions, StreamId, TraceId};

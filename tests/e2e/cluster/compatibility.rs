@@ -22,10 +22,13 @@ fn check(name: &str, directory: &Path) {
 /// The release from before there were several ranges.
 const UNSHARDED: &str = "ebbe970b";
 
-fn check_releases_but(left_out: Option<&str>, name: &str) {
+/// The releases from before there were pages, receipts and encrypted backups.
+const BEFORE_0_2: [&str; 3] = [UNSHARDED, "98191cd9", "22a6e378"];
+
+fn check_releases_but(left_out: &[&str], name: &str) {
     let entries = std::fs::read_dir(Path::new(HERE).join("releases")).unwrap();
     let mut releases: Vec<_> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
-    releases.retain(|path| left_out.is_none_or(|release| !path.ends_with(release)));
+    releases.retain(|path| !left_out.iter().any(|release| path.ends_with(release)));
     assert!(!releases.is_empty(), "no release is recorded");
     for release in releases {
         check(name, &release);
@@ -33,7 +36,7 @@ fn check_releases_but(left_out: Option<&str>, name: &str) {
 }
 
 fn check_every_release(name: &str) {
-    check_releases_but(None, name);
+    check_releases_but(&[], name);
 }
 
 #[test]
@@ -43,7 +46,9 @@ fn the_data_directory_of_a_released_node_opens_whole() {
 
 #[test]
 fn the_collections_of_a_released_node_stay_whole_when_they_get_pages() {
-    check_every_release("conversion");
+    for release in BEFORE_0_2 {
+        check("conversion", &Path::new(HERE).join("releases").join(release));
+    }
 }
 
 #[test]
@@ -63,17 +68,27 @@ fn the_upgrade_of_a_released_cluster_is_open_until_it_is_finalized() {
 
 #[test]
 fn a_released_cluster_with_several_ranges_finishes_its_transactions_and_its_move() {
-    check_releases_but(Some(UNSHARDED), "sharded");
+    check_releases_but(&[UNSHARDED], "sharded");
 }
 
 #[test]
 fn the_backups_and_the_archived_logs_of_several_ranges_are_restored_whole() {
-    check_releases_but(Some(UNSHARDED), "sharded-backup");
+    check_releases_but(&[UNSHARDED], "sharded-backup");
 }
 
 #[test]
 fn the_backups_and_the_archived_log_of_a_release_are_restored_whole() {
     check_every_release("backup");
+}
+
+#[test]
+fn the_encrypted_backups_of_a_release_are_restored_whole() {
+    check_releases_but(&BEFORE_0_2, "encrypted-backup");
+}
+
+#[test]
+fn the_receipts_of_a_release_are_kept_and_restored() {
+    check_releases_but(&BEFORE_0_2, "receipts");
 }
 
 #[test]

@@ -380,7 +380,7 @@ fn restore_both_ways(cluster: &Cluster, program: &Path, backup: &Path, name: &st
 fn assert_is_fenced(cluster: &Cluster, data: &Path) {
     let started = Dstore::on(data).program(&old_program()).start(cluster.scratch());
     let Err(refusal) = started else { panic!("the release runs on {}", data.display()) };
-    assert!(refusal.stderr.contains(&format!("{} has format 3", data.display())), "{refusal:?}");
+    assert!(refusal.stderr.contains(&format!("{} needs feature level 21", data.display())), "{refusal:?}");
 }
 
 #[test]
@@ -468,11 +468,6 @@ fn the_release_restores_backups_and_opens_restored_data_until_the_upgrade_is_fin
     for data in restore_both_ways(&cluster, &new, &backup, "final") {
         assert_is_fenced(&cluster, &data);
     }
-
-    let once = redis::cmd("KV.ONCE").arg(&["id", "INCR", "counter"]).clone();
-    until("KV.ONCE runs", || once.exec(&mut connect(address)).ok());
-    run(dstore(&["backup", "--connect", &address.to_string()]).arg(&backup), b"");
-    refused(&run_to_end(&mut restore, b""), "it has format 3");
 }
 
 #[test]

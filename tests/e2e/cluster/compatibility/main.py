@@ -17,18 +17,21 @@ CHECKS = {
     "node": stored.check_node,
     "cluster": stored.check_cluster,
     "backup": stored.check_backup,
+    "encrypted-backup": stored.check_encrypted_backup,
     "sharded": sharded.check,
     "sharded-backup": sharded.check_backup,
     "interface": interface.check,
 }
+RECORDS = [stored.record_cluster, stored.record_node, stored.record_encrypted_backup, sharded.record, interface.record]
 STEPS = {
     **{name: [check] for name, check in CHECKS.items()},
     "sharding": [stored.check_sharding],
     "finalization": [finalization.check],
+    "receipts": [stored.check_receipts],
     "conversion": [conversion.check],
     "docs": [docs.check],
     # A release must pass the checks against its own record.
-    "record": [stored.record_cluster, stored.record_node, sharded.record, interface.record, *CHECKS.values()],
+    "record": [*RECORDS, *CHECKS.values()],
 }
 
 

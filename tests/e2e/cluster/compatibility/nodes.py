@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import socket
 import subprocess
 import time
@@ -67,10 +68,13 @@ class Program(contextlib.ExitStack):
     def __init__(self, path):
         super().__init__()
         self.path = path
+        # Further environment variables for tools.
+        self.variables: dict[str, str] = {}
 
     def attempt(self, line, *more):
         command = [self.path, *line.split(), *more]
-        return subprocess.run(command, input="", capture_output=True, text=True, timeout=PATIENCE, check=False)
+        options = {"input": "", "env": os.environ | self.variables, "timeout": PATIENCE}
+        return subprocess.run(command, capture_output=True, text=True, check=False, **options)
 
     def run(self, line, *more):
         done = self.attempt(line, *more)

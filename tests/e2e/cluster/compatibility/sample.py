@@ -10,6 +10,8 @@ from nodes import Client, until
 
 # 1 January 2200 in milliseconds: a deadline that no test reaches.
 FAR = 7_258_118_400_000
+# The longest life of a receipt of KV.ONCE.
+RECEIPT_SECONDS = 30 * 86400
 DATABASES = (0, 3, 15)
 # Members of a collection that fits its head record, and of one that needs records and a tree of counts.
 SIZES = {"small": 6, "large": 3000}
@@ -24,6 +26,12 @@ def flat(rows):
 
 def scripts(name):
     return [f"return 'loaded {name}'", f"return 'evaluated {name}'"]
+
+
+def once_requests(name: str) -> list[str]:
+    """Writes that leave receipts: one with a key, and one in two ranges."""
+    once = f"KV.ONCE id EX {RECEIPT_SECONDS}"
+    return [f"{once} INCRBY {name}:once 25", f"{once} MSETNX a-once:{name} 1 z-once:{name} 1"]
 
 
 def write(client, name):
@@ -50,6 +58,8 @@ def write(client, name):
     write_sketches(client, name)
     write_arrays(client, name)
     write_time_series(client, name)
+    for line in once_requests(name):
+        client(line)
     loaded, evaluated = scripts(name)
     client("SCRIPT LOAD", loaded)
     client("EVAL", evaluated, 0)
@@ -286,7 +296,7 @@ def questions(client):
         parameters = ["PARAMS", 2, "vector", long_vector(77), "DIALECT", 2]
         asked += [["FT.SEARCH", "listed", "*=>[KNN 1 @vector $vector]", "NOCONTENT", *parameters]]
     for name in sorted(set(client("ACL USERS")) - {"default"}):
-        asked += search_questions(name)
+        asked += search_questions(name) + [line.split() for line in once_requests(name)]
         asked += [["EVALSHA", hashlib.sha1(script.encode()).hexdigest(), 0] for script in scripts(name)]
         lines = [f"FCALL_RO {name} 0", f"FUNCTION LIST LIBRARYNAME {name} WITHCODE", f"ACL DRYRUN {name} SET other 1"]
         lines += [

@@ -169,7 +169,7 @@ def record(program, release):
     cluster = Sharded(program)
     write_and_archive(program, cluster)
     [manifest] = Path("backup/backups").iterdir()
-    assert json.loads(manifest.read_text().splitlines()[0])["format"] == 2
+    assert json.loads(manifest.read_text().splitlines()[0])["format"] == 3
     stored.pack(release / "sharded-backup.tar.xz", stored.BACKUP)
     until("the leaders are in place", lambda: cluster.steer_leaders([0, 0, 0, 3]))
     before = cluster.replicas()

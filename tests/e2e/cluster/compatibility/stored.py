@@ -51,7 +51,11 @@ def transcribe(client, name, commands=None):
 def replay(client, name):
     lines = Path(f"{name}.jsonl").read_text().splitlines()
     assert len(lines) > 100, f"{name}.jsonl is incomplete"
+    # Receipts expire, and a repeat would then run again. `check_receipts` finds them at any date.
+    has_receipts = time.time() < Path(f"{name}.jsonl").stat().st_mtime + sample.RECEIPT_SECONDS - 86400
     for words, expected in map(json.loads, lines):
+        if words[0] == "KV.ONCE" and not has_receipts:
+            continue
         if words == ["DBSIZE"]:  # it counts expired keys until they are swept
             until(f"there are {expected} keys", lambda expected=expected: client("DBSIZE") == expected)
         found = answer(client, words)
@@ -107,7 +111,7 @@ def record_changes(program):
 
 
 def record_node(program, release):
-    """A node without peers. It was killed: half of its data is in RocksDB's tables, and half only in its log."""
+    """A node without peers. It was killed: most of its data is in RocksDB's tables, its last changes only in its log."""
     node = program.node("node")
     sample.write(node.connect(), "flushed")
     sample.write_vector_lists(node.connect())
@@ -152,6 +156,23 @@ def record_cluster(program, release):
     pack(release / "backup.tar.xz", BACKUP)
 
 
+def record_encrypted_backup(program, release):
+    """An encrypted backup of one node, with archived log and its key."""
+    Path("key").touch(0o600)
+    Path("key").write_text(bytes(range(32)).hex())
+    node = program.node("node")
+    client = node.connect()
+    sample.write(client, "flushed")
+    transcribe(client, "at-backup")
+    archiver = Process(program, "archiver", f"backup backup --follow --key-file key --connect {node.address()}")
+    archiver.wait_for("archiving")
+    sample.write(client, "logged")
+    note_time(client)
+    write_last(client)
+    archiver.stop()
+    pack(release / "encrypted-backup.tar.xz", [*BACKUP, "key"])
+
+
 def connect_when_swept(node):
     client = node.connect()
     until("the expired field is swept", lambda: client("HLEN partly-expired") < 2)
@@ -170,6 +191,22 @@ def check_expiring_counts(client):
         return dict(told) == counted and any(count != "0" for count in counted.values())
 
     until("INFO counts the keys with an expiry", are_exact)
+
+
+def check_receipts(program, release):
+    """No node opens these directories, so their receipts are there at any date."""
+
+    def count(directory):
+        return int(re.search(r"(?m)^receipts +(\d+)", program.run(f"debug data {directory}"))[1])
+
+    written = len(sample.once_requests("flushed") + sample.once_requests("logged"))
+    unpack(release / "node.tar.xz")
+    assert count("data") == written
+    for archive in ("backup", "sharded-backup"):
+        unpack(release / f"{archive}.tar.xz")
+        program.run(f"restore backup --data-dir restored-{archive}")
+        assert count(f"restored-{archive}") == written, archive
+        shutil.rmtree("backup")
 
 
 def check_node(program, release):
@@ -267,3 +304,9 @@ def check_backup(program, release, archive="backup.tar.xz"):
     restore("at-backup", "old-backup", "--at", name).kill()
     program.run(f"backup remove backup {name}")
     restore("all", "new-backup")
+
+
+def check_encrypted_backup(program, release):
+    program.variables["DSTORE_BACKUP_KEY_FILE"] = "key"
+    check_backup(program, release, "encrypted-backup.tar.xz")
+    assert "encrypted" in Path("backup/FORMAT").read_text()
