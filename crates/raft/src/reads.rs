@@ -7,6 +7,10 @@
 //! require that the first entry of the leader's term is committed: before that, its commit index may be behind what
 //! earlier leaders committed.
 //!
+//! A voter that passes a read to the leader can take the place of its own answer to a round. It names the term that it was in after
+//! the read had arrived. If that is the leader's term, it had voted for no later leader by then. So where these two are a quorum, no
+//! later leader had been elected when the read began.
+//!
 //! A follower sends all its waiting reads as one numbered request. An answer also covers earlier requests. An answer to
 //! a request from before this node's crash must not be taken for one to a current request with the same number; the
 //! incarnation distinguishes them.

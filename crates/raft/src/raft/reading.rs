@@ -6,7 +6,7 @@ use crate::message::{Body, ReadContext};
 use crate::reads::Waiting;
 use crate::ready::{ReadDropped, ReadId, ReadReady, Role};
 use crate::storage::LogStorage;
-use crate::types::{LogIndex, NodeId, Time};
+use crate::types::{LogIndex, NodeId, Term, Time};
 
 impl<S: LogStorage> Raft<S> {
     /// Requests a read. Its id is later returned by [`Raft::ready`], either as released or as dropped.
@@ -26,6 +26,41 @@ impl<S: LogStorage> Raft<S> {
             return Err(ReadDropped::NoLeader);
         }
         Ok(())
+    }
+
+    /// Sets whether a voter that passes a read to this leader counts as having confirmed it: see [`Raft::is_confirmed_by`]. With three
+    /// voters, the reads of followers then need no round of heartbeats. Off at the start.
+    pub fn count_forwarders(&mut self, counts: bool) {
+        self.counts_forwarders = counts;
+    }
+
+    /// Requests a read that `voter` has forwarded. It waits for a round of heartbeats unless [`Raft::is_confirmed_by`] holds.
+    ///
+    /// # Errors
+    /// If the read cannot be accepted.
+    pub fn read_for(&mut self, id: ReadId, voter: NodeId, term: Term) -> Result<(), ReadDropped> {
+        if !self.is_confirmed_by(voter, term) || self.reads.len() >= self.config.reads_pending_max {
+            return self.read(id);
+        }
+        self.reads.confirm(id, self.log.commit());
+        Ok(())
+    }
+
+    /// Whether this node leads, and forms a quorum with `voter`, which was in `term` *after* a read had reached it. A state applied up
+    /// to [`Raft::commit`] is then recent enough for that read. This relies on no clock. False without [`Raft::count_forwarders`].
+    pub fn is_confirmed_by(&self, voter: NodeId, term: Term) -> bool {
+        self.counts_forwarders
+            && self.role == Role::Leader
+            && term == self.hard.term
+            && self.has_opened_term()
+            && self.quorum_value(|id| u64::from(id == self.id || id == voter)) == 1
+    }
+
+    /// Whether this node is the only voter. No other node can be elected then.
+    #[inline]
+    pub fn is_sole_voter(&self) -> bool {
+        let configuration = self.configuration();
+        !configuration.is_joint() && configuration.voters() == [self.id]
     }
 
     /// Until when this leader may answer reads from its own state, if at all. Compare this with a time sampled after
@@ -71,6 +106,10 @@ impl<S: LogStorage> Raft<S> {
     }
 
     pub(super) fn step_read_index(&mut self, from: NodeId, context: ReadContext) {
+        // The request is of this node's term, and its sender has made it after its reads had arrived.
+        if self.is_confirmed_by(from, self.hard.term) {
+            return self.send(from, Body::ReadIndexReply { context, index: self.log.commit() });
+        }
         if self.role != Role::Leader || self.reads.len() >= self.config.reads_pending_max {
             return;
         }

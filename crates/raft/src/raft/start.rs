@@ -99,6 +99,7 @@ impl<S: LogStorage> Raft<S> {
             transfer: None,
             retiring: false,
             reads,
+            counts_forwarders: false,
             out: Outbox::new(Leadership { term: hard.term, role: Role::Follower, leader: None }),
             config,
         };

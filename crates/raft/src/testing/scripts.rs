@@ -107,6 +107,7 @@ impl Script {
         for id in joining {
             self.hosts.insert(id, Host::new(NodeId(id), config.clone(), Configuration::default()));
         }
+        self.hosts.values_mut().for_each(|host| host.counts_forwarders = option(words, "forwarders") == Some("on"));
         Ok(())
     }
 
@@ -164,7 +165,11 @@ impl Script {
             }
             "read" => {
                 let id = ReadId(parse(second)?);
-                self.raft(node)?.read(id).map_or_else(|d| format!("dropped: {d}"), |()| String::new())
+                let read = match option(words, "for").zip(option(words, "term")) {
+                    Some((voter, term)) => self.raft(node)?.read_for(id, NodeId(parse(voter)?), Term(parse(term)?)),
+                    None => self.raft(node)?.read(id),
+                };
+                read.map_or_else(|d| format!("dropped: {d}"), |()| String::new())
             }
             "lease" => {
                 let holds = self.raft(node)?.holds_lease(now);
@@ -624,6 +629,7 @@ scripts!(
     slow_disk,
     snapshot,
     reads,
+    forwarded_reads,
     lease,
     limits,
     malformed,
