@@ -107,14 +107,14 @@ pub trait LocalNode {
 /// A node's contact with the leader of the range that stores the users.
 #[derive(Clone, Copy, Debug)]
 pub enum MetadataContact {
-    /// It is that leader.
+    /// It is that leader, and has a lease or is the only voter.
     Leads {
         /// The end of its lease.
         certain_until: Time,
         /// When it must assume that another node leads.
         until: Time,
     },
-    /// It hears from that leader.
+    /// It hears from that leader, or is that leader and must ask itself.
     Follows {
         /// Since when it has done so without a break.
         since: Time,

@@ -125,6 +125,10 @@ impl LocalRanges for Alone {
         std::iter::empty()
     }
 
+    fn followed_term(&self, _: RangeId) -> Option<Term> {
+        None
+    }
+
     fn is_merged(&self, _: RangeId) -> bool {
         false
     }

@@ -120,7 +120,7 @@ pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::console::KeyLocation;
 pub use node::threads::{SampledRead, ThreadReader};
 pub use node::{Node, NodeParts};
-pub use output::{Output, RolledBack};
+pub use output::{Output, RolledBack, RoundTicket};
 pub use ranges::archive_quota::ArchiveLogUse;
 pub use ranges::archive_retention::GivenUp;
 pub use status::backups::{ArchiveStatus, BackupStatus};

@@ -16,6 +16,15 @@ use dstore_wire::rollback::Witnessed;
 
 use crate::backup_pieces::BackupRead;
 
+/// Names the reads that an I/O thread has received in one of its turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoundTicket {
+    /// The number of the thread.
+    pub thread: usize,
+    /// The thread's count of the turns in which it has held reads.
+    pub turn: u64,
+}
+
 /// An action for the driver. Outputs are carried out in order.
 #[derive(Debug)]
 pub enum Output {
@@ -51,6 +60,15 @@ pub enum Output {
     Resume {
         /// The session to resume.
         session: SessionId,
+    },
+    /// Tell an I/O thread the result of [`Node::request_round`](crate::Node::request_round).
+    RoundEnded {
+        /// The range that was to be confirmed.
+        range: RangeId,
+        /// The reads that waited.
+        ticket: RoundTicket,
+        /// Whether the thread may answer them. Otherwise they go to the loop.
+        is_confirmed: bool,
     },
     /// Append to the log; when the write is durable, call [`Node::handle_durable`](crate::Node::handle_durable).
     Write {

@@ -24,7 +24,15 @@ pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Optio
         // A follower bears a whole election timeout of silence, and so does the leader.
         let limits = &ranges.resources().limits;
         let until = certain_until + limits.election_timeout.saturating_sub(limits.lease);
-        return (now < until).then_some(MetadataContact::Leads { certain_until, until });
+        // Without leases, the leader is no more certain than a follower: it asks too, and a round of heartbeats confirms the answer.
+        let contact = match metadata.leads_by_rounds_since() {
+            Some(since) => {
+                let heard_at = certain_until.as_nanos().saturating_sub(limits.lease.as_nanos() as u64);
+                MetadataContact::Follows { since, heard_at: Time::from_nanos(heard_at), until }
+            }
+            None => MetadataContact::Leads { certain_until, until },
+        };
+        return (now < until).then_some(contact);
     }
     let contact = metadata.leader_contact(now)?;
     Some(MetadataContact::Follows { since: contact.since, heard_at: contact.heard_at, until: contact.until })
@@ -37,9 +45,17 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
     if let Some((leader, _)) = metadata.leader_contact(now).and(metadata.leader()) {
         return Some(Witness::Peer { node: leader.0, range: metadata.id(), is_metadata: true });
     }
+    if metadata.leads_by_rounds_since().is_some() && vouch(now, ranges, metadata.id()).is_some() {
+        return Some(Witness::Peer { node: me.0, range: metadata.id(), is_metadata: true });
+    }
 
-    if let Some(user_changes) = ranges.user_ranges().find_map(|replica| vouch(now, ranges, replica.id())) {
-        return Some(Witness::Here { user_changes });
+    if let Some((replica, user_changes)) =
+        ranges.user_ranges().find_map(|replica| Some((replica, vouch(now, ranges, replica.id())?)))
+    {
+        return Some(match replica.leads_by_rounds_since() {
+            Some(_) => Witness::Peer { node: me.0, range: replica.id(), is_metadata: false },
+            None => Witness::Here { user_changes },
+        });
     }
     let others = ranges.known().filter(|range| !ranges.is_everywhere(*range));
     let led = others.filter_map(|range| Some((ranges.leader(range).filter(|leader| *leader != me)?, range)));
@@ -50,7 +66,8 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
     Some(Witness::Peer { node: node.0, range: its[attempt / by_leader.len() % its.len()], is_metadata: false })
 }
 
-/// How often users were changed, if this node's lease of the range proves that no later change is confirmed.
+/// How often users were changed, if this node's lease of the range proves that no later change is confirmed. Without leases, the
+/// caller must also wait for a round of heartbeats.
 pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> Option<u64> {
     let (metadata, replica) = (ranges.metadata_range()?, ranges.get(range)?);
     let has_lease = replica.lease_expiry().is_some_and(|until| now < until);

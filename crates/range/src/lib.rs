@@ -49,6 +49,7 @@ mod output;
 mod pool;
 mod range;
 mod replica;
+mod rounds;
 mod scheduler;
 mod scratch;
 mod shares;

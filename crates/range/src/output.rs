@@ -48,6 +48,13 @@ pub enum Output {
     Overdue(Overdue),
     /// Pass a notification to the gateway, such as a Pub/Sub message or the keys that have changed.
     Tell(Told),
+    /// The result of [`Range::request_round`](crate::Range::request_round).
+    RoundEnded {
+        /// The number that the node has given its request.
+        ticket: u64,
+        /// Whether a quorum has confirmed this leader, and everything that was committed before the round is applied.
+        is_confirmed: bool,
+    },
     /// An event for the node.
     Event(Event),
 }

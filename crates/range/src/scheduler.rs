@@ -18,6 +18,7 @@ use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::job::{JobOutput, RangeJob, Token};
 use crate::output::Output;
+use crate::rounds::RoundWaiters;
 
 /// Lets the leader detect stale requests from a node that forwards client commands. `incarnation` grows when that node restarts. `epoch`
 /// counts the connections to peers that the node had made when it sent its newest request.
@@ -125,6 +126,8 @@ pub(crate) struct Scheduler {
     /// The waiting batches to cancel when their client connection closes. Short reads are not listed, because running them anyway does no
     /// harm.
     cancellable: BTreeMap<(Origin, Token), WaitReason>,
+    /// The waiters for a round of heartbeats that are not batches.
+    pub(crate) round_waiters: RoundWaiters,
     last_token: Token,
     outputs: VecDeque<Output>,
 }
@@ -237,6 +240,7 @@ impl Scheduler {
     /// Refuses all waiting client commands with `NotLeader`, because the replica is being removed.
     pub(crate) fn cancel_all(&mut self) {
         self.cancellable.clear();
+        self.outputs.extend(self.round_waiters.drop_all());
         for waiter in std::mem::take(&mut self.waiting).into_iter().flat_map(BTreeMap::into_values) {
             self.refuse(waiter.task, Refused::NotLeader);
         }

@@ -57,6 +57,10 @@ pub struct Execute {
     /// If the leader takes so many microseconds, it tells what the batch has waited for.
     #[prost(uint64, optional, tag = "13")]
     pub late_in_us: Option<u64>,
+    /// For reads: the term of the gateway's own replica of the range, taken after the last of them had arrived. It may spare the
+    /// leader a round of heartbeats. `term` cannot: it comes from the route, which may be older than the replica's last vote.
+    #[prost(uint64, optional, tag = "20")]
+    pub replica_term: Option<u64>,
 }
 
 /// The leader's answer: results or a refusal.

@@ -63,6 +63,9 @@ pub struct NodeLimits {
     pub lease: Duration,
     /// Whether to answer reads under the leader's lease. Otherwise each read is confirmed by a quorum.
     pub lease_reads: bool,
+    /// Whether a leader without leases confirms a read in the cheapest safe way: as the only voter, by the term of the node that has
+    /// forwarded it, or by a round of heartbeats in place of a log entry. The simulator also runs without.
+    pub read_shortcuts: bool,
     /// Whether followers answer reads, after asking the leader for the commit index.
     pub follower_reads: bool,
     /// A log write that takes longer than this means that the disk is stalled, and another node should lead.
@@ -116,7 +119,8 @@ impl Default for NodeLimits {
             election_timeout: Duration::from_millis(700),
             heartbeat_interval: Duration::from_millis(70),
             lease: Duration::from_millis(350),
-            lease_reads: true,
+            lease_reads: false,
+            read_shortcuts: true,
             follower_reads: false,
             disk_stall: Duration::from_millis(300),
             voters_max: 3,

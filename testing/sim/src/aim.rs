@@ -60,10 +60,11 @@ impl Bug {
         }
     }
 
-    /// Keeps the nodes at level 14 unless the bug needs more, and prefetched records out of their caches. Anything else would change
-    /// the course of the seeds that are known to catch it.
+    /// Keeps the nodes at level 14 unless the bug needs more, prefetched records out of their caches, and reads without shortcuts.
+    /// Anything else would change the course of the seeds that are known to catch it.
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
+        limits.read_shortcuts = false;
         if !matches!(
             self,
             Bug::Core(

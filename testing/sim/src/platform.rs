@@ -252,6 +252,7 @@ impl Platform for SimPlatform {
             | Output::Shutdown
             | Output::Pause { .. }
             | Output::Resume { .. }
+            | Output::RoundEnded { .. }
             | Output::WriteBack(_)
             | Output::Witnessed(_)
             | Output::BackUp(_)

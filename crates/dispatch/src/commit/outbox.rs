@@ -55,7 +55,8 @@ impl Outbox<'_> {
         (id, name): (Id, TransactionName),
         action: Action,
     ) {
-        let step = Step { subject: Subject { range, id, name }, term: term.0, action: Some(action) };
+        let step =
+            Step { subject: Subject { range, id, name }, term: term.0, replica_term: None, action: Some(action) };
         self.outputs.push_back(Output::Step(self.ranges.leader(range).unwrap_or(self.last_id.node), step));
     }
 

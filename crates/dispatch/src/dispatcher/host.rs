@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_range::{Job, Range};
-use dstore_storage::{Engine, RangeId};
+use dstore_storage::{Engine, RangeId, Term};
 use dstore_wire::{Origin, Outcome, Told};
 
 use crate::evaluate::job::JobDone;
@@ -20,6 +20,9 @@ pub trait LocalRanges {
 
     /// The local replicas of client data that are recent enough to read. They include all ranges that this node leads.
     fn readable(&self) -> impl Iterator<Item = &Range<Self::Engine>> + Clone;
+
+    /// The term of this node's replica of a range, as [`Range::followed_term`] gives it.
+    fn followed_term(&self, id: RangeId) -> Option<Term>;
 
     /// Whether the range no longer exists because it was merged into another range.
     fn is_merged(&self, id: RangeId) -> bool;

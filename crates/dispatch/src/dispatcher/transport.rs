@@ -8,6 +8,7 @@ use dstore_range::{NodeError, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Action, Answer, Envelope, Step, TransactionName, Verdict};
+use dstore_wire::messages::EXECUTE;
 use dstore_wire::{Now, Origin, Refused};
 use prost::Message as _;
 
@@ -39,6 +40,11 @@ impl Dispatcher {
                 SenderOutput::Message { to, method, body } => out.push_back(Output::Send { to, method, body }.into()),
                 SenderOutput::Call { to, token, method, body, timeout } => {
                     out.push_back(Output::Call { to, token, method, body, timeout }.into())
+                }
+                SenderOutput::Reads { to, token, mut execute, timeout } => {
+                    execute.replica_term = ranges.followed_term(RangeId(execute.range)).map(|term| term.0);
+                    let body = execute.encode_to_vec().into();
+                    out.push_back(Output::Call { to, token, method: EXECUTE.number, body, timeout }.into())
                 }
                 SenderOutput::Notice(Target::Range(range), notice) => {
                     self.handle_notice(now, self.me.node, range, &notice, ranges)?
@@ -281,7 +287,10 @@ impl Dispatcher {
                 // Let the range grant the lock now, so that the Prepare that follows can share a log entry with the previous commit.
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
-            FromCoordinator::Step(to, step) => {
+            FromCoordinator::Step(to, mut step) => {
+                if step.only_reads() {
+                    step.replica_term = ranges.followed_term(step.subject.range).map(|term| term.0);
+                }
                 self.peer_buffers.envelope_with_room(to, step.encoded_len(), out).steps.push(step)
             }
             FromCoordinator::Pause(to, pause) if to == self.me.node => self.pacers.handle_writer_pause(now.mono, pause),

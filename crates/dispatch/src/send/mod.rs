@@ -249,7 +249,11 @@ impl Sender {
             ..Execute::default()
         };
         execute.set_batch(now, &sub_batch.batch);
-        let token = self.out.queue_peer_rpc(leader, EXECUTE.number, &execute, LEADER_RPC_TIMEOUT);
+        let token = if sub_batch.batch.only_reads() {
+            self.out.queue_reads(leader, execute, LEADER_RPC_TIMEOUT)
+        } else {
+            self.out.queue_peer_rpc(leader, EXECUTE.number, &execute, LEADER_RPC_TIMEOUT)
+        };
         self.calls.insert(token, id);
         sub_batch.sent_at = now;
         (sub_batch.place, sub_batch.sent_to) = (SubBatchLocation::Sent { token, leader, term }, Some((range, term)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_wire::messages::Forget;
-use dstore_wire::{LaneId, Origin, ReplyBudget};
+use dstore_wire::{Execute, LaneId, Origin, ReplyBudget};
 
 use super::router::Target;
 
@@ -32,6 +32,8 @@ pub(crate) enum SenderOutput {
     Message { to: NodeId, method: u32, body: Bytes },
     /// A call to a peer.
     Call { to: NodeId, token: u64, method: u32, body: Bytes, timeout: Duration },
+    /// A call that forwards reads. The dispatcher adds the term of this node's replica.
+    Reads { to: NodeId, token: u64, execute: Execute, timeout: Duration },
     /// A notice about clients, for a range or the transaction coordinator on this node.
     Notice(Target, ClientNotice),
 }
@@ -54,6 +56,13 @@ impl Outputs {
 
     pub(super) fn send(&mut self, to: NodeId, method: u32, message: &impl prost::Message) {
         self.queue.push_back(SenderOutput::Message { to, method, body: message.encode_to_vec().into() });
+    }
+
+    /// Queues a batch that only reads. Returns the token that identifies its reply.
+    pub(super) fn queue_reads(&mut self, to: NodeId, execute: Execute, timeout: Duration) -> u64 {
+        self.last_token += 1;
+        self.queue.push_back(SenderOutput::Reads { to, token: self.last_token, execute, timeout });
+        self.last_token
     }
 
     /// Queues a call to a peer. Returns the token that identifies its reply.

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use dstore_net::{CloseReason, Context, Decoded, EventLoop, Mailbox, Net, Protocol, TlsServer};
-use dstore_node::{Now, SessionId};
+use dstore_node::{Now, RoundTicket, SessionId};
 
 use super::Driver;
 use super::sockets::ACCEPTS_PER_TURN;
@@ -48,6 +48,9 @@ impl<P: Platform> Driver<P> {
                     }
                 }
                 Event::Read(read) => self.drive(net, |node| node.count_read(now, read)),
+                Event::RoundWanted { range, turn } => {
+                    self.drive(net, |node| node.request_round(range, RoundTicket { thread, turn }));
+                }
             }
         }
     }

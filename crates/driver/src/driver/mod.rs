@@ -253,6 +253,7 @@ impl<P: Platform> Driver<P> {
                 Output::Close { session } => self.clients.connection(session).into_iter().for_each(|id| net.close(id)),
                 Output::Pause { session } => self.clients.connection(session).into_iter().for_each(|id| net.pause(id)),
                 Output::Resume { session } => self.clients.resume(net, session, self.node.is_authenticated(session)),
+                Output::RoundEnded { range, ticket, is_confirmed } => self.io.end_round(range, ticket, is_confirmed),
                 Output::Write { range, ticket, ops } => self.log.push(range, ticket, ops),
                 Output::Send { to, method, body } => {
                     // Dropped if the peer is away or slow; consensus resends what is still needed.

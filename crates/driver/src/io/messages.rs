@@ -3,6 +3,7 @@
 use dstore_net::{Delegated, TlsServer};
 use dstore_node::{Permit, PlainCommand, ReplyRun, SampledRead};
 use dstore_resp::{ProtocolVersion, Reply};
+use dstore_storage::RangeId;
 
 use crate::clients::{Request, Share};
 
@@ -27,6 +28,11 @@ pub(crate) enum Event {
     /// The answer to [`Order::Count`].
     Counted(Vec<Share<Key>>),
     Read(SampledRead),
+    /// The thread holds reads of this range from the turn with this number.
+    RoundWanted {
+        range: RangeId,
+        turn: u64,
+    },
 }
 
 pub(crate) enum ClientEvent {
@@ -87,6 +93,12 @@ pub(super) enum Order {
     Abort(Key),
     /// Report the memory of each client.
     Count,
+    /// The answer to [`Event::RoundWanted`].
+    RoundEnded {
+        range: RangeId,
+        turn: u64,
+        is_confirmed: bool,
+    },
 }
 
 /// The state of a session after some of its requests.

@@ -1,7 +1,7 @@
 //! I/O threads: they own the sockets of clients, with TLS, decoding and encoding, and answer simple reads.
 //!
 //! ```text
-//!  client ──> IoThread ── a simple read, with a permit and a lease ──> reply
+//!  client ──> IoThread ── a simple read, with a permit, and a lease or a round of heartbeats ──> reply
 //!                └── Events ──> IoThreads: the client's inbox ──> the core ── Orders ──> IoThread ──> reply
 //! ```
 //!
@@ -9,10 +9,11 @@
 //!
 //! | what | bound | beyond it |
 //! |---|---|---|
-//! | a client's requests that the core has not taken | 64 KiB; one request before authentication | the thread pauses the client |
+//! | a client's requests that are held, or that the core has not taken | 64 KiB; one request before authentication | the thread pauses the client |
 //! | replies that a thread has not encoded | the high-water mark for a client, half of it for a thread | the client stalls; the core takes no request |
 //! | bytes that threads have buffered, unknown to the loop | a sixteenth of the clients' memory | the thread waits |
 
+mod held;
 mod messages;
 mod proxy;
 mod thread;

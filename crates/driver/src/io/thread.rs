@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dstore_net::{
     Application, CloseReason, ConnectionConfig, ConnectionId, Context, Decoded, Delegated, LoopConfig, Net, Protocol,
-    TlsServer,
+    TimerId, TlsServer,
 };
 use dstore_node::{Now, Permit, PlainCommand, ThreadReader, Traffic};
 use dstore_resp::{ProtocolVersion, Reply};
-use dstore_storage::Engine;
+use dstore_storage::{Engine, RangeId};
 
+use super::held::{HeldRead, HeldReads, Rounds};
 use super::messages::{Ack, ClientEvent, Event, Events, Input, Key, Order, Orders, WINDOW_BYTES, run_weight};
 use crate::clients::{
     ClientLimits, Request, Requests, STUCK_AFTER, Share, log_close, unauthenticated_limits, watch_reader, write_reply,
@@ -27,6 +28,9 @@ const TURN_REQUESTS_MAX: usize = 256;
 /// Sampled reads wait until there are so many, or for a tenth of a second, unless the loop is woken anyway.
 const SAMPLES_MAX: usize = 128;
 const SAMPLES_WAIT: Duration = Duration::from_millis(100);
+
+/// A read that has waited for its round for once or twice this time goes to the loop, where requests time out.
+const HOLD_WAIT: Duration = Duration::from_millis(200);
 
 /// What an [`IoThread`] is created from. It can be sent to that thread.
 pub struct IoParts<E> {
@@ -64,6 +68,9 @@ pub struct IoThread<E> {
     /// How many of the events are sampled reads.
     samples: usize,
     has_timer: bool,
+    rounds: Rounds,
+    /// The timer that ends the wait of held reads, and the first turn whose reads it leaves alone.
+    hold_timer: Option<(TimerId, u64)>,
     /// The weight of encoded replies that the loop does not know of.
     encoded: usize,
     reported_bytes: u64,
@@ -86,6 +93,7 @@ struct Client {
     sent: u64,
     taken: u64,
     permit: Option<Permit>,
+    held: HeldReads,
     /// As [`IoThread::encoded`].
     encoded: usize,
     /// Whether the loop was told that its output is above the high-water mark.
@@ -95,7 +103,8 @@ struct Client {
 impl Client {
     /// Each request of a stranger may change the limits for the next.
     fn may_send(&self) -> bool {
-        self.is_authenticated.is_some_and(|is_known| self.sent - self.taken < if is_known { WINDOW_BYTES } else { 1 })
+        let waiting = self.sent - self.taken + self.held.weight();
+        self.is_authenticated.is_some_and(|is_known| waiting < if is_known { WINDOW_BYTES } else { 1 })
     }
 
     fn report_output(&mut self, is_high: bool) -> ClientEvent {
@@ -115,6 +124,8 @@ impl<E: Engine> IoThread<E> {
             events: Vec::new(),
             samples: 0,
             has_timer: false,
+            rounds: Rounds::default(),
+            hold_timer: None,
             encoded: 0,
             reported_bytes: 0,
             turn: Turn::default(),
@@ -155,7 +166,9 @@ impl<E: Engine> IoThread<E> {
             return self.tell(key, ClientEvent::Closed);
         };
         self.clients.resize_with(self.clients.len().max(key + 1), || None);
-        let client = Client { id, is_authenticated: None, sent: 0, taken: 0, permit: None, encoded: 0, is_high: false };
+        let held = HeldReads::default();
+        let client =
+            Client { id, is_authenticated: None, sent: 0, taken: 0, permit: None, held, encoded: 0, is_high: false };
         self.clients[key] = Some(Box::new(client));
     }
 
@@ -194,10 +207,10 @@ impl<E: Engine> IoThread<E> {
 
     fn count(&mut self, net: &mut Net<Self>) {
         let share = |client: &Option<Box<Client>>| {
-            let id = client.as_ref()?.id;
+            let (id, waiting) = client.as_ref().map(|client| (client.id, client.held.weight() as usize))?;
             let socket = net.protocol_mut::<Socket>(id)?;
             let (key, held_bytes) = (socket.key, socket.requests.held_bytes());
-            Some(Share::of_socket(key, net, id, held_bytes))
+            Some(Share::of_socket(key, net, id, held_bytes + waiting))
         };
         self.events.push(Event::Counted(self.clients.iter().filter_map(share).collect()));
     }
@@ -205,8 +218,8 @@ impl<E: Engine> IoThread<E> {
     /// Answers a request, or returns it.
     fn try_read(&mut self, cx: &mut Context<'_, Self>, key: Key, args: Vec<Bytes>) -> Result<(), Vec<Bytes>> {
         let has_room = self.turn.traffic.output_bytes < 2 * self.parts.step_bytes;
-        let permit = self.clients[key].as_mut().and_then(|client| client.permit.as_mut());
-        let Some(permit) = permit.filter(|_| has_room) else { return Err(args) };
+        let client = self.clients[key].as_mut().filter(|client| has_room && client.held.is_empty());
+        let Some(permit) = client.and_then(|client| client.permit.as_mut()) else { return Err(args) };
         // All requests from one read share one sample of the clock.
         let now = match self.turn.read_time {
             Some((read_at, now)) if read_at == cx.now() => now,
@@ -221,13 +234,101 @@ impl<E: Engine> IoThread<E> {
         Ok(())
     }
 
+    /// Holds a read that the thread can answer after a round of heartbeats. Passes any other request to the loop.
+    fn hold_or_forward(&mut self, net: &mut Net<Self>, key: Key, request: Request, bytes: u64) {
+        let Some(Some(client)) = self.clients.get_mut(key) else { return };
+        let read = client.permit.as_ref().zip(request.as_deref().ok());
+        match (read.and_then(|(permit, args)| self.parts.reader.range_to_confirm(permit, args)), request) {
+            (Some(range), Ok(args)) => {
+                self.rounds.hold((key, &mut client.held), range, args, bytes);
+                if !client.may_send() {
+                    net.pause(client.id);
+                }
+            }
+            (_, request) => {
+                self.forward_held(net, key);
+                self.forward(net, key, request, bytes);
+            }
+        }
+    }
+
+    /// Passes all held reads of a client to the loop.
+    fn forward_held(&mut self, net: &mut Net<Self>, key: Key) {
+        let Some(client) = self.client(key).filter(|client| !client.held.is_empty()) else { return };
+        for HeldRead { args, bytes, .. } in client.held.take_all() {
+            self.forward(net, key, Ok(args), bytes);
+        }
+    }
+
+    /// Answers the held reads that rounds have released. If `gives_up` holds for the rest of a client's reads, they go to the loop.
+    fn release_held(&mut self, net: &mut Net<Self>, gives_up: impl Fn(&HeldReads) -> bool) {
+        let (mut keys, now) = (self.rounds.take_clients(), (self.clock)());
+        keys.retain(|&key| {
+            let Some(was_paused) = self.client(key).map(|client| !client.may_send()) else { return false };
+            self.answer_confirmed(net, key, now);
+            if self.client(key).is_some_and(|client| gives_up(&client.held)) {
+                self.forward_held(net, key);
+            }
+            let Some(client) = self.client(key) else { return false };
+            if was_paused && client.may_send() {
+                net.resume(client.id);
+            }
+            !client.held.is_empty()
+        });
+        self.rounds.put_back(keys);
+    }
+
+    fn answer_confirmed(&mut self, net: &mut Net<Self>, key: Key, now: Now) {
+        while let Some(Some(client)) = self.clients.get_mut(key)
+            && let Some(HeldRead { args, bytes, range, .. }) = client.held.pop_confirmed(&self.rounds)
+        {
+            let has_room = self.turn.traffic.output_bytes < 2 * self.parts.step_bytes
+                && net.output_len(client.id) <= self.parts.limits.output_high_bytes;
+            let read = match client.permit.as_mut().filter(|_| has_room) {
+                Some(permit) => {
+                    self.parts.reader.read_after_round(now, permit, args, Some(range)).map(|it| (it, permit.version()))
+                }
+                None => Err(args),
+            };
+            match read {
+                Ok(((reply, sample), version)) => {
+                    write_reply(net, client.id, (&reply, version), &mut self.turn.traffic.output_bytes);
+                    self.samples += usize::from(sample.is_some());
+                    self.events.extend(sample.map(Event::Read));
+                }
+                Err(args) => {
+                    self.forward(net, key, Ok(args), bytes);
+                    return self.forward_held(net, key);
+                }
+            }
+        }
+    }
+
+    /// Asks the loop to confirm the ranges of the reads that this turn has held, and limits their wait.
+    fn request_rounds(&mut self, net: &mut Net<Self>) {
+        if let Some((turn, ranges)) = self.rounds.end_turn() {
+            self.events.extend(ranges.into_iter().map(|range| Event::RoundWanted { range, turn }));
+        }
+        if self.hold_timer.is_none() && self.rounds.has_clients() {
+            self.hold_timer = Some((net.insert_timer(net.now() + HOLD_WAIT, ()), self.rounds.turn()));
+        }
+    }
+
+    /// Closes a client after its output. Its held reads are not answered, like those that were not read yet.
+    fn close(&mut self, net: &mut Net<Self>, key: Key) {
+        if let Some(client) = self.client(key) {
+            client.held = HeldReads::default();
+            net.close(client.id);
+        }
+    }
+
     /// Passes a request to the loop. A plain command joins the client's run, if no other event has come between.
-    fn forward(&mut self, cx: &mut Context<'_, Self>, key: Key, request: Request, bytes: u64) {
+    fn forward(&mut self, net: &mut Net<Self>, key: Key, request: Request, bytes: u64) {
         let Some(client) = self.client(key) else { return };
         let weight = bytes + (size_of::<Event>() + request.as_deref().map_or(0, size_of_val)) as u64;
         (client.sent, client.permit) = (client.sent + weight, None);
         if !client.may_send() {
-            cx.pause();
+            net.pause(client.id);
         }
         let input = match (request.map(PlainCommand::resolve), self.events.last_mut()) {
             (Ok(Ok(command)), Some(Event::Client(of, ClientEvent::Input(Input::Run(run, sum))))) if *of == key => {
@@ -247,20 +348,31 @@ impl<E: Engine> Application for IoThread<E> {
     type Timer = ();
 
     fn on_mail(&mut self, net: &mut Net<Self>, orders: Orders) {
+        let (mut has_ended_round, mut unconfirmed) = (false, Vec::<RangeId>::new());
         for order in orders.0 {
             match order {
                 Order::Serve(key, socket) => self.serve(net, key, *socket),
                 Order::Reply { key, reply, version, weight } => self.reply(net, key, (&[reply], version), weight),
                 Order::Replies(key, run) => self.reply(net, key, (&run.replies, run.version), run_weight(&run)),
                 Order::Ack(key, ack) => self.ack(net, key, ack),
-                Order::Close(key) => self.client(key).into_iter().for_each(|client| net.close(client.id)),
+                Order::Close(key) => self.close(net, key),
                 Order::Abort(key) => self.client(key).into_iter().for_each(|client| net.abort(client.id)),
                 Order::Count => self.count(net),
+                Order::RoundEnded { range, turn, is_confirmed } => {
+                    has_ended_round = true;
+                    if is_confirmed { self.rounds.confirm(range, turn) } else { unconfirmed.push(range) }
+                }
             }
+        }
+        if has_ended_round {
+            self.release_held(net, |held| unconfirmed.iter().any(|range| held.has_range(*range)));
         }
     }
 
-    fn on_timer(&mut self, _: &mut Net<Self>, _: dstore_net::TimerId, (): ()) {
+    fn on_timer(&mut self, net: &mut Net<Self>, id: TimerId, (): ()) {
+        if let Some((_, turn)) = self.hold_timer.take_if(|(timer, _)| *timer == id) {
+            return self.release_held(net, |held| held.has_arrived_before(turn));
+        }
         self.has_timer = false;
         self.post();
     }
@@ -272,6 +384,7 @@ impl<E: Engine> Application for IoThread<E> {
     fn end_of_turn(&mut self, net: &mut Net<Self>) {
         let traffic = std::mem::take(&mut self.turn).traffic;
         self.parts.reader.count_traffic(traffic);
+        self.request_rounds(net);
         if self.encoded > self.parts.limits.output_high_bytes / 8 {
             self.events.push(Event::Encoded(std::mem::take(&mut self.encoded)));
         }
@@ -321,8 +434,8 @@ impl<E: Engine> Protocol<IoThread<E>> for Socket {
         thread.turn.traffic.input_bytes += bytes;
         match request.map(|args| thread.try_read(cx, self.key, args)) {
             Ok(Ok(())) => {}
-            Ok(Err(args)) => thread.forward(cx, self.key, Ok(args), bytes),
-            Err(bad) => thread.forward(cx, self.key, Err(bad), bytes),
+            Ok(Err(args)) => thread.hold_or_forward(cx.net, self.key, Ok(args), bytes),
+            Err(bad) => thread.hold_or_forward(cx.net, self.key, Err(bad), bytes),
         }
     }
 
@@ -348,6 +461,7 @@ impl<E: Engine> Protocol<IoThread<E>> for Socket {
     }
 
     fn on_input_closed(&mut self, thread: &mut IoThread<E>, cx: &mut Context<'_, IoThread<E>>) {
+        thread.forward_held(cx.net, self.key);
         if self.is_in_handshake { cx.close() } else { thread.tell(self.key, ClientEvent::Input(Input::End)) }
     }
 

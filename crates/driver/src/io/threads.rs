@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dstore_net::{Application, ConnectionId, Delegated, Mailbox, Net, TlsServer};
-use dstore_node::{ClientAddress, Node, ReplyRun, SessionId, ThreadReader};
+use dstore_node::{ClientAddress, Node, ReplyRun, RoundTicket, SessionId, ThreadReader};
 use dstore_resp::{ProtocolVersion, Reply};
-use dstore_storage::Engine;
+use dstore_storage::{Engine, RangeId};
 use slab::Slab;
 
 use super::messages::{Events, Input, Key, Order, Orders, run_weight};
@@ -221,6 +221,11 @@ impl IoThreads {
                 self.enqueue(key);
             }
         }
+    }
+
+    /// Tells a thread whether it may answer the reads that it holds for a range.
+    pub(crate) fn end_round(&mut self, range: RangeId, RoundTicket { thread, turn }: RoundTicket, is_confirmed: bool) {
+        self.threads[thread].orders.push(Order::RoundEnded { range, turn, is_confirmed });
     }
 
     // Replies.

@@ -23,7 +23,7 @@ use crate::env::{Env, MetadataContact, Witness};
 use crate::output::Outbox;
 
 /// The argument by which a call about clients asks for the users. Older nodes answer it with the figures of the range.
-pub(crate) const USERS_QUESTION: &str = "ACL";
+pub const USERS_QUESTION: &str = "ACL";
 
 /// Shorter than the time for which a change of users waits for a silent node.
 const ANSWER_HOLDS: Duration = Duration::from_millis(500);

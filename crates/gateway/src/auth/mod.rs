@@ -37,7 +37,7 @@ use self::backoff::Backoff;
 pub(crate) use self::change::{password_change, settings_change, unpack_change, user_change};
 pub use self::console::{Attempt, LogIn, TurnedAway, Viewer, Visitor};
 use self::currency::Currency;
-pub(crate) use self::currency::USERS_QUESTION;
+pub use self::currency::USERS_QUESTION;
 use crate::env::{Env, ServerInfo};
 use crate::output::Outbox;
 use crate::pubsub::{PubSub, TopicKind};

@@ -19,6 +19,7 @@ mod clients;
 pub(crate) mod console;
 mod operator;
 mod peers;
+mod rounds;
 mod routes;
 mod storage;
 pub(crate) mod threads;
@@ -35,9 +36,11 @@ use dstore_range::{Event, NodeResources, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
+use dstore_wire::channels::CLIENTS;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::{Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
 
+use self::rounds::{Asker, RoundWaiters};
 use crate::NodeError;
 use crate::answers::{Answers, Notes};
 use crate::backups::{Backups, FrozenRange};
@@ -117,6 +120,7 @@ pub struct Node<E> {
     backups: Backups,
     caches: CacheBudget,
     answers: Answers,
+    round_waiters: RoundWaiters,
     operator_calls: OperatorCalls,
     pending_saves: Vec<archives::PendingSave>,
     history: ConsoleHistory,
@@ -183,6 +187,7 @@ impl<E: Engine> Node<E> {
             subscribers: Subscribers::default(),
             streams: Streams::default(),
             backups: Backups::default(),
+            round_waiters: RoundWaiters::default(),
             operator_calls: OperatorCalls::default(),
             pending_saves: Vec::new(),
             history: ConsoleHistory::default(),
@@ -339,6 +344,10 @@ impl<E: Engine> Node<E> {
                 }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
                 FromRange::Send { to, method, body } => Output::Send { to, method, body },
+                FromRange::RoundEnded { ticket, is_confirmed } => {
+                    self.end_round(now, range, ticket, is_confirmed);
+                    continue;
+                }
                 FromRange::Install(install) => Output::Install { range, install },
                 FromRange::Checksum(checksum) => {
                     self.ranges.begin_job(range);
@@ -418,6 +427,12 @@ impl<E: Engine> Node<E> {
                 FromGateway::Shutdown => Output::Shutdown,
                 FromGateway::Rdb(request) => Output::Rdb(request),
                 FromGateway::Send { to, method, body } => Output::Send { to, method, body },
+                FromGateway::Call { to, token, method, body, .. }
+                    if to == self.ranges.me() && method == CLIENTS.number =>
+                {
+                    self.handle_clients_call(now, Asker::Own(token), body);
+                    continue;
+                }
                 FromGateway::Call { to, token, method, body, timeout } => {
                     Output::Call { to, token: Caller::Gateway(token).token(), method, body, timeout }
                 }

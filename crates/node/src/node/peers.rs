@@ -26,6 +26,7 @@ use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, Rep
 use prost::Message as _;
 
 use super::Node;
+use super::rounds::Asker;
 use crate::NodeError;
 use crate::backup_pieces::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
@@ -236,9 +237,8 @@ impl<E: Engine> Node<E> {
                 Err(status) => Err(status),
             },
             number if number == CLIENTS.number && self.admits(from.node) => {
-                let answer = self.gateway.clients_asked(at!(self, now), body);
-                self.drain_gateway(now);
-                answer
+                self.handle_clients_call(now, Asker::Peer(request), body);
+                return Ok(());
             }
             number if number == PIECE.number && self.admits(from.node) => {
                 self.backups.handle_call(request, decode(body), &self.ranges, &mut self.outputs);
@@ -269,6 +269,7 @@ impl<E: Engine> Node<E> {
     fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
         let range = RangeId(execute.range);
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
+        let replica_term = execute.replica_term.map(Term);
         let is_congested = self.are_leaders_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
         let last_to_leave = self.ranges.key_space().only_range().unwrap_or(SYSTEM_RANGE);
@@ -288,7 +289,7 @@ impl<E: Engine> Node<E> {
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
                 let routing = if is_for_home { Routing::ToHome } else { Routing::Direct };
                 let asked = Request { reply_to, origin, is_remembered: true, routing, batch };
-                replica.handle_remote_request(now, asked, (dstore_storage::Term(term), epoch), is_congested)?;
+                replica.handle_remote_request(now, asked, (Term(term), epoch), replica_term, is_congested)?;
                 self.drain_range(now, range);
                 return self.process.take_failure();
             }

@@ -26,12 +26,36 @@ impl<E: Engine> ThreadReader<E> {
     ///
     /// # Errors
     ///
-    /// Returns the request if it must go to the loop. That ends the permit.
+    /// Returns the request if it must wait for a round of heartbeats, or go to the loop. The latter ends the permit.
+    #[inline]
     pub fn read(
         &mut self,
         now: Now,
         permit: &mut Permit,
         args: Vec<Bytes>,
+    ) -> Result<(Reply, Option<SampledRead>), Vec<Bytes>> {
+        self.read_after_round(now, permit, args, None)
+    }
+
+    /// The range for which the thread should hold a request that [`ThreadReader::read`] has returned, and call [`Node::request_round`].
+    /// None if the request must go to the loop.
+    pub fn range_to_confirm(&self, permit: &Permit, args: &[Bytes]) -> Option<RangeId> {
+        let spec = resolve(args).ok().filter(|spec| is_lease_readable(spec) && bytes_of(args) <= REQUEST_BYTES_MAX)?;
+        self.data.range_to_confirm(spec, args, permit.db())
+    }
+
+    /// As [`ThreadReader::read`]. A round that was requested after the request's arrival has confirmed the range `confirmed`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the request if it must go to the loop. That ends the permit.
+    #[inline]
+    pub fn read_after_round(
+        &mut self,
+        now: Now,
+        permit: &mut Permit,
+        args: Vec<Bytes>,
+        confirmed: Option<RangeId>,
     ) -> Result<(Reply, Option<SampledRead>), Vec<Bytes>> {
         let spec = match resolve(&args) {
             Ok(spec)
@@ -42,7 +66,7 @@ impl<E: Engine> ThreadReader<E> {
             _ => return Err(args),
         };
         let command = Command::new(spec, args, permit.db());
-        match self.data.read(now, &command) {
+        match self.data.read(now, &command, confirmed) {
             Some((reply, sampled_by)) if self.gate.confirm(now, permit, &command, &reply) => {
                 Ok((reply, sampled_by.map(|range| SampledRead(Box::new((range, command))))))
             }

@@ -565,6 +565,10 @@ impl<E: Engine> dstore_dispatch::LocalRanges for Ranges<E> {
         self.locals()
     }
 
+    fn followed_term(&self, id: RangeId) -> Option<dstore_storage::Term> {
+        self.get(id)?.followed_term()
+    }
+
     fn is_merged(&self, id: RangeId) -> bool {
         self.is_gone(id)
     }

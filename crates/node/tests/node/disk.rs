@@ -9,7 +9,11 @@ use crate::driver::{Driver, limits};
 
 /// Three founders, and the leader of the user range.
 fn start() -> (Cluster, u64) {
-    let mut cluster = Cluster::founded_by(&[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
+    start_with(limits())
+}
+
+fn start_with(limits: NodeLimits) -> (Cluster, u64) {
+    let mut cluster = Cluster::with_limits(limits, &[], &[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
     cluster.pass(300);
     assert!(cluster.leader(SYSTEM_RANGE).is_some());
     let leader = cluster.user_leader();
@@ -277,7 +281,7 @@ fn writes_may_take_longer_while_a_large_one_is_among_them() {
 
 /// Cuts the leader off, lets `sign` happen while its monotonic clock stands still, and returns its answer to a read.
 fn read_after(sign: impl FnOnce(&mut Cluster, u64)) -> String {
-    let (mut cluster, leader) = start();
+    let (mut cluster, leader) = start_with(NodeLimits { lease_reads: true, ..limits() });
     assert_eq!(cluster.ask(leader, "SET k v"), "+OK");
     others(leader).into_iter().for_each(|id| cluster.machine(id).away = true);
     sign(&mut cluster, leader);

@@ -36,6 +36,7 @@ mod passwords;
 mod placement;
 mod primary;
 mod range_operations;
+mod read_index;
 mod recovery;
 mod removals;
 mod runs;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dstore_cache::{Cached, Pinned};
 use dstore_kv::{Cursors, Meter, Mode};
 use dstore_resp::{CommandId, CommandSpec, Reply};
@@ -14,6 +15,7 @@ use dstore_wire::{Command, Now, planted};
 
 use super::hot_keys::HotKeySampler;
 use crate::eval::Evaluator;
+use crate::eval::ownership::Ownership;
 use crate::eval::view::OverlayView;
 use crate::pool::NodeResources;
 use crate::replica::leases::{Lease, Leases};
@@ -56,12 +58,23 @@ impl<E: Engine> LeaseReader<E> {
     /// Serves a [simple read](is_lease_readable), or returns `None` if the event loop must serve it. The command must have arrived before
     /// `now`. A range id in the result means that the read was sampled for the load statistics: the caller must pass the command to that
     /// range's [`record_lease_read`](crate::Range::record_lease_read).
-    pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
+    ///
+    /// `confirmed` is a range whose leadership a round has confirmed that was [requested](crate::Range::request_round) after the command
+    /// had arrived.
+    pub fn read(
+        &mut self,
+        now: Now,
+        command: &Command,
+        confirmed: Option<RangeId>,
+    ) -> Option<(Reply, Option<RangeId>)> {
         let first_key =
             key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= LEASE_READ_ARGS_MAX)?);
         // Pin the cached data first, then load the lease. Otherwise the lease could be older than the data.
         let data = self.engine.try_pin()?;
         let (reply, range) = self.leases.with_lease_for(&first_key, |lease| {
+            if lease.needs_round && confirmed != Some(lease.range) {
+                return None;
+            }
             let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;
             if let Some(uses) = &lease.settings.state.uses {
                 uses.note_command(
@@ -79,6 +92,20 @@ impl<E: Engine> LeaseReader<E> {
         }
         mark!(ReadOnThread);
         Some((reply, self.sampler.should_sample().then_some(range)))
+    }
+
+    /// The range that has the keys of a [simple read](is_lease_readable), if this node leads it and can serve the read after a round of
+    /// heartbeats.
+    pub fn range_to_confirm(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Option<RangeId> {
+        let first_key = key::encode_buf(db, args.get(1).filter(|_| args.len() <= LEASE_READ_ARGS_MAX)?);
+        let further_keys = if matches!(spec.id, CommandId::MGet | CommandId::Exists) { &args[2..] } else { &[] };
+        self.leases.with_lease_for(&first_key, |lease| {
+            let owns_keys = |ownership: &Arc<Ownership>| {
+                ownership.contains_key(&first_key)
+                    && further_keys.iter().all(|name| ownership.contains_key(&key::encode_buf(db, name)))
+            };
+            (lease.needs_round && lease.ownership.as_ref().is_none_or(owns_keys)).then_some(lease.range)
+        })
     }
 }
 

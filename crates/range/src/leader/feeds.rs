@@ -67,8 +67,7 @@ pub(super) fn renew_feed_and_report_version(
     {
         put_feed(now, prefix, feed, proposals, replica);
     }
-    let end = Verdict::Granted(Grant { changed_at: proposals.last_version(), date_ms });
-    Ok(if replica.has_valid_lease(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
+    Ok(Response::IfLeading(Verdict::Granted(Grant { changed_at: proposals.last_version(), date_ms })))
 }
 
 /// Makes a `KV.WATCH` reader wait for the next change to the keys with its prefix. Responds with a conflict if waiting would be wrong,

@@ -278,7 +278,7 @@ impl ParticipantState {
         match response {
             Response::Nothing => {}
             Response::Now(verdict) => context.scheduler.push_output(answer_to_coordinator(from, subject, verdict)),
-            Response::AfterCommit(verdict) => {
+            Response::AfterCommit(verdict) | Response::IfLeading(verdict) => {
                 self.answer_after_commit(context.now, (from, subject), verdict, true, proposals, context.replica)
             }
             Response::Receipt(verdict) => {

@@ -138,9 +138,7 @@ pub(super) fn serve_forwarded_reads(
     if let Some(keys) = strings {
         replies.strings = Some(Box::new(reader.serve_strings(&keys, context)?));
     }
-    let verdict = Verdict::Replies(replies);
-    let is_latest = context.replica.has_valid_lease(context.now, proposals.term());
-    Ok(if is_latest { Response::Now(verdict) } else { Response::AfterCommit(verdict) })
+    Ok(Response::IfLeading(Verdict::Replies(replies)))
 }
 
 /// Reads the applied state for one [`Reads`].

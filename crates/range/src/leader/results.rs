@@ -1,7 +1,7 @@
 //! [`PendingResults`] holds command results until their log entries are applied. If the leader steps down first, [`InDoubtResults`] holds
 //! them until it is known whether the entries committed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dstore_raft::Time;
@@ -9,6 +9,7 @@ use dstore_storage::{Engine, LogIndex, Position};
 use dstore_wire::waits::Cause;
 use dstore_wire::{Done, Outgoing, Refused, planted};
 
+use crate::job::Token;
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
 
@@ -33,6 +34,9 @@ pub(crate) struct PendingResults {
     /// How many items at the end of `results` belong to the log entry that is not proposed yet.
     open: usize,
     sealed: VecDeque<ProposedEntry>,
+    /// The results that have no log entry and wait for a round of heartbeats, by the id of their Raft read. If an entry is proposed first,
+    /// they wait for that entry instead, so that no later write overtakes them.
+    unconfirmed: BTreeMap<Token, PendingResult>,
 }
 
 #[derive(Debug)]
@@ -53,8 +57,26 @@ impl PendingResults {
         self.open += 1;
     }
 
+    /// Holds a result until Raft releases the read with this token.
+    pub(super) fn push_unconfirmed(&mut self, token: Token, result: PendingResult) {
+        self.unconfirmed.insert(token, result);
+    }
+
+    pub(super) fn inherit_unconfirmed(&mut self, before: PendingResults) {
+        self.unconfirmed = before.unconfirmed;
+    }
+
+    pub(super) fn send_confirmed(&mut self, token: Token, scheduler: &mut Scheduler) {
+        if let Some(PendingResult { task, done, .. }) = self.unconfirmed.remove(&token) {
+            scheduler.send_results(task, done);
+        }
+    }
+
     /// Notes that the current log entry was proposed at `position`.
     pub(super) fn mark_proposed(&mut self, position: Position, messages: Vec<Outgoing>) {
+        while let Some((_, result)) = self.unconfirmed.pop_first() {
+            self.push(result);
+        }
         self.sealed.push_back(ProposedEntry { position, results: std::mem::take(&mut self.open), messages });
     }
 
@@ -121,7 +143,7 @@ impl PendingResults {
             }
         }
         // A batch with no proposed entry has had no effect. If only some of its writes were proposed, its outcome is unknown.
-        for PendingResult { begun, task, .. } in self.results {
+        for PendingResult { begun, task, .. } in self.results.into_iter().chain(self.unconfirmed.into_values()) {
             scheduler.refuse(task, if begun.is_some() { Refused::Lost } else { Refused::NotLeader });
         }
     }

@@ -3,15 +3,16 @@
 //! Invariants:
 //!
 //! 1. A Yes vote must survive a leader change. So it is sent only once a log entry proposed after the request is committed, as are the
-//!    answers to the messages that follow a Prepare. A Validate only checks reads, so a valid lease is enough for it.
+//!    answers to the messages that follow a Prepare. A Validate only checks reads, so it only needs a proof that this node
+//!    still leads.
 //! 2. A Prepare never waits for a lock; on a conflict, the leader votes No. The messages that end a prepared transaction are never refused
 //!    because of overload.
 
 use bytes::Bytes;
 use dstore_kv::ViewError;
 use dstore_raft::NodeId;
-use dstore_storage::Engine;
 use dstore_storage::layout::{Stamp, receipt};
+use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::{
     Action, Answer, Followers, Id, Part, Participant, Record, Refusal, RefusalReason, Step, Subject, Verdict, Versions,
     WireKeys,
@@ -30,6 +31,7 @@ use crate::output::Output;
 use crate::replica::Replica;
 use crate::replica::commits::UncommittedWriteCounts;
 use crate::replica::tracking::ChangeAuthor;
+use crate::rounds::RoundWaiter;
 use crate::scheduler::{Scheduler, WaitReason};
 
 /// The longest time that a participant waits before it starts recovery of a prepared transaction, even if the coordinator asks for more.
@@ -43,6 +45,8 @@ pub(super) enum Response {
     Nothing,
     Now(Verdict),
     AfterCommit(Verdict),
+    /// The result of a read. It holds if this node still leads, and any proof of that will do.
+    IfLeading(Verdict),
     /// An acknowledgement that is sent after the Raft commit, and that no client waits for.
     Receipt(Verdict),
 }
@@ -79,7 +83,8 @@ impl Leader {
         (from, step): (NodeId, Step),
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
-        let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
+        let Step { subject: subject @ Subject { id, .. }, term, replica_term, action } = step;
+        let Some(action) = action else { return Ok(()) };
         context.executor.record_transaction_accesses(context.now, &action, context.replica);
         let (now, Leader { proposals, concurrency, participant, sweeper, .. }) = (context.now, &mut *self);
         let send = match action {
@@ -133,12 +138,41 @@ impl Leader {
                 Response::Nothing
             }
         };
-        self.participant.respond((from, subject), send, &mut self.proposals, context);
+        self.respond((from, subject), replica_term.map(Term), send, context);
         for sender in self.deferred_finishes.take_ready(context.now.mono, &self.concurrency) {
             let finished = Response::AfterCommit(Verdict::Finished(()));
             self.participant.respond(sender, finished, &mut self.proposals, context);
         }
         Ok(())
+    }
+
+    /// Sends or holds the response to a step. The result of a read gets the cheapest proof that this node still leads: the lease, the
+    /// term of the sender's replica, a round of heartbeats, or else a log entry.
+    fn respond(
+        &mut self,
+        (from, subject): (NodeId, Subject),
+        replica_term: Option<Term>,
+        response: Response,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        let (term, Context { now, replica, scheduler, .. }) = (self.proposals.term(), &mut *context);
+        let response = match response {
+            Response::IfLeading(verdict)
+                if replica.has_valid_lease(*now, term) || replica.is_confirmed_by(from, replica_term) =>
+            {
+                Response::Now(verdict)
+            }
+            Response::IfLeading(verdict) if replica.needs_only_confirmation(term) => {
+                let token = scheduler.next_token();
+                if replica.request_round(token) {
+                    let answer = Box::new(Answer::new(subject, verdict));
+                    return scheduler.round_waiters.insert(token, RoundWaiter::Answer(from, answer));
+                }
+                Response::AfterCommit(verdict)
+            }
+            response => response,
+        };
+        self.participant.respond((from, subject), response, &mut self.proposals, context);
     }
 
     /// Commits or aborts a prepared transaction, and serves the clients that are blocked on its keys.
@@ -179,7 +213,7 @@ impl Leader {
         step: &Step,
         is_stalled: bool,
     ) -> Option<Output> {
-        let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
+        let Step { subject: subject @ Subject { id, range, .. }, term, ref action, .. } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
             Action::Probe(()) if is_stalled => return Some(answer_to_coordinator(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {

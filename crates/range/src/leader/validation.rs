@@ -175,8 +175,7 @@ pub(super) fn handle_validate_step(
     feeds::create_or_renew_change_feeds(now, part, proposals, concurrency, replica)?;
     if part.assumptions.needs_time {
         proposals.advance_clock_past(now, Stamp::from_u64(part.assumptions.stamp), replica);
-    } else if replica.has_valid_lease(now, proposals.term()) {
-        return Ok(Response::Now(Verdict::Yes(versions)));
+        return Ok(Response::AfterCommit(Verdict::Yes(versions)));
     }
-    Ok(Response::AfterCommit(Verdict::Yes(versions)))
+    Ok(Response::IfLeading(Verdict::Yes(versions)))
 }

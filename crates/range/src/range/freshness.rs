@@ -1,18 +1,40 @@
 //! How fresh a replica's state is. The node uses this to decide whether its ACL users may be stale.
 
 use dstore_raft::Time;
-use dstore_storage::{Engine, LogIndex};
+use dstore_storage::{Engine, LogIndex, Term};
 
 use super::Range;
+use crate::output::Output;
 use crate::replica::contact::LeaderContact;
+use crate::rounds::RoundWaiter;
 
 impl<E: Engine> Range<E> {
     /// If this node is the serving leader: the end of its lease, before which no other node can lead. The time may be in the past.
     pub fn lease_expiry(&self) -> Option<Time> {
         let raft = self.replica.raft();
         let until = self.serving_term().and_then(|_| raft.lease_until())?;
-        let is_alone = !raft.configuration().is_joint() && raft.configuration().voters() == [raft.id()];
-        Some(if is_alone { Time::FAR_FUTURE } else { until })
+        Some(if raft.is_sole_voter() { Time::FAR_FUTURE } else { until })
+    }
+
+    /// If this node leads, and must not rely on its lease: since when it serves. Only [`Range::request_round`] proves that it still leads.
+    pub fn leads_by_rounds_since(&self) -> Option<Time> {
+        self.serving_term().filter(|_| self.replica.needs_rounds()).map(|_| self.serving_since)
+    }
+
+    /// Has a quorum confirm that this node leads, by a round of heartbeats that begins after this call. [`Output::RoundEnded`] follows.
+    pub fn request_round(&mut self, ticket: u64) {
+        let token = self.scheduler.next_token();
+        if self.serving_term().is_some() && self.replica.request_round(token) {
+            self.scheduler.round_waiters.insert(token, RoundWaiter::Node(ticket));
+        } else {
+            self.scheduler.push_output(Output::RoundEnded { ticket, is_confirmed: false });
+        }
+    }
+
+    /// The term that this replica confirms to its leader with each read that its node forwards. None unless the replica has heard from
+    /// the leader of its term since the node started. So there is none on probation, when the stored term may be older than a lost vote.
+    pub fn followed_term(&self) -> Option<Term> {
+        self.replica.followed_term()
     }
 
     /// On a follower: the current period of uninterrupted contact with the leader.

@@ -16,7 +16,7 @@ impl<E: Engine> Range<E> {
             (!self.replica.is_system()).then(|| LeaseRegistration::new(leases.clone()));
     }
 
-    /// Tells the node's I/O threads whether they may serve this range's reads, which requires a valid leader lease.
+    /// Tells the node's I/O threads whether they may serve this range's reads, and whether these must wait for a round of heartbeats.
     #[inline]
     pub(super) fn publish_lease(&mut self, now: Now) -> Result<(), NodeError> {
         if self.replica.lease_registration_mut().is_none()
@@ -24,10 +24,13 @@ impl<E: Engine> Range<E> {
         {
             return Ok(());
         }
-        if self.leader.is_none() {
+        let Some(term) = self.leader.as_ref().map(|leader| leader.proposals().term()) else {
             self.replica.lease_registration_mut().iter_mut().for_each(LeaseRegistration::unregister);
-        } else if self.has_valid_lease(now) && self.may_run_commands()? {
-            self.replica.publish_lease(self.executor.settings().clone());
+            return Ok(());
+        };
+        let has_lease = self.has_valid_lease(now);
+        if (has_lease || self.replica.needs_only_confirmation(term)) && self.may_run_commands()? {
+            self.replica.publish_lease(self.executor.settings().clone(), !has_lease);
         } else {
             self.replica.unpublish_lease();
         }

@@ -48,6 +48,8 @@ pub struct Range<E> {
     replica: Replica<E>,
     /// The leader's state; set from when the range begins to serve until it steps down.
     leader: Option<Box<Leader>>,
+    /// When the range last began to serve.
+    serving_since: Time,
     executor: Executor,
     scheduler: Scheduler,
     long_reads: BackgroundReads,
@@ -75,6 +77,7 @@ impl<E: Engine> Range<E> {
         Ok(Range {
             replica,
             leader: None,
+            serving_since: now.mono,
             executor,
             scheduler: Scheduler::default(),
             long_reads: BackgroundReads::default(),
@@ -177,7 +180,7 @@ impl<E: Engine> Range<E> {
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         has_more |= replica.state().may_have_released_locks() && !scheduler.parked_tasks(WaitReason::Lock).is_empty();
         // A background write may have proposed an entry, which this event loop iteration must persist and send.
-        has_more |= replica.raft().last_index() != pumped;
+        has_more |= replica.raft().last_index() != pumped || replica.has_unsent_round();
         self.publish_lease(now)?;
         Ok(has_more || self.may_resume_throttled_write(now))
     }
@@ -228,13 +231,14 @@ impl<E: Engine> Range<E> {
             self.apply()?;
             self.maybe_start_serving(now.mono)?;
             for read in reads {
-                if let Some(waiter) = self.scheduler.take_parked(WaitReason::Quorum, Token(read.id.0)) {
-                    self.resume_parked_task(now, waiter, WaitReason::Quorum)?;
-                }
+                self.handle_confirmed_read(now, Token(read.id.0))?;
             }
             for id in reads_dropped {
                 mark!(ReadHandedBack);
                 self.scheduler.cancel(WaitReason::Quorum, Token(id.0), Refused::NotLeader);
+                if let Some(output) = self.scheduler.round_waiters.finish(Token(id.0), false) {
+                    self.scheduler.push_output(output);
+                }
             }
             snapshots_wanted.into_iter().for_each(|node| self.replica.emit_event(Event::SnapshotWanted(node)));
         }
@@ -242,6 +246,18 @@ impl<E: Engine> Range<E> {
         self.maybe_start_serving(now.mono)?;
         self.replica.after_raft_ready(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)
+    }
+
+    /// Goes on with whatever has waited for the read that Raft has released.
+    fn handle_confirmed_read(&mut self, now: Now, token: Token) -> Result<(), NodeError> {
+        if let Some(waiter) = self.scheduler.take_parked(WaitReason::Quorum, token) {
+            self.resume_parked_task(now, waiter, WaitReason::Quorum)?;
+        } else if let Some(output) = self.scheduler.round_waiters.finish(token, true) {
+            self.scheduler.push_output(output);
+        } else if let Some(leader) = &mut self.leader {
+            leader.proposals_mut().send_confirmed_result(token, &mut self.scheduler);
+        }
+        Ok(())
     }
 
     /// Applies committed log entries until none are left or the storage engine is too busy to take more.
@@ -268,6 +284,7 @@ impl<E: Engine> Range<E> {
             && let Some(term) = self.replica.caught_up_leader_term()
         {
             self.leader = Some(Box::new(Leader::new(now, term, &self.replica, &self.executor)?));
+            self.serving_since = now;
             self.replica.emit_event(Event::Serving);
         }
         Ok(())

@@ -45,6 +45,11 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub fn handle_request(&mut self, now: Now, request: Request) -> Result<(), NodeError> {
+        self.execute_batch(now, request, None)
+    }
+
+    #[inline]
+    fn execute_batch(&mut self, now: Now, request: Request, replica_term: Option<Term>) -> Result<(), NodeError> {
         let task = Task::new(request);
         self.executor.record_batch_accesses(now, task.batch(), &self.replica);
         self.executor.sample_pipeline_bounds(now, &task.request);
@@ -55,16 +60,17 @@ impl<E: Engine> Range<E> {
                 self.raise_feature_level(now, RECEIPTS_LEVEL)?;
             }
             self.write(now, task, None)
-        } else if self.has_valid_lease(now) {
+        } else if self.has_valid_lease(now) || self.replica.is_confirmed_by(task.origin().node, replica_term) {
             self.read(now, task, None)
         } else {
-            self.request_read_index(now, task, ResumeAction::Read);
+            self.request_read_index(now, task, ResumeAction::Read, replica_term);
             Ok(())
         }
     }
 
     /// Executes a batch from another node's gateway, the component that serves clients. `term` is the term of the leader that the gateway
     /// meant to reach. `epoch` counts the gateway's peer connections, so that the leader can refuse requests from an older connection.
+    /// `replica_term` is the [`Range::followed_term`] of that node's replica, taken after the batch had arrived there.
     ///
     /// # Errors
     ///
@@ -74,6 +80,7 @@ impl<E: Engine> Range<E> {
         now: Now,
         request: Request,
         (term, epoch): (Term, u64),
+        replica_term: Option<Term>,
         is_congested: bool,
     ) -> Result<(), NodeError> {
         let origin = request.origin;
@@ -83,7 +90,7 @@ impl<E: Engine> Range<E> {
             Ok(()) => {
                 // Cancels earlier attempts of the batch, which could otherwise run after the client has this attempt's result.
                 self.cancel_connection_work(origin);
-                self.handle_request(now, request)?;
+                self.execute_batch(now, request, replica_term)?;
             }
         }
         Ok(())
@@ -150,11 +157,18 @@ impl<E: Engine> Range<E> {
             || planted!(self.replica, ReadWithoutLease)
     }
 
-    /// Parks a read until a quorum confirms that the applied state is the latest (ReadIndex).
-    fn request_read_index(&mut self, now: Now, task: Task, resume: ResumeAction) {
+    /// Parks a read until a quorum confirms that the applied state is the latest (ReadIndex). If the term of the forwarding
+    /// node's replica confirms this leader, the read waits only until the committed entries are applied.
+    fn request_read_index(&mut self, now: Now, task: Task, resume: ResumeAction, replica_term: Option<Term>) {
         mark!(ReadWithoutLease);
+        let from = task.origin().node;
         let token = self.scheduler.park(now.mono, task, WaitReason::Quorum, resume);
-        if self.replica.raft_mut().read(ReadId(token.0)).is_err() {
+        let (raft, id) = (self.replica.raft_mut(), ReadId(token.0));
+        let requested = match replica_term {
+            Some(term) => raft.read_for(id, from, term),
+            None => raft.read(id),
+        };
+        if requested.is_err() {
             self.scheduler.cancel(WaitReason::Quorum, token, Refused::NotLeader);
         }
     }
@@ -286,7 +300,7 @@ impl<E: Engine> Range<E> {
             if self.has_valid_lease(now) {
                 self.long_reads.push(now.mono, long_read, &self.executor, &mut self.scheduler);
             } else {
-                self.request_read_index(now, long_read, ResumeAction::LongRead);
+                self.request_read_index(now, long_read, ResumeAction::LongRead, None);
             }
         }
         Ok(())

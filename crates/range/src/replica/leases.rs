@@ -9,6 +9,9 @@
 //! 1. A range withdraws its lease before it applies an entry.
 //! 2. Whenever the event loop polls a range, the range renews or withdraws its lease before its messages are sent.
 //!
+//! Where no lease by time is used, a range with several voters publishes one that [needs a round](Lease::needs_round). The same rules keep
+//! it matched with the data, but only a round of heartbeats that began after a read's arrival shows that no other node knows better.
+//!
 //! An idle range exchanges heartbeats without being polled. This is safe because they change no state; its next timer renews the lease.
 
 use std::collections::BTreeMap;
@@ -33,6 +36,8 @@ use crate::replica::pause::PauseDetector;
 pub(crate) struct Lease {
     pub(crate) range: RangeId,
     pub(crate) until: Time,
+    /// Whether the lease covers only reads that arrived before a round of heartbeats which has confirmed this leader.
+    pub(crate) needs_round: bool,
     pub(crate) pauses: PauseDetector,
     pub(crate) verdict: ClockEstimate,
     pub(crate) applied: Stamp,

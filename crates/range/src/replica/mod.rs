@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::{Body, Configuration, EntryKind, Message, NodeId, Raft, Restored, Role, Time};
+use dstore_raft::{Body, Configuration, EntryKind, Message, NodeId, Raft, ReadId, Restored, Role, Time};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, LogIndex, LogOp, Position, RangeId, Term};
@@ -60,7 +60,7 @@ use crate::eval::Settings;
 use crate::eval::overlay::Overlay;
 use crate::format::entry::Entry;
 use crate::format::spans::SYSTEM_RANGE;
-use crate::job::RangeJob;
+use crate::job::{RangeJob, Token};
 use crate::output::{Event, Output};
 
 /// A range's activity counters, such as proposed entries and consistency checks, since startup or the last reset.
@@ -95,6 +95,10 @@ pub(crate) struct Replica<E> {
     members: MemberChanges,
     commits: CommitLatency,
     lease_reads: bool,
+    /// See [`NodeLimits::read_shortcuts`](dstore_wire::NodeLimits::read_shortcuts). Never set together with `lease_reads`.
+    read_shortcuts: bool,
+    /// Whether [`Self::request_round`] was called since Raft's output was last processed.
+    has_unsent_round: bool,
     pauses: PauseDetector,
     /// The latest period of unbroken contact with a leader. The period ends when the leader is silent for `election_timeout`.
     contact: Option<LeaderContact>,
@@ -126,6 +130,8 @@ impl<E: Engine> Replica<E> {
         let mut raft = Raft::new(me, start::raft_config(limits, &**log), restored, storage, now.mono, seed)
             .map_err(|error| NodeError::Start { range, error: error.to_string() })?;
         raft.storage_mut().enable_async_reads();
+        let read_shortcuts = limits.read_shortcuts && !limits.lease_reads;
+        raft.count_forwarders(read_shortcuts);
         if raft.configuration().voters() == [me] {
             raft.campaign(now.mono);
         }
@@ -141,6 +147,8 @@ impl<E: Engine> Replica<E> {
             members,
             commits: CommitLatency::default(),
             lease_reads: limits.lease_reads,
+            read_shortcuts,
+            has_unsent_round: false,
             pauses: PauseDetector::new(now),
             contact: None,
             election_timeout: limits.election_timeout,
@@ -245,14 +253,55 @@ impl<E: Engine> Replica<E> {
         (term == self.raft.term() && index <= self.state.applied().position.index).then_some(term)
     }
 
-    /// Whether this node may serve reads without asking a quorum. Lease reads must be enabled, and the node must lead in `term`, hold the
-    /// lease at `now`, and have applied every committed entry.
+    /// Whether this node may serve reads without asking a quorum. The node must lead in `term`, and have applied every committed entry.
+    /// With lease reads it must hold the lease at `now`. Without them it must be the only voter, whose lease relies on no clock.
     pub(crate) fn has_valid_lease(&mut self, now: Now, term: Term) -> bool {
         self.drop_lease_on_clock_step(now);
         self.can_propose_in_term(term)
-            && self.lease_reads
-            && self.state.applied().position.index == self.raft.commit()
-            && self.raft.holds_lease(now.mono)
+            && self.has_applied_all_committed()
+            && if self.lease_reads {
+                self.raft.holds_lease(now.mono)
+            } else {
+                self.read_shortcuts && self.raft.is_sole_voter()
+            }
+    }
+
+    fn has_applied_all_committed(&self) -> bool {
+        self.state.applied().position.index == self.raft.commit()
+    }
+
+    /// Whether other voters exist, and no lease may stand for them.
+    pub(crate) fn needs_rounds(&self) -> bool {
+        self.read_shortcuts && !self.raft.is_sole_voter()
+    }
+
+    /// Whether the applied state is the latest, provided that a quorum confirms this node as the leader of `term`.
+    pub(crate) fn needs_only_confirmation(&self, term: Term) -> bool {
+        self.read_shortcuts && self.can_propose_in_term(term) && self.has_applied_all_committed()
+    }
+
+    /// Whether the applied state is recent enough for a read from the node `from`, whose replica was in `replica_term` after the read
+    /// had arrived there.
+    pub(crate) fn is_confirmed_by(&self, from: NodeId, replica_term: Option<Term>) -> bool {
+        replica_term.is_some_and(|term| self.raft.is_confirmed_by(from, term)) && self.has_applied_all_committed()
+    }
+
+    /// On the leader: asks for a round of heartbeats that begins after this call. Raft later releases or drops a read with the id
+    /// `token`. False if too many reads wait.
+    pub(crate) fn request_round(&mut self, token: Token) -> bool {
+        self.has_unsent_round = true;
+        self.raft.read(ReadId(token.0)).is_ok()
+    }
+
+    /// Whether a round was requested that begins only when Raft's output is processed again.
+    pub(crate) fn has_unsent_round(&self) -> bool {
+        self.has_unsent_round
+    }
+
+    /// See [`Range::followed_term`](crate::Range::followed_term).
+    pub(crate) fn followed_term(&self) -> Option<Term> {
+        let follows = self.raft.role() == Role::Follower && self.raft.leader().is_some();
+        (self.read_shortcuts && follows).then(|| self.raft.term())
     }
 
     /// Gives up the lease, because the monotonic clock may have stood still in a pause. Reads need a quorum until the lease is renewed.
@@ -268,12 +317,13 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Shares the leader lease with the I/O threads, so that they can serve reads themselves. The caller must have checked with
-    /// [`Self::has_valid_lease`] that the applied data is up to date.
-    pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>) {
+    /// [`Self::has_valid_lease`] that the applied data is up to date, or with [`Self::needs_only_confirmation`] if it sets `needs_round`.
+    pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>, needs_round: bool) {
         let Some(registration) = &mut self.registration else { return };
         registration.publish(Lease {
             range: self.state.range(),
-            until: self.raft.lease_until().unwrap_or_default(),
+            until: if needs_round { Time::FAR_FUTURE } else { self.raft.lease_until().unwrap_or_default() },
+            needs_round,
             pauses: self.pauses.clone(),
             verdict: self.verdict.clone(),
             applied: self.state.applied().stamp,
@@ -374,6 +424,7 @@ impl<E: Engine> Replica<E> {
     /// Starts the log reads that Raft needs for lagging followers or for replay at startup, and any pending checksum. Also drops a snapshot
     /// that Raft did not accept. Call this after processing Raft's `Ready` output.
     pub(crate) fn after_raft_ready(&mut self, now: Time) {
+        self.has_unsent_round = false;
         for wanted in self.raft.storage().take_read_requests() {
             let reading =
                 RangeJob::read_log_entries(self.id(), wanted.from, self.raft.storage().blocking_read_closure(wanted));

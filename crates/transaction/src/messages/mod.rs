@@ -65,6 +65,10 @@ pub struct Step {
     /// The leader's term. For the steps that follow a Prepare: that of the Prepare, and a later leader answers too.
     #[prost(uint64, tag = "2")]
     pub term: u64,
+    /// For steps that only read: the term of the sender's own replica of the range when it sent the step. As in
+    /// [`Execute`](dstore_wire::Execute), it may spare the leader a round of heartbeats.
+    #[prost(uint64, optional, tag = "7")]
+    pub replica_term: Option<u64>,
     /// What to do; none if this version does not know it.
     #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34, 35, 36, 37")]
     pub action: Option<Action>,
@@ -552,6 +556,11 @@ pub struct WireChange {
 }
 
 impl Step {
+    /// Whether the leader may answer without a log entry, once it knows that it still leads.
+    pub fn only_reads(&self) -> bool {
+        matches!(self.action, Some(Action::Validate(_) | Action::Read(_) | Action::FeedEnd(_)))
+    }
+
     /// What a range would answer that was merged away. It had no record of any transaction then.
     pub fn answer_of_gone_range(&self) -> Answer {
         let verdict = match self.action {

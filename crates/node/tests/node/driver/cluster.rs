@@ -58,6 +58,10 @@ pub(crate) struct Machine {
     pub(crate) snapshots_received: usize,
     /// By how much its date is ahead of the truth.
     pub(crate) ahead: Duration,
+    /// The time that both of its clocks have missed in pauses.
+    missed: Duration,
+    /// The rounds that have ended for its I/O threads, and whether each has confirmed the leader.
+    pub(crate) rounds: Vec<bool>,
 }
 
 /// Nodes that talk to each other.
@@ -203,6 +207,8 @@ impl Cluster {
             engine_jobs: Vec::new(),
             snapshots_received: 0,
             ahead: Duration::ZERO,
+            missed: Duration::ZERO,
+            rounds: Vec::new(),
         };
         self.machines.insert(id, machine);
         self.settle();
@@ -256,8 +262,19 @@ impl Cluster {
 
     /// What the clocks of a machine show.
     fn now_at(&self, id: u64) -> Now {
-        let ahead = self.machines.get(&id).map_or(Duration::ZERO, |machine| machine.ahead);
-        Now { wall_us: self.now.wall_us + ahead.as_micros() as u64, ..self.now }
+        let (ahead, missed) = self.machines.get(&id).map(|machine| (machine.ahead, machine.missed)).unwrap_or_default();
+        Now {
+            wall_us: self.now.wall_us + ahead.as_micros() as u64 - missed.as_micros() as u64,
+            mono: Time::from_nanos(self.now.mono.as_nanos() - missed.as_nanos() as u64),
+        }
+    }
+
+    /// A machine stands still with both of its clocks, as a paused virtual machine does, while the others do something.
+    pub(crate) fn pause_during(&mut self, id: u64, meanwhile: impl FnOnce(&mut Cluster)) {
+        let (mut machine, since) = (self.machines.remove(&id).unwrap(), self.now.mono);
+        meanwhile(self);
+        machine.missed += self.now.mono.since(since);
+        self.machines.insert(id, machine);
     }
 
     /// Lets the clocks move so many steps.
@@ -400,6 +417,7 @@ impl Cluster {
                 let machine = self.machine(id);
                 machine.node.handle_snapshot_sent(now, transfer, result).unwrap();
             }
+            Output::RoundEnded { is_confirmed, .. } => self.machine(id).rounds.push(is_confirmed),
             Output::Invitations(secrets) => self.machine(id).invitations = secrets,
             Output::Key { node, key } => drop(self.machine(id).keys.insert(node.0, key)),
             Output::Peer { node, address: None } => {

@@ -37,7 +37,7 @@ fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction(cluster:
             name: Default::default(),
         };
         let term = status(cluster, 1, RangeId(4)).term;
-        let step = |action| Step { subject, term, action: Some(action) };
+        let step = |action| Step { subject, term, replica_term: None, action: Some(action) };
         deliver(cluster, 1, &[step(Action::Lock(hold.clone().into())), step(Action::Renew(()))]);
         // A conflict makes it take holds.
         cluster.delay(2, 1);

@@ -3,8 +3,8 @@
 //! Commands add their writes to the *open* log entry, which is then proposed to Raft. Two invariants keep the results linearizable:
 //!
 //! 1. The in-memory [`Overlay`] holds exactly the writes that are not applied yet. Later writes see it; plain reads do not.
-//! 2. A result is sent only under a valid lease, or once an entry *proposed after the command ran* is committed. An earlier entry does not
-//!    prove that this node still led: followers may have acknowledged it and then elected another leader.
+//! 2. A result is sent only under a valid lease, or once a quorum has answered a heartbeat or an entry *sent after the command ran*. An
+//!    earlier entry does not prove that this node still led: followers may have acknowledged it and then elected another leader.
 
 mod background;
 mod timestamps;
@@ -35,6 +35,7 @@ use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
 use crate::format::feeds::LocalFeeds;
 use crate::format::{entry, request_record};
+use crate::job::Token;
 use crate::replica::Replica;
 use crate::replica::commits::UncommittedWriteCounts;
 use crate::replica::tracking::ChangeAuthor;
@@ -521,13 +522,30 @@ impl Proposals {
         {
             return context.scheduler.send_results(result.task, result.done);
         }
-        // Reply only once a log entry proposed after the commands ran has committed. That proves this node was still the leader.
-        self.ensure_timestamp_is_logged(context.now, context.replica);
         let bytes = result.done.iter().map(Done::bytes).sum();
         if !self.replies.is_small(bytes) {
             result.task.charge = Some(self.replies.charge(bytes).into());
         }
+        // Commands that have changed nothing, and have read no uncommitted change, need no log entry.
+        if is_applied && context.replica.needs_only_confirmation(self.term) {
+            let token = context.scheduler.next_token();
+            if context.replica.request_round(token) {
+                return self.results.push_unconfirmed(token, result);
+            }
+        }
+        // Reply only once a log entry proposed after the commands ran has committed. That proves this node was still the leader.
+        self.ensure_timestamp_is_logged(context.now, context.replica);
         self.results.push(result);
+    }
+
+    /// Sends the result that has waited for the round of heartbeats with this token, if it still waits for that.
+    pub(crate) fn send_confirmed_result(&mut self, token: Token, scheduler: &mut Scheduler) {
+        self.results.send_confirmed(token, scheduler);
+    }
+
+    /// Takes over the results that wait for a round of heartbeats, when a split or merge rebuilds the leader's state.
+    pub(super) fn inherit_unconfirmed_results(&mut self, before: Proposals) {
+        self.results.inherit_unconfirmed(before.results);
     }
 
     /// Replies to only the first command or MULTI block of `task`. If that command changed data (`has_changed`), also logs a deduplication

@@ -353,6 +353,7 @@ impl Leader {
             Leader::new(context.now.mono, self.proposals.term(), context.replica, context.executor)?,
         );
         self.participant.inherit_latest_votes(before.participant);
+        self.proposals.inherit_unconfirmed_results(before.proposals);
         (self.gateways, self.check) = (before.gateways, before.check);
         self.index_checker = before.index_checker;
         Ok(())
