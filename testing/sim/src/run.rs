@@ -36,6 +36,9 @@ const PIPELINES_SEED_MIN: u64 = 20_000_000;
 /// The same for databases from 16 on.
 const FURTHER_DATABASES_SEED_MIN: u64 = 30_000_000;
 
+/// From this seed on, half of the seeds read without leases and stop the clocks of paused machines.
+const STOPPED_CLOCKS_SEED_MIN: u64 = 40_000_000;
+
 /// A small entry size that still fits every block of the clients, but a sweep of at most seven records.
 const ENTRY_BYTES_SMALL: usize = 2 << 20;
 
@@ -158,9 +161,9 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let mut random = Random::new(options.seed);
     let lives = random.one_in(2) && !needs_odd_clock(&options) && outage.is_none();
     let founders = draw_founders(&options, lives, &mut random);
-    let lease_reads = !random.one_in(4) || needs_odd_clock(&options);
+    let lease_reads = (!random.one_in(4) || needs_odd_clock(&options)) && !trusts_no_clock(&options);
     let (mut temper, dates_are_bounded) = draw_temper(&options, outage.as_ref(), lives, lease_reads, &mut random);
-    let wardens = if dates_are_bounded { choose_wardens(&options, &temper) } else { 0 };
+    let wardens = if dates_are_bounded || trusts_no_clock(&options) { choose_wardens(&options, &temper) } else { 0 };
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let has_upgrade = choose_level(&options, !temper.is_calm() && outage.is_none(), &mut limits);
@@ -551,7 +554,20 @@ fn stopped_clocks(options: &Options, clocks_lie: bool) -> Option<Stopped> {
     if let Some(bug) = options.planted {
         return bug.stopped_clocks();
     }
-    if clocks_lie { Some(Stopped::Both) } else { (options.seed % 8 == 5).then_some(Stopped::Monotonic) }
+    if clocks_lie || trusts_no_clock(options) {
+        return Some(Stopped::Both);
+    }
+    (options.seed % 8 == 5).then_some(Stopped::Monotonic)
+}
+
+/// Whether a seed has reads without leases, as by default, and pauses that stop both clocks. About half of the high seeds do.
+fn trusts_no_clock(options: &Options) -> bool {
+    #[cfg(feature = "planted")]
+    if options.planted.is_some() {
+        return false;
+    }
+    // No other choice depends on the remainder by 59. The seeds that tests name for other reasons are lower, or have other remainders.
+    options.seed >= STOPPED_CLOCKS_SEED_MIN && matches!(options.seed % 59, 0..13 | 38..57)
 }
 
 /// The limits of a seed's nodes.
