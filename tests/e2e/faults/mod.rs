@@ -3,6 +3,7 @@
 mod damage;
 mod disks;
 mod failover;
+mod held_reads;
 mod lost_ranges;
 mod power_loss;
 mod rollback;

@@ -28,8 +28,7 @@ fn a_node_without_a_quorum_says_so_in_time_for_reads_too() {
         cluster.kill(other);
     }
     for command in [&["GET", "k"][..], &["SET", "k", "v"], &["MGET", "a", "b"], &["INCR", "n"]] {
-        // Until the leader's lease has run out it serves reads, and writes that it has begun are uncertain. Then it knows,
-        // and refuses.
+        // Writes that the leader has begun are uncertain. Then it knows that it has no quorum, and refuses.
         let begun = Instant::now();
         let refused = cluster.wait("a refusal", |cluster| {
             let asked = Instant::now();
@@ -40,7 +39,6 @@ fn a_node_without_a_quorum_says_so_in_time_for_reads_too() {
             match reply {
                 Reply::Error(text) if text.starts_with("NOQUORUM") => Some(text),
                 Reply::Error(text) if text.starts_with("UNCERTAIN") && command[0] != "GET" => None,
-                Reply::Null if command[0] == "GET" => None,
                 reply => panic!("{command:?} without a quorum: {reply:?}"),
             }
         });

@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(config.election_timeout, Duration::from_millis(700));
         assert_eq!(config.heartbeat_interval(), Duration::from_millis(70));
         assert_eq!(config.lease(), Duration::from_millis(350));
-        assert_eq!((config.reads, config.follower_reads), (Reads::Lease, false));
+        assert_eq!((config.reads, config.follower_reads), (Reads::ReadIndex, false));
     }
 
     #[test]

@@ -242,11 +242,11 @@ mod tests {
 
     #[test]
     fn rows_set_the_limits_of_the_core() {
-        let text = "data_dir = 'x'\nvalue_bytes_max = '2MiB'\nelection_timeout_ms = 1000\nreads = 'read-index'";
+        let text = "data_dir = 'x'\nvalue_bytes_max = '2MiB'\nelection_timeout_ms = 1000\nreads = 'lease'";
         let limits = parse(text).unwrap().limits();
         assert_eq!(limits.commands.value_bytes_max, 2 << 20);
         assert_eq!((limits.election_timeout.as_millis(), limits.lease.as_millis()), (1000, 500));
-        assert!(!limits.lease_reads);
+        assert!(limits.lease_reads);
     }
 
     #[test]

@@ -202,9 +202,9 @@ settings! {
         limit heartbeat_interval = config.cluster.heartbeat_interval(),
         limit lease = config.cluster.lease();
 
-    /// How a leader confirms its leadership before it answers a read. [default: lease]
+    /// How a leader confirms its leadership before it answers a read. [default: read-index]
     #[arg(long, value_name = "HOW", ignore_case = true, help_heading = CLUSTER)]
-    reads: Reads, default Reads::Lease,
+    reads: Reads, default Reads::ReadIndex,
         limit lease_reads = config.cluster.reads == Reads::Lease;
 
     /// Answer reads on followers, after asking the leader for its commit index. [default: false]
@@ -429,9 +429,9 @@ fn default_segment(given: &Settings) -> anyhow::Result<ByteSize> {
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reads {
-    /// By a lease: a quorum has promised not to elect another leader for a while. Relies on clocks that run at the same rate.
+    /// By a lease: a quorum has promised not to elect another leader for a while. Reads can be stale if a clock stops.
     Lease,
-    /// By asking a quorum each time. Does not rely on clocks.
+    /// By hearing from a quorum after the read has arrived. Does not rely on clocks.
     ReadIndex,
 }
 
