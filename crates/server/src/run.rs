@@ -79,7 +79,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     check_listeners(config)?;
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
     let watchers = open_admin(config, certificates.as_ref())?;
-    let (pod, (mut dir, bootstrapped)) = become_member(dir, config)?;
+    let (pod, (mut dir, bootstrapped)) = become_member(dir, config, backups.as_ref())?;
     let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &bootstrapped, certificates.clone())?;
     let (rpc, admission) = open_rpc(config, &bootstrapped, &*log)?;
 
@@ -185,10 +185,20 @@ fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut
 }
 
 /// Bootstraps, joins or rejoins the cluster.
-fn become_member(dir: DataDir, config: &mut Config) -> anyhow::Result<(Option<Pod>, (DataDir, Bootstrapped))> {
+fn become_member(
+    dir: DataDir,
+    config: &mut Config,
+    backups: Option<&Backups>,
+) -> anyhow::Result<(Option<Pod>, (DataDir, Bootstrapped))> {
+    let check_founding = || backups.map_or(Ok(()), Backups::check_unused);
     match Pod::open(config)? {
-        Some(pod) => pod.establish_membership(dir, config).map(|member| (Some(pod), member)),
-        None => Ok((None, bootstrap::establish_membership(dir, &config.cluster)?)),
+        Some(pod) => pod.establish_membership(dir, config, &check_founding).map(|member| (Some(pod), member)),
+        None => {
+            if bootstrap::would_found(&dir, &config.cluster) {
+                check_founding()?;
+            }
+            Ok((None, bootstrap::establish_membership(dir, &config.cluster)?))
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod every_type;
 mod history;
 mod import;
 pub(crate) mod indexes;
+mod losses;
 mod mistakes;
 pub(crate) mod ranges;
 mod redis_cli;
@@ -215,8 +216,17 @@ pub(crate) fn next_millisecond(connection: &mut redis::Connection) -> String {
 
 /// Starts `dstore backup --follow`, and waits until it has taken its backup or has caught up.
 pub(crate) fn follow(backups: &str, nodes: &str) -> Child {
+    follow_with(backups, nodes, &[])
+}
+
+/// As [`follow`], for a run that may leave a gap.
+pub(crate) fn follow_allowing_gap(backups: &str, nodes: &str) -> Child {
+    follow_with(backups, nodes, &["--allow-gap"])
+}
+
+fn follow_with(backups: &str, nodes: &str, flags: &[&str]) -> Child {
     let mut following = dstore(&["backup", backups, "--connect", nodes, "--follow"]);
-    let mut following = following.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut following = following.args(flags).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(following.stdout.as_mut().unwrap()).lines();
     if !lines.any(|line| line.unwrap().starts_with("archiving")) {
         panic!("{:?}", following.wait_with_output());
@@ -293,7 +303,8 @@ fn the_time_of_a_stop_is_restored_and_one_in_a_gap_is_refused() {
     refused(&refusal, &format!("{between} UTC is not archived: the log ends at {stopped} UTC"));
     let said = run(&mut restore(&stopped), b"");
     assert!(said.contains(&format!("{stopped} UTC is restored: 0 keys")), "{said}");
-    let listed = run(&mut dstore(&["backup", "list", &backups]), b"");
+    refused(&run_to_end(&mut dstore(&["backup", "list", &backups]), b""), &format!("has a gap from {stopped}"));
+    let listed = run(&mut dstore(&["backup", "list", &backups, "--allow-gap"]), b"");
     assert!(listed.lines().next().unwrap().ends_with(&format!(" to {stopped} UTC")), "{listed}");
 
     let refusal = String::from_utf8(refusal.stderr).unwrap();

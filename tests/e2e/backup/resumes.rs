@@ -12,10 +12,20 @@ use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::spread;
 
 use crate::backup::ranges::{Bank, CLIENTS, Following, PATIENT, audit, back_up, path, query, restore};
-use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::backup::{FILES, dstore, follow, follow_allowing_gap, next_millisecond};
 
 fn start_archive(cluster: &Cluster) -> Following {
     Following(follow(&path(cluster, "backups"), &cluster.address(0).to_string()))
+}
+
+fn start_archive_after_gap(cluster: &Cluster) -> Following {
+    Following(follow_allowing_gap(&path(cluster, "backups"), &cluster.address(0).to_string()))
+}
+
+/// Checks that `verify` fails for the gaps, and returns what it says if they are accepted.
+fn verify_with_gaps(cluster: &Cluster) -> String {
+    refused(&run_to_end(&mut dstore(&["backup", "verify", &path(cluster, "backups")]), b""), "the archive has a gap");
+    tool(cluster, "backup verify PLACE --allow-gap", &[])
 }
 
 /// Runs the program. PLACE stands for the backups, and NODE for the first node.
@@ -31,7 +41,10 @@ fn tool(cluster: &Cluster, words: &str, more: &[&str]) -> String {
 }
 
 fn names(cluster: &Cluster) -> Vec<String> {
-    tool(cluster, "backup list PLACE", &[]).lines().map(|line| line.split(' ').next().unwrap().to_owned()).collect()
+    tool(cluster, "backup list PLACE --allow-gap", &[])
+        .lines()
+        .map(|line| line.split(' ').next().unwrap().to_owned())
+        .collect()
 }
 
 /// Writes 200 keys, and flushes them. Returns a time in between.
@@ -136,7 +149,7 @@ fn a_restart_after_the_first_split_leaves_a_gap_until_the_next_backup() {
     let after = write_and_flush(&cluster);
     start_archive(&cluster).stop();
 
-    assert!(tool(&cluster, "backup verify PLACE", &[]).contains("has 1 gap"));
+    assert!(verify_with_gaps(&cluster).contains("has 1 gap"));
     assert_eq!([&before, &after].map(|time| restored_keys(&cluster, time)), [200, 200]);
 }
 
@@ -182,13 +195,13 @@ fn each_gap_is_named_and_pushes_no_backup_out() {
             following.stop();
             lost.push(write_and_flush(&cluster));
             discard_log(&cluster);
-            following = start_archive(&cluster);
+            following = start_archive_after_gap(&cluster);
             let status = tool(&cluster, "cluster status NODE", &[]);
             assert!(!status.contains("they fail"), "the new backup has ended the failure: {status}");
         }
         let status = || tool(&cluster, "cluster status NODE", &[]);
         let reported = until("the report", || Some(status()).filter(|said| said.matches("gap in").count() == 2));
-        let (verified, listed) = (tool(&cluster, "backup verify PLACE", &[]), tool(&cluster, "backup list PLACE", &[]));
+        let (verified, listed) = (verify_with_gaps(&cluster), tool(&cluster, "backup list PLACE --allow-gap", &[]));
         assert!(verified.contains("has 2 gaps") && !verified.contains("complete"));
         for (gap, time) in reported.lines().filter_map(|line| line.strip_prefix("gap in the archive: from ")).zip(&lost)
         {
@@ -241,9 +254,9 @@ fn a_restored_cluster_and_an_older_copy_of_the_disk_begin_with_a_backup() {
             refused(&run_to_end(&mut dstore(&words), b""), "use a new place");
         }
         write(&cluster, 30);
-        start_archive(&cluster).stop();
+        start_archive_after_gap(&cluster).stop();
         assert_eq!(names(&cluster).len(), 3);
-        assert_eq!(query::<u64>(restore(&cluster, &["--at", "2"]).address(), &["GET", "a"]), 30);
+        assert_eq!(query::<u64>(restore(&cluster, &["--at", &names(&cluster)[2]]).address(), &["GET", "a"]), 30);
         let of_restored = names(&cluster).remove(1);
         tool(&cluster, "backup PLACE NODE --keep-for 1ms", &[]);
         assert_eq!(names(&cluster)[0], of_restored);
@@ -261,9 +274,9 @@ fn the_archive_does_not_resume_across_a_recovery() {
         spread::administer(&cluster, 0, &["recover", &ids[1], &ids[2], "--yes"]);
         // The second run continues the backup of the first.
         for _ in 0..2 {
-            start_archive(&cluster).stop();
+            start_archive_after_gap(&cluster).stop();
             assert_eq!(names(&cluster).len(), 2);
         }
-        assert!(tool(&cluster, "backup verify PLACE", &[]).contains("has 1 gap"));
+        assert!(verify_with_gaps(&cluster).contains("has 1 gap"));
     }
 }

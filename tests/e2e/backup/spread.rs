@@ -21,7 +21,7 @@ use dstore_testkit::{ranges, spread};
 use crate::backup::ranges::{
     ACCOUNTS, Bank, CLIENTS, Following, PATIENT, audit, back_up, evict_by_index, next_point, path, query, restore,
 };
-use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::backup::{FILES, dstore, follow, follow_allowing_gap, next_millisecond};
 use crate::cluster::ranges::Closing;
 
 const CONSENT: &str = "--i-know-that-writes-may-be-lost";
@@ -211,7 +211,7 @@ fn a_torn_transaction_needs_consent_and_a_recovery_begins_a_new_backup() {
     (0..2).for_each(|node| spread::move_replica(&cluster, 0, lost, &ids[node], &ids[node + 3]));
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
     query::<()>(address, &["MSET", "a", "1", "z", "1"]);
-    let mut following = Following(follow(&backups, &address.to_string()));
+    let mut following = Following(follow_allowing_gap(&backups, &address.to_string()));
     wait_for_spares(&cluster);
     send(Signal::STOP, following.0.id());
     query::<()>(address, &["MSET", "a", "2", "z", "2"]);
@@ -232,7 +232,7 @@ fn a_torn_transaction_needs_consent_and_a_recovery_begins_a_new_backup() {
     );
     query::<()>(address, &["INCR", "a"]);
     following.stop();
-    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    run(&mut dstore(&["backup", "verify", &backups, "--allow-gap"]), b"");
     assert_eq!(values(&[]), (4, None));
     assert_eq!(values(&["--to", String::from_utf8_lossy(&refusal.stderr).split('\'').nth(1).unwrap()]), (1, Some(1)));
 }
@@ -278,9 +278,15 @@ fn the_archive_goes_on_without_its_node_the_library_and_a_range() {
     assert!(lines.any(|line| line.contains(&behind)));
     let values = |node: Server| query::<(u64, u64, u64)>(node.address(), &["MGET", "a", "i", "q"]);
     let data = path(&cluster, "newest");
-    let said = run(&mut dstore(&["restore", &backups, "--data-dir", &data]), b"");
+    for words in [&["restore", &backups, "--data-dir", &data][..], &["backup", "verify", &backups]] {
+        refused(&run_to_end(&mut dstore(words), b""), "--allow-gap");
+    }
+    let said = run(&mut dstore(&["restore", &backups, "--data-dir", &data, "--allow-gap"]), b"");
     assert!(said.contains(&format!("range {lost} (from db0 \"p\" to the end) ends earlier")), "{said}");
-    for node in [node(&cluster, &data, &[]).start(cluster.scratch()).unwrap(), restore(&cluster, &["--to", &partial])] {
+    for node in [
+        node(&cluster, &data, &[]).start(cluster.scratch()).unwrap(),
+        restore(&cluster, &["--to", &partial, "--allow-gap"]),
+    ] {
         let (a, i, q) = values(node);
         assert!(a >= acknowledged && a == i && q == 7, "{a} {i} {q}");
     }

@@ -15,7 +15,7 @@ use dstore_testkit::{ranges, spread};
 use serde_json::Value;
 
 use crate::backup::ranges::{Following, next_point, path, query, restore};
-use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::backup::{FILES, dstore, follow_allowing_gap, next_millisecond};
 use crate::faults::space::client;
 
 pub(crate) fn tool(cluster: &Cluster, words: &[&str]) -> Command {
@@ -152,19 +152,21 @@ fn the_archive_of_one_range_keeps_the_histories_before_and_after_a_recovery_apar
     cluster.check();
     assert_eq!(cluster.stop(2), Some(0));
     value(&cluster, "kept");
-    let mut following = Following(follow(&backups, &format!("{},{address}", cluster.address(0))));
+    let mut following = Following(follow_allowing_gap(&backups, &format!("{},{address}", cluster.address(0))));
     (0..50).for_each(|_| _ = ask(&cluster, 0, &["INCR", "lost"]));
     let before = next_point(&cluster);
     (0..2).for_each(|node| cluster.kill(node));
     cluster.restart(2);
     spread::administer(&cluster, 2, &["recover", &ids[0], &ids[1], "--yes"]);
 
-    until("a new backup", || (run(&mut dstore(&["backup", "list", &backups]), b"").lines().count() == 2).then_some(()));
+    until("a new backup", || {
+        (run(&mut dstore(&["backup", "list", &backups, "--allow-gap"]), b"").lines().count() == 2).then_some(())
+    });
     let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
     assert!(lines.any(|line| line.contains("was recovered")) && lines.any(|line| line.starts_with("archiving")));
     (0..100).for_each(|_| _ = ask(&cluster, 2, &["INCR", "new"]));
     following.stop();
-    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    run(&mut dstore(&["backup", "verify", &backups, "--allow-gap"]), b"");
     for (flags, expected) in [(&[][..], [Some(1), None, Some(100)]), (&["--to", &before], [Some(1), Some(50), None])] {
         let node = restore(&cluster, flags);
         assert_eq!(query::<Vec<Option<u64>>>(node.address(), &["MGET", "kept", "lost", "new"]), expected);
@@ -186,14 +188,14 @@ fn the_archive_is_continued_by_a_program_that_starts_during_an_outage() {
     let (mut cluster, range) = five_nodes("lost-follower");
     let (ids, address, backups) = (spread::ids(&cluster), cluster.address(0), path(&cluster, "backups"));
     let notes = || String::from_utf8(run_to_end(&mut dstore(&["backup", "list", &backups]), b"").stderr).unwrap();
-    let mut following = Following(follow(&backups, &address.to_string()));
+    let mut following = Following(follow_allowing_gap(&backups, &address.to_string()));
     for (count, is_recovered) in [(2, false), (3, true)] {
         [3, 4].into_iter().for_each(|node| cluster.kill(node));
         expect_line(&mut following, &format!("range {range} is behind"));
         drop(following);
         query::<()>(address, &["INCR", "a"]);
         let now = next_millisecond(&mut connect(address));
-        let mut again = dstore(&["backup", &backups, "--connect", &address.to_string(), "--follow"]);
+        let mut again = dstore(&["backup", &backups, "--connect", &address.to_string(), "--follow", "--allow-gap"]);
         following = Following(again.stdout(Stdio::piped()).spawn().unwrap());
         expect_line(&mut following, "continuing the archive");
         let partial = until("a later partial point", || {
@@ -207,12 +209,12 @@ fn the_archive_is_continued_by_a_program_that_starts_during_an_outage() {
         expect_line(&mut following, "archiving what is written");
         assert_eq!(notes().contains("the archive goes on"), is_recovered);
         assert_eq!(
-            query::<(u64, u64)>(restore(&cluster, &["--to", &partial]).address(), &["MGET", "a", "z"]),
+            query::<(u64, u64)>(restore(&cluster, &["--to", &partial, "--allow-gap"]).address(), &["MGET", "a", "z"]),
             (count, 1)
         );
     }
     following.stop();
-    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    run(&mut dstore(&["backup", "verify", &backups, "--allow-gap"]), b"");
 }
 
 #[test]
@@ -221,10 +223,12 @@ fn a_new_backup_is_taken_although_the_only_given_node_is_lost() {
     let (ids, backups) = (spread::ids(&cluster), path(&cluster, "backups"));
     ask(&cluster, 0, &["SET", "a", "1"]);
     cluster.check();
-    let mut following = Following(follow(&backups, &cluster.address(0).to_string()));
+    let mut following = Following(follow_allowing_gap(&backups, &cluster.address(0).to_string()));
     (0..2).for_each(|node| cluster.kill(node));
     spread::administer(&cluster, 2, &["recover", &ids[0], &ids[1], "--yes"]);
-    until("a new backup", || (run(&mut dstore(&["backup", "list", &backups]), b"").lines().count() == 2).then_some(()));
+    until("a new backup", || {
+        (run(&mut dstore(&["backup", "list", &backups, "--allow-gap"]), b"").lines().count() == 2).then_some(())
+    });
     expect_line(&mut following, "archiving what is written");
     ask(&cluster, 2, &["INCR", "a"]);
     following.stop();

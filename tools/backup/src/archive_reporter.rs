@@ -25,6 +25,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A request is repeated at most so often while the system range has not committed it.
 const COMMIT_POLLS_MAX: usize = 50;
+/// The earliest restorable time is reported for so long after the place was last read.
+const EARLIEST_VALID_FOR: Duration = Duration::from_secs(50);
+/// The loss of files is reported for so long. A new backup may follow within a second, but an alert needs minutes.
+const LOSS_SHOWN_FOR: Duration = Duration::from_secs(300);
 /// The text of a failure is cut off after so many characters, since it must fit a line of the status.
 const FAILURE_CHARS_MAX: usize = 240;
 
@@ -41,6 +45,8 @@ pub enum BackupTask {
     Schedule,
     /// Checking that the nodes share the directory.
     Directory,
+    /// Reading the place, to see that its files are still there.
+    Watch,
 }
 
 /// A handle to the reporting thread, which ends with the last clone. `ArchiveReporter::default()` reports nothing.
@@ -59,8 +65,10 @@ struct Report {
     nodes: Vec<String>,
     /// The range, log index and term at which each range's durable archive ends.
     position: Vec<[u64; 3]>,
-    /// The earliest restorable time in Unix milliseconds; `None` until the store was read.
-    earliest_ms: Option<u64>,
+    /// The earliest restorable time in Unix milliseconds or 0, and when it was read from the store. `None` until then.
+    earliest: Option<(u64, Instant)>,
+    /// The latest loss of files, and when it was noticed.
+    loss: Option<(String, Instant)>,
     /// The latest failure of each task, and since when the task has failed without a break.
     failures: BTreeMap<BackupTask, (String, Instant)>,
     is_muted: bool,
@@ -95,11 +103,17 @@ impl ArchiveReporter {
         let _ = self.requests.as_ref().map(|requests| requests.send(channel().0));
     }
 
-    /// Sets the earliest restorable time, in Unix milliseconds.
+    /// Sets the earliest restorable time, in Unix milliseconds, as it was just read from the store. 0 means that nothing can be restored.
     pub fn set_earliest_ms(&self, earliest_ms: u64) {
-        if lock(&self.report).earliest_ms.replace(earliest_ms).is_none() {
+        if lock(&self.report).earliest.replace((earliest_ms, Instant::now())).is_none_or(|(ms, _)| ms != earliest_ms) {
             self.report_soon();
         }
+    }
+
+    /// Reports that the store has lost files, and that nothing can be restored until the next backup.
+    pub(crate) fn set_loss(&self, what: &str) {
+        lock(&self.report).loss = Some((what.to_owned(), Instant::now()));
+        self.set_earliest_ms(0);
     }
 
     /// Sets why a task fails at present, or that it works. The end of a failure is reported at once.
@@ -148,15 +162,6 @@ fn absolute_place(place: &StoreLocation) -> String {
     }
 }
 
-/// Finds in the text of INFO the earliest restorable time that the cluster has stored for `place`.
-fn reported_earliest_ms<'a>(info: &'a str, place: &str) -> &'a str {
-    let fields = || info.lines().filter_map(|line| line.split_once(':'));
-    let archive = fields().find_map(|(name, value)| name.strip_suffix("target").filter(|_| value == place));
-    let field =
-        archive.and_then(|archive| fields().find(|(name, _)| name.strip_prefix(archive) == Some("earliest_ms")));
-    field.map_or("0", |(_, value)| value)
-}
-
 /// The reporting thread's connection. After a failure, the next report goes to another node.
 struct ReportConnection {
     target: Target,
@@ -187,8 +192,9 @@ impl ReportConnection {
     }
 
     fn send(&mut self, report: &Report) -> anyhow::Result<()> {
-        let failure = report.failures.values().next().map(|(why, _)| why);
-        let has_state = report.earliest_ms.is_some() || failure.is_some();
+        let loss = report.loss.as_ref().filter(|(_, noticed)| noticed.elapsed() < LOSS_SHOWN_FOR);
+        let failure = report.failures.values().next().or(loss).map(|(why, _)| why);
+        let has_state = report.earliest.is_some() || failure.is_some();
         if report.is_muted || (report.position.is_empty() && !has_state) {
             return Ok(());
         }
@@ -201,11 +207,8 @@ impl ReportConnection {
         }
         if has_state {
             let failure = failure.map(|why| printable(&without_logins(why)).chars().take(FAILURE_CHARS_MAX).collect());
-            let earliest = match report.earliest_ms {
-                Some(earliest_ms) => earliest_ms.to_string(),
-                // A store that is only unreachable still has its backups, so the last report stands.
-                None => reported_earliest_ms(&client.call_text(&["INFO", "persistence"])?, &self.place).to_owned(),
-            };
+            let earliest = report.earliest.filter(|(_, read)| read.elapsed() < EARLIEST_VALID_FOR);
+            let earliest = earliest.map_or(0, |(ms, _)| ms).to_string();
             self.call_until_committed(&mut client, "STATE", std::iter::once(earliest).chain(failure))?;
         }
         self.client = Some((client, report.cluster_id.clone()));
@@ -235,17 +238,5 @@ impl ReportConnection {
             }
         }
         bail!("the system range has not committed the report")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_report_is_found_by_its_place() {
-        let info = "dstore_archive0_target:/a\r\ndstore_archive0_earliest_ms:5\r\n\
-                    dstore_archive1_target:s3://b/\r\ndstore_archive1_earliest_ms:7\r\n";
-        assert_eq!(["/a", "s3://b/", "/c"].map(|place| reported_earliest_ms(info, place)), ["5", "7", "0"]);
     }
 }

@@ -12,7 +12,7 @@ use dstore_storage::date::time;
 
 use crate::archive_reporter::BackupTask;
 use crate::error::StoreError;
-use crate::files::AccessMode;
+use crate::files::{AccessMode, now_ms};
 use crate::first_split::FirstSplit;
 use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 use crate::gaps::Gaps;
@@ -41,11 +41,14 @@ pub fn archive_continuously(
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<u64> {
     let mut archiver = ContinuousArchiver { place, cluster, retention, should_stop, show, has_archived: false };
-    let mut outcome = match archiver.resume()? {
-        Some(outcome) => outcome,
-        None => archiver.begin_new_archive(None)?,
-    };
+    let mut ended = archiver.resume().transpose().unwrap_or_else(|| archiver.begin_new_archive(None));
     loop {
+        if let Some(error @ StoreError::Vanished { .. }) = ended.as_ref().err().and_then(anyhow::Error::downcast_ref) {
+            archiver.report_loss(error)?;
+            ended = archiver.begin_new_archive(None);
+            continue;
+        }
+        let outcome = ended?;
         let why = match outcome {
             ArchiverOutcome::Stopped { covered_ms } => {
                 cluster.reporter.report_now();
@@ -64,7 +67,7 @@ pub fn archive_continuously(
         }
         archiver.has_archived = true;
         let first_split = if let ArchiverOutcome::Sharded(split) = outcome { split } else { None };
-        outcome = archiver.begin_new_archive(first_split)?;
+        ended = archiver.begin_new_archive(first_split);
     }
 }
 
@@ -74,7 +77,7 @@ struct ContinuousArchiver<'a> {
     retention: &'a Retention,
     should_stop: &'a AtomicBool,
     show: &'a mut dyn FnMut(&BackupProgress<'_>),
-    /// Whether this run has used the store. Until then, a locked store or an I/O error suggests a misconfiguration, and is not retried.
+    /// Whether this run has used the store. Until then, an I/O error suggests a misconfiguration, and is not retried.
     has_archived: bool,
 }
 
@@ -85,6 +88,10 @@ impl ContinuousArchiver<'_> {
         let (cluster, mut outcome) = (self.cluster, None);
         let names =
             self.read_archive(|store, show| ArchiveResumePosition::candidate_backup_names(store, cluster, show))?;
+        if names.as_ref().is_some_and(Vec::is_empty) {
+            // The cluster may still show backups that were removed while nobody archived.
+            cluster.reporter.set_earliest_ms(0);
+        }
         let names = names.unwrap_or_default();
         for name in &names {
             let is_last = names.last() == Some(name);
@@ -96,7 +103,7 @@ impl ContinuousArchiver<'_> {
             (self.show)(&BackupProgress::ArchiverStarts);
             self.note(&format!("continuing the archive of the backup {name}"));
             let mut has_resumed = false;
-            let ended = position.resume_archiving(cluster, self.should_stop, &mut |progress| {
+            let ended = position.resume_archiving((self.place, cluster), self.should_stop, &mut |progress| {
                 has_resumed |= *progress == BackupProgress::Resumed;
                 (self.show)(progress);
             })?;
@@ -124,13 +131,14 @@ impl ContinuousArchiver<'_> {
     ) -> anyhow::Result<Option<T>> {
         loop {
             self.cluster.check_not_cancelled()?;
-            let opened = Store::open(self.place, AccessMode::Adds);
+            // Resuming shares no chunks, so it need not wait for the claim of a removal, whose process may be dead.
+            let opened = Store::open_or_create(self.place, AccessMode::Reads, true);
             let is_open = opened.is_ok();
             let error = match opened.map_err(anyhow::Error::from).and_then(|store| step(&store, &mut *self.show)) {
                 Ok(done) => return Ok(Some(done)),
                 Err(error) => error,
             };
-            if self.is_retryable(&error) || matches!(error.downcast_ref(), Some(StoreError::InUse { .. })) {
+            if self.is_retryable(&error) {
                 self.pause_after_failure(&error);
             } else if is_open && error.is::<StoreError>() {
                 self.note(&format!("the archive cannot be continued: {error:#}"));
@@ -156,12 +164,15 @@ impl ContinuousArchiver<'_> {
         self.cluster.reporter.set_failure(BackupTask::Gap, None);
         self.cluster.reporter.report_now();
         match self.retention.prune_backups(self.place, backup.snapshot_time_ms(), true) {
-            Ok(names) if names.is_empty() => {}
-            Ok(names) => (self.show)(&BackupProgress::Removed(&names)),
+            Ok(removal) => removal.show(self.show),
             // Archiving continues despite the error. The next backup tries the removal again.
             Err(error) => self.note(&format!("old backups were not removed: {error}")),
         }
         let gaps = find_gaps_to_report(self.place, &backup, self.show);
+        let name = format_backup_name(backup.began_ms);
+        if let Some(gap) = gaps.iter().flat_map(|gaps| &gaps.permanent).find(|gap| gap.backup == name) {
+            (self.show)(&BackupProgress::Gap(gap));
+        }
         (self.show)(&BackupProgress::ArchiverStarts);
         (self.show)(&BackupProgress::Resumed);
         let outcome =
@@ -170,10 +181,23 @@ impl ContinuousArchiver<'_> {
         Ok(outcome)
     }
 
+    /// Tells the user and the cluster that the place has lost files.
+    fn report_loss(&mut self, error: &StoreError) -> anyhow::Result<()> {
+        (self.show)(&BackupProgress::ArchiverEnded);
+        let what =
+            format!("the place has lost files, and times before {} UTC may not be restorable: {error}", time(now_ms()));
+        (self.show)(&BackupProgress::FilesLost(&what));
+        self.cluster.reporter.set_loss(&what);
+        self.cluster.reporter.report_now();
+        self.has_archived = true;
+        // Whoever deletes the files may not have finished.
+        std::thread::sleep(RETRY_INTERVAL);
+        self.cluster.check_not_cancelled()
+    }
+
     fn is_retryable(&self, error: &anyhow::Error) -> bool {
         match error.downcast_ref() {
-            Some(StoreError::Unavailable { .. } | StoreError::LeaseExpired { .. }) => true,
-            Some(StoreError::InUse { .. }) => self.has_archived,
+            Some(StoreError::Unavailable { .. } | StoreError::LeaseExpired { .. } | StoreError::InUse { .. }) => true,
             Some(StoreError::Io { .. }) => self.has_archived && self.place.is_bucket(),
             _ => false,
         }
@@ -233,6 +257,7 @@ fn finish_or_retake_backup(
     let mut taken = take_backup(&store, cluster, began_ms, first_split, show)?;
     let name = format_backup_name(taken.manifest.began_ms);
     taken.manifest.begins_archive = begins_archive;
+    taken.manifest.has_end_records = store.begin_end_records(&taken.manifest)?;
     let added = store.commit_backup(&name, &taken.manifest);
     *unconfirmed = added.is_err().then(|| (name.clone(), taken.clone()));
     added?;

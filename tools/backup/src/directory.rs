@@ -10,9 +10,8 @@ use std::path::{Path, PathBuf};
 
 use crate::compression::read_at_most;
 use crate::error::{StoreError, io_error_context};
-use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock, now_ms, random_id, unix_ms};
+use crate::files::{AccessMode, DirEntry, LOCK_FILE, StorageBackend, StoreLock, now_ms, random_id, unix_ms};
 
-const LOCK_FILE: &str = "LOCK";
 /// The suffix of temporary files, which are renamed when they are complete.
 const TEMP_SUFFIX: &str = ".new";
 

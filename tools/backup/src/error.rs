@@ -28,6 +28,18 @@ pub enum StoreError {
         /// The error of the last attempt.
         error: io::Error,
     },
+    /// An object is in an archival storage class, such as Glacier.
+    #[error("{path} is in cold storage: retrieve it first", path = .path.display())]
+    Cold {
+        /// The URL of the object.
+        path: PathBuf,
+    },
+    /// A file that the running archive needs was deleted, cut short, or moved to cold storage.
+    #[error("{path} is gone", path = .path.display())]
+    Vanished {
+        /// The path or URL of the file.
+        path: PathBuf,
+    },
     /// The directory or bucket is not a backup store: it has no `FORMAT` file.
     #[error("{path} has no backups: there is no file FORMAT", path = .path.display())]
     NotAStore {
@@ -65,7 +77,7 @@ pub enum StoreError {
         key_file: PathBuf,
     },
     /// Another process holds a conflicting lock or lease on the store.
-    #[error("another process uses the backups in {path}{}", if *.may_be_dead { ", or was killed within the last 10 minutes" } else { "" }, path = .path.display())]
+    #[error("another process uses the backups in {path}{}", if *.may_be_dead { ", or has just been killed" } else { "" }, path = .path.display())]
     InUse {
         /// The location of the backup store.
         path: PathBuf,
@@ -73,7 +85,7 @@ pub enum StoreError {
         may_be_dead: bool,
     },
     /// This process did not renew its lease on a bucket in time.
-    #[error("{path} could not be reached for minutes, and another process may have removed files meanwhile: start again", path = .path.display())]
+    #[error("{path} could not be reached for a while, and another process may have removed files meanwhile: start again", path = .path.display())]
     LeaseExpired {
         /// The URL of the bucket.
         path: PathBuf,

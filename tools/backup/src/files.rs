@@ -15,6 +15,11 @@ use crate::error::StoreError;
 /// The directories of the archived logs, of a single range and of several.
 pub(crate) const LOG_DIR: &str = "log";
 pub(crate) const RESTORE_POINTS_DIR: &str = "points";
+/// The directory of the records that say where the archives end.
+pub(crate) const ENDS_DIR: &str = "ends";
+/// The directory of the claims in a bucket, and the file that is locked in a directory.
+pub(crate) const CLAIMS_DIR: &str = "claims";
+pub(crate) const LOCK_FILE: &str = "LOCK";
 
 /// Whether `name` is the path of a log file that is written by appending, so that a crash can tear its end. The name of any other
 /// log file also says where it ends.
@@ -42,6 +47,12 @@ pub(crate) trait StoreLock: fmt::Debug + Send + Sync {
         true
     }
 }
+
+/// The lock of a process that excludes no other.
+#[derive(Debug)]
+pub(crate) struct NoLock;
+
+impl StoreLock for NoLock {}
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Ignore poisoning: no critical section can leave inconsistent state.
@@ -119,6 +130,16 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// Appends to a file durably, and creates the file if needed. `warn` receives the reason for each retry.
     fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError>;
 
+    /// Uploads a whole file to a backend whose files cannot grow. An earlier attempt may have stored it without a confirmation, and a
+    /// bucket may refuse to replace it. That is no failure.
+    fn upload_once(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
+        let is_stored = || self.read(name, bytes.len() as u64).is_ok_and(|stored| stored.as_deref() == Some(bytes));
+        match self.append(name, bytes, warn) {
+            Err(StoreError::Io { .. }) if is_stored() => Ok(()),
+            result => result,
+        }
+    }
+
     /// The offset at which the next append to a file begins. Always 0 if files cannot grow.
     fn append_offset(&self, _name: &str) -> Result<u64, StoreError> {
         Ok(0)
@@ -138,6 +159,12 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
 
     /// Removes a file. Failures may be reported by a later call, at the latest by [`StorageBackend::sync`].
     fn remove(&self, name: &str) -> Result<(), StoreError>;
+
+    /// Returns the files that a bucket has refused to remove since the last call, each with the error. A refusal fails no other call,
+    /// since a bucket may protect objects until they reach some age. Call [`StorageBackend::sync`] first.
+    fn take_refused_removals(&self) -> Vec<(String, StoreError)> {
+        Vec::new()
+    }
 
     /// Takes a lock or lease, so that no process removes files while others use them.
     fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError>;

@@ -27,6 +27,7 @@ use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code};
+use crate::error::StoreError;
 use crate::files::lock;
 use crate::first_split::FirstSplit;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -37,6 +38,7 @@ use crate::manifest::Manifest;
 use crate::point::RestorePoint;
 use crate::reporter::BackupStatusReporter;
 use crate::take::{BackupProgress, BackupSession, SHARDED_ERROR_CODE, SourceCluster};
+use crate::watch::PlaceWatch;
 
 /// Pause between two polls of the log. The writes of this interval may be lost if the whole cluster is lost.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -89,7 +91,7 @@ struct WrongCluster;
 ///
 /// # Errors
 ///
-/// A directory cannot be written, or the user may not read the log.
+/// A directory cannot be written, the place has lost files, or the user may not read the log.
 pub(crate) fn run_log_archiver(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
@@ -106,7 +108,7 @@ pub(crate) fn run_log_archiver(
     } else {
         ArchiverState::Range(Box::new(SingleRangeArchiver::begin(files, backup)?))
     };
-    let control = ArchiverControl::new(cluster, (backup, gaps), should_stop, CatchUpState::Done);
+    let control = ArchiverControl::new((place, cluster), (backup, gaps), should_stop, CatchUpState::Done)?;
     run_archiver_from_state(BackupSession::new(cluster, show), tail, backup, control)
 }
 
@@ -198,18 +200,28 @@ struct ArchiverControl<'a> {
     reporter: BackupStatusReporter<'a>,
     catch_up: CatchUpState,
     pending: PendingPositions,
+    place: &'a StoreLocation,
+    watch: PlaceWatch,
 }
 
 impl<'a> ArchiverControl<'a> {
     fn new(
-        cluster: &'a SourceCluster<'a>,
+        (place, cluster): (&'a StoreLocation, &'a SourceCluster<'a>),
         (backup, gaps): (&'a Manifest, Option<&'a Gaps>),
         should_stop: &'a AtomicBool,
         catch_up: CatchUpState,
-    ) -> ArchiverControl<'a> {
+    ) -> anyhow::Result<ArchiverControl<'a>> {
         cluster.reporter.set_earliest_ms(gaps.and_then(|gaps| gaps.earliest_ms).unwrap_or(backup.snapshot_time_ms()));
         let reporter = BackupStatusReporter::new(cluster, backup, gaps);
-        ArchiverControl { should_stop, shown_failure: None, reporter, catch_up, pending: PendingPositions::default() }
+        let watch = PlaceWatch::start(place, backup.cluster_id(), cluster.reporter.clone())?;
+        let pending = PendingPositions::default();
+        Ok(ArchiverControl { should_stop, shown_failure: None, reporter, catch_up, pending, place, watch })
+    }
+
+    /// Fails with [`StoreError::Vanished`] once the place has lost files that the archive needs.
+    fn check_place(&self) -> Result<(), StoreError> {
+        let path = |name| std::path::Path::new(&self.place.to_string()).join(name);
+        self.watch.lost_file().map_or(Ok(()), |name| Err(StoreError::Vanished { path: path(name) }))
     }
 
     /// Sleeps between two polling rounds, but wakes up for a stop request.
@@ -226,13 +238,20 @@ impl<'a> ArchiverControl<'a> {
 impl BackupSession<'_> {
     /// Records that a polling round has reached the end of the cluster's log, and that the archive now ends at the log positions of `end`.
     /// The first time that a resumed archiver gets there, it starts uploading its buffered entries immediately.
-    fn finish_polling_round(&self, archive: &mut ArchiveWriter, end: RestorePoint, control: &mut ArchiverControl<'_>) {
+    fn finish_polling_round(
+        &self,
+        archive: &mut ArchiveWriter,
+        end: RestorePoint,
+        control: &mut ArchiverControl<'_>,
+    ) -> Result<(), StoreError> {
+        control.check_place()?;
         control.pending.push(archive.appended_until_ms(), end);
         self.cluster.reporter.set_failure(BackupTask::Archive, None);
         if control.catch_up == CatchUpState::Reading {
             archive.flush();
             control.catch_up = CatchUpState::Storing(archive.appended_until_ms());
         }
+        Ok(())
     }
 
     /// Waits until the upload backlog is within its limit.
@@ -289,6 +308,9 @@ impl BackupSession<'_> {
             }
             self.cluster.reporter.set_failure(BackupTask::Store, stored.failure.as_deref());
             control.shown_failure = stored.failure;
+            if let Some(name) = &stored.last_file {
+                control.watch.set_last_file(name, stored.covered_ms);
+            }
             if let Some(point) = control.pending.pop_durable(stored.covered_ms) {
                 self.cluster.reporter.set_position(&point);
             }

@@ -9,9 +9,10 @@
 //! The file itself is never encrypted. It is checked before all others, so a file that fails to decrypt is damaged, and the key is right.
 //! Releases without encryption refuse the second form as an unknown format.
 
+use crate::chunk::CHUNKS_DIR;
 use crate::encryption::BackupKey;
 use crate::error::StoreError;
-use crate::files::{DirEntry, StorageBackend};
+use crate::files::{CLAIMS_DIR, DirEntry, ENDS_DIR, LOCK_FILE, LOG_DIR, RESTORE_POINTS_DIR, StorageBackend};
 use crate::hash::{sha256, to_hex};
 use crate::markers::NODE_MARKERS_DIR;
 
@@ -29,9 +30,7 @@ pub(crate) fn check_format(
 ) -> Result<(), StoreError> {
     let path = files.display_path("");
     let Some(text) = files.read(FORMAT_FILE, FORMAT_FILE_BYTES_MAX)? else {
-        // An empty store may hold a dedicated disk's `lost+found`, the nodes' markers, or a `FORMAT` that another process has just written.
-        let may_be = |listed: &DirEntry| [FORMAT_FILE, NODE_MARKERS_DIR, "lost+found"].contains(&&listed.name[..]);
-        if !creates || !files.list("")?.iter().all(may_be) {
+        if !creates || !may_become_store(&files.list("")?) {
             return Err(StoreError::NotAStore { path });
         }
         let text = key.map_or_else(|| UNENCRYPTED_CONTENTS.to_owned(), |key| encrypted_contents(key.fingerprint()));
@@ -45,6 +44,23 @@ pub(crate) fn check_format(
         (Some(_), None) => Err(StoreError::KeyMissing { path }),
         (None, Some(key)) => Err(StoreError::NotEncrypted { path, key_file: key.file().to_owned() }),
     }
+}
+
+/// Whether a place with these entries is empty, apart from a dedicated disk's `lost+found` and what other processes of ours have written.
+fn may_become_store(entries: &[DirEntry]) -> bool {
+    let is_ours = entries.iter().any(|entry| [ENDS_DIR, NODE_MARKERS_DIR].contains(&&entry.name[..]));
+    entries.iter().all(|entry| match &entry.name[..] {
+        FORMAT_FILE | NODE_MARKERS_DIR | ENDS_DIR | CLAIMS_DIR | "lost+found" => true,
+        // An archiver or a backup goes on writing for a moment after its place was emptied. But other programs use such names too.
+        LOG_DIR | RESTORE_POINTS_DIR | CHUNKS_DIR | LOCK_FILE => is_ours,
+        _ => false,
+    })
+}
+
+/// Whether the size of `FORMAT` is that of a store with this key, or of one without a key. A listing has it even in cold storage.
+pub(crate) fn has_format_size(files: &dyn StorageBackend, key: Option<&BackupKey>) -> Result<bool, StoreError> {
+    let bytes = key.map_or(UNENCRYPTED_CONTENTS.len(), |key| encrypted_contents(key.fingerprint()).len());
+    Ok(files.list("")?.iter().any(|file| file.name == FORMAT_FILE && file.bytes == bytes as u64))
 }
 
 fn encrypted_contents(fingerprint: &str) -> String {

@@ -45,6 +45,7 @@
 //! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
 //! | `archive_reporter` | [`ArchiveReporter`]: has the nodes keep the log that is not archived yet, and reports failures |
+//! | `watch` | reads the place while an archiver runs, and notices lost files |
 //! | `retention` | [`Retention`]: which old backups are removed |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
 //!
@@ -94,9 +95,11 @@ mod store;
 mod take;
 mod timeline;
 mod transactions;
+mod watch;
 
-pub use self::archive::ReplayPlan;
+pub use self::archive::{ArchiveEndCheck, ArchiveLoss, ReplayPlan};
 pub use self::archive_reporter::{ArchiveReporter, BackupTask};
+pub use self::bucket::CLAIM_TTL;
 pub use self::changed_keys::ChangedKeysReader;
 pub use self::chunk::ChunkId;
 pub use self::continuous::{archive_continuously, find_gaps_to_report, store_backup};
@@ -113,6 +116,7 @@ pub use self::parallel::try_map_in_parallel;
 pub use self::point::RestorePoint;
 pub use self::prefixes::ConsistentLogPrefixes;
 pub use self::read::VerificationTotals;
+pub use self::remove::Removal;
 pub use self::reporter::BackupStatusReporter;
 pub use self::retention::Retention;
 pub use self::spool::Spool;

@@ -52,6 +52,9 @@ pub struct Manifest {
     /// Whether the backup has the state right after the cluster's first split, where the archive of its only range ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_at_first_split: bool,
+    /// Whether the archive after this backup records where it ends. If the records are missing then, they were lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_end_records: bool,
 }
 
 /// The snapshot of one range in a backup.
@@ -99,6 +102,11 @@ pub type HexKeySpan = [String; 2];
 /// Whether `id` is a valid cluster id, and so is safe as the name of a directory.
 pub(crate) fn is_cluster_id(id: &str) -> bool {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+/// The cluster's id in the name of an archive.
+pub(crate) fn without_recovery_epoch(cluster: &str) -> &str {
+    cluster.split_once(RECOVERY_EPOCH_SEPARATOR).map_or(cluster, |(id, _)| id)
 }
 
 impl Manifest {
@@ -157,7 +165,7 @@ impl Manifest {
 
     /// The cluster's id as its nodes report it, without the suffix that counts disaster recoveries.
     pub fn cluster_id(&self) -> &str {
-        self.cluster.split_once(RECOVERY_EPOCH_SEPARATOR).map_or(&self.cluster, |(id, _)| id)
+        without_recovery_epoch(&self.cluster)
     }
 
     /// The time of the backup's state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
@@ -300,6 +308,7 @@ mod tests {
             begins_archive: true,
             is_by_node: true,
             is_at_first_split: true,
+            has_end_records: true,
         }
     }
 

@@ -1,19 +1,65 @@
 //! Removes backups, and garbage-collects the data files (chunks) and log files that no other backup needs.
 //!
-//! Manifests are removed first, so an interrupted removal never leaves a backup with missing chunks.
+//! Manifests are removed first, so an interrupted removal never leaves a backup with missing chunks. A backup whose manifest the
+//! bucket refuses to delete stays whole.
 //!
 //! A *standalone* backup keeps its chunks, but no part of the archive. A file marks it, since a manifest never changes. Without the
 //! mark, the removed files of the log would look like damage. The mark contains the backup's name, so that it needs the key of an encrypted store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::chunk::{CHUNKS_DIR, ChunkId};
 use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::{MANIFESTS_DIR, Store, directory_name_set, manifest_path};
+use crate::take::BackupProgress;
 
 const STANDALONE_DIR: &str = "standalone";
 const MARK_BYTES_MAX: u64 = 4096;
+
+/// What a removal has done, and what the bucket's rules have put off until a later one.
+#[derive(Debug, Default)]
+pub struct Removal {
+    /// The backups that are removed.
+    pub names: Vec<String>,
+    /// The size of the removed chunks.
+    pub freed_bytes: u64,
+    /// The bucket's answer for each backup that it has refused to remove.
+    pub refused: Vec<StoreError>,
+    /// The size of the unneeded chunks that the bucket has refused to remove.
+    protected_bytes: u64,
+    /// A remaining backup whose manifest is in cold storage. It may need any chunk or log file, so none was removed.
+    cold: Option<String>,
+}
+
+impl Removal {
+    /// Passes the removed backups to `show`, and a warning if files stay.
+    pub fn show(&self, show: &mut dyn FnMut(&BackupProgress<'_>)) {
+        if !self.names.is_empty() {
+            show(&BackupProgress::Removed(&self.names));
+        }
+        if let Some(text) = self.describe_leftovers() {
+            show(&BackupProgress::Warning(&text));
+        }
+    }
+
+    /// Tells the operator why files stay that are no longer wanted. `None` if none do.
+    pub fn describe_leftovers(&self) -> Option<String> {
+        if let Some(error) = self.refused.first() {
+            Some(format!(
+                "{} of the old backups stay until the bucket allows their removal: {error}",
+                self.refused.len()
+            ))
+        } else if let Some(name) = &self.cold {
+            Some(format!(
+                "no space is freed while the manifest of {name} is in cold storage: retrieve it, or remove that backup"
+            ))
+        } else {
+            let bytes = Some(self.protected_bytes).filter(|bytes| *bytes > 0)?;
+            Some(format!("{bytes} bytes of unneeded chunks stay until the bucket allows their removal"))
+        }
+    }
+}
 
 impl Store {
     /// The names of the backups that no longer need the archive after them.
@@ -22,6 +68,7 @@ impl Store {
         for mark in self.backend().list(STANDALONE_DIR)? {
             let content = match self.backend().read(&mark.name, MARK_BYTES_MAX) {
                 Err(StoreError::Damaged { .. }) => None,
+                Err(StoreError::Cold { .. }) => Some(mark.file_name().into()),
                 content => content?,
             };
             if content.as_deref() == Some(mark.file_name().as_bytes()) {
@@ -40,11 +87,11 @@ impl Store {
     }
 
     /// Of these backups with these names, those that are not standalone.
-    pub(crate) fn backups_with_archive(
-        &self,
-        names: &[String],
-        backups: &[Manifest],
-    ) -> Result<Vec<Manifest>, StoreError> {
+    ///
+    /// # Errors
+    ///
+    /// The store cannot be read.
+    pub fn backups_with_archive(&self, names: &[String], backups: &[Manifest]) -> Result<Vec<Manifest>, StoreError> {
         let standalone = self.standalone_backup_names()?;
         Ok(names
             .iter()
@@ -54,36 +101,75 @@ impl Store {
             .collect())
     }
 
-    /// Removes backups, and all chunks that no other one needs. Returns the bytes that this frees. The store must be open for
+    /// Removes backups, and all chunks that no other one needs. The store must be open for
     /// [`AccessMode::Removes`](crate::AccessMode::Removes).
     ///
     /// # Errors
     ///
-    /// A named backup does not exist, or the manifest of a remaining backup cannot be read.
-    pub fn remove_backups(&self, names: &[String]) -> Result<u64, StoreError> {
+    /// A named backup does not exist, or the manifest of a remaining backup is damaged.
+    pub fn remove_backups(&self, names: &[String]) -> Result<Removal, StoreError> {
         let all = self.list_backup_names()?;
         // Only the names are checked, so that a damaged backup can be removed too.
         if let Some(name) = names.iter().find(|name| !all.contains(name)) {
             return Err(StoreError::NoBackup { name: name.clone(), path: self.backend().display_path("") });
         }
-        let other_names = Vec::from_iter(all.into_iter().filter(|other| !names.contains(other)));
-        let others = other_names.iter().map(|other| self.read_manifest(other)).collect::<Result<Vec<_>, _>>()?;
-        let needed: BTreeSet<String> = others.iter().flat_map(Manifest::chunks).map(ChunkId::file_path).collect();
+        let mut staying = BTreeMap::new();
+        for name in all.iter().filter(|name| !names.contains(name)) {
+            staying.insert(name.clone(), self.read_manifest_unless_cold(name)?);
+        }
+        self.check_lock()?;
         names.iter().try_for_each(|name| self.backend().remove(&manifest_path(name)))?;
         self.backend().sync(&directory_name_set([MANIFESTS_DIR]))?;
-        for name in self.standalone_backup_names()?.iter().filter(|name| !other_names.contains(name)) {
+        let (mut refused, mut removal) =
+            (BTreeMap::from_iter(self.backend().take_refused_removals()), Removal::default());
+        for name in names {
+            if let Some(error) = refused.remove(&manifest_path(name)) {
+                removal.refused.push(error);
+                staying.insert(name.clone(), self.read_manifest_unless_cold(name)?);
+            } else {
+                removal.names.push(name.clone());
+            }
+        }
+        removal.cold = staying.iter().find(|(_, backup)| backup.is_none()).map(|(name, _)| name.clone());
+        if removal.cold.is_none() {
+            let (names, backups): (Vec<_>, Vec<_>) =
+                staying.into_iter().filter_map(|(name, backup)| Some((name, backup?))).unzip();
+            self.remove_unneeded_files((&names, &backups), &mut removal)?;
+        }
+        Ok(removal)
+    }
+
+    fn read_manifest_unless_cold(&self, name: &str) -> Result<Option<Manifest>, StoreError> {
+        match self.read_manifest(name) {
+            Err(StoreError::Cold { .. }) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Removes the files that none of these backups needs, and counts them in `removal`.
+    fn remove_unneeded_files(
+        &self,
+        (names, backups): (&[String], &[Manifest]),
+        removal: &mut Removal,
+    ) -> Result<(), StoreError> {
+        for name in self.standalone_backup_names()?.iter().filter(|name| !names.contains(name)) {
             self.backend().remove(&format!("{STANDALONE_DIR}/{name}"))?;
         }
-        self.prune_log(&self.backups_with_archive(&other_names, &others)?)?;
+        self.prune_log(&self.backups_with_archive(names, backups)?)?;
         self.backend().remove_temp_files()?;
-        let mut freed = 0;
-        for file in self.backend().list_recursive(CHUNKS_DIR)?.iter().filter(|file| !needed.contains(&file.name)) {
+        let needed: BTreeSet<String> = backups.iter().flat_map(Manifest::chunks).map(ChunkId::file_path).collect();
+        let mut chunks = self.backend().list_recursive(CHUNKS_DIR)?;
+        chunks.retain(|file| !needed.contains(&file.name));
+        for file in &chunks {
             self.check_lock()?;
             self.backend().remove(&file.name)?;
-            freed += file.bytes;
         }
         self.backend().sync(&BTreeSet::new())?;
-        Ok(freed)
+        let refused = BTreeMap::from_iter(self.backend().take_refused_removals());
+        let (kept, freed): (Vec<_>, Vec<_>) = chunks.iter().partition(|file| refused.contains_key(&file.name));
+        removal.freed_bytes = freed.iter().map(|file| file.bytes).sum();
+        removal.protected_bytes = kept.iter().map(|file| file.bytes).sum();
+        Ok(())
     }
 }
 
@@ -107,7 +193,7 @@ mod tests {
     }
 
     fn remove(path: &Path, name: &str) -> Result<u64, StoreError> {
-        open(path, AccessMode::Removes)?.remove_backups(&[name.to_owned()])
+        Ok(open(path, AccessMode::Removes)?.remove_backups(&[name.to_owned()])?.freed_bytes)
     }
 
     fn chunks(store: &Store) -> usize {

@@ -7,6 +7,7 @@ use dstore_config::Period;
 use crate::error::StoreError;
 use crate::files::AccessMode;
 use crate::location::StoreLocation;
+use crate::remove::Removal;
 use crate::store::Store;
 
 /// The minimum time between two backups taken by `--follow` for both to count towards `--keep` when it prunes. Some must count, or a store
@@ -39,14 +40,14 @@ impl Retention {
     }
 
     /// Removes the backups that no rule keeps. `now_ms` is the time of the backup that was just taken, and `follows`
-    /// says whether an archiver took it. Returns the names of the removed backups.
+    /// says whether an archiver took it.
     ///
     /// # Errors
     ///
     /// The store cannot be read or written, or another process uses it.
-    pub fn prune_backups(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> Result<Vec<String>, StoreError> {
+    pub fn prune_backups(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> Result<Removal, StoreError> {
         if !self.has_rules() {
-            return Ok(Vec::new());
+            return Ok(Removal::default());
         }
         let store = Store::open(place, AccessMode::Reads)?;
         let (names, mut backups) = (store.list_backup_names()?, Vec::new());
@@ -72,6 +73,10 @@ impl Retention {
                 }
                 // A damaged backup may be of any cluster.
                 Err(StoreError::Damaged { .. }) => exempt.extend(self.cluster_id.as_ref().map(|_| name)),
+                // So may one in cold storage, and it may be its cluster's last before the period.
+                Err(StoreError::Cold { .. }) => {
+                    exempt.extend((self.cluster_id.is_some() || self.keep_for.is_some()).then_some(name));
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -82,12 +87,12 @@ impl Retention {
         let old = old.iter().filter(|name| !exempt.contains(name)).cloned();
         let (mut kept, names): (Vec<_>, Vec<_>) = old.partition(|name| by_hand.contains(&name));
         kept.retain(|name| !standalone.contains(name));
-        if !names.is_empty() || !kept.is_empty() {
-            let store = Store::open(place, AccessMode::Removes)?;
-            store.mark_standalone(&kept)?;
-            store.remove_backups(&names)?;
+        if names.is_empty() && kept.is_empty() {
+            return Ok(Removal::default());
         }
-        Ok(names)
+        let store = Store::open(place, AccessMode::Removes)?;
+        store.mark_standalone(&kept)?;
+        store.remove_backups(&names)
     }
 
     /// The index of the oldest backup that the retention rules keep. All newer backups are kept too.
@@ -128,8 +133,8 @@ mod tests {
         drop(store);
         let all = Retention { keep_for: Some(Period(10)), ..Retention::default() };
         let own = Retention { cluster_id: Some("own".to_owned()), ..all.clone() };
-        assert_eq!(own.prune_backups(&place, 100, false).unwrap(), ["003"]);
-        assert_eq!(all.prune_backups(&place, 100, false).unwrap(), ["001"]);
+        assert_eq!(own.prune_backups(&place, 100, false).unwrap().names, ["003"]);
+        assert_eq!(all.prune_backups(&place, 100, false).unwrap().names, ["001"]);
     }
 
     #[test]

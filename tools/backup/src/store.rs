@@ -9,20 +9,21 @@
 //! DIR/standalone/NAME     a file for each backup whose archive may be removed: see [`crate::remove`]
 //! DIR/chunks/ab/ab01...   records, compressed by Zstandard; the name is the SHA-256 of the uncompressed bytes
 //! DIR/log/...             what was written after the backups: see [`crate::archive`]
+//! DIR/ends/...            where that archive ends
 //! ```
 //!
 //! Chunks and manifests are written atomically, so an interrupted backup leaves only complete chunks, which the next backup reuses.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crate::chunk::{CHUNKS_DIR, ChunkId};
 use crate::compression::{COMPRESSED_FILE_BYTES_MAX, check_file_size_limit, compress, decompress};
 use crate::encryption::BLOCK_OVERHEAD_BYTES;
 use crate::error::{StoreError, io_error_context};
-use crate::files::{AccessMode, FileContent, StorageBackend, StoreLock};
-use crate::format_file::check_format;
+use crate::files::{AccessMode, FileContent, LOG_DIR, NoLock, RESTORE_POINTS_DIR, StorageBackend, StoreLock, lock};
+use crate::format_file::{check_format, has_format_size};
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::read_ahead::READ_AHEAD_BYTES_MAX;
@@ -36,9 +37,9 @@ const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 pub struct Store {
     place: StoreLocation,
     files: Arc<dyn StorageBackend>,
-    /// The same files without encryption, for `FORMAT` only.
+    /// The same files without encryption.
     raw_files: Arc<dyn StorageBackend>,
-    claim: Box<dyn StoreLock>,
+    claim: Mutex<Box<dyn StoreLock>>,
 }
 
 impl Store {
@@ -48,17 +49,78 @@ impl Store {
     ///
     /// The location is not a backup store, cannot be read, has another key or none, or another process holds a conflicting lock.
     pub fn open(place: &StoreLocation, purpose: AccessMode) -> Result<Store, StoreError> {
-        let adds = purpose == AccessMode::Adds;
-        let raw_files = place.open_raw(adds)?;
-        check_format(&*raw_files, place.key(), adds)?;
-        let claim = raw_files.acquire_lock(purpose)?;
-        Ok(Store { place: place.clone(), files: place.encrypt(raw_files.clone()), raw_files, claim })
+        Store::open_or_create(place, purpose, purpose == AccessMode::Adds)
+    }
+
+    /// Opens a store, and locks it for `purpose`. With `creates`, an empty directory or bucket becomes a new store.
+    pub(crate) fn open_or_create(
+        place: &StoreLocation,
+        purpose: AccessMode,
+        creates: bool,
+    ) -> Result<Store, StoreError> {
+        let store = Store::of_backend(place, place.open_raw(creates)?);
+        store.check_format(creates)?;
+        *lock(&store.claim) = store.raw_files.acquire_lock(purpose)?;
+        Ok(store)
+    }
+
+    /// Opens a place without a lock, and without checking that it is a store.
+    pub(crate) fn open_unchecked(place: &StoreLocation) -> Result<Store, StoreError> {
+        Ok(Store::of_backend(place, place.open_raw(false)?))
+    }
+
+    fn of_backend(place: &StoreLocation, raw_files: Arc<dyn StorageBackend>) -> Store {
+        let files = place.encrypt(raw_files.clone());
+        Store { place: place.clone(), files, raw_files, claim: Mutex::new(Box::new(NoLock)) }
+    }
+
+    /// Whether `place` has a backup. That needs no key, and writes nothing.
+    ///
+    /// # Errors
+    ///
+    /// The place cannot be read. A directory that does not exist is no error.
+    pub fn has_backups(place: &StoreLocation) -> Result<bool, StoreError> {
+        if place.as_directory().is_some_and(|path| matches!(path.try_exists(), Ok(false))) {
+            return Ok(false);
+        }
+        Ok(!Store::open_unchecked(place)?.list_backup_names()?.is_empty())
+    }
+
+    /// Checks the store's format and key. If `FORMAT` is in cold storage, its size and a manifest that decrypts stand in for it.
+    fn check_format(&self, creates: bool) -> Result<(), StoreError> {
+        let key = self.place.key();
+        let cold = match check_format(&*self.raw_files, key, creates) {
+            Err(cold @ StoreError::Cold { .. }) => cold,
+            checked => return checked,
+        };
+        let fits = has_format_size(&*self.raw_files, key)?
+            && (key.is_none() || self.list_backup_names()?.iter().rev().any(|name| self.read_manifest(name).is_ok()));
+        if fits { Ok(()) } else { Err(cold) }
     }
 
     /// Fails if this process's lease on the backup store has expired. Without the lease, another process may have removed files that this
     /// process needs.
     pub(crate) fn check_lock(&self) -> Result<(), StoreError> {
-        if self.claim.is_held() { Ok(()) } else { Err(StoreError::LeaseExpired { path: self.files.display_path("") }) }
+        let is_held = lock(&self.claim).is_held();
+        if is_held { Ok(()) } else { Err(StoreError::LeaseExpired { path: self.files.display_path("") }) }
+    }
+
+    /// Whether a file exists outside cold storage. Reads only its beginning.
+    pub(crate) fn is_readable(&self, name: &str) -> Result<bool, StoreError> {
+        match self.raw_files.read(name, 0) {
+            Err(error) if error.is_too_large() => Ok(true),
+            Err(StoreError::Cold { .. }) => Ok(false),
+            read => Ok(read?.is_some()),
+        }
+    }
+
+    /// The ids of the clusters that have an archive here, according to the names of the directories.
+    ///
+    /// # Errors
+    ///
+    /// The store cannot be read.
+    pub fn archived_cluster_ids(&self) -> Result<BTreeSet<String>, StoreError> {
+        Ok(&self.clusters_in(LOG_DIR)? | &self.clusters_in(RESTORE_POINTS_DIR)?)
     }
 
     /// The location of the store.
@@ -99,14 +161,14 @@ impl Store {
         Manifest::decode(&text).map_err(|why| self.damaged_file_error(&file, why))
     }
 
-    /// The backups of one cluster with their names, oldest first, except those with a damaged manifest. Manifests are read lazily.
+    /// The backups of one cluster with their names, oldest first, except those whose manifest is damaged or cold. Manifests are read lazily.
     pub(crate) fn backups_of_cluster(
         &self,
         cluster_id: &str,
     ) -> Result<impl DoubleEndedIterator<Item = Result<(String, Manifest), StoreError>>, StoreError> {
         Ok(self.list_backup_names()?.into_iter().filter_map(move |name| match self.read_manifest(&name) {
             Ok(backup) => (backup.cluster_id() == cluster_id).then_some(Ok((name, backup))),
-            Err(StoreError::Damaged { .. } | StoreError::NoBackup { .. }) => None,
+            Err(StoreError::Damaged { .. } | StoreError::Cold { .. } | StoreError::NoBackup { .. }) => None,
             Err(error) => Some(Err(error)),
         }))
     }
@@ -141,6 +203,11 @@ impl Store {
     ///
     /// The manifest cannot be written, or a chunk is missing.
     pub fn commit_backup(&self, name: &str, manifest: &Manifest) -> Result<(), StoreError> {
+        // A claim may lapse during a long backup. That is harmless if all chunks are found under a new one.
+        if self.check_lock().is_err() {
+            self.files.sync(&BTreeSet::new())?;
+            *lock(&self.claim) = self.raw_files.acquire_lock(AccessMode::Adds)?;
+        }
         // Sync all chunk directories: another process may have written some chunks without syncing them.
         let mut of_chunks = directory_name_set(manifest.chunks().map(|id| format!("{CHUNKS_DIR}/{}", id.directory())));
         if !of_chunks.is_empty() {
@@ -167,7 +234,7 @@ impl Store {
             .map_err(io_error_context("write", &self.files.display_path(&file)))?;
         self.check_lock()?;
         // Two processes with different keys may both have found the place empty. Only the one whose `FORMAT` stayed may commit.
-        check_format(&*self.raw_files, self.place.key(), false)?;
+        self.check_format(false)?;
         self.files.write(&file, text)?;
         self.files.sync(&directory_name_set([MANIFESTS_DIR, ""]))?;
         self.check_lock()?;

@@ -28,6 +28,7 @@ use crate::download::BackupDownload;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::first_split::FirstSplit;
+use crate::gaps::Gap;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position, is_error_reply};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
@@ -144,6 +145,10 @@ pub enum BackupProgress<'a> {
     Note(&'a str),
     /// A line for the user about a minor step that has failed.
     Warning(&'a str),
+    /// The archiver's new backup ends this gap.
+    Gap(&'a Gap),
+    /// The place has lost files under the running archiver, as this line says. A new backup follows.
+    FilesLost(&'a str),
     /// The snapshot's records are being downloaded.
     Reading {
         /// The node that the records come from.
@@ -219,6 +224,7 @@ pub(crate) fn take_backup(
                 begins_archive: false,
                 is_by_node: session.cluster.is_own_node,
                 is_at_first_split: split_ms.is_some(),
+                has_end_records: false,
             };
             let manifest = manifest.with_recovery_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;

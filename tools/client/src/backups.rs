@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use dstore_storage::date::time;
 use serde::Serialize;
 
+/// A running archiver reports the archive's end twice in this time.
+const UNWATCHED_AFTER_MS: u64 = 60_000;
+
 /// What one node knows of backups, or what all know together. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct BackupSummary {
@@ -29,7 +32,7 @@ pub struct ArchiveSummary {
     pub target: String,
     /// The id of the node that archives; none for `dstore backup --follow`, or while no node does.
     pub node: Option<String>,
-    /// The earliest restorable time.
+    /// The earliest restorable time, if an archiver has lately read it from the place.
     pub earliest_ms: Option<u64>,
     /// The archiver's current failure.
     pub failure: Option<String>,
@@ -73,14 +76,25 @@ impl BackupSummary {
                 given_up: Vec::from_iter(given_up),
             })
         };
-        Some(BackupSummary {
+        let mut summary = BackupSummary {
             backup_to: text("dstore_backup_to"),
             last_backup_ms: positive("dstore_backup_last_ms"),
             archived_until_ms: positive("dstore_archive_until_ms"),
             archives: (0..).map_while(archive).collect(),
             log_left_s: number("dstore_archive_log_left_seconds"),
             is_log_kept: positive("dstore_archive_log_entries").is_some(),
-        })
+        };
+        summary.forget_unwatched(number("server_time_usec").unwrap_or(0) / 1000);
+        Some(summary)
+    }
+
+    /// Clears the earliest time of each archive that no archiver reads any more. The cluster keeps the last report, but the files may be gone.
+    pub fn forget_unwatched(&mut self, now_ms: u64) {
+        if now_ms.saturating_sub(self.archived_until_ms.unwrap_or(0)) > UNWATCHED_AFTER_MS {
+            for archive in self.archives.iter_mut().filter(|archive| archive.node.is_none()) {
+                archive.earliest_ms = None;
+            }
+        }
     }
 
     /// Combines what the nodes know. The one with the latest times describes the archives: another may be cut off.
@@ -140,7 +154,8 @@ impl ArchiveSummary {
             None => "not the nodes' backup_to".to_owned(),
         };
         let reach = self.earliest_ms.map(|ms| format!("; the cluster can go back to {} UTC", time(ms)));
-        lines.push(format!("backups to {}: {runner}{}", self.target, reach.unwrap_or_default()));
+        let reach = reach.as_deref().unwrap_or("; no backup has lately been seen there");
+        lines.push(format!("backups to {}: {runner}{reach}", self.target));
         lines.extend(self.silent_since_ms.map(|ms| {
             format!(
                 "  nothing has archived there since about {} UTC; KV.BACKUP KEEP with this place releases the logs",
@@ -172,6 +187,18 @@ mod tests {
         assert!(report(&["dstore_backup_to:\ndstore_backup_last_ms:0"]).unwrap().contains("--backup-to"));
         let waiting = "\nbackups to /b: no node runs them yet\nno backup is complete yet\n";
         assert_eq!(report(&["dstore_backup_to:/b", "dstore_backup_to:"]).unwrap(), waiting);
+    }
+
+    #[test]
+    fn a_way_back_is_promised_only_while_an_archiver_reads_the_place() {
+        let promises = |node: &str, now_s: u64| {
+            let info = format!(
+                "dstore_backup_to:\ndstore_archive0_target:/b\ndstore_archive0_earliest_ms:1\ndstore_archive_until_ms:1000\n\
+                 dstore_archive0_node:{node}\nserver_time_usec:{now_s}000000"
+            );
+            report(&[&info]).unwrap().contains("can go back")
+        };
+        assert_eq!([promises("", 30), promises("", 62), promises("1", 62)], [true, false, true]);
     }
 
     #[test]

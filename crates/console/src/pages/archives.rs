@@ -46,10 +46,13 @@ pub(super) fn rows(backups: &BackupSummary, now_ms: u64) -> Vec<Row> {
 
 fn reach(backups: &BackupSummary, now_ms: u64) -> String {
     let at = |ms: u64| format!("{} UTC, {} ago", time(ms), period(now_ms.saturating_sub(ms) / 1000));
+    let mut backups = backups.clone();
+    backups.forget_unwatched(now_ms);
     match (backups.archives.iter().filter_map(|archive| archive.earliest_ms).min(), backups.last_backup_ms) {
         (Some(earliest_ms), _) => at(earliest_ms),
-        // An older `dstore backup` reports only its last backup.
-        (None, Some(backup_ms)) => format!("at least {}", at(backup_ms)),
+        (None, Some(backup_ms)) => {
+            format!("unknown, since no backup has lately been seen. The last was of {}", at(backup_ms))
+        }
         (None, None) if backups.backup_to.is_none() && backups.archives.is_empty() => NO_BACKUP.to_owned(),
         (None, None) => "no backup is complete yet".to_owned(),
     }

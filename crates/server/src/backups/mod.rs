@@ -23,7 +23,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, anyhow, ensure};
-use dstore_backup::{BackupKey, StoreLocation};
+use dstore_backup::{BackupKey, Store, StoreLocation};
 use dstore_config::identity::node_text;
 use dstore_config::{BackupConfig, Config};
 use dstore_driver::{InternalMail, Mail};
@@ -54,7 +54,7 @@ struct BackupJob {
 }
 
 impl Backups {
-    /// Checks the place, gives it the spelling that the tools use, and reads the key. Returns `None` without `backup_to`. A place that is only unreachable is no error, since the node
+    /// Checks the place, gives it the spelling that the tools use, and reads the key. Returns `None` without `backup_to`. A place that is only unreachable is no error, since a member
     /// must start during an outage of the bucket too.
     ///
     /// # Errors
@@ -68,6 +68,26 @@ impl Backups {
         // The backlog comes from the quarter of the memory that is for overhead. Further entries wait in the logs on disk.
         let upload_backlog_bytes_max = (node_config.node.memory_bytes_max / 64).min(256 << 20);
         Ok(Some(Backups { config: config.clone(), place: place.with_key(key), upload_backlog_bytes_max }))
+    }
+
+    /// Checks that a new cluster may be founded: the place must have no backups. If it has, the data directory was probably lost, and
+    /// clients would take the empty cluster for the old one.
+    ///
+    /// # Errors
+    ///
+    /// The place has backups, or cannot be read.
+    pub fn check_unused(&self) -> anyhow::Result<()> {
+        let place = &self.place;
+        let is_used = Store::has_backups(place).context(
+            "no new cluster is founded until backup_to can be read, since it may have the backups of a lost one",
+        )?;
+        ensure!(
+            !is_used,
+            "no new cluster is founded, because backup_to has the backups of an earlier one: {place}. To get its data back, run \
+             `dstore restore` into the data directory. If that cluster still runs, start this node with --join. To begin with no \
+             data, give backup_to a new place"
+        );
+        Ok(())
     }
 
     /// Starts the thread that competes for the lease. At an orderly shutdown, the loop behind `mailbox` waits briefly for the archiver.

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use dstore_backup::{
-    AccessMode, BackupProgress, BackupStatusReporter, BackupTask, Manifest, Retention, SourceCluster, Store,
-    StoreError, find_gaps_to_report, store_backup,
+    AccessMode, BackupStatusReporter, BackupTask, Manifest, Retention, SourceCluster, Store, StoreError,
+    find_gaps_to_report, store_backup,
 };
 use dstore_config::Period;
 
@@ -99,8 +99,7 @@ impl<'a> Schedule<'a> {
             cluster_id: Some(self.job.cluster_id.clone()),
         };
         match retention.prune_backups(&self.job.place, newest.snapshot_time_ms(), false) {
-            Ok(names) if names.is_empty() => {}
-            Ok(names) => log_progress(&BackupProgress::Removed(&names)),
+            Ok(removal) => removal.show(&mut log_progress),
             // A restore or an undo may be reading the store. That is no failure.
             Err(StoreError::InUse { .. }) => self.due = self.due.min(Instant::now() + RETRY_INTERVAL),
             Err(error) => return Err(error),

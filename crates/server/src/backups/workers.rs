@@ -164,6 +164,11 @@ pub(super) fn log_progress(progress: &BackupProgress<'_>) {
         BackupProgress::CaughtUp => tracing::info!("backups: all ranges have caught up"),
         BackupProgress::Note(text) => tracing::info!("backups: {text}"),
         BackupProgress::Warning(text) | BackupProgress::NoSpool(text) => tracing::warn!("backups: {text}"),
+        BackupProgress::Gap(gap) => {
+            let (from, to) = (time(gap.period.from_ms), time(gap.period.to_ms));
+            tracing::warn!("backups: the archive has a gap from {from} until {to} UTC");
+        }
+        BackupProgress::FilesLost(text) => tracing::warn!("backups: {text}. A new backup follows"),
         BackupProgress::Failed(why) => tracing::warn!("backups: {why}: trying again"),
         BackupProgress::BackupStarts
         | BackupProgress::Reading { .. }

@@ -117,6 +117,11 @@ pub fn establish_membership(dir: DataDir, config: &ClusterConfig) -> anyhow::Res
     }
 }
 
+/// Whether [`establish_membership`] would try to found a cluster that is not planned yet.
+pub fn would_found(dir: &DataDir, config: &ClusterConfig) -> bool {
+    config.join.is_empty() && dir.identity().is_none_or(|identity| matches!(identity.membership, Membership::New))
+}
+
 /// Stores that the node of `dir` was removed from its cluster.
 ///
 /// # Errors

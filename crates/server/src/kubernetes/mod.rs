@@ -55,6 +55,7 @@ impl Pod {
         &self,
         mut dir: DataDir,
         config: &mut Config,
+        check_founding: &dyn Fn() -> anyhow::Result<()>,
     ) -> anyhow::Result<(DataDir, Bootstrapped)> {
         // The zone comes first: a member that waits for it would be missed.
         if let Some(machine) = self.config.machine() {
@@ -62,7 +63,7 @@ impl Pod {
             dir.node_or_new()?;
             config.cluster.place = start::place(&self.api, machine, &dir)?;
         }
-        let (dir, bootstrapped) = start::become_member(&self.api, &self.config, dir, &config.cluster)?;
+        let (dir, bootstrapped) = start::become_member(&self.api, &self.config, dir, &config.cluster, check_founding)?;
         self.member.get_or_init(|| bootstrapped.identity);
         Ok((dir, bootstrapped))
     }

@@ -26,6 +26,7 @@ pub(super) fn become_member(
     pod: &PodConfig,
     mut dir: DataDir,
     config: &ClusterConfig,
+    check_founding: &dyn Fn() -> anyhow::Result<()>,
 ) -> anyhow::Result<(DataDir, Bootstrapped)> {
     bootstrap::set_aside_if_lost(&mut dir)?;
     match dir.identity().map(|identity| identity.membership.clone()) {
@@ -50,7 +51,7 @@ pub(super) fn become_member(
     let node = dir.node_or_new()?;
     let mut report = Report::new("waiting to start");
     loop {
-        match advance(api, pod, node, config.voters_max) {
+        match advance(api, pod, node, config.voters_max, check_founding) {
             Ok(Step::Write(_)) => continue,
             Ok(Step::Wait(why)) => report.say(why),
             Err(error) => report.say(format!("{error:#}")),
@@ -71,13 +72,21 @@ pub(super) fn become_member(
     }
 }
 
-/// Reads the record, and tries the write that is due. The pod acts only on what it has read.
-fn advance(api: &Api, pod: &PodConfig, node: NodeId, founders_max: usize) -> anyhow::Result<Step> {
+/// Reads the record, and tries the write that is due. The pod acts only on what it has read. Each write is a step towards a new cluster,
+/// so `check_founding` must allow it.
+fn advance(
+    api: &Api,
+    pod: &PodConfig,
+    node: NodeId,
+    founders_max: usize,
+    check_founding: &dyn Fn() -> anyhow::Result<()>,
+) -> anyhow::Result<Step> {
     let ((record, revision), replicas) = (api.record()?, api.replicas()?);
     let fresh = ClusterId(random::nonzero_u128()?);
     let newcomer = Newcomer { ordinal: pod.ordinal(), node, replicas, founders_max, fresh };
     let step = record.step(&newcomer).with_context(|| damaged(api))?;
     if let Step::Write(new) = &step {
+        check_founding()?;
         api.replace(revision, new)?;
     }
     Ok(step)
@@ -97,7 +106,7 @@ fn join(
     let name = api.record_name();
     tracing::info!(
         "joining cluster {cluster}. If all its volumes are gone and you want an empty cluster, delete the ConfigMap {name}, \
-         then the pods"
+         then the pods. With backup_to, also give it a new place"
     );
     // Pods beyond `replicas` are members until they have drained.
     let count = api.replicas().unwrap_or(0).saturating_add(config.voters_max).clamp(2, CONTACTS_MAX);

@@ -73,7 +73,7 @@ impl Bucket {
     }
 
     fn backup_tool(&self, subcommand: &str) -> String {
-        run(&mut self.service.dstore(&["backup", subcommand, &self.place]), b"")
+        run(&mut self.service.dstore(&["backup", subcommand, &self.place, "--allow-gap"]), b"")
     }
 
     /// Waits until the archive has every write until now.

@@ -219,6 +219,7 @@ fn a_new_backup_after_a_truncated_log_waits_for_the_bucket() {
     following.signal(Signal::CONT);
     following.wait("it archives again", |said| said.matches("archiving").count() == 2);
     write(&server, 0..10);
-    assert!(following.stop().unwrap().contains("AccessDenied"));
+    let said = following.stop().unwrap_err();
+    assert!(said.contains("AccessDenied") && said.contains("the archive has a gap from"), "{said}");
     assert_eq!(keys(&restore(&scratch, &service.url(), &[place]).0), 11);
 }

@@ -8,6 +8,7 @@ mod faults;
 mod http;
 mod outage;
 mod program;
+mod rules;
 mod service;
 
 use std::process::{Command, Stdio};

@@ -4,6 +4,7 @@
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER             the entries after INDEX, in frames
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER-LAST-TIME   the same up to LAST: everything that was acknowledged until TIME, in ms
 //! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
+//! DIR/ends/CLUSTER/...                           how far each writer has come (`ends.rs`)
 //! ```
 //!
 //! A file consists of *frames*: compressed, checksummed batches of entries. WRITER is a random id of the archiving process. Each of a
@@ -13,6 +14,7 @@
 //! tear only the last frame. S3 objects cannot grow, so a bucket gets a new file of the second form every few seconds. Readers accept both
 //! forms everywhere. So do older releases, which parse everything after INDEX as the writer.
 
+mod ends;
 mod file;
 mod frame;
 mod points;
@@ -20,6 +22,7 @@ mod read;
 mod upload;
 mod write;
 
+pub use self::ends::{ArchiveEndCheck, ArchiveLoss};
 pub(crate) use self::points::MultiRangeArchiveWriter;
 pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;

@@ -517,8 +517,8 @@ impl Store {
                 let needed =
                     backups.iter().filter(is_own).map(|backup| self.count_obsolete_leading_files(&run, backup));
                 let needed = match needed.collect::<Result<Vec<usize>, _>>() {
-                    // A damaged archive must not prevent the removal of backups.
-                    Err(StoreError::Damaged { .. }) => 0,
+                    // A damaged or cold archive must not prevent the removal of backups.
+                    Err(StoreError::Damaged { .. } | StoreError::Cold { .. }) => 0,
                     needed => needed?.into_iter().min().unwrap_or(run.len()),
                 };
                 let may_grow = |file: &LogFile| (file.end, file.next_after) == (None, None) && !is_abandoned(file);
@@ -538,7 +538,8 @@ impl Store {
         // A bucket has no open files, so use the last file's age to tell if the archiver stopped.
         let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
         if has_writer_stopped
-            && self.find_last_restore_point(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms)
+            && (last.end.is_some_and(|end| end.covered_ms < *at_ms)
+                || self.find_last_restore_point(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms))
         {
             return Ok(run.len());
         }

@@ -232,7 +232,27 @@ impl Store {
                 }
             }
         }
-        self.prune_multi_range_archives(backups)
+        self.prune_multi_range_archives(backups)?;
+        self.prune_end_records(backups)
+    }
+
+    /// Returns the last time that a replay after `backup` reaches, or 0, and the gap that ends it there, if there is one. It reads the whole
+    /// log of a single range, since a file may be shorter than the next one's name says.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read, or is damaged.
+    pub fn find_end_of_replay(&self, backup: &Manifest) -> Result<(u64, Option<StoreError>), StoreError> {
+        let end = match backup.ranges.first().filter(|_| !backup.uses_restore_points()) {
+            Some(range) => self.read_log((backup, range), u64::MAX, |_| Ok(ControlFlow::Continue(()))),
+            None => self.plan_replay(backup, u64::MAX).map(|plan| plan.end_ms().unwrap_or(0)),
+        };
+        match end {
+            Err(
+                gap @ (StoreError::NotArchived { covered_ms: ms, .. } | StoreError::Interrupted { end_ms: ms, .. }),
+            ) => Ok((ms, Some(gap))),
+            end => Ok((end?, None)),
+        }
     }
 
     fn log_directories(&self) -> Result<Vec<String>, StoreError> {
@@ -305,7 +325,7 @@ impl Store {
         Ok(ControlFlow::Continue(end))
     }
 
-    fn scan_log_file_end(&self, file: &LogFile, content: &[u8]) -> Result<LogFileEnd, StoreError> {
+    pub(super) fn scan_log_file_end(&self, file: &LogFile, content: &[u8]) -> Result<LogFileEnd, StoreError> {
         let flow = self.for_each_log_frame(file, content, |_, _| Ok::<_, StoreError>(ControlFlow::Continue(())))?;
         Ok(flow.continue_value().expect("nothing breaks"))
     }

@@ -9,6 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use super::ends::EndRecorder;
+use super::file::LogFileEnd;
+use crate::error::StoreError;
 use crate::files::{StorageBackend, lock};
 
 /// Pause before an upload is repeated, after the S3 client has used up its retries or the service has refused the file.
@@ -19,6 +22,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct UploadStatus {
     /// Every write that was acknowledged until this time is durably stored.
     pub(crate) covered_ms: u64,
+    /// The name of the file that was stored last.
+    pub(crate) last_file: Option<String>,
     /// Memory used by the queued files.
     pub(crate) backlog_bytes: usize,
     /// The last upload error of the first queued file.
@@ -31,6 +36,7 @@ pub(crate) struct UploadStatus {
 struct Upload {
     name: String,
     content: Vec<u8>,
+    end: LogFileEnd,
     covered_ms: u64,
 }
 
@@ -48,13 +54,21 @@ pub(super) struct UploadQueue {
 }
 
 impl UploadQueue {
-    pub(super) fn start(files: Arc<dyn StorageBackend>) -> UploadQueue {
+    pub(super) fn start(files: Arc<dyn StorageBackend>, recorder: EndRecorder) -> UploadQueue {
         let ((queue, waiting), stored) = (mpsc::channel::<Upload>(), Arc::<Mutex<UploadStatus>>::default());
         let uploads = UploadQueue { queue, stored: stored.clone() };
         thread::spawn(move || {
             let warn = |why| lock(&stored).failure = Some(why);
             for upload in waiting {
-                while let Err(error) = files.append(&upload.name, &upload.content, &warn) {
+                let mut is_uploaded = false;
+                let mut store = || -> Result<(), StoreError> {
+                    if !is_uploaded {
+                        files.upload_once(&upload.name, &upload.content, &warn)?;
+                        is_uploaded = true;
+                    }
+                    recorder.record(upload.end, &warn)
+                };
+                while let Err(error) = store() {
                     if Arc::strong_count(&stored) == 1 {
                         return;
                     }
@@ -64,16 +78,17 @@ impl UploadQueue {
                 }
                 let mut stored = lock(&stored);
                 let backlog_bytes = stored.backlog_bytes - upload.memory_bytes();
-                *stored = UploadStatus { covered_ms: upload.covered_ms, backlog_bytes, ..UploadStatus::default() };
+                let (covered_ms, last_file) = (upload.covered_ms, Some(upload.name));
+                *stored = UploadStatus { covered_ms, last_file, backlog_bytes, ..UploadStatus::default() };
             }
         });
         uploads
     }
 
     /// Queues an archive file for upload. The queue is unbounded, so the caller must limit how much it adds.
-    pub(super) fn push(&self, name: String, mut content: Vec<u8>, covered_ms: u64) {
+    pub(super) fn push(&self, name: String, mut content: Vec<u8>, end: LogFileEnd, covered_ms: u64) {
         content.shrink_to_fit();
-        let upload = Upload { name, content, covered_ms };
+        let upload = Upload { name, content, end, covered_ms };
         lock(&self.stored).backlog_bytes += upload.memory_bytes();
         self.queue.send(upload).expect("the thread runs as long as the queue exists");
     }

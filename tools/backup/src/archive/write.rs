@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::file::{LogFileEnd, log_file_name, range_log_directory, restore_points_directory};
+use super::ends::{ArchiveId, EndRecorder};
+use super::file::{LogFileEnd, log_file_name};
 use super::frame;
 use super::upload::{UploadQueue, UploadStatus};
 use crate::error::{StoreError, io_error_context};
@@ -24,6 +25,9 @@ pub(crate) struct ArchiveWriter {
     files: Arc<dyn StorageBackend>,
     directory: String,
     writer: u64,
+    recorder: EndRecorder,
+    /// In a local directory, the file that was appended to last, and its size then.
+    last_file: Option<(String, u64)>,
     /// The log index just before the current file's first entry. The next two fields hold that file's size and end position.
     after: u64,
     bytes: usize,
@@ -46,20 +50,36 @@ struct UploadBatch {
 impl ArchiveWriter {
     /// Creates a writer for a range's entries after the index `after`. Nothing is written yet.
     pub(crate) fn new(files: Arc<dyn StorageBackend>, cluster: &str, range: u64, after: u64) -> ArchiveWriter {
-        ArchiveWriter::in_directory(files, range_log_directory(cluster, range), after)
+        ArchiveWriter::for_archive(files, &ArchiveId::of_range(cluster, range), after)
     }
 
     /// Creates a writer for an archive that holds the logs of several ranges. These logs share no index, so positions such as `after` are
     /// frame numbers, which the `points` module derives from timestamps.
     pub(super) fn new_multi_range(files: Arc<dyn StorageBackend>, cluster: &str, after: u64) -> ArchiveWriter {
-        ArchiveWriter::in_directory(files, restore_points_directory(cluster), after)
+        ArchiveWriter::for_archive(files, &ArchiveId::of_all_ranges(cluster), after)
     }
 
-    fn in_directory(files: Arc<dyn StorageBackend>, directory: String, after: u64) -> ArchiveWriter {
-        let batch =
-            || UploadBatch { frames: Vec::new(), due: Instant::now(), uploads: UploadQueue::start(files.clone()) };
+    fn for_archive(files: Arc<dyn StorageBackend>, archive: &ArchiveId, after: u64) -> ArchiveWriter {
+        let (directory, writer) = (archive.directory(), random_id());
+        let recorder = EndRecorder::new(files.clone(), archive, writer);
+        let batch = || UploadBatch {
+            frames: Vec::new(),
+            due: Instant::now(),
+            uploads: UploadQueue::start(files.clone(), recorder.clone()),
+        };
         let (batch, end) = ((!files.supports_append()).then(batch), LogFileEnd { last: after, covered_ms: 0 });
-        ArchiveWriter { files, directory, writer: random_id(), after, bytes: 0, end, complete_ms: None, batch }
+        ArchiveWriter {
+            files,
+            directory,
+            writer,
+            recorder,
+            last_file: None,
+            after,
+            bytes: 0,
+            end,
+            complete_ms: None,
+            batch,
+        }
     }
 
     /// The index of the last appended entry.
@@ -93,9 +113,7 @@ impl ArchiveWriter {
             .map_err(io_error_context("write", &self.files.display_path(&self.directory)))?;
         match &mut self.batch {
             Some(batch) => batch.frames.extend_from_slice(&frame),
-            None => {
-                self.files.append(&log_file_name(&self.directory, self.after, self.writer, None), &frame, &|_| {})?
-            }
+            None => self.append_to_file(&frame, LogFileEnd { last, covered_ms })?,
         }
         (self.bytes, self.end) = (self.bytes + frame.len(), LogFileEnd { last, covered_ms });
         if self.bytes >= FILE_ROTATION_BYTES {
@@ -103,6 +121,21 @@ impl ArchiveWriter {
             (self.after, self.bytes) = (last, 0);
         }
         Ok(())
+    }
+
+    /// Appends a frame to the current file in a local directory, and records the new end.
+    fn append_to_file(&mut self, frame: &[u8], end: LogFileEnd) -> Result<(), StoreError> {
+        // An append would create a deleted file anew, without its beginning.
+        if let Some((name, bytes)) = &self.last_file
+            && self.files.append_offset(name)? < *bytes
+        {
+            return Err(StoreError::Vanished { path: self.files.display_path(name) });
+        }
+        let name = log_file_name(&self.directory, self.after, self.writer, None);
+        self.files.append(&name, frame, &|_| {})?;
+        let bytes = self.files.append_offset(&name)?;
+        self.last_file = Some((name, bytes.max(1)));
+        self.recorder.record(end, &|_| {})
     }
 
     /// Whether the upload interval has passed, so that the caller should upload the buffered log entries with [`ArchiveWriter::flush`].
@@ -115,7 +148,7 @@ impl ArchiveWriter {
         let complete_ms = self.all_ranges_appended_until_ms();
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.frames.is_empty()) else { return };
         let name = log_file_name(&self.directory, self.after, self.writer, Some(self.end));
-        batch.uploads.push(name, std::mem::take(&mut batch.frames), complete_ms);
+        batch.uploads.push(name, std::mem::take(&mut batch.frames), self.end, complete_ms);
         batch.due = Instant::now() + UPLOAD_INTERVAL;
         (self.after, self.bytes) = (self.end.last, 0);
     }
@@ -123,7 +156,11 @@ impl ArchiveWriter {
     pub(crate) fn upload_status(&self) -> UploadStatus {
         match &self.batch {
             Some(batch) => batch.uploads.upload_status(),
-            None => UploadStatus { covered_ms: self.all_ranges_appended_until_ms(), ..UploadStatus::default() },
+            None => UploadStatus {
+                covered_ms: self.all_ranges_appended_until_ms(),
+                last_file: self.last_file.as_ref().map(|(name, _)| name.clone()),
+                ..UploadStatus::default()
+            },
         }
     }
 }

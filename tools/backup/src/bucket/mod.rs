@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `remote` | the requests: signed by `reqsign`, checked, and retried by `backon` |
+//! | `claim` | keeps removals apart from new backups |
 //! | `xml` | errors and listings |
 //! | `endpoint` | where the bucket is |
 //! | `providers` | where credentials come from |
@@ -13,6 +14,7 @@
 //! Writes and removals run concurrently in the background, to hide S3's latency. They are known to be durable only
 //! after `sync`.
 
+mod claim;
 mod credentials;
 mod endpoint;
 mod host;
@@ -24,23 +26,15 @@ mod xml;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::thread;
 
+pub use self::claim::CLAIM_TTL;
+use self::claim::{Claim, ClaimDeadline};
 use self::http::CONCURRENT_REQUESTS_MAX;
 use self::remote::S3Client;
 use crate::error::{StoreError, io_error_context};
-use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock, lock, now_ms, random_id};
-
-/// The directory of leases: one file for each process that adds or removes files. The process renews its lease by
-/// rewriting the file.
-const LEASES_DIR: &str = "claims";
-const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
-/// A lease expires if it is not renewed for this time: its process is assumed to have crashed.
-const LEASE_TTL_MS: u64 = 10 * 60_000;
+use crate::files::{AccessMode, DirEntry, NoLock, StorageBackend, StoreLock, lock};
 
 /// The S3 implementation of `StorageBackend`. Writes and removals run in the background, and `sync` waits for them.
 #[derive(Debug)]
@@ -50,6 +44,10 @@ pub(crate) struct Bucket {
     /// The cached names of existing files, grouped by top-level directory. The method `has` fills the cache on its first lookup, writes add
     /// names, and `sync` clears the cache.
     known: Mutex<HashMap<String, HashSet<String>>>,
+    /// The removals that the bucket has refused.
+    refused: Arc<Mutex<Vec<(String, StoreError)>>>,
+    /// The deadline of this process's latest claim.
+    deadline: Mutex<Option<Arc<ClaimDeadline>>>,
 }
 
 /// Tracks the S3 uploads and deletions that run on background threads.
@@ -71,7 +69,13 @@ struct InFlightRequestState {
 impl Bucket {
     pub(crate) fn new(name: &str, prefix: &str) -> io::Result<Bucket> {
         let remote = Arc::new(S3Client::new(name, prefix).map_err(|error| io::Error::other(format!("{error:#}")))?);
-        Ok(Bucket { remote, running: Arc::default(), known: Mutex::default() })
+        Ok(Bucket {
+            remote,
+            running: Arc::default(),
+            known: Mutex::default(),
+            refused: Arc::default(),
+            deadline: Mutex::default(),
+        })
     }
 
     /// Runs an S3 request on a new thread. First waits until fewer than [`CONCURRENT_REQUESTS_MAX`] requests are in flight.
@@ -163,92 +167,52 @@ impl StorageBackend for Bucket {
     }
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {
-        let name = name.to_owned();
-        self.spawn_request(move |remote| remote.delete(&name))
+        let (name, refused, deadline) = (name.to_owned(), self.refused.clone(), lock(&self.deadline).clone());
+        self.spawn_request(move |remote| {
+            // Once the claim has lapsed, a new backup may count on the file.
+            match remote.delete(&name, &|| deadline.as_ref().is_none_or(|deadline| deadline.is_held())) {
+                Err(error @ StoreError::Io { .. }) => lock(&refused).push((name, error)),
+                result => result?,
+            }
+            Ok(())
+        })
     }
 
-    /// Writes this process's lease file before listing the others. So if two processes race, at least one sees the
-    /// conflict.
+    fn take_refused_removals(&self) -> Vec<(String, StoreError)> {
+        std::mem::take(&mut lock(&self.refused))
+    }
+
     fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError> {
-        let kind = match purpose {
-            // Readers take no lease. A concurrent removal may make their read fail, but cannot corrupt the store.
-            AccessMode::Reads => return Ok(Box::new(NoLease)),
-            AccessMode::Adds => "adds",
-            AccessMode::Removes => "removes",
-        };
-        let name = format!("{LEASES_DIR}/{kind}-{:016x}", random_id());
-        let claimed = BucketLease::new(self.remote.clone(), self.running.clone(), name.clone())?;
-        let claims = self.list(LEASES_DIR)?;
-        let now_ms = claims.iter().find(|claim| claim.name == name).map_or(0, |claim| claim.changed_ms);
-        let conflicts = |claim: &DirEntry| {
-            let is_unexpired = claim.changed_ms + LEASE_TTL_MS > now_ms;
-            let excludes = purpose == AccessMode::Removes || claim.file_name().starts_with("removes");
-            claim.name != name && is_unexpired && excludes
-        };
-        if claims.iter().any(conflicts) {
-            return Err(StoreError::InUse { path: self.display_path(""), may_be_dead: true });
+        // Readers take no claim. A concurrent removal may make their read fail, but cannot corrupt the store.
+        if purpose == AccessMode::Reads {
+            return Ok(Box::new(NoLock));
+        }
+        let (claim, ended) = Claim::acquire(&self.remote, purpose)?;
+        *lock(&self.deadline) = Some(claim.deadline.clone());
+        let claimed = BucketLock { running: self.running.clone(), claim };
+        if purpose == AccessMode::Removes {
+            ended.iter().try_for_each(|name| self.remove(name))?;
         }
         Ok(Box::new(claimed))
     }
 }
 
+/// A claim that is released only after all background requests have ended, since they may delete files.
 #[derive(Debug)]
-struct NoLease;
-
-impl StoreLock for NoLease {}
-
-/// This process's lease on a backup store in S3, represented by a file in the bucket. A background thread renews the lease by rewriting the
-/// file, and deletes the file when this value is dropped.
-#[derive(Debug)]
-struct BucketLease {
+struct BucketLock {
     running: Arc<InFlightRequests>,
-    /// When the lease was last renewed. [`u64::MAX`] once the lease has expired.
-    renewed_ms: Arc<AtomicU64>,
-    /// Dropping this sender stops the thread that renews the lease.
-    stop_sender: Option<Sender<()>>,
-    thread: Option<JoinHandle<()>>,
+    claim: Claim,
 }
 
-impl BucketLease {
-    fn new(remote: Arc<S3Client>, running: Arc<InFlightRequests>, name: String) -> Result<BucketLease, StoreError> {
-        let renewed_ms = Arc::new(AtomicU64::new(now_ms()));
-        remote.put(&name, &[], &|_| {})?;
-        let ((stop_sender, over), renewed) = (mpsc::channel(), renewed_ms.clone());
-        let thread = thread::spawn(move || {
-            while over.recv_timeout(LEASE_RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let begun_ms = now_ms();
-                if !is_lease_unexpired(renewed.load(Ordering::Relaxed)) {
-                    renewed.store(u64::MAX, Ordering::Relaxed);
-                } else if remote.put(&name, &[], &|_| {}).is_ok() && is_lease_unexpired(renewed.load(Ordering::Relaxed))
-                {
-                    renewed.store(begun_ms, Ordering::Relaxed);
-                }
-            }
-            // If the removal fails, the lease expires after `LEASE_TTL_MS`.
-            let _ = remote.delete(&name);
-        });
-        Ok(BucketLease { running, renewed_ms, stop_sender: Some(stop_sender), thread: Some(thread) })
-    }
-}
-
-/// Whether a lease that was renewed at `renewed_ms` has not expired, so that other processes still respect it.
-fn is_lease_unexpired(renewed_ms: u64) -> bool {
-    renewed_ms.saturating_add(LEASE_TTL_MS) > now_ms() && renewed_ms != u64::MAX
-}
-
-impl StoreLock for BucketLease {
+impl StoreLock for BucketLock {
     fn is_held(&self) -> bool {
-        is_lease_unexpired(self.renewed_ms.load(Ordering::Relaxed))
+        self.claim.deadline.is_held()
     }
 }
 
-impl Drop for BucketLease {
+impl Drop for BucketLock {
     fn drop(&mut self) {
-        // Keep the store locked until all S3 requests end: they may delete files.
+        // A failure is sticky, so the store's next call still reports it.
         let _ = self.running.wait_until_fewer_in_flight(1);
-        self.stop_sender = None;
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join(); // it does not panic
-        }
     }
 }

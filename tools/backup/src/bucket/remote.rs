@@ -40,6 +40,9 @@ const CREDENTIAL_ERROR_CODES: [&str; 5] =
 const TRANSIENT_S3_ERROR_CODES: [&str; 5] =
     ["BadDigest", "IncompleteBody", "OperationAborted", "RequestTimeout", "XAmzContentSHA256Mismatch"];
 
+/// The kind of error that stands for an object in an archival storage class.
+const COLD_OBJECT: ErrorKind = ErrorKind::ResourceBusy;
+
 /// The error of one attempt at an S3 request, and whether a retry may succeed.
 #[derive(Debug)]
 struct RequestFailure {
@@ -112,8 +115,15 @@ impl S3Client {
 
     /// Uploads a file to the bucket, retrying after transient errors. Passes the reason for each retry to `warn`.
     pub(super) fn put(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
+        let mut is_repeated = false;
         self.retry(("write", name), warn, || {
-            let answer = self.send(Method::PUT, &self.url(name), bytes, 0)?;
+            let may_exist = std::mem::replace(&mut is_repeated, true);
+            let is_stored = || self.get_once(name, bytes.len() as u64).is_ok_and(|it| it.as_deref() == Some(bytes));
+            let answer = match self.send(Method::PUT, &self.url(name), bytes, 0) {
+                // The answer to an earlier attempt was lost, and the bucket refuses to replace the object.
+                Err(failure) if !failure.is_transient && may_exist && is_stored() => return Ok(()),
+                answer => answer?,
+            };
             // S3 confirms a PUT with an ETag and an empty body. Otherwise, verify the upload by reading it back.
             let is_confirmed = answer.headers().contains_key("etag") && answer.body().is_empty();
             if is_confirmed || self.get_once(name, bytes.len() as u64)?.as_deref() == Some(bytes) {
@@ -123,15 +133,20 @@ impl S3Client {
         })
     }
 
-    pub(super) fn delete(&self, name: &str) -> Result<(), StoreError> {
-        self.retry(("remove", name), &|_| {}, || {
+    /// Deletes a file. No attempt begins unless `is_claimed` returns true.
+    pub(super) fn delete(&self, name: &str, is_claimed: &dyn Fn() -> bool) -> Result<(), StoreError> {
+        let is_deleted = self.retry(("remove", name), &|_| {}, || {
+            if !is_claimed() {
+                return Ok(false);
+            }
             // Make sure that the file is gone, or a manifest could remain after its chunks are deleted.
             let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
             if none_if_missing(is_confirmed)? == Some(true) || self.fetch_listing_page(name, "")?.lacks_file(name) {
-                return Ok(());
+                return Ok(true);
             }
             Err(RequestFailure::transient("the service has kept the file"))
-        })
+        })?;
+        if is_deleted { Ok(()) } else { Err(StoreError::LeaseExpired { path: self.display_path("") }) }
     }
 
     /// Lists the files below a directory: recursively, or with `is_flat` only its own files and subdirectories.
@@ -180,6 +195,8 @@ impl S3Client {
         result.map_err(|RequestFailure { error, is_transient }| {
             if is_transient {
                 StoreError::Unavailable { verb, path, error }
+            } else if error.kind() == COLD_OBJECT {
+                StoreError::Cold { path }
             } else {
                 StoreError::Io { verb, path, error }
             }
@@ -231,6 +248,9 @@ impl S3Client {
         was_reached: bool,
     ) -> RequestFailure {
         let (status, is_about_key) = (answer.status().as_u16(), CREDENTIAL_ERROR_CODES.contains(&&code[..]));
+        if code == "InvalidObjectState" {
+            return RequestFailure { error: COLD_OBJECT.into(), is_transient: false };
+        }
         if is_about_key || matches!(status, 401 | 403) {
             lock(&self.credentials).mark_credentials_refused();
         }

@@ -87,6 +87,10 @@ impl StorageBackend for EncryptedBackend {
         self.inner.remove(name)
     }
 
+    fn take_refused_removals(&self) -> Vec<(String, StoreError)> {
+        self.inner.take_refused_removals()
+    }
+
     fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError> {
         self.inner.acquire_lock(purpose)
     }

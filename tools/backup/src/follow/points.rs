@@ -165,7 +165,7 @@ impl BackupSession<'_> {
             points.unconfirmed = None;
             points.has_fallback = false;
             let end = points.logs.last_restore_point().clone();
-            self.finish_polling_round(&mut points.logs.sequence.archive, end, control);
+            self.finish_polling_round(&mut points.logs.sequence.archive, end, control)?;
             self.cluster.spool.discard_if_caught_up(asked.elapsed());
             if ends {
                 return Ok(points.logs.sequence.archive.appended_until_ms());

@@ -12,6 +12,7 @@ use crate::archive::ArchiveWriter;
 use crate::connection::RETRY_INTERVAL;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
+use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::store::Store;
 use crate::take::{BACKUP_STALL_TIMEOUT, BackupProgress, BackupSession, SourceCluster};
@@ -100,7 +101,7 @@ impl ArchiveResumePosition {
     /// A directory cannot be written, or the user may not read the log.
     pub(crate) fn resume_archiving(
         self,
-        cluster: &SourceCluster<'_>,
+        (place, cluster): (&StoreLocation, &SourceCluster<'_>),
         should_stop: &AtomicBool,
         show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<ArchiverOutcome> {
@@ -117,8 +118,12 @@ impl ArchiveResumePosition {
             }
             ArchiverState::Ranges(_) => {}
         }
-        let control =
-            ArchiverControl::new(cluster, (&self.backup, self.gaps.as_ref()), should_stop, CatchUpState::Reading);
+        let control = ArchiverControl::new(
+            (place, cluster),
+            (&self.backup, self.gaps.as_ref()),
+            should_stop,
+            CatchUpState::Reading,
+        )?;
         cluster.reporter.report_now();
         run_archiver_from_state(BackupSession::new(cluster, show), self.tail, &self.backup, control)
     }

@@ -218,7 +218,7 @@ impl BackupSession<'_> {
                 archive.flush();
             }
             let end = log.position();
-            self.finish_polling_round(&mut log.archive, end, control);
+            self.finish_polling_round(&mut log.archive, end, control)?;
             self.progressed = Instant::now();
             if ends {
                 return Ok(now_ms);

@@ -7,12 +7,14 @@ mod timeline;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    AccessMode, ArchiveReporter, BackupProgress, BackupStatusReporter, ClusterMembers, CompletedBackup, Retention,
-    SourceCluster, Spool, Store, StoreLocation, archive_continuously, find_gaps_to_report, store_backup,
+    AccessMode, ArchiveReporter, BackupProgress, BackupStatusReporter, CLAIM_TTL, ClusterMembers, CompletedBackup,
+    Retention, SourceCluster, Spool, Store, StoreError, StoreLocation, archive_continuously, find_gaps_to_report,
+    store_backup,
 };
 use dstore_client::access::ConnectArgs;
 use dstore_client::info::{NodeInfo, VOTER_ROLE_NAME};
@@ -26,7 +28,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use self::history::ListKeyHistory;
-use self::inspect::{describe_lagging_ranges, print_backups, verify_backups_and_logs};
+use self::inspect::{describe_gap, describe_lagging_ranges, print_backups, verify_backups_and_logs};
 use self::timeline::ListEvents;
 use crate::archive_access::ArchiveAccess;
 use crate::key_file::KeyFileArg;
@@ -34,6 +36,8 @@ use crate::progress::ProgressLine;
 
 /// The `nice` increment that lowers the CPU priority of the backup process.
 const NICENESS: i32 = 10;
+/// The pause before a claimed bucket is tried again.
+const CLAIM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Size limit of the temporary file that buffers log entries during a backup. The file also takes at most a quarter of the free disk space.
 const SPOOL_BYTES_MAX: u64 = 16 << 30;
 
@@ -68,6 +72,10 @@ struct TakeBackupArgs {
     #[arg(long)]
     follow: bool,
 
+    /// With --follow, exit with code 0 although this run has left a gap in the archive
+    #[arg(long, requires = "follow")]
+    allow_gap: bool,
+
     /// Afterwards, remove the backups before this many of the newest. Those that --follow has taken do not count
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
@@ -85,6 +93,10 @@ struct PlaceToRead {
 
     #[command(flatten)]
     access: ArchiveAccess,
+
+    /// Exit with code 0 although the archive has a gap, has lost its end, or ends earlier for some ranges
+    #[arg(long)]
+    allow_gap: bool,
 }
 
 impl PlaceToRead {
@@ -123,49 +135,76 @@ impl Backup {
     /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
     pub fn run(self) -> anyhow::Result<Outcome> {
         match self.command {
-            Some(BackupSubcommand::List(place)) => print_backups(&place.open()?)?,
-            Some(BackupSubcommand::Events(events)) => events.run()?,
-            Some(BackupSubcommand::History(history)) => history.run()?,
-            Some(BackupSubcommand::Verify(place)) => verify_backups_and_logs(&place.open()?)?,
-            Some(BackupSubcommand::Remove { place, key, name }) => {
-                let place = key.attach_to(&place)?;
-                let freed = Store::open(&place, AccessMode::Removes)?.remove_backups(std::slice::from_ref(&name))?;
-                say(&format!("{name} is removed, {} are free\n", HumanBytes(freed)));
-            }
-            None => self.take_args.run()?,
+            Some(BackupSubcommand::List(place)) => print_backups(&place.open()?, place.allow_gap),
+            Some(BackupSubcommand::Events(events)) => events.run().map(|()| Outcome::complete()),
+            Some(BackupSubcommand::History(history)) => history.run().map(|()| Outcome::complete()),
+            Some(BackupSubcommand::Verify(place)) => verify_backups_and_logs(&place.open()?, place.allow_gap),
+            Some(BackupSubcommand::Remove { place, key, name }) => remove_backup(&key.attach_to(&place)?, &name),
+            None => self.take_args.run(),
         }
-        Ok(Outcome::complete())
+    }
+}
+
+fn remove_backup(place: &StoreLocation, name: &str) -> anyhow::Result<Outcome> {
+    let mut removal = Store::open(place, AccessMode::Removes)?.remove_backups(&[name.to_owned()])?;
+    if let Some(error) = removal.refused.pop() {
+        return Err(error.into());
+    }
+    say(&format!("{name} is removed, {} are free\n", HumanBytes(removal.freed_bytes)));
+    Ok(removal.describe_leftovers().map_or_else(Outcome::complete, Outcome::incomplete))
+}
+
+/// Repeats `step` while a claim in a bucket blocks it, for as long as the claim of a killed process lasts.
+fn outlast_dead_claim<T>(mut step: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + CLAIM_TTL + CLAIM_POLL_INTERVAL;
+    loop {
+        let is_last = Instant::now() >= deadline;
+        let result = step();
+        let error = result.as_ref().err().and_then(anyhow::Error::downcast_ref);
+        if is_last || !matches!(error, Some(StoreError::InUse { may_be_dead: true, .. })) {
+            return result;
+        }
+        std::thread::sleep(CLAIM_POLL_INTERVAL);
     }
 }
 
 impl TakeBackupArgs {
-    fn run(self) -> anyhow::Result<()> {
+    fn run(self) -> anyhow::Result<Outcome> {
         let place = self.key.attach_to(&self.place.context("a place for the backup is needed")?)?;
         let cluster = lower_priority_and_throttle(self.connect.target()?, self.rate);
         let retention = Retention { keep: self.keep, keep_for: self.keep_for, cluster_id: None };
-        if self.follow { follow(&place, cluster, &retention) } else { back_up_once(&place, &cluster, &retention) }
+        if self.follow {
+            follow(&place, cluster, &retention, self.allow_gap)
+        } else {
+            back_up_once(&place, &cluster, &retention)
+        }
     }
 }
 
 /// Takes one backup, removes old ones, and tells the cluster.
-fn back_up_once(place: &StoreLocation, cluster: &SourceCluster<'_>, retention: &Retention) -> anyhow::Result<()> {
+fn back_up_once(place: &StoreLocation, cluster: &SourceCluster<'_>, retention: &Retention) -> anyhow::Result<Outcome> {
     let mut line = ProgressLine::new();
     let show = &mut |progress: &BackupProgress<'_>| show_backup_progress(&mut line, progress);
-    let backup = store_backup(place, cluster, show)?.1.manifest;
-    let removed = retention.prune_backups(place, backup.snapshot_time_ms(), false);
-    if let Ok(names @ [_, ..]) = removed.as_deref() {
-        show(&BackupProgress::Removed(names));
+    let backup = outlast_dead_claim(|| store_backup(place, cluster, show))?.1.manifest;
+    let removed = outlast_dead_claim(|| Ok(retention.prune_backups(place, backup.snapshot_time_ms(), false)?));
+    if let Ok(removal) = &removed {
+        removal.show(show);
     }
     let gaps = find_gaps_to_report(place, &backup, show);
     drop(line);
     if let Err(error) = BackupStatusReporter::new(cluster, &backup, gaps.as_ref()).report_backup() {
         complain(&format!("note: the cluster's metrics may not show this backup: {error:#}"));
     }
-    removed.map(drop).context("the new backup is complete, but old ones were not removed")
+    removed.map(|_| Outcome::complete()).context("the new backup is complete, but old ones were not removed")
 }
 
-/// Archives the log until SIGINT or SIGTERM arrives.
-fn follow(place: &StoreLocation, mut cluster: SourceCluster<'_>, retention: &Retention) -> anyhow::Result<()> {
+/// Archives the log until SIGINT or SIGTERM arrives. The outcome lacks the gaps that this run has left, and the files lost under it.
+fn follow(
+    place: &StoreLocation,
+    mut cluster: SourceCluster<'_>,
+    retention: &Retention,
+    allows_gap: bool,
+) -> anyhow::Result<Outcome> {
     cluster.spool = Spool::new(create_spool_file);
     cluster.reporter = ArchiveReporter::start(cluster.target.clone(), place)?;
     let (is_stopped, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
@@ -179,15 +218,24 @@ fn follow(place: &StoreLocation, mut cluster: SourceCluster<'_>, retention: &Ret
             "note: a restart of --follow usually takes no backup, and then removes none: also run `dstore backup` regularly",
         );
     }
-    let mut line = ProgressLine::new();
+    let (mut line, mut outcome) = (ProgressLine::new(), Outcome::complete());
     let covered_ms = archive_continuously(place, &cluster, retention, &is_stopped, &mut |progress| {
         if matches!(progress, BackupProgress::ArchiverStarts | BackupProgress::ArchiverEnded) {
             ends_at_once.store(*progress == BackupProgress::ArchiverEnded, Ordering::Relaxed);
         }
+        if let BackupProgress::Gap(gap) = *progress {
+            outcome.lacks_unless_accepted(
+                format!("the archive has a {}", describe_gap(gap)),
+                "--allow-gap",
+                allows_gap,
+            );
+        } else if let BackupProgress::FilesLost(what) = *progress {
+            outcome.lacks_unless_accepted(what, "--allow-gap", allows_gap);
+        }
         show_backup_progress(&mut line, progress);
     })?;
     line.print_message(&format!("stopped: everything until {} UTC is archived", time(covered_ms)));
-    Ok(())
+    Ok(outcome)
 }
 
 /// Creates the file that buffers log entries during a backup, and returns it with its size limit. The file is unlinked, so it never
@@ -240,6 +288,8 @@ fn show_backup_progress(line: &mut ProgressLine, progress: &BackupProgress<'_>) 
         }
         BackupProgress::Removed(names) => line.print_message(&format!("removed: {}", names.join(", "))),
         BackupProgress::Note(text) => line.print_message(text),
+        BackupProgress::Gap(gap) => line.print_message(&describe_gap(gap)),
+        BackupProgress::FilesLost(text) => line.print_message(&format!("{text}: a new backup follows")),
         BackupProgress::Warning(text) => complain(&format!("note: {text}")),
         BackupProgress::Reading { node, keys, keys_total, read_bytes, written_bytes } => line.show(|since| {
             let share = (keys as f64 / keys_total.max(1) as f64).clamp(0.001, 1.0);

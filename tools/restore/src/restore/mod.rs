@@ -12,6 +12,7 @@ mod merge;
 mod moment;
 mod part;
 pub(crate) mod partial;
+mod selection;
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -42,6 +43,7 @@ pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;
 use self::part::NodeRestorePart;
+pub(crate) use self::selection::BackupSelection;
 use crate::debug::recover::write_batch_with_retries;
 use crate::key_file::{KeyFileArg, place_arguments};
 use crate::progress::ProgressLine;
@@ -68,24 +70,8 @@ pub struct Restore {
     nodes: Option<u16>,
 
     /// Restore only this part, as --nodes has printed it
-    #[arg(long, value_name = "PART", conflicts_with_all = ["at", "to"])]
+    #[arg(long, value_name = "PART", conflicts_with_all = ["at", "to", "cluster"])]
     part: Option<NodeRestorePart>,
-}
-
-/// Which state of the backups to restore.
-#[derive(Args, Default)]
-pub(crate) struct BackupSelection {
-    /// Restore exactly this backup: its name, or the beginning of it, for the newest of these [default: everything that is archived]
-    #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
-    at: Option<String>,
-
-    /// Restore what was written until this time, in UTC unless it has an offset. It must be archived: see `dstore backup --follow`
-    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse_last_included_ms)]
-    to: Option<u64>,
-
-    /// Go on even if some ranges end earlier in the archive, and lack their parts of transactions
-    #[arg(long)]
-    i_know_that_transactions_are_torn: bool,
 }
 
 /// Why records could not be restored.
@@ -112,6 +98,8 @@ pub(crate) struct RestorePlan {
     /// The backup's manifest, which lists its ranges and their chunks.
     pub manifest: Manifest,
     replay: LogReplayExtent,
+    /// The losses that the user has accepted.
+    pub accepted: Outcome,
 }
 
 /// How far the archived log is replayed after the backup.
@@ -149,7 +137,7 @@ impl RestorePlan {
             Some(ms) => LogReplayExtent::ToTime(ms),
             None => LogReplayExtent::Nothing,
         };
-        Ok(RestorePlan { name, manifest, replay })
+        Ok(RestorePlan { name, manifest, replay, accepted: Outcome::complete() })
     }
 
     /// If the restored data will not be consistent across ranges, returns which ranges' logs end early and which transactions are
@@ -259,14 +247,13 @@ impl Restore {
     pub fn run(mut self) -> anyhow::Result<Outcome> {
         self.place = self.key.attach_to(&self.place)?;
         match (&self.data_dir, &self.part) {
-            (Some(path), None) => self.restore_onto_single_node(path)?,
-            (Some(path), Some(part)) => self.restore_one_node_of_cluster(path, part)?,
-            (None, _) => self.print_per_node_restore_plan(self.nodes.unwrap_or(1))?,
+            (Some(path), None) => self.restore_onto_single_node(path),
+            (Some(path), Some(part)) => self.restore_one_node_of_cluster(path, part),
+            (None, _) => self.print_per_node_restore_plan(self.nodes.unwrap_or(1)),
         }
-        Ok(Outcome::complete())
     }
 
-    fn restore_onto_single_node(&self, path: &Path) -> anyhow::Result<()> {
+    fn restore_onto_single_node(&self, path: &Path) -> anyhow::Result<Outcome> {
         let (store, choice) = self.source.open(&self.place)?;
         let RestorePlan { name, manifest, .. } = &choice;
         let (node, plan) = plan_alone("")?;
@@ -289,30 +276,32 @@ impl Restore {
             plan.cluster,
             path.display()
         ));
-        Ok(())
+        Ok(choice.accepted)
     }
 
-    fn print_per_node_restore_plan(&self, count: u16) -> anyhow::Result<()> {
+    fn print_per_node_restore_plan(&self, count: u16) -> anyhow::Result<Outcome> {
         let (_, choice) = self.source.open(&self.place)?;
         let parts = NodeRestorePart::plan_for_nodes(count, (&choice.name, &choice.manifest), choice.restore_point())?;
         say(&format!(
             "To restore the state of {} UTC, run one of these commands on each machine:\n",
             time(choice.restore_point_time_ms())
         ));
+        let flags = self.source.consent_flags();
         for part in parts {
-            say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", place_arguments(&self.place)));
+            say(&format!("  dstore restore {} --part {part}{flags} --data-dir DIR\n", place_arguments(&self.place)));
         }
         if let Some(settlement) = choice.inconsistency_at_restore_point() {
             complain(&format!("note: {}", partial::describe_restore_inconsistency(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
-        Ok(())
+        Ok(choice.accepted)
     }
 
-    fn restore_one_node_of_cluster(&self, path: &Path, part: &NodeRestorePart) -> anyhow::Result<()> {
+    fn restore_one_node_of_cluster(&self, path: &Path, part: &NodeRestorePart) -> anyhow::Result<Outcome> {
         let (store, (name, point_ms)) =
             (Store::open(&self.place, AccessMode::Reads)?, part.backup_name_and_replay_ms());
-        let choice = RestorePlan::new(&store, name.to_owned(), store.read_manifest(name)?, point_ms)?;
+        let mut choice = RestorePlan::new(&store, name.to_owned(), store.read_manifest(name)?, point_ms)?;
+        self.source.check_ranges_end_together(&mut choice)?;
         let (all, node) = (part.assign_ranges_to_nodes(&choice.manifest)?, part.node_id());
         ensure!(
             choice.restore_point().map(|point| point.at_ms) == point_ms,
@@ -354,7 +343,7 @@ impl Restore {
             node_text(node),
             path.display()
         ));
-        Ok(())
+        Ok(choice.accepted)
     }
 }
 
@@ -400,30 +389,6 @@ fn open_empty_data_dir(path: &Path) -> anyhow::Result<DataDir> {
     Ok(dir)
 }
 
-impl BackupSelection {
-    /// Opens the backup store, and chooses the backup and the log to restore according to `--at` and `--to`.
-    ///
-    /// # Errors
-    ///
-    /// No backup matches, its manifest is damaged, or the state has incomplete transactions that the user has not accepted.
-    pub(crate) fn open(&self, place: &StoreLocation) -> anyhow::Result<(Store, RestorePlan)> {
-        let store = Store::open(place, AccessMode::Reads)?;
-        let choice = self.choose_restore_plan(&store)?;
-        if let Some(settlement) = choice.inconsistency_at_restore_point() {
-            partial::check_torn_transactions(settlement, self.i_know_that_transactions_are_torn)?;
-        }
-        Ok((store, choice))
-    }
-
-    fn choose_restore_plan(&self, store: &Store) -> anyhow::Result<RestorePlan> {
-        let (name, manifest) = match self.to {
-            Some(until_ms) => newest_backup_at_or_before(store, until_ms, |_| true)?,
-            None => backup_by_name_prefix(store, self.at.as_deref().unwrap_or_default())?,
-        };
-        RestorePlan::new(store, name, manifest, self.at.is_none().then_some(self.to.unwrap_or(u64::MAX)))
-    }
-}
-
 /// The name and manifest of the newest backup that is no later than `until_ms` and satisfies `fits`.
 ///
 /// # Errors
@@ -455,8 +420,7 @@ pub(crate) fn newest_backup_at_or_before(
 ///
 /// No backup matches, or its manifest is damaged.
 pub(crate) fn backup_by_name_prefix(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
-    // Accept a date and time too, by converting its separators to those of backup names.
-    let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.location());
+    let (beginning, shown) = (selection::name_prefix(beginning), store.location());
     let name = store.list_backup_names()?.into_iter().rfind(|name| name.starts_with(&beginning));
     let name = name.with_context(|| match &beginning[..] {
         "" => format!("there is no backup in {shown}"),
