@@ -38,6 +38,11 @@ impl<A: Application> Net<A> {
         self.connection(id).map(|connection| &connection.peer)
     }
 
+    /// The name in the peer's TLS certificate, if the listener [reads names](crate::TlsServer::with_peer_names).
+    pub fn peer_name(&self, id: ConnectionId) -> Option<bytes::Bytes> {
+        self.connection(id)?.tls.as_ref()?.peer_name()
+    }
+
     /// This machine's address of the connection. `None` if it is not open or not over TCP.
     pub fn local_address(&self, id: ConnectionId) -> Option<SocketAddr> {
         self.poller.local_address(self.connection(id)?.socket?)

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use dstore_testkit::process::{Dstore, PATIENCE, Server, dstore_program, run, run_to_end};
 use dstore_testkit::python;
@@ -104,27 +104,22 @@ fn stock_clients_talk_to_it() {
     assert!(String::from_utf8_lossy(&without.stderr).contains("this port is for clients with TLS"), "{without:?}");
 }
 
-/// Adds an authority to those in `dir`, and makes a certificate for a client that it has signed and that has expired.
-fn make_expired(dir: &Path) {
+/// Adds an authority to those in `dir`.
+fn add_authority(dir: &Path) -> Issuer<'static, KeyPair> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "another authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = KeyPair::generate().unwrap();
     let both = [std::fs::read_to_string(dir.join("ca.crt")).unwrap(), params.self_signed(&authority).unwrap().pem()];
     std::fs::write(dir.join("ca.crt"), both.concat()).unwrap();
-    let issuer = Issuer::new(params, authority);
-    let mut params = CertificateParams::default();
-    (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
-    let key = KeyPair::generate().unwrap();
-    std::fs::write(dir.join("expired.crt"), params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
-    std::fs::write(dir.join("expired.key"), key.serialize_pem()).unwrap();
+    Issuer::new(params, authority)
 }
 
 #[test]
 fn clients_without_a_valid_certificate_are_refused_and_the_reason_is_logged() {
     let scratch = Scratch::new("tls");
     let (dir, other) = (certificates(&scratch, "certificates"), certificates(&scratch, "other"));
-    make_expired(&dir);
+    issue(&dir, &add_authority(&dir), ("expired", "client"), 1_600_000_000);
     let server = start(&scratch, &dir, &[]);
     let refused = |command: &mut Command, why: &str| {
         let Output { stdout, .. } = run_to_end(command.args(["set", "k", "v"]), b"");
@@ -146,6 +141,48 @@ fn clients_without_a_valid_certificate_are_refused_and_the_reason_is_logged() {
     let told = [plain.stdout, plain.stderr].concat();
     assert!(String::from_utf8_lossy(&told).contains("this port is for clients with TLS"), "{told:?}");
     assert_eq!(cli(&server, &dir, &["dbsize"]), "0");
+}
+
+/// Makes `NAME.crt` and `NAME.key` in `dir`, with this common name and valid until this Unix time.
+fn issue(dir: &Path, issuer: &Issuer<'_, KeyPair>, (name, common_name): (&str, &str), expires_s: u64) {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.distinguished_name.push(DnType::OrganizationName, "default");
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires_s);
+    std::fs::write(dir.join(format!("{name}.crt")), params.signed_by(&key, issuer).unwrap().pem()).unwrap();
+    std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
+}
+
+#[test]
+fn a_certificate_names_its_user_and_its_sessions_resume_until_it_expires() {
+    let now_s = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for threads in ["0", "1"] {
+        let scratch = Scratch::new("tls");
+        let dir = certificates(&scratch, "certificates");
+        let issuer = add_authority(&dir);
+        issue(&dir, &issuer, ("pay", "pay"), now_s() + 86_400);
+        let server = start(&scratch, &dir, &["--tls-auth-clients-user", "cn", "--io-threads", threads]);
+        assert_eq!(cli(&server, &dir, &["acl", "setuser", "pay", "on", "+acl|whoami"]), "OK");
+        assert_eq!(cli(&server, &dir, &["config", "set", "requirepass", "secret"]), "OK");
+        assert!(cli(&server, &dir, &["acl", "whoami"]).starts_with("NOAUTH"));
+        let script = |name: &str| {
+            let mut command = Command::new("python3");
+            command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/security/tickets.py"));
+            command.arg(server.port()).arg(&dir).arg(name);
+            command
+        };
+        run(&mut script("pay"), b"");
+        if threads == "0" {
+            // On a busy machine, the certificate may expire before its session was resumed once.
+            let mut outputs = [2, 8, 32].into_iter().map(|lifetime_s| {
+                let expires_s = now_s() + lifetime_s;
+                issue(&dir, &issuer, ("brief", "pay"), expires_s);
+                run_to_end(script("brief").arg(expires_s.to_string()), b"")
+            });
+            let output = outputs.find(|output| output.status.code() != Some(3)).unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
 }
 
 #[test]

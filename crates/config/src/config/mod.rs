@@ -40,7 +40,7 @@ pub use self::peer::PeerAddress;
 pub use self::period::Period;
 pub use self::pod::PodConfig;
 pub use self::redis_conf::RedisConf;
-pub use self::settings::{AuthClients, NodeConfig, Reads, Settings};
+pub use self::settings::{AuthClients, CertificateUser, NodeConfig, Reads, Settings};
 pub use self::size::ByteSize;
 pub(crate) use self::socket::SocketConfig;
 pub(crate) use self::tls::TlsConfig;

@@ -78,7 +78,7 @@ impl Access {
         let (file, mut users) = (directives.take_path("aclfile")?, directives.take_all("user"));
         let has_users = file.is_some() || users.iter().any(|user| !is_stock_default(user));
         if has_users {
-            self.note("aclfile, user: the cluster stores its users. Some categories allow more here, so convert and load their lines once:");
+            self.note("aclfile, user: the cluster stores its users. Convert and load their lines once:");
             self.note("  dstore convert --users users.acl | redis-cli -h NODE -x KV.LOADUSERS");
         }
         if let Some(file) = &file {
@@ -121,8 +121,13 @@ impl Access {
                     self.set(&name.replace('-', "_"), path);
                 }
             }
-            if let Some(whether) = directives.take_choice("tls-auth-clients", &["yes", "no", "optional"])? {
+            let whether = directives.take_choice("tls-auth-clients", &["yes", "no", "optional"])?;
+            if let Some(whether) = whether {
                 self.set("tls_auth_clients", whether);
+            }
+            let field = directives.take_choice("tls-auth-clients-user", &["CN", "off"])?;
+            if let Some(field) = field.filter(|_| whether != Some("no")) {
+                self.set("tls_auth_clients_user", field);
             }
             let versions = directives.take_text("tls-protocols").map(|versions| versions.to_ascii_lowercase());
             if versions.is_some_and(|versions| !versions.contains("tlsv1.2")) {

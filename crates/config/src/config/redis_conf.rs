@@ -30,7 +30,7 @@ const OF_CLUSTER: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-
 const OF_NODE: &str = "timeout slowlog-log-slower-than slowlog-max-len latency-monitor-threshold acllog-max-len";
 
 /// Directives, and what takes their place.
-const ADVICE: [(&str, &str); 9] = [
+const ADVICE: [(&str, &str); 8] = [
     ("save appendfsync", "every acknowledged write is on disk. For copies, use dstore backup or dstore export"),
     ("replicaof cluster-enabled", "nodes form a cluster with the settings peers and cluster_secret_file"),
     (
@@ -38,7 +38,6 @@ const ADVICE: [(&str, &str); 9] = [
         "NOT in effect. JSON, search, time series and Bloom's types are built in, and other modules cannot be loaded",
     ),
     ("tls-ciphers tls-ciphersuites", "NOT in effect. A node takes AES-GCM and ChaCha20, with forward secrecy"),
-    ("tls-auth-clients-user", "NOT in effect. A client logs in with AUTH"),
     ("tls-key-file-pass", "the key must have no password; openssl pkey removes it"),
     ("tls-ca-cert-dir", "put these certificates into one file, and name it in tls_ca_cert_file"),
     ("logfile syslog-enabled", "the log goes to standard error"),
@@ -238,6 +237,7 @@ mod tests {
             ("bind 10.0.0.1 ::1", "listen [::1]:6379"),
             ("bind 10.0.0.1|port 0|tls-port 1", "tls_listen 10.0.0.1:1|password"),
             ("bind 0.0.0.0|port 0|tls-port 1|tls-auth-clients YES", "tls_listen 127.0.0.1:1|tls_auth_clients yes"),
+            ("port 0|tls-port 1|tls-auth-clients-user cn", "tls_listen 127.0.0.1:1|tls_auth_clients_user CN"),
             ("bind ::*|requirepass a", "listen [::1]:6379|password"),
             ("bind '-10.0.0.2 :: 10.0.0.1'|requirepass a", "listen 10.0.0.1:6379|password"),
             ("bind *|bind 127.0.0.2|requirepass a", "listen 127.0.0.2:6379|password"),

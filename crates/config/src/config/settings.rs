@@ -316,6 +316,11 @@ settings! {
     tls_auth_clients: AuthClients, default AuthClients::Yes,
         redis "tls-auth-clients", get config.tls.as_ref().map_or(AuthClients::Yes, |tls| tls.files.auth_clients).name();
 
+    /// The field of a client's certificate that names its user. Such a client needs no password. [default: off]
+    #[arg(long, value_name = "FIELD", ignore_case = true, help_heading = TLS)]
+    tls_auth_clients_user: CertificateUser, default CertificateUser::Off,
+        redis "tls-auth-clients-user", get config.tls.as_ref().map_or(CertificateUser::Off, |tls| tls.files.user).name();
+
     /// Refuse clients that speak only TLS 1.2. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = TLS)]
     tls13_only: bool, default false;
@@ -453,6 +458,27 @@ impl AuthClients {
             AuthClients::No => "no",
             AuthClients::Optional => "optional",
             AuthClients::Yes => "yes",
+        }
+    }
+}
+
+/// The field of a client's certificate that names its user.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum CertificateUser {
+    /// None: a client logs in with a password.
+    Off,
+    /// The common name of its subject.
+    #[serde(rename = "CN", alias = "cn")]
+    #[value(name = "CN")]
+    CommonName,
+}
+
+impl CertificateUser {
+    fn name(self) -> &'static str {
+        match self {
+            CertificateUser::Off => "off",
+            CertificateUser::CommonName => "CN",
         }
     }
 }

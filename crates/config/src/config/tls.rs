@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 
-use super::settings::{AuthClients, Settings};
+use super::settings::{AuthClients, CertificateUser, Settings};
 
 /// TLS towards clients.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,6 +29,8 @@ pub struct TlsFiles {
     pub authority: Option<PathBuf>,
     /// Whether clients need certificates.
     pub auth_clients: AuthClients,
+    /// The field of a client's certificate that names its user.
+    pub user: CertificateUser,
     /// Whether TLS 1.2 is refused.
     pub is_tls13_only: bool,
 }
@@ -44,6 +46,7 @@ impl TlsConfig {
         if listen.is_none() && !admin {
             if given.into_iter().any(Option::is_some)
                 || settings.tls_auth_clients.is_some()
+                || settings.tls_auth_clients_user.is_some()
                 || settings.tls13_only.is_some()
             {
                 bail!("there are settings for TLS, but no port uses it: give --tls-listen HOST:PORT");
@@ -59,11 +62,18 @@ impl TlsConfig {
                  clients without certificates in with --tls-auth-clients no"
             );
         }
+        let user = settings.tls_auth_clients_user()?;
+        if user != CertificateUser::Off && auth_clients == AuthClients::No {
+            bail!(
+                "tls_auth_clients_user has no effect while clients are not asked for certificates: give --tls-auth-clients yes"
+            );
+        }
         let files = TlsFiles {
             certificate: settings.tls_cert_file.clone().with_context(|| missing("--tls-cert-file FILE"))?,
             key: settings.tls_key_file.clone().with_context(|| missing("--tls-key-file FILE"))?,
             authority,
             auth_clients,
+            user,
             is_tls13_only: settings.tls13_only()?,
         };
         Ok(Some(TlsConfig { listen, admin, files }))
@@ -108,6 +118,7 @@ mod tests {
         let listen = "tls_listen = \"127.0.0.1:1\"\n";
         refused(FILES, "no port uses it");
         refused("tls_auth_clients = \"no\"", "no port uses it");
+        refused(&format!("{listen}{FILES}tls_auth_clients = \"no\"\ntls_auth_clients_user = \"CN\""), "has no effect");
         refused("admin_tls = true", "without admin_listen");
         refused(&format!("{listen}{FILES}"), "--tls-auth-clients no");
         refused(&format!("{listen}tls_auth_clients = \"no\""), "dstore cert");

@@ -12,6 +12,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{Error, InconsistentKeys, RootCertStore, ServerConfig};
 
 use super::provider::provider;
+use super::tickets::Tickets;
 use super::{names, validity};
 use crate::config::{AuthClients, TlsFiles};
 use crate::private::read_key;
@@ -90,9 +91,10 @@ impl Material {
             }
             error => anyhow::Error::new(error).context(format!("the certificate {certificate} with the key {key}")),
         })?;
-        // A resumed session skips the client's certificate, which may have expired since. A full handshake costs less than a millisecond.
+        // The client keeps its session, in a ticket. Sending it also acknowledges the end of the handshake, for which a client with
+        // Nagle's algorithm would wait 40 ms before its first request.
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
+        config.ticketer = Arc::new(Tickets::new()?);
         config.ignore_client_order = true;
         Ok(Loaded { config, expiry, names })
     }

@@ -4,6 +4,7 @@ pub mod files;
 pub mod issue;
 mod names;
 pub mod provider;
+mod tickets;
 mod validity;
 mod watch;
 

@@ -1,12 +1,17 @@
 //! Finds the names and addresses that a certificate is valid for: its subject alternative names (RFC 5280 section 4.2.1.6).
+//! Also finds the common name of its subject.
 
 use std::net::IpAddr;
 
-use super::validity::element;
+use bytes::Bytes;
+
+use super::validity::{VERSION, element};
 
 const EXTENSIONS: u8 = 0xa3;
 /// The object identifier 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+/// The object identifier 2.5.4.3.
+const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 
@@ -23,6 +28,21 @@ pub(super) fn of(certificate: &[u8]) -> Option<Vec<String>> {
         }
     }
     Some(Vec::new())
+}
+
+/// The first common name (CN) of the subject; `None` if there is none, or the certificate is malformed.
+pub(super) fn common_name(certificate: &[u8]) -> Option<Bytes> {
+    let fields = elements(element(element(certificate)?.1)?.1)?;
+    // The serial number, the algorithm, the issuer and the validity come first.
+    let (_, subject) = fields.into_iter().filter(|(tag, _)| *tag != VERSION).nth(4)?;
+    for (_, attributes) in elements(subject)? {
+        for (_, attribute) in elements(attributes)? {
+            if let [(_, COMMON_NAME), (_, name)] = elements(attribute)?[..] {
+                return Some(Bytes::copy_from_slice(name));
+            }
+        }
+    }
+    None
 }
 
 /// Whether two texts name the same host. Case does not count, and an address has several spellings.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::server::ProducesTickets;
 
 /// The cryptography for servers and clients.
 pub fn provider() -> Arc<CryptoProvider> {
@@ -22,4 +23,9 @@ pub fn provider() -> Arc<CryptoProvider> {
         TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
     ];
     CryptoProvider { cipher_suites, ..provider }.into()
+}
+
+/// The encryption of session tickets, with random keys that change every six hours.
+pub(super) fn ticketer() -> Result<Arc<dyn ProducesTickets>, rustls::Error> {
+    ring::Ticketer::new()
 }

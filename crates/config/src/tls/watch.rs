@@ -12,9 +12,9 @@ use dstore_node::CertificateExpiry;
 use dstore_storage::date::time;
 
 use super::files::{Loaded, Material};
-use super::names::is_same;
+use super::names::{common_name, is_same};
 use crate::clock;
-use crate::config::TlsFiles;
+use crate::config::{CertificateUser, TlsFiles};
 
 /// Interval between looks at the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,7 +39,11 @@ impl Certificates {
         let material = Material::read(files)?;
         let fingerprint = material.fingerprint();
         let Loaded { config, expiry, names } = material.load(files)?;
-        let certificates = Certificates { server: TlsServer::new(config), expiry: Arc::new(Mutex::new(expiry)) };
+        let server = match files.user {
+            CertificateUser::Off => TlsServer::new(config),
+            CertificateUser::CommonName => TlsServer::new(config).with_peer_names(common_name),
+        };
+        let certificates = Certificates { server, expiry: Arc::new(Mutex::new(expiry)) };
         let mut watch = Watch {
             files: files.clone(),
             certificates: certificates.clone(),
@@ -157,6 +161,7 @@ mod tests {
             key: dir.join("node.key"),
             authority: Some(dir.join("ca.crt")),
             auth_clients: AuthClients::Yes,
+            user: CertificateUser::Off,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use dstore_net::{CloseReason, Context, Decoded, EventLoop, Mailbox, Net, Protocol, TlsServer};
 use dstore_node::{Now, RoundTicket, SessionId};
 
@@ -57,7 +58,7 @@ impl<P: Platform> Driver<P> {
 
     fn handle_client_event(&mut self, net: &mut Net<Self>, key: Key, event: ClientEvent) {
         match event {
-            ClientEvent::HandshakeDone => self.open_session(net, key),
+            ClientEvent::HandshakeDone(name) => self.open_session(net, key, name),
             ClientEvent::HandshakeFailed(error) => {
                 self.clients.note_failed_handshake(net.now(), &self.io.take_address(key).remote, &error);
             }
@@ -93,9 +94,12 @@ impl<P: Platform> Driver<P> {
         }
     }
 
-    fn open_session(&mut self, net: &mut Net<Self>, key: Key) {
+    fn open_session(&mut self, net: &mut Net<Self>, key: Key, certificate_name: Option<Bytes>) {
         let Some(stub) = self.io.stub(key) else { return };
         let session = self.node.connect(self.platform.now(), self.io.take_address(key));
+        if let Some(name) = certificate_name {
+            self.node.present_certificate(self.platform.now(), session, name);
+        }
         self.io.open(key, session);
         self.clients.set_connection(session, Some(stub));
         if self.node.is_authenticated(session) {
@@ -178,7 +182,7 @@ impl<P: Platform> Protocol<Driver<P>> for Stub {
         let key = *self.key.insert(driver.io.add(id, address, (socket, self.tls.take())));
         driver.limit_sockets(cx.net);
         if is_plain {
-            driver.open_session(cx.net, key);
+            driver.open_session(cx.net, key, None);
         }
     }
 

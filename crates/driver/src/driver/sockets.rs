@@ -100,6 +100,9 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         let session = driver.node.connect(driver.platform.now(), address_of(&driver.clients, cx));
         #[cfg(feature = "planted")]
         let session = driver.planted.take_session().inspect(|_| driver.node.disconnect(session)).unwrap_or(session);
+        if let Some(name) = cx.net.peer_name(cx.id()) {
+            driver.node.present_certificate(driver.platform.now(), session, name);
+        }
         self.open(&mut driver.clients, cx, session, driver.node.is_authenticated(session));
     }
 

@@ -36,7 +36,8 @@ pub(crate) enum Event {
 }
 
 pub(crate) enum ClientEvent {
-    HandshakeDone,
+    /// With the user that the client's certificate names.
+    HandshakeDone(Option<bytes::Bytes>),
     HandshakeFailed(String),
     Input(Input),
     /// The client has closed its sending side, behind requests that are not read yet.

@@ -417,7 +417,7 @@ impl<E: Engine> Protocol<IoThread<E>> for Socket {
 
     fn on_open(&mut self, thread: &mut IoThread<E>, cx: &mut Context<'_, IoThread<E>>) {
         if std::mem::take(&mut self.is_in_handshake) {
-            thread.tell_now(self.key, ClientEvent::HandshakeDone);
+            thread.tell_now(self.key, ClientEvent::HandshakeDone(cx.net.peer_name(cx.id())));
         }
         if !thread.client(self.key).is_some_and(|client| client.may_send()) {
             cx.pause();

@@ -20,7 +20,7 @@ const OBJECT_BYTES_MAX: usize = 1024;
 /// What was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    /// `command`, `key`, `channel`, `database` or `auth`.
+    /// `command`, `key`, `channel`, `database`, `auth` or `tls-cert`.
     pub(crate) reason: &'static str,
     /// `toplevel`, `multi` or `lua`.
     pub(crate) context: &'static str,

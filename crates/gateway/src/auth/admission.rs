@@ -14,6 +14,7 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, DatabaseCount};
 use dstore_wire::SessionId;
 
+use super::certificate::certified_user;
 use super::{Auth, brings_password};
 use crate::env::Env;
 use crate::session::{Login, Session, Sessions};
@@ -72,8 +73,11 @@ impl Auth {
         self.currency.has_outdated(self.version.unwrap_or(0))
     }
 
-    /// A session has begun anew as the user `default`: it has connected, or sent RESET.
+    /// A session has begun anew as the user of its certificate, or as `default`: it has connected, or sent RESET.
     pub(crate) fn begin_session(&mut self, now: Time, session: &mut Session) {
+        if let Some(user) = certified_user(&self.users, session) {
+            session.set_user(user, true);
+        }
         let is_provisional = self.is_in_doubt(now);
         session.login = Login { at: now, credentials: None, is_provisional };
         self.has_provisional |= is_provisional;
@@ -98,6 +102,7 @@ impl Auth {
             .credentials
             .as_ref()
             .and_then(|(name, password)| self.users.get(name).filter(|user| user.accepts_hash(*password)).cloned());
+        let user = user.or_else(|| certified_user(&self.users, session).cloned());
         let is_authenticated = user.is_some() || self.default.is_open();
         if session.is_authenticated() && !is_authenticated {
             session.transaction.end();
@@ -243,6 +248,9 @@ impl Auth {
 
 /// Whether these users would admit a session again, with what it gave when it came in.
 fn would_get_in(users: &Users, session: &Session) -> bool {
+    if let Some(certified) = certified_user(users, session).filter(|_| session.login.credentials.is_none()) {
+        return certified.name() == session.user().name();
+    }
     let password = session.login.credentials.as_ref().map(|(_, password)| *password);
     let user = users.get(session.user().name());
     user.is_some_and(|user| password.map_or(user.is_open(), |password| user.accepts_hash(password)))

@@ -13,6 +13,7 @@ mod acl_log;
 mod admission;
 mod audit;
 mod backoff;
+mod certificate;
 mod change;
 mod console;
 mod currency;
@@ -301,7 +302,7 @@ impl Auth {
     pub(crate) fn log_refusal(&mut self, now: Now, session: &Session, line: &str, refusal: Refusal, config: &Config) {
         let (Refusal { reason, context, object, user }, text) = (&refusal, String::from_utf8_lossy);
         match *reason {
-            "auth" => audit(session, "login refused", || format!("as {}", text(user))),
+            "auth" | "tls-cert" => audit(session, "login refused", || format!("as {}", text(user))),
             _ => audit(session, "refused", || format!("{reason} {} ({context})", text(object))),
         }
         self.log.note(now.wall_ms(), refusal, line.trim_end().to_owned(), config.acl_log_len_max);

@@ -4,6 +4,7 @@
 //! the function that answers it here, and `outcome` takes outcomes back to their session. `runs` does both for many commands at once.
 
 mod backups;
+mod certificate;
 mod console;
 mod cursor_reads;
 mod discovery;

@@ -35,6 +35,8 @@ impl ClientAddress {
 #[derive(Debug, Default)]
 pub(crate) struct Client {
     pub(crate) address: ClientAddress,
+    /// The user that its TLS certificate names, if certificates name users.
+    pub(crate) certificate_name: Option<Bytes>,
     pub(crate) connected_us: u64,
     pub(crate) active_us: u64,
     /// When the client last caught up with reading its replies.

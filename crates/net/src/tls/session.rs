@@ -26,6 +26,9 @@ const SESSION_BYTES: usize = 4 * 1024;
 /// The first byte of every TLS connection: the type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 22;
 
+/// Reads a peer's name from its certificate.
+pub(super) type NameOf = fn(&[u8]) -> Option<Bytes>;
+
 /// The phase of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -76,6 +79,7 @@ pub(crate) struct Session {
     /// sent, so the output's length is right for water marks and limits.
     covered: usize,
     answer_to_plaintext: Bytes,
+    name_of: Option<NameOf>,
     /// Whether anything was received.
     begun: bool,
     /// Timer of the handshake.
@@ -101,10 +105,21 @@ impl Session {
             sent: 0,
             covered: 0,
             answer_to_plaintext,
+            name_of: None,
             begun: false,
             timer: None,
             counted: 0,
         })
+    }
+
+    pub(super) fn with_peer_names(self, name_of: Option<NameOf>) -> Session {
+        Session { name_of, ..self }
+    }
+
+    /// The name in the peer's certificate. None during the handshake, when the peer has not yet proved that it has the key.
+    pub(crate) fn peer_name(&self) -> Option<Bytes> {
+        let name_of = self.name_of.filter(|_| self.phase == Phase::Open)?;
+        name_of(self.tls.peer_certificates()?.first()?)
     }
 
     pub(crate) fn phase(&self) -> Phase {

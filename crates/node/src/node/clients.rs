@@ -18,6 +18,11 @@ impl<E: Engine> Node<E> {
         session
     }
 
+    /// A client that has just connected has a valid certificate that names a user.
+    pub fn present_certificate(&mut self, now: Now, session: SessionId, name: Bytes) {
+        self.gateway.present_certificate(now, session, name);
+    }
+
     /// Opens a session with all rights for a thread of this node's own process. [`Node::disconnect`] ends it.
     pub fn connect_internal(&mut self, now: Now) -> SessionId {
         self.gateway.connect_internal(now)
