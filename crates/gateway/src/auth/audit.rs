@@ -2,7 +2,7 @@
 //! Passwords are kept out of it, and out of MONITOR and the slow log.
 
 use bytes::Bytes;
-use dstore_resp::CommandId;
+use dstore_resp::{CommandId, CommandSpec, parse_i64, split_once};
 
 use crate::session::Session;
 
@@ -21,13 +21,15 @@ pub(crate) fn audit(session: &Session, event: &'static str, what: impl FnOnce() 
 pub(crate) fn text_of(args: &[Bytes]) -> String {
     let mut text = String::new();
     let (is_load, mut hides_next) = (args[0].eq_ignore_ascii_case(b"kv.loadusers"), false);
+    let is_setting = args[0].eq_ignore_ascii_case(b"config");
     for arg in args {
         if text.len() > TEXT_BYTES_MAX {
             return text + " ...";
         }
         let is_name = text.is_empty();
         let is_file = is_load && !arg.eq_ignore_ascii_case(b"FORCE");
-        let is_hidden = !is_name && (std::mem::replace(&mut hides_next, is_password_setting(arg)) || is_file);
+        let is_hidden =
+            !is_name && (std::mem::replace(&mut hides_next, is_setting && is_password_setting(arg)) || is_file);
         let separator = if text.is_empty() { "" } else { " " };
         let shown = match arg.first() {
             _ if is_hidden => "(redacted)".into(),
@@ -39,28 +41,73 @@ pub(crate) fn text_of(args: &[Bytes]) -> String {
     text
 }
 
-/// Whether the value of this setting is a password. Most are Redis's own: dstore refuses them, but clients may try.
+/// Whether the value of this setting may be a password. Clients also try Redis's own, such as `masterauth`, and misspell them.
 fn is_password_setting(name: &[u8]) -> bool {
-    let settings = ["requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass"];
-    settings.iter().any(|setting| name.eq_ignore_ascii_case(setting.as_bytes()))
+    name.windows(4).any(|part| part.eq_ignore_ascii_case(b"pass") || part.eq_ignore_ascii_case(b"auth"))
 }
 
 /// The arguments with passwords replaced; none for a command that has no passwords.
-pub(crate) fn redacted(id: CommandId, args: &[Bytes]) -> Option<Vec<Bytes>> {
-    let hide = |is_hidden: &dyn Fn(usize) -> bool| {
-        let shown = |at| if is_hidden(at) { Bytes::from_static(b"(redacted)") } else { args[at].clone() };
+pub(crate) fn redacted(mut id: CommandId, args: &[Bytes]) -> Option<Vec<Bytes>> {
+    let hide = |from: usize, is_hidden: &dyn Fn(usize) -> bool| {
+        let shown = |at: usize| match at.checked_sub(from) {
+            Some(within) if is_hidden(within) => Bytes::from_static(b"(redacted)"),
+            _ => args[at].clone(),
+        };
         Some((0..args.len()).map(shown).collect())
     };
-    match id {
-        CommandId::Auth | CommandId::KvLoadUsers => hide(&|at| at >= 1),
-        CommandId::AclSetUser | CommandId::KvUser => hide(&|at| at >= 2),
-        CommandId::Hello => {
-            let auth = args.iter().skip(2).position(|arg| arg.eq_ignore_ascii_case(b"AUTH"))? + 2;
-            hide(&|at| at == auth + 1 || at == auth + 2)
+    // Where the innermost request begins.
+    let mut from = 0;
+    while let Some(at) = inner_request_at(id, &args[from..]) {
+        from += at;
+        match CommandSpec::find(args.get(from..)?) {
+            Some(inner) => id = inner.id,
+            // A command that DSTORE lacks may have a password anywhere, as MIGRATE has.
+            None => return hide(from, &|at| at >= 1),
         }
-        CommandId::ConfigSet => hide(&|at| at > 2 && is_password_setting(&args[at - 1])),
+    }
+    let request = &args[from..];
+    match id {
+        CommandId::Auth | CommandId::KvLoadUsers => hide(from, &|at| at >= 1),
+        CommandId::AclSetUser | CommandId::KvUser | CommandId::KvCluster => hide(from, &|at| at >= 2),
+        CommandId::Hello => {
+            let public = public_arguments_of_hello(request);
+            hide(from, &|at| public.binary_search(&at).is_err())
+        }
+        CommandId::ConfigSet | CommandId::KvSetting => {
+            hide(from, &|at| at >= 2 && is_password_setting(&request[at - 1]))
+        }
         _ => None,
     }
+}
+
+/// The position of the request that this one carries among its arguments.
+fn inner_request_at(id: CommandId, args: &[Bytes]) -> Option<usize> {
+    match id {
+        CommandId::AclDryRun => Some(3),
+        CommandId::CommandGetKeys | CommandId::CommandGetKeysAndFlags => Some(2),
+        CommandId::KvOnce => Some(args.len() - split_once(args).1.len()),
+        _ => None,
+    }
+}
+
+/// The positions of the arguments of HELLO that are certainly no credentials. Behind a syntax error, any argument may be a password.
+fn public_arguments_of_hello(args: &[Bytes]) -> Vec<usize> {
+    if args.get(1).is_none_or(|version| !matches!(parse_i64(version), Some(0..=9))) {
+        return vec![0];
+    }
+    let (mut public, mut at) = (vec![0, 1], 2);
+    while let Some(option) = args.get(at) {
+        if option.eq_ignore_ascii_case(b"AUTH") {
+            public.push(at);
+            at += 3;
+        } else if option.eq_ignore_ascii_case(b"SETNAME") {
+            public.extend([at, at + 1]);
+            at += 2;
+        } else {
+            break;
+        }
+    }
+    public
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use dstore_resp::{CommandFlags, CommandSpec};
 use dstore_wire::{Command, Item, Now, SessionId, Work, has_caller};
 
 use super::Gateway;
+use crate::auth::redacted;
 use crate::commands::monitor;
 use crate::env::Env;
 use crate::reply::{OrError, WRONG_OUTCOME, fail};
@@ -41,7 +42,10 @@ impl Gateway {
         if let Some(session) = self.sessions.get(id) {
             self.erasures.note_scripts(now, session, &called);
         }
-        called.shown.iter().for_each(|(db, args)| self.tell_monitors(&monitor::line(now, *db, "lua", args)));
+        for (db, args) in &called.shown {
+            let shown = CommandSpec::find(args).and_then(|spec| redacted(spec.id, args));
+            self.tell_monitors(&monitor::line(now, *db, "lua", shown.as_deref().unwrap_or(args)));
+        }
         for (level, line) in &called.logged {
             match level {
                 0 | 1 => tracing::debug!("a script says: {}", line.escape_ascii()),
