@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::{Categories, CommandId, CommandSpec, Reply, split_once};
 
+use crate::categories::readings;
 use crate::user::User;
 
 /// The most bits of ACL GENPASS.
@@ -10,7 +11,7 @@ const PASSWORD_BITS_MAX: i64 = 4096;
 /// The bits if none are asked for.
 const PASSWORD_BITS: i64 = 256;
 
-/// `ACL CAT [category]`: `None` for all categories.
+/// `ACL CAT [category]`: the commands that `+@category` allows. `None` for the names of all categories.
 pub fn categories(name: Option<&Bytes>) -> Reply {
     let Some(name) = name else {
         return Reply::Array(Categories::all_names().map(Reply::bulk_static).collect());
@@ -19,7 +20,7 @@ pub fn categories(name: Option<&Bytes>) -> Reply {
         let name = &name[..name.len().min(128)];
         return Reply::error(format!("ERR Unknown category '{}'", String::from_utf8_lossy(name)));
     };
-    let commands = CommandSpec::all().iter().filter(|spec| spec.categories().has(category));
+    let commands = CommandSpec::all().iter().filter(|spec| readings(spec).iter().all(|it| it.has(category)));
     Reply::Array(commands.map(|spec| Reply::bulk_static(spec.full_name)).collect())
 }
 

@@ -30,7 +30,7 @@ impl Databases {
         list.split(',').map(number).collect::<Result<_, _>>().map(Databases::Only)
     }
 
-    fn has(&self, db: u8) -> bool {
+    pub(crate) fn has(&self, db: u8) -> bool {
         match self {
             Databases::All => true,
             Databases::Only(numbers) => numbers.contains(&db.into()),

@@ -19,21 +19,22 @@
 //! assert_eq!(check(request("SET app:1 x")), Err(Denied::Command));
 //! ```
 //!
-//! The command table of `dstore-resp` knows the commands, their categories and what they do to which keys. No check names a command,
-//! except SORT, whose options may read any key, and COPY, whose refusal has a form of its own.
+//! The command table of `dstore-resp` knows the commands, their categories, what they do to which keys, and the Redis commands whose job
+//! they do. No check names a command, except SORT and RANDOMKEY, which may read any key, and COPY, whose refusal has a form of its own.
 //!
 //! # Cost
 //!
-//! [`User::check`] is one branch for a user who may do everything. For others it is a bit test, a look at the request's keys and one
+//! [`User::check`] is one branch for a user who may do everything. For others it is a few bit tests, a look at the request's keys and one
 //! pattern comparison per key. It allocates nothing, except to look for keys among the options of commands such as SORT and XREAD.
 
 mod answers;
+mod categories;
 mod databases;
 mod denied;
+mod grants;
 mod line;
 mod load;
 mod modifiers;
-mod redis;
 mod selector;
 mod user;
 mod users;
@@ -42,7 +43,6 @@ pub use answers::{categories, dry_run, password};
 pub use denied::{Denied, SCRIPT_REFUSAL};
 pub use load::{guarded, objection_to_loading};
 pub use modifiers::{RuleError, is_name, merge_selectors};
-pub use redis::{ConvertedUser, convert_redis_users};
 pub use selector::Selector;
 pub use user::{PasswordHash, User};
 pub use users::{USERS_MAX, Users};

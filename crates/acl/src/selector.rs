@@ -1,30 +1,12 @@
 //! [`Selector`]: a set of commands, and the databases, keys and channels that they may use.
 
 use bytes::Bytes;
-use dstore_resp::{
-    COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DatabaseCount, KeyFlags, glob_matches, instead,
-};
+use dstore_resp::{Categories, CommandFlags, CommandId, CommandSpec, DatabaseCount, KeyFlags, glob_matches, instead};
 
 use crate::databases::Databases;
 use crate::denied::Denied;
+use crate::grants::Grants;
 use crate::modifiers::{RuleError, has_space};
-
-const WORDS: usize = COMMAND_COUNT.div_ceil(64);
-
-/// A set of rows of the command table.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Commands([u64; WORDS]);
-
-impl Commands {
-    fn has(&self, id: CommandId) -> bool {
-        self.0[id as usize / 64] & (1 << (id as usize % 64)) != 0
-    }
-
-    fn set(&mut self, id: CommandId, allowed: bool) {
-        let (word, bit) = (&mut self.0[id as usize / 64], 1 << (id as usize % 64));
-        *word = if allowed { *word | bit } else { *word & !bit };
-    }
-}
 
 const READ: u8 = 1;
 const WRITE: u8 = 2;
@@ -36,6 +18,11 @@ fn rights_for(flags: KeyFlags) -> u8 {
     reads | if writes { WRITE } else { 0 }
 }
 
+/// Whether a rule names a Redis command that does not exist here, perhaps with a first argument.
+fn is_absent(name: &[u8]) -> bool {
+    instead(name).or_else(|| instead(name.split(|byte| *byte == b'|').next()?)).is_some()
+}
+
 /// Keys, and what may be done to them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyPattern {
@@ -43,16 +30,22 @@ struct KeyPattern {
     rights: u8,
 }
 
+impl KeyPattern {
+    /// The text that all its keys begin with, and the rest of the pattern.
+    fn split_prefix(&self) -> (&[u8], &[u8]) {
+        let special = self.pattern.iter().position(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'));
+        self.pattern.split_at(special.unwrap_or(self.pattern.len()))
+    }
+}
+
 /// A set of commands, and the databases, keys and channels that they may use. A new one allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    commands: Commands,
+    grants: Grants,
     /// Whether its rules begin with `+@all`, so that commands of later versions are allowed too.
     from_all: bool,
-    /// The rules behind `+@all` or `-@all`, in order. Replaying them gives `commands` and `first_args`.
+    /// The rules behind `+@all` or `-@all`, in order. Replaying them gives `grants`.
     rules: Vec<Bytes>,
-    /// Commands that are allowed only with this first argument: `+select|0`.
-    first_args: Vec<(CommandId, Bytes)>,
     all_keys: bool,
     /// Empty if `all_keys`.
     keys: Vec<KeyPattern>,
@@ -89,9 +82,9 @@ impl Selector {
                 [b'~' | b'%', ..] => self.add_keys(modifier)?,
                 [b'&', pattern @ ..] => self.add_channels(pattern)?,
                 [sign @ (b'+' | b'-'), b'@', name @ ..] => self.change_category(*sign == b'+', name)?,
-                // ACL files of Redis name commands that do not exist here. Such a rule has no effect.
-                [b'+' | b'-', name @ ..]
-                    if instead(name).or_else(|| instead(name.split(|byte| *byte == b'|').next()?)).is_some() => {}
+                // ACL files of Redis name commands that do not exist here.
+                [b'+', name @ ..] if is_absent(name) => {}
+                [b'-', name @ ..] if is_absent(name) => self.forbid_job(name),
                 [b'+', name @ ..] => self.allow(name)?,
                 [b'-', name @ ..] => {
                     let spec = CommandSpec::lookup_full(name).ok_or(RuleError::Unknown)?;
@@ -104,10 +97,9 @@ impl Selector {
     }
 
     fn reset_commands(&mut self, allowed: bool) {
-        self.commands = Commands([if allowed { u64::MAX } else { 0 }; WORDS]);
+        self.grants = if allowed { Grants::all() } else { Grants::default() };
         self.from_all = allowed;
         self.rules.clear();
-        self.first_args.clear();
     }
 
     /// `~pattern`, `%R~pattern`, `%W~pattern`, `%RW~pattern`
@@ -154,12 +146,11 @@ impl Selector {
 
     fn change_category(&mut self, allowed: bool, name: &[u8]) -> Result<(), RuleError> {
         let category = Categories::named(name).ok_or(RuleError::Unknown)?;
-        let (before, name) = (self.allowed(), [b"@", &name.to_ascii_lowercase()[..]].concat());
-        let mut members = CommandSpec::all().iter().filter(|spec| spec.categories().has(category));
-        members.clone().for_each(|spec| self.set(spec, allowed));
-        self.note_rule(before, allowed, &name);
+        let (before, name) = (self.grants.clone(), [b"@", &name.to_ascii_lowercase()[..]].concat());
+        self.grants.set_category(category, allowed);
+        self.note_rule(&before, allowed, &name);
         // A later version may have commands in this category, and must find the rule.
-        if members.next().is_none() {
+        if !CommandSpec::all().iter().any(|spec| spec.categories().has(category)) {
             self.rules.push([if allowed { b"+" } else { b"-" }, &name[..]].concat().into());
         }
         Ok(())
@@ -185,61 +176,58 @@ impl Selector {
             self.change_command(spec, true);
             return Ok(());
         }
-        let known = |(id, known): &(CommandId, Bytes)| *id == spec.id && known.eq_ignore_ascii_case(argument);
-        if !self.first_args.iter().any(known) {
-            self.first_args.push((spec.id, Bytes::copy_from_slice(argument)));
+        if self.grants.add_first_arg(spec.id, argument) {
             self.rules.push([b"+", spec.full_name.as_bytes(), b"|", argument].concat().into());
         }
         Ok(())
     }
 
     fn change_command(&mut self, spec: &'static CommandSpec, allowed: bool) {
-        let before = self.allowed();
-        self.set(spec, allowed);
-        let name = spec.full_name.as_bytes();
-        self.note_rule(before, allowed, name);
+        let before = self.grants.clone();
+        self.grants.set_command(spec, allowed);
+        self.note_rule(&before, allowed, spec.full_name.as_bytes());
     }
 
-    fn set(&mut self, spec: &'static CommandSpec, allowed: bool) {
-        for spec in std::iter::once(spec).chain(spec.subcommands()) {
-            self.commands.set(spec.id, allowed);
-            self.first_args.retain(|(id, _)| *id != spec.id);
+    /// Forbids the commands that do the job of an absent Redis command: `-psync` becomes `-kv.backup`.
+    fn forbid_job(&mut self, name: &[u8]) {
+        for spec in CommandSpec::all() {
+            if spec.needed_rights().iter().any(|needed| name.eq_ignore_ascii_case(needed.as_bytes())) {
+                self.change_command(spec, false);
+            }
         }
-    }
-
-    /// The commands, and the number of those allowed with a first argument only: taking one away makes it smaller.
-    fn allowed(&self) -> (Commands, usize) {
-        (self.commands, self.first_args.len())
     }
 
     /// Replaces earlier rules about the same command, its subcommands or the same category by this one. A rule that changes nothing is
     /// dropped.
-    fn note_rule(&mut self, before: (Commands, usize), allowed: bool, name: &[u8]) {
+    fn note_rule(&mut self, before: &Grants, allowed: bool, name: &[u8]) {
         let is_replaced =
             |rule: &Bytes| rule[1..].strip_prefix(name).is_some_and(|rest| matches!(rest, [] | [b'|', ..]));
         let count = self.rules.len();
         self.rules.retain(|rule| !is_replaced(rule));
         // It may only undo one of those.
-        let changes = if count == self.rules.len() { before } else { self.replayed() };
-        if changes != self.allowed() {
+        let is_needed = if count == self.rules.len() { *before != self.grants } else { self.replayed() != self.grants };
+        if is_needed {
             self.rules.push([if allowed { b"+" } else { b"-" }, name].concat().into());
         }
     }
 
     /// What the rules allow so far.
-    fn replayed(&self) -> (Commands, usize) {
+    fn replayed(&self) -> Grants {
         let mut fresh = Selector::default();
         fresh.reset_commands(self.from_all);
         for rule in &self.rules {
             fresh.apply(rule).expect("it was applied before");
         }
-        fresh.allowed()
+        fresh.grants
     }
 
     /// Whether it allows every request.
     pub(crate) fn is_unrestricted(&self) -> bool {
-        let has_all_commands = self.commands.0.iter().all(|word| *word == u64::MAX);
-        self.all_keys && self.all_channels && has_all_commands && self.databases == Databases::All
+        self.all_keys && self.all_channels && self.grants.has_all() && self.databases == Databases::All
+    }
+
+    pub(crate) fn grants(&self) -> &Grants {
+        &self.grants
     }
 
     pub(crate) fn databases(&self) -> &Databases {
@@ -262,7 +250,7 @@ impl Selector {
     pub(crate) fn check(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
         self.databases.check(spec, args, db, self.database_count)?;
         // Commands that need no authentication are always allowed: AUTH must be.
-        if !self.commands.has(spec.id) && !spec.flags.has(CommandFlags::NO_AUTH) && !self.allows_first_arg(spec, args) {
+        if !self.grants.allows(spec, args) && !spec.flags.has(CommandFlags::NO_AUTH) {
             return Err(Denied::Command);
         }
         if !self.all_keys {
@@ -284,11 +272,6 @@ impl Selector {
         Ok(())
     }
 
-    fn allows_first_arg(&self, spec: &CommandSpec, args: &[Bytes]) -> bool {
-        let Some(first) = args.get(1) else { return false };
-        self.first_args.iter().any(|(id, allowed)| *id == spec.id && allowed.eq_ignore_ascii_case(first))
-    }
-
     fn allows_key(&self, key: &[u8], rights: u8) -> bool {
         self.keys.iter().any(|known| known.rights & rights == rights && glob_matches(&known.pattern, key))
     }
@@ -297,9 +280,19 @@ impl Selector {
         self.all_keys || self.allows_key(key, READ)
     }
 
+    /// Whether it may read and write a key.
+    pub(crate) fn owns_key(&self, key: &[u8]) -> bool {
+        self.all_keys || self.allows_key(key, READ | WRITE)
+    }
+
+    /// Whether it has any right on a key.
+    pub(crate) fn knows_key(&self, key: &[u8]) -> bool {
+        self.all_keys || self.allows_key(key, 0)
+    }
+
     /// The patterns of the keys that it may read with a command in `db`; none if that is all keys.
     pub(crate) fn readable_patterns(&self, spec: &CommandSpec, db: u8) -> Option<Vec<Bytes>> {
-        if !self.commands.has(spec.id) || self.databases.check(spec, &[], db, self.database_count).is_err() {
+        if !self.grants.allows(spec, &[]) || self.databases.check(spec, &[], db, self.database_count).is_err() {
             return Some(Vec::new());
         }
         let readable = self.keys.iter().filter(|known| known.rights & READ != 0);
@@ -311,14 +304,25 @@ impl Selector {
         self.all_keys || self.allows_span(std::slice::from_ref(prefix), READ | WRITE)
     }
 
+    /// Whether it may read every key that begins with a prefix.
+    pub(crate) fn reads_prefix(&self, prefix: &Bytes) -> bool {
+        self.all_keys || self.allows_span(std::slice::from_ref(prefix), READ)
+    }
+
+    /// Whether it may read some key that begins with a prefix. A wildcard is taken to match the rest of the prefix.
+    pub(crate) fn reads_within(&self, prefix: &[u8]) -> bool {
+        let overlaps = |known: &KeyPattern| {
+            let (fixed, rest) = known.split_prefix();
+            fixed.starts_with(prefix) || (!rest.is_empty() && prefix.starts_with(fixed))
+        };
+        self.all_keys || self.keys.iter().any(|known| known.rights & READ != 0 && overlaps(known))
+    }
+
     /// Whether it has these rights on every key between the ends, because they share a prefix that a pattern `prefix*` allows.
     fn allows_span(&self, ends: &[Bytes], rights: u8) -> bool {
-        let is_special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
         self.keys.iter().any(|known| {
-            let Some(prefix) = known.pattern.strip_suffix(b"*") else { return false };
-            known.rights & rights == rights
-                && !prefix.iter().any(is_special)
-                && ends.iter().all(|end| end.starts_with(prefix))
+            let (prefix, rest) = known.split_prefix();
+            known.rights & rights == rights && rest == b"*" && ends.iter().all(|end| end.starts_with(prefix))
         })
     }
 
@@ -329,7 +333,7 @@ impl Selector {
 
     /// Whether it may SET all keys. Patterns alone do not tell: `~* +@all -@write` is read-only.
     pub(crate) fn writes_all_keys(&self) -> bool {
-        self.commands.has(CommandId::Set)
+        self.grants.has(CommandId::Set)
             && (self.all_keys || self.keys.iter().any(|known| known.rights & WRITE != 0 && known.pattern == "*"))
     }
 

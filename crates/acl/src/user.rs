@@ -1,7 +1,7 @@
 //! [`User`]: a name, passwords, and what its clients may do.
 
 use bytes::Bytes;
-use dstore_resp::{CommandSpec, DatabaseCount, Reply};
+use dstore_resp::{CommandId, CommandSpec, DatabaseCount, Reply};
 use sha2::{Digest, Sha256};
 
 use crate::databases::Databases;
@@ -266,6 +266,22 @@ impl User {
         self.all_selectors().any(|selector| selector.reads_key(key) && selector.check(spec, args, db).is_ok())
     }
 
+    /// Whether a request may read and write a key that it does not name.
+    pub fn owns_key(&self, spec: &CommandSpec, args: &[Bytes], db: u8, key: &[u8]) -> bool {
+        self.allowing(spec, args, db).any(|selector| selector.owns_key(key))
+    }
+
+    /// Whether it may learn the name of a key, because it has some right on that key. `db` is none if the key's database is not known.
+    pub fn may_know_key(&self, db: Option<u8>, key: &[u8]) -> bool {
+        let has_database = |selector: &Selector| db.is_none_or(|db| selector.databases().has(db));
+        self.all_selectors().any(|selector| has_database(selector) && selector.knows_key(key))
+    }
+
+    /// Whether its patterns let it read all keys of a database.
+    pub fn reads_all_keys(&self, db: u8) -> bool {
+        self.all_selectors().any(|selector| selector.databases().has(db) && selector.reads_all_keys())
+    }
+
     /// The patterns of the keys that it may read with a command in `db`; none if that is all keys.
     pub fn readable_patterns(&self, spec: &CommandSpec, db: u8) -> Option<Vec<Bytes>> {
         let patterns: Option<Vec<_>> =
@@ -275,19 +291,42 @@ impl User {
 
     /// Whether a request may read and write all keys with these prefixes.
     pub fn owns_prefixes(&self, spec: &CommandSpec, args: &[Bytes], db: u8, prefixes: &[Bytes]) -> bool {
-        let mut allowing = self.all_selectors().filter(|selector| selector.check(spec, args, db).is_ok());
-        allowing.any(|selector| prefixes.iter().all(|prefix| selector.owns_prefix(prefix)))
+        self.allowing(spec, args, db).any(|selector| prefixes.iter().all(|prefix| selector.owns_prefix(prefix)))
     }
 
-    /// The error reply for a SORT whose options may read any key of `db`, if this user may not. Ask after [`User::check`].
+    /// Whether a request may read all keys with this prefix.
+    pub fn reads_prefix(&self, spec: &CommandSpec, args: &[Bytes], db: u8, prefix: &Bytes) -> bool {
+        self.allowing(spec, args, db).any(|selector| selector.reads_prefix(prefix))
+    }
+
+    /// Whether a request may read some key with this prefix.
+    pub fn reads_within(&self, spec: &CommandSpec, args: &[Bytes], db: u8, prefix: &[u8]) -> bool {
+        self.allowing(spec, args, db).any(|selector| selector.reads_within(prefix))
+    }
+
+    /// The selectors that allow a request.
+    fn allowing(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> impl Iterator<Item = &Selector> {
+        self.all_selectors().filter(move |selector| selector.check(spec, args, db).is_ok())
+    }
+
+    /// The error reply for a request that may read any key of `db`, if this user may not: RANDOMKEY, or a SORT with such an option.
+    /// Ask after [`User::check`].
     pub fn refuses_options(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Option<Reply> {
         if self.is_unrestricted {
             return None;
         }
+        if spec.id == CommandId::RandomKey && !self.reads_all_keys(db) {
+            return Some(Reply::error("NOPERM RANDOMKEY may name any key, and this user may not read all of them"));
+        }
         let option = spec.option_with_any_key(args)?;
-        let allows = |selector: &Selector| selector.reads_all_keys() && selector.check(spec, args, db).is_ok();
-        (!self.all_selectors().any(allows))
+        (!self.allowing(spec, args, db).any(Selector::reads_all_keys))
             .then(|| Reply::error(format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")))
+    }
+
+    /// The commands that the rules of a selector allow in Redis 8, but not here.
+    pub fn commands_only_in_redis(&self) -> impl Iterator<Item = &'static CommandSpec> {
+        let commands = CommandSpec::all().iter().filter(|spec| !spec.is_container());
+        commands.filter(|spec| self.all_selectors().any(|selector| selector.grants().allows_only_in_redis(spec.id)))
     }
 
     /// Whether it may run this request and read all keys of all databases, whatever their names.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_acl::{Denied, User, Users, categories, convert_redis_users, dry_run, password};
+use dstore_acl::{Denied, User, Users, categories, dry_run, password};
 use dstore_resp::{CommandSpec, Reply, resolve};
 
 fn words(line: &str) -> Vec<Bytes> {
@@ -238,7 +238,7 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
         ),
         (
             "user a +@all -@timeseries -FT.synadd -migrate -cluster|meet (+ts.read ~k +get +ts.nrange)",
-            "user a +@all -@timeseries (~k +get)",
+            "user a +@all -@timeseries -kv.cluster (~k +get)",
         ),
         ("user\ta\u{a0}on ~k\t+get # reads", "user a on ~k +get"),
         (" 1) \"user a on\"\n10) \"user b off\"", "user a on\nuser b"),
@@ -373,7 +373,7 @@ fn the_right_to_all_keys_counts_only_in_the_databases_of_its_selector() {
 }
 
 #[test]
-fn a_converted_user_gains_no_command_and_its_losses_are_named() {
+fn categories_allow_no_more_than_in_redis_8_and_forbid_no_less_than_the_flags_say() {
     let create = "FT.CREATE i SCHEMA a TAG";
     for (rules, kept, forbidden) in [
         ("~* +@read +@write -@dangerous", "FT.SEARCH i x;JSON.SET k $ 1;FT.SUGADD k a 1;GET k", create),
@@ -386,21 +386,60 @@ fn a_converted_user_gains_no_command_and_its_losses_are_named() {
         ("+@all reset ~* +@write", "SET k v", create),
         ("~* +@slow +json.debug", "FT._LIST;JSON.DEBUG MEMORY k", "JSON.GET k;FT.SEARCH i x"),
         ("+ft.config|get +@dangerous", "FT.CONFIG GET a", "FT.CONFIG SET a b"),
-        ("~a +vcard (~b +@read) (~c +@all) # +@all", "VCARD a;GET b;VCARD c", "VCARD b"),
+        ("~a +vcard (~b +@read) (~c +@all)", "VCARD a;GET b;VCARD c", "VCARD b"),
+        ("~* +@all -@write", "VCARD k;FT.INFO i", "VREM k a;FT.CREATE i SCHEMA a TAG"),
+        ("~* +@all -@write -vrem +@write", create, "VREM k a"),
     ] {
-        let text = format!("\u{feff}user u {rules}\r\n");
-        let load = |text: &[u8]| Users::parse(text).unwrap().get(b"u").unwrap().clone();
-        let plain = load(text.as_bytes());
-        let converted = load(&convert_redis_users(text.as_bytes()).unwrap()[0].user.line());
+        let user = user(rules);
+        assert_eq!(User::from_record(user.name().clone(), &user.record()), user, "{rules}");
         for request in kept.split(';') {
-            assert_eq!(check(&converted, request), Ok(()), "{rules}: {request}");
+            assert_eq!(check(&user, request), Ok(()), "{rules}: {request}");
         }
         for request in forbidden.split(';') {
-            assert!(check(&plain, request).is_ok() && check(&converted, request).is_err(), "{rules}: {request}");
+            assert!(check(&user, request).is_err(), "{rules}: {request}");
         }
     }
-    assert!(convert_redis_users(b"user u ~* &* +@all").unwrap()[0].user.is_unrestricted());
-    let lost = &convert_redis_users(b"user u +@all -@write").unwrap()[0].lost;
-    assert!(lost.contains("ft.create") && lost.contains("vadd") && !lost.contains("json.set"), "{lost:?}");
-    assert!(convert_redis_users(b"user u (+@read").is_err());
+    let lost = Vec::from_iter(user("+@all -@write").commands_only_in_redis().map(|spec| spec.full_name));
+    assert!(lost.contains(&"ft.create") && lost.contains(&"vadd") && !lost.contains(&"json.set"), "{lost:?}");
+}
+
+#[test]
+fn a_rule_that_names_the_command_of_a_tool_is_enough() {
+    for (rules, request, is_allowed) in [
+        ("+kv.backup", "KV.BACKUP NEXT", true),
+        ("+@all -sync", "KV.BACKUP NEXT", false),
+        ("+@all -sync +kv.backup", "KV.BACKUP NEXT", true),
+        ("+kv.backup -@admin", "KV.BACKUP NEXT", false),
+        ("+kv.cluster|check", "KV.CLUSTER CHECK x", true),
+        ("+@all -failover +kv.cluster|check", "KV.CLUSTER REMOVE x", false),
+        ("+kv.user", "KV.USER DEL x", false),
+        ("~* +kv.cas", "KV.CAS k 0 v", false),
+    ] {
+        let stored = User::from_record(Bytes::new(), &user(rules).record());
+        assert_eq!(check(&stored, request).is_ok(), is_allowed, "{rules}");
+    }
+}
+
+#[test]
+fn the_users_that_the_manual_gives_to_tools_may_run_their_commands() {
+    for (page, start, requests) in [
+        (include_str!("../../../docs/manual/backup.md"), "+ping +info", "KV.STAMP;KV.BACKUP NEXT"),
+        (include_str!("../../../docs/manual/browse.md"), "+@read +info", "KV.SIZES a b;FT._LIST;VCARD k;FT.SUGLEN k"),
+        (
+            include_str!("../../../docs/manual/export.md"),
+            "+@read +@connection",
+            "KV.STAMP;KV.BACKUP NEXT;KV.VDUMP k 0;KV.TSDUMP k;VCARD k;FT._LIST;FT.INFO i;FT.SYNDUMP i;FT.DICTDUMP d;FT.EXPLAIN i x",
+        ),
+        (
+            include_str!("../../../docs/reference/command-line.md"),
+            "+@read +@write",
+            "KV.RANGE a b;KV.VERSION k;KV.VRESTORE k x;KV.TSRESTORE k x;KV.TSMERGE k 0 x;KV.TSBACKFILL k 0 x;KV.XMERGE k GROUP g",
+        ),
+    ] {
+        let rules = page[page.find(start).unwrap()..].split(['`', '\n']).next().unwrap();
+        let user = user(&format!("~* {rules}"));
+        for request in requests.split(';') {
+            assert_eq!(check(&user, request), Ok(()), "{rules}: {request}");
+        }
+    }
 }

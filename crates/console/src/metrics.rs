@@ -144,7 +144,8 @@ fn indexes(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.gauge("index_cache_used", help, Some(Unit::Bytes), snapshot.segment_cache_bytes)?;
     let help = "Sections of indexes that the node has found damaged or wrong";
     page.counter("index_rebuilds", help, None, snapshot.sections_rebuilt_total)?;
-    let indexes: Vec<(String, _)> = snapshot.indexes.iter().map(|index| (index.label(), index)).collect();
+    // The metrics need no password, so an index has only its number of INFO.
+    let indexes = Vec::from_iter(snapshot.indexes.iter().enumerate().map(|(number, it)| (number.to_string(), it)));
     let mut gauge = |name, help, unit, value: fn(&IndexOverview) -> u64| {
         page.gauges(name, help, unit, indexes.iter().map(|(label, it)| ([("index", &**label)], value(it))))
     };
@@ -401,8 +402,9 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_an_index_cannot_end_its_label() {
-        assert!(encode(&sample()).contains("dstore_index_documents{index=\"idx:%22a%22%0A\"} 5\n"));
+    fn an_index_has_a_number_and_no_name() {
+        let page = encode(&sample());
+        assert!(page.contains("dstore_index_documents{index=\"0\"} 5\n") && !page.contains("idx"), "{page}");
     }
 
     #[test]

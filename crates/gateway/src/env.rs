@@ -176,6 +176,8 @@ pub struct ClientStats<'a> {
     pub facts: &'a ServerInfo,
     /// Whether the client that asks has come to a port with TLS beside a plain one.
     pub on_tls_port: bool,
+    /// Whether that client may read all keys of database 0, and so see the names of all indexes.
+    pub sees_all_indexes: bool,
     /// Whether that client takes this node for a Sentinel.
     pub is_sentinel: bool,
     /// The primary's host and port, if this node calls itself a replica.

@@ -52,7 +52,7 @@ impl IndexOverview {
         self.is_filling |= part.is_filling;
     }
 
-    /// Its name for INFO and the metrics. A byte that could end a field or a label is written as `%XX`.
+    /// Its name for INFO. A byte that could end a field is written as `%XX`.
     pub fn label(&self) -> String {
         let escape = |byte: &u8| match byte.is_ascii_graphic() && !b"%,=\"\\".contains(byte) {
             true => char::from(*byte).to_string(),

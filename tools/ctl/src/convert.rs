@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dstore_acl::{ConvertedUser, convert_redis_users};
+use dstore_acl::Users;
 use dstore_client::outcome::Outcome;
 use dstore_config::RedisConf;
 use dstore_config::terminal::say;
@@ -17,7 +17,7 @@ pub struct Convert {
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Print users for KV.LOADUSERS, without the commands that their rules allow here but not in Redis 8
+    /// Print users for KV.LOADUSERS, and name the commands that their rules allow in Redis 8 but not here
     #[arg(long)]
     users: bool,
 }
@@ -41,22 +41,16 @@ impl Convert {
     fn print_users(&self) -> anyhow::Result<()> {
         let path = self.file.display();
         let text = std::fs::read(&self.file).with_context(|| format!("cannot read {path}"))?;
-        let users = convert_redis_users(&text)
+        let users = Users::parse(&text)
             .map_err(anyhow::Error::msg)
             .with_context(|| format!("{path} is not a valid ACL file"))?;
-        ensure!(!users.is_empty(), "{path} has no users");
+        ensure!(users.iter().next().is_some(), "{path} has no users");
         let mut lines = Vec::new();
-        for ConvertedUser { user, forbidden, lost } in users {
+        for user in users.iter() {
             let name = user.name().escape_ascii();
-            if !forbidden.is_empty() {
-                let rules = Vec::from_iter(forbidden).join(" -");
-                writeln!(
-                    std::io::stderr(),
-                    "user {name}: its categories allow more here than in Redis 8, so it gets -{rules}"
-                )?;
-            }
+            let lost = Vec::from_iter(user.commands_only_in_redis().map(|spec| spec.full_name));
             if !lost.is_empty() {
-                let rules = Vec::from_iter(lost).join(" +");
+                let rules = lost.join(" +");
                 writeln!(
                     std::io::stderr(),
                     "user {name}: its categories allow less here than in Redis 8. Add what it needs of +{rules}"

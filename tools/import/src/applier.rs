@@ -157,7 +157,7 @@ impl TransactionApplier {
                 "warning: a continued import still overwrites keys of the cluster, but cannot name them",
             );
         }
-        self.report.set_preexisting_indexes(self.reader.fetch_search_index_names()?);
+        self.report.set_preexisting_indexes(self.reader.fetch_indexes_at_risk()?);
         Ok(())
     }
 
@@ -191,7 +191,7 @@ impl TransactionApplier {
                 "the cluster has keys already: choose what happens to them with --existing delete, keep or prefer"
             ),
         }
-        let indexes = self.reader.fetch_search_index_names()?;
+        let indexes = self.reader.fetch_indexes_at_risk()?;
         ensure!(
             existing != ExistingDataPolicy::Refuse || indexes.is_empty(),
             "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"

@@ -152,6 +152,18 @@ impl Connection {
         self.call_if_supported(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), parse_strings)
     }
 
+    /// The names of the cluster's search indexes, which an import could replace. Fails if there are some, and the user may not list them.
+    pub(crate) fn fetch_indexes_at_risk(&mut self) -> anyhow::Result<Vec<Bytes>> {
+        if let Some(names) = self.call_if_supported(&["FT._LIST"])? {
+            return parse_strings(&names);
+        }
+        anyhow::ensure!(
+            matches!(info_field(&self.info("search")?, "search_number_of_indexes"), None | Some("0")),
+            "the cluster has search indexes, and refuses FT._LIST. Its user needs +ft._list after any -@admin"
+        );
+        Ok(Vec::new())
+    }
+
     /// Fetches one section of INFO.
     pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<String> {
         self.run_with_retries(0, |client| client.call_text(&["INFO", section]))

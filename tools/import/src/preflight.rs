@@ -125,7 +125,7 @@ pub(crate) fn missing_users_warning(
     let count = missing.len();
     Ok((count > 0).then(|| {
         format!(
-            "not copied: {count} ACL users of the source ({names}). Some categories allow more here, so save its ACL LIST to a file, \
+            "not copied: {count} ACL users of the source ({names}). Save its ACL LIST to a file, \
              and run: dstore convert --users FILE | redis-cli -h NODE -x KV.LOADUSERS"
         )
     }))

@@ -222,7 +222,7 @@ impl Page {
             events: Events::new(&cluster.events, viewer, number("events_skip").unwrap_or(0)),
             databases: databases::rows(databases),
             ages: status.backups.iter().flat_map(|it| archives::rows(it, now_ms)).chain(ages.rows()).collect(),
-            indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
+            indexes: indexes(own.map(|(_, overview)| overview), viewer),
             ranges: ranges(cluster, placed, viewer),
             placement: status.placement,
             transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
@@ -425,7 +425,11 @@ struct Index {
     is_filling: bool,
 }
 
-/// Every viewer may see the name: INFO tells it too.
+/// The rows of the indexes. An overview lacks their prefixes, so only a user that may see all indexes gets any.
+fn indexes(overview: Option<&Overview>, viewer: &Viewer) -> Vec<Index> {
+    overview.filter(|_| viewer.sees_all_indexes()).into_iter().flat_map(|it| &it.indexes).map(index).collect()
+}
+
 fn index(overview: &IndexOverview) -> Index {
     let IndexOverview { documents, bytes, segments, backlog, is_filling, .. } = *overview;
     Index { name: text(&overview.name), documents, bytes, segments, backlog, is_filling }

@@ -241,9 +241,12 @@ fn databases_are_summed_up_and_those_in_trouble_are_warnings() {
 }
 
 #[test]
-fn an_index_is_shown_with_a_name_of_any_bytes() {
+fn an_index_is_shown_with_a_name_of_any_bytes_to_a_user_that_reads_all_keys() {
     let index = || IndexOverview { name: b"<b>\xff"[..].into(), documents: 7, ..IndexOverview::default() };
-    let page = page_after(&[0], |it| it.indexes = vec![index()]);
+    assert!(page_after(&[0], |it| it.indexes = vec![index()])["indexes"][0].is_null());
+    let (mut console, now) = console(changed(|_, it| it.indexes = vec![index()]));
+    let request = session(&mut console, now, user("bob", &["on", ">secret", "+info", "%R~*"]));
+    let page = json(&console.show(now, &request, SOMEBODY));
     assert_eq!(page["indexes"][0]["name"], r"<b>\xff");
     assert_eq!(page["indexes"][0]["documents"], 7);
 }

@@ -38,9 +38,16 @@ impl Viewer {
         self.may(CommandId::Info, &[Bytes::from_static(b"INFO")], 0)
     }
 
-    /// Whether the user may see the name of a key in a database: EXISTS would tell it.
+    /// Whether the user may see the name of a key in a database: SCAN would list it, and EXISTS confirm it.
     pub fn may_see(&self, db: u32, key: &Bytes) -> bool {
-        u8::try_from(db).is_ok_and(|db| self.may(CommandId::Exists, &[Bytes::from_static(b"EXISTS"), key.clone()], db))
+        let may_list = |db| self.may(CommandId::Scan, &[Bytes::from_static(b"SCAN"), Bytes::from_static(b"0")], db);
+        let may_confirm = |db| self.may(CommandId::Exists, &[Bytes::from_static(b"EXISTS"), key.clone()], db);
+        u8::try_from(db).is_ok_and(|db| may_list(db) && may_confirm(db))
+    }
+
+    /// Whether the user may see the names of all indexes, as in `INFO search`.
+    pub fn sees_all_indexes(&self) -> bool {
+        self.0.reads_all_keys(0)
     }
 
     /// Whether the user may see the name of a key whose database is not known.
@@ -118,5 +125,13 @@ mod tests {
         let viewer = Viewer::from(Arc::new(user));
         assert!(viewer.may_look() && viewer.may_see(1, &key));
         assert!(!viewer.may_see(0, &key) && !viewer.may_see_anywhere(&key));
+    }
+
+    #[test]
+    fn a_viewer_that_may_not_scan_sees_no_names() {
+        let mut user = User::default_user(None);
+        user.apply(b"-scan").unwrap();
+        let viewer = Viewer::from(Arc::new(user));
+        assert!(!viewer.may_see(0, &Bytes::from_static(b"k")) && viewer.listed_patterns(0) == Some(Vec::new()));
     }
 }

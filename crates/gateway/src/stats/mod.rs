@@ -302,6 +302,7 @@ impl Stats {
         ClientStats {
             facts: settings.info(),
             on_tls_port: sessions.get(asker).is_some_and(|asker| settings.is_tls_port(&asker.client.address.local)),
+            sees_all_indexes: sessions.get(asker).is_some_and(|asker| asker.user().reads_all_keys(0)),
             is_sentinel: sessions.get(asker).is_some_and(|asker| asker.client.library == Library::SentinelClient),
             replica_of: None,
             is_cut_off: false,

@@ -257,14 +257,18 @@ impl Tracking {
         pubsub: &PubSub,
         out: &mut Outbox,
     ) {
-        if let Invalidation::Prefixed(_, names) = &mut keys {
-            names.sort_unstable();
-            names.dedup();
-        }
         let is_open = |session: &&Session| !session.is_closing();
         let Some((mut target, options)) = sessions.get(id).filter(is_open).zip(self.clients.get_mut(id)) else {
             return;
         };
+        if let Invalidation::Prefixed(_, names) = &mut keys {
+            names.retain(|name| target.user().may_know_key(None, name));
+            names.sort_unstable();
+            names.dedup();
+            if names.is_empty() {
+                return;
+            }
+        }
         let word = Reply::bulk_static;
         if let Some(client) = options.redirect {
             if let Some(node) = options.redirect_node {

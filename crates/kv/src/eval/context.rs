@@ -35,7 +35,7 @@ pub struct Context<'a> {
     pub cursors: &'a mut dyn CursorTable,
     /// Limits how much may be read.
     pub meter: &'a Meter<'a>,
-    /// The user whose rights a search, a blocking command or the commands of a script need; none if everything is allowed.
+    /// The user whose rights a search, a listing of keys, a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<&'a [u8]>,
     /// An empty list for the changes. That of an earlier outcome saves an allocation.
     pub spare: Changes,
@@ -53,6 +53,12 @@ impl Context<'_> {
                 .cloned()
                 .unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name)))),
         )
+    }
+
+    /// A test of whether [`Context::user`] may learn the name of a key in this database.
+    pub(crate) fn visible_names(&self) -> impl Fn(&[u8]) -> bool + use<> {
+        let (user, db) = (self.restricted_user(), self.db);
+        move |name| user.as_ref().is_none_or(|user| user.may_know_key(Some(db), name))
     }
 
     /// The same context for a nested command.

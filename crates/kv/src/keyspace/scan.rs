@@ -1,4 +1,4 @@
-//! Commands that iterate over keys in order: SCAN, KEYS, KV.RANGE.
+//! Commands that iterate over keys in order: SCAN, KEYS, KV.RANGE. The first two leave out the keys on which the user has no right.
 
 use std::ops::{ControlFlow, Range};
 
@@ -34,8 +34,12 @@ pub(crate) fn keys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let span = pattern_span(evaluation.context.db, pattern);
     let mut room = ReplyRoom::new(evaluation);
     let (mut found, mut copies) = (Vec::new(), Copies::default());
+    let is_visible = evaluation.context.visible_names();
     walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
-        if pattern_matches(evaluation, pattern, entry.user_key)? && evaluation.is_live(&entry.head)? {
+        if is_visible(entry.user_key)
+            && pattern_matches(evaluation, pattern, entry.user_key)?
+            && evaluation.is_live(&entry.head)?
+        {
             room.take(entry.user_key.len())?;
             found.push(Reply::Bulk(copies.of(entry.user_key)));
         }
@@ -83,7 +87,8 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         }
         Some(next) => next_cursor(evaluation, &mut batch, cursor, next, span.end)?,
     };
-    let found = Reply::Array(batch.found.into_iter().map(Reply::Bulk).collect());
+    let is_visible = evaluation.context.visible_names();
+    let found = Reply::Array(batch.found.into_iter().filter(|name| is_visible(name)).map(Reply::Bulk).collect());
     Ok(Reply::Array(vec![Reply::Bulk(Bytes::from(next.to_string())), found]))
 }
 

@@ -54,9 +54,13 @@ pub(super) fn decode(
     })
 }
 
-/// The index that a command names.
+/// The index that a command names, if the user may read some of its keys. A write names its key, or checks all keys of the index.
 pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Arc<IndexDefinition>, Stop> {
-    resolve(evaluation, &command.args[1])?.ok_or_else(|| unknown(command))
+    let index = resolve(evaluation, &command.args[1])?.ok_or_else(|| unknown(command))?;
+    if !command.spec.writes() {
+        Rights::of(evaluation, command).check_reads_some_of(&index)?;
+    }
+    Ok(index)
 }
 
 /// Clients compare these texts, and Redis has another one for each kind of command.
@@ -126,30 +130,45 @@ pub(super) fn update_synonyms(evaluation: &mut Evaluation<'_>, command: Command<
 
 /// `FT.SYNDUMP index`
 pub(super) fn dump_synonyms(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    Ok(find(evaluation, command)?.synonyms_reply())
+    let index = find(evaluation, command)?;
+    Rights::of(evaluation, command).check_reads_all_of(&index)?;
+    Ok(index.synonyms_reply())
 }
 
 /// `FT._LIST [_OTHERS]`
 pub(super) fn list(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if command.args.len() == 2 && command.args[1] == "_OTHERS" && evaluation.context.db == INDEXED_DB {
-        return list_aliases_and_dictionaries(evaluation);
+    let rights = Rights::of(evaluation, command);
+    if evaluation.context.db != INDEXED_DB {
+        return Ok(Reply::Set(Vec::new()));
     }
-    let names =
-        catalog::list(evaluation, |record| record.starts_with(&[INDEX]) && evaluation.context.db == INDEXED_DB)?;
-    Ok(Reply::Set(names.into_iter().map(Reply::Status).collect()))
+    if command.args.len() == 2 && command.args[1] == "_OTHERS" {
+        return list_aliases_and_dictionaries(evaluation, &rights);
+    }
+    Ok(Reply::Set(list_readable(evaluation, &rights, INDEX)?.into_iter().map(Reply::Status).collect()))
+}
+
+/// The names of the indexes, or of the aliases, in which the user may read some keys.
+fn list_readable(evaluation: &Evaluation<'_>, rights: &Rights<'_>, kind: u8) -> Result<Vec<Bytes>, Stop> {
+    let mut names = Vec::new();
+    for name in catalog::list(evaluation, |record| record.starts_with(&[kind]))? {
+        if rights.is_unrestricted() || resolve(evaluation, &name)?.is_some_and(|index| rights.reads_some_of(&index)) {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 /// Two arrays: each alias followed by its index, and the names of the dictionaries. A live export needs these, and no command of Redis
 /// lists them.
-fn list_aliases_and_dictionaries(evaluation: &Evaluation<'_>) -> Result<Reply, Stop> {
+fn list_aliases_and_dictionaries(evaluation: &Evaluation<'_>, rights: &Rights<'_>) -> Result<Reply, Stop> {
     let mut aliases = Vec::new();
-    for alias in catalog::list(evaluation, |record| record.starts_with(&[ALIAS]))? {
+    for alias in list_readable(evaluation, rights, ALIAS)? {
         if let Some(record) = catalog::get(evaluation, &alias)? {
             aliases.extend([Reply::Bulk(alias), Reply::Bulk(record.slice(1..))]);
         }
     }
-    let dictionaries = catalog::list_dictionaries(evaluation)?.into_iter().map(Reply::Bulk).collect();
-    Ok(Reply::Array(vec![Reply::Array(aliases), Reply::Array(dictionaries)]))
+    let dictionaries = catalog::list_dictionaries(evaluation)?.into_iter().filter(|name| rights.may_read(name));
+    Ok(Reply::Array(vec![Reply::Array(aliases), Reply::Array(dictionaries.map(Reply::Bulk).collect())]))
 }
 
 /// `FT.DROPINDEX index [DD]` and `FT.DROP index [KEEPDOCS]`. Clients send an empty word in the place of the option.

@@ -130,7 +130,7 @@ pub(super) fn explain_cli(evaluation: &mut Evaluation<'_>, command: Command<'_>)
 
 /// `FT.SPELLCHECK index query [option ...]`
 pub(super) fn spell_check(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let dictionaries = dictionaries::named_in(evaluation, &command.args[3..])?;
+    let dictionaries = dictionaries::named_in(evaluation, command)?;
     answer(evaluation, command, |index, args, protocol, documents| {
         dstore_search::spell_check(index, args, protocol, documents, &dictionaries)
     })

@@ -1,4 +1,6 @@
-//! [`Rights`]: which documents a user may find, and which indexes it may change.
+//! [`Rights`]: which documents a user may find, and which indexes and dictionaries it may use.
+//!
+//! An index belongs to the keys with its prefixes. A dictionary has no keys, so its name counts as one.
 
 use std::sync::Arc;
 
@@ -11,6 +13,9 @@ use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::stop::Stop;
 
 const NO_PERMISSION: &str = "NOPERM User does not have the required permissions to change the index";
+const NO_PERMISSION_TO_QUERY: &str = "NOPERM User does not have the required permissions to query the index";
+const NO_PERMISSION_FOR_DICTIONARY: &str =
+    "NOPERM No permissions to access a key: the name of a dictionary counts as one";
 
 /// The rights of a command on keys that it does not name.
 pub(super) struct Rights<'a> {
@@ -42,6 +47,38 @@ impl<'a> Rights<'a> {
 
     pub(super) fn may_read(&self, name: &[u8]) -> bool {
         self.user.as_ref().is_none_or(|user| user.may_read_key(self.command.spec, self.command.args, INDEXED_DB, name))
+    }
+
+    /// Whether no rights need checking.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.user.is_none()
+    }
+
+    /// Whether the user may read some keys of an index. Otherwise its name and its schema are another tenant's.
+    pub(super) fn reads_some_of(&self, index: &IndexDefinition) -> bool {
+        let Command { spec, args } = self.command;
+        let reads = |user: &Arc<User>| index.prefixes().iter().any(|it| user.reads_within(spec, args, INDEXED_DB, it));
+        self.user.as_ref().is_none_or(reads)
+    }
+
+    /// Fails unless the user may read some keys of an index.
+    pub(super) fn check_reads_some_of(&self, index: &IndexDefinition) -> Result<(), Stop> {
+        if self.reads_some_of(index) { Ok(()) } else { Err(Stop::error(NO_PERMISSION_TO_QUERY)) }
+    }
+
+    /// Fails unless the user may read all keys of an index.
+    pub(super) fn check_reads_all_of(&self, index: &IndexDefinition) -> Result<(), Stop> {
+        let Command { spec, args } = self.command;
+        let reads = |user: &Arc<User>| index.prefixes().iter().all(|it| user.reads_prefix(spec, args, INDEXED_DB, it));
+        if self.user.as_ref().is_none_or(reads) { Ok(()) } else { Err(Stop::error(NO_PERMISSION_TO_QUERY)) }
+    }
+
+    /// Fails unless the user may read a dictionary, and also write it if the command writes.
+    pub(super) fn check_dictionary(&self, name: &[u8]) -> Result<(), Stop> {
+        let Command { spec, args } = self.command;
+        let may_write = |user: &Arc<User>| !spec.writes() || user.owns_key(spec, args, INDEXED_DB, name);
+        let is_allowed = self.may_read(name) && self.user.as_ref().is_none_or(may_write);
+        if is_allowed { Ok(()) } else { Err(Stop::error(NO_PERMISSION_FOR_DICTIONARY)) }
     }
 
     /// Fails unless the user may read and write all keys of an index. Otherwise one tenant could drop the index of another.

@@ -100,7 +100,7 @@ pub(super) fn info(
         }
     }
     if everything || has("search") {
-        sections.push(section("Search", &search_lines(node, &info)?));
+        sections.push(section("Search", &search_lines(node, &info, clients.sees_all_indexes)?));
     }
     // It has a line for each range of the cluster, so only its name brings it.
     if has("placement")
@@ -112,7 +112,11 @@ pub(super) fn info(
 }
 
 /// It reads the definitions of all indexes, so it is not shown by default.
-fn search_lines(node: &NodeView<'_, impl Engine>, info: &Info<'_>) -> Result<Vec<String>, NodeError> {
+fn search_lines(
+    node: &NodeView<'_, impl Engine>,
+    info: &Info<'_>,
+    names_indexes: bool,
+) -> Result<Vec<String>, NodeError> {
     let kinds = metadata::scan(node.ranges.engine(), catalog::SPAN, usize::MAX, |_, record| record.first().copied())?;
     let mut lines = vec![
         format!("search_number_of_indexes:{}", kinds.iter().filter(|&&kind| kind == catalog::INDEX).count()),
@@ -124,9 +128,8 @@ fn search_lines(node: &NodeView<'_, impl Engine>, info: &Info<'_>) -> Result<Vec
         format!("search_used_memory_indexes:{}", info.status.segment_cache_bytes),
         format!("dstore_index_rebuilds:{}", info.status.stats.sections_rebuilt),
     ];
-    for (number, index @ IndexOverview { documents, bytes, segments, backlog, .. }) in
-        info.status.indexes.iter().enumerate()
-    {
+    let indexes = if names_indexes { &info.status.indexes[..] } else { &[] };
+    for (number, index @ IndexOverview { documents, bytes, segments, backlog, .. }) in indexes.iter().enumerate() {
         let (name, filling) = (index.label(), u8::from(index.is_filling));
         let figures = format!("documents={documents},bytes={bytes},segments={segments},backlog={backlog}");
         lines.push(format!("dstore_index{number}:name={name},{figures},filling={filling}"));

@@ -39,6 +39,7 @@ mod range_operations;
 mod read_index;
 mod recovery;
 mod removals;
+mod rights;
 mod runs;
 mod scripts;
 mod settings;

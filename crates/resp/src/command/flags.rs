@@ -204,6 +204,8 @@ bit_set! {
         MATCHES = "matches",
         /// Reads keys that it does not name: those in a span. See `CommandSpec::span_ends`.
         SPANS = "spans",
+        /// A rule that names the command grants it, even without the rights of `CommandSpec::needed_rights`.
+        GRANTED_BY_NAME = "granted_by_name",
     }
 }
 

@@ -3,9 +3,9 @@
 use super::flags::{Categories, CommandFlags, Traits};
 use super::group::{Answerer, Group};
 use super::key_positions::KeyPositions;
-use super::rows::LEVELS;
 pub use super::rows::{COMMAND_COUNT, CommandId};
 pub(super) use super::rows::{COMMANDS, NAMES};
+use super::rows::{LEVELS, NEEDED_RIGHTS};
 
 /// The version of Redis whose core commands the table has. Nodes report it, and clients choose their commands by it.
 pub const REDIS_VERSION: &str = "8.8.0";
@@ -100,11 +100,20 @@ impl CommandSpec {
         (CommandId::BfAdd..=CommandId::TDigestTrimmedMean).contains(&self.id)
     }
 
-    /// Whether it finds its keys by an index: a search, or a read of time series by labels. Only its evaluation can check a user's rights to them.
+    /// Whether it finds keys that it does not name: by a search, by the labels of time series, or by listing them. Only its evaluation can
+    /// check a user's rights to them.
     #[inline]
     pub fn finds_keys(&self) -> bool {
+        use CommandId::{Keys, Scan, TsMGet, TsMRange, TsMRevRange, TsQueryIndex};
         self.own_categories.has(Categories::SEARCH)
-            || matches!(self.id, CommandId::TsMGet | CommandId::TsMRange | CommandId::TsMRevRange)
+            || matches!(self.id, Keys | Scan | TsMGet | TsMRange | TsMRevRange | TsQueryIndex)
+    }
+
+    /// The names of the Redis commands whose job this command does; none if Redis has the command itself. A user needs the rights to all
+    /// of them. Some may be [absent](crate::instead) here.
+    #[inline]
+    pub fn needed_rights(&self) -> &'static [&'static str] {
+        NEEDED_RIGHTS[self.id as usize]
     }
 
     /// Redis has no category for these commands.

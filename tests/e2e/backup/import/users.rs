@@ -20,7 +20,7 @@ fn no_category_gives_a_converted_user_a_command_that_it_lacked_in_redis() {
     }
     std::fs::write(pair.file("users.acl"), file).unwrap();
     let output = run_to_end(Command::new(dstore_program()).args(["convert", "--users", &pair.file("users.acl")]), b"");
-    assert_has(&String::from_utf8_lossy(&output.stderr), "-ft.alter -ft.create");
+    assert_has(&String::from_utf8_lossy(&output.stderr), "+ft.alter +ft.create");
     let users = String::from_utf8(output.stdout).unwrap();
     assert!(!users.contains("secret"), "{users}");
     redis::cmd("KV.LOADUSERS").arg(users).exec(&mut connect(pair.cluster.address(0))).unwrap();
@@ -30,11 +30,21 @@ fn no_category_gives_a_converted_user_a_command_that_it_lacked_in_redis() {
     for category in &categories {
         let request = format!("ACL CAT {category}");
         let (theirs, ours) = (names(pair.source(&request)), names(pair.node(&request)));
-        for (user, gained) in [("with", &ours - &theirs), ("without", &theirs - &ours)] {
-            let rules = names(pair.node(&format!("ACL GETUSER {user}-{category}")));
-            let forbidden =
-                BTreeSet::from_iter(rules.iter().filter_map(|rule| rule.strip_prefix('-')).map(str::to_owned));
-            assert_eq!(&forbidden & &common, &gained & &common, "{user} @{category}");
+        assert_eq!(&ours & &common, &theirs & &common, "@{category}");
+        for (rules, user) in [(format!("+@{category}"), "with"), (format!("+@all -@{category}"), "without")] {
+            pair.source(&format!("ACL SETUSER {user}-{category} ~* {rules}"));
+            pair.node(&format!("ACL SETUSER {user}-{category} ~*"));
+            for request in ["VCARD k", "VREM k a"].map(|request| format!("ACL DRYRUN {user}-{category} {request}")) {
+                assert!(pair.node(&request) != "OK" || pair.source(&request) == "OK", "{request}");
+            }
         }
     }
+}
+
+#[test]
+fn an_import_that_may_not_list_the_indexes_of_the_cluster_does_not_begin() {
+    let pair = Pair::new("unlisted", &[], &[]);
+    pair.source("SET a 1; SAVE");
+    pair.node("FT.CREATE i SCHEMA a TAG; ACL SETUSER default -ft._list");
+    assert_has(&pair.import(&[&pair.file("dump.rdb")]).ends_with(Some(1)), "needs +ft._list");
 }

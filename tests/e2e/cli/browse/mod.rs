@@ -27,7 +27,8 @@ impl Site {
         cluster.start_all();
         let client = cluster.dialer().connect(cluster.address(0), PATIENCE).unwrap();
         let mut site = Site { cluster, client, console };
-        site.call("ACL SETUSER ann on >look %R~app:* +@read -scan -keys +info");
+        site.call("ACL SETUSER ann on >look %R~app:* +@read -keys +info");
+        site.call("ACL SETUSER ann +ft._list +ft.suglen +ft.sugget +vcard +vrange +vemb +vgetattr");
         site
     }
 

@@ -80,6 +80,7 @@ fn patterns_selectors_databases_and_commands_limit_what_is_listed_and_read() {
         assert_eq!(post(console, "data/search", &json!({ "db": 1, "index": "i", "query": "*" })).0, 403);
         assert_eq!(value(console, 1, "app:1").1["text"] == "v", rules.contains("db=1"));
     }
+    assert_eq!(post(&mut log_in(site, "~* +@read -scan"), "data/keys", &json!({ "db": 0 })).0, 403);
     let console = &mut log_in(site, "~* +@read -@string");
     assert!(value(console, 0, "app:1").1["refusal"].as_str().unwrap().starts_with("NOPERM"));
     // A client does not get the console's way to list keys.

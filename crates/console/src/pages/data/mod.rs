@@ -54,7 +54,7 @@ const REQUESTS_MAX: usize = 8;
 const LISTING_WAIT: Duration = Duration::from_millis(300);
 
 const MAY_NOT_LIST: &str = "You may not list these keys. That needs the right to read keys, and to run KV.SIZES, \
-                            which is part of @read.";
+                            SCAN, TYPE and MEMORY USAGE, which are part of @read.";
 
 /// The type and the content of the page's file at a path.
 pub(crate) fn file(path: &str) -> Option<(&'static str, &'static str)> {

@@ -286,6 +286,8 @@ fn info_shows_the_first_indexes_and_escapes_their_names() {
     assert!(info.contains("dstore_index0:name=a%0D%0A%22%2C%3D%25,documents=2,bytes="), "{info}");
     assert!(info.contains("segments=1,backlog=0,filling=0 dstore_index1:name=i,documents=40,"), "{info}");
     assert_eq!(info.matches(":name=").count(), INDEXES_SHOWN_MAX);
+    let info = run(cluster, 1, "ACL SETUSER ann on nopass +@all ~x*; AUTH ann any; INFO search");
+    assert!(info.contains("search_number_of_indexes") && !info.contains(":name="), "{info}");
 }
 
 #[test]

@@ -59,6 +59,58 @@ fn a_user_finds_and_counts_only_its_own_keys_and_changes_only_its_own_indexes() 
 }
 
 #[test]
+fn a_user_learns_and_changes_no_name_or_term_of_another() {
+    let cluster = &mut indexed();
+    for (owner, word) in [("mine", "cat"), ("theirs", "hidden")] {
+        let lines = [
+            format!("FT.CREATE {owner} PREFIX 1 {owner}: SCHEMA t TEXT; FT.ALIASADD {owner}-alias {owner}"),
+            format!("HSET {owner}:1 t {word} color {word}; FT.SYNUPDATE {owner} group {word}"),
+            format!("FT.DICTADD {owner}:words {word}; TS.CREATE {owner}:load LABELS kind load"),
+        ];
+        run(cluster, 1, &lines.join("; "));
+    }
+    run(cluster, 1, "FT.ALTER all SCHEMA ADD t TEXT; FT.DICTADD shared dog");
+    run(cluster, 1, "ACL SETUSER ann on nopass +@all ~mine:* %R~shared");
+    let mut as_ann = |lines: &str| run(cluster, 3, &format!("AUTH ann any; {lines}"));
+    for (line, own) in [
+        ("KEYS *", "*2 $6 mine:1 $9 mine:load"),
+        ("SCAN 0 COUNT 100", "*2 $1 0 *2 $6 mine:1 $9 mine:load"),
+        ("TS.QUERYINDEX kind=load", "*1 $9 mine:load"),
+        ("FT._LIST", "*2 +all +mine"),
+        ("FT._LIST _OTHERS", "*2 *2 $10 mine-alias $4 mine *2 $10 mine:words $6 shared"),
+        ("FT.DICTDUMP mine:words", "*1 $3 cat"),
+        ("FT.DICTDUMP shared", "*1 $3 dog"),
+        ("FT.SYNDUMP mine", "*2 $3 cat *1 $5 group"),
+        ("FT.TAGVALS all color", "*1 $3 cat"),
+        ("FT.SPELLCHECK all hiddem", "*1 *3 +TERM $6 hiddem *0"),
+    ] {
+        assert_eq!(as_ann(line), own, "{line}");
+        assert_eq!(as_ann(&format!("MULTI; {line}; EXEC")), format!("*1 {own}"), "{line}");
+        let called = as_ann(&format!("EVAL return(redis.call(unpack(ARGV))) 0 {line}"));
+        assert!(
+            called.starts_with('*') && !called.contains("theirs") && !called.contains("hidden"),
+            "{line}: {called}"
+        );
+    }
+    for line in [
+        "RANDOMKEY",
+        "TS.MGET FILTER kind=load",
+        "FT.INFO theirs",
+        "FT.INFO theirs-alias",
+        "FT.EXPLAIN theirs x",
+        "FT.SYNDUMP theirs",
+        "FT.SYNDUMP all",
+        "FT.DICTDUMP theirs:words",
+        "FT.DICTDEL theirs:words hidden",
+        "FT.DICTADD shared x",
+        "FT.SPELLCHECK mine hiddem TERMS INCLUDE theirs:words",
+    ] {
+        assert!(as_ann(line).starts_with("-NOPERM"), "{line}");
+    }
+    assert_eq!(as_ann("FT.DICTDEL mine:words cat"), ":1");
+}
+
+#[test]
 fn indexes_and_aliases_outlast_restarts_and_splits_but_not_a_flush() {
     let cluster = &mut indexed();
     cluster.flush();

@@ -27,6 +27,7 @@ rows! {
         does(REMOVES) in String("6.2.0", "O(1)", "Gives the value of a key and deletes the key")
         args("key");
     DelIfEq "delifeq" 3 [WRITE FAST] @[STRING] keys(1, 1, 1: RM DELETE)
+        needs("delex") does(GRANTED_BY_NAME)
         in String("9.0.0", "O(1)", "Deletes a key if it holds this value")
         args("key value:string");
     MGet "mget" -2 [READONLY FAST] @[STRING] keys(1, -1, 1: RO ACCESS)

@@ -31,6 +31,7 @@ macro_rules! commands {
         $(keys($first:literal, $last:literal, $step:literal: $($key_flag:ident)* $(, $notes:literal)?))?
         $(then($first2:literal, $last2:literal, $step2:literal: $($key_flag2:ident)*))?
         $(counted($number:literal $(, $step3:literal)?: $($key_flag3:ident)* $(, $notes3:literal)?))?
+        $(needs($($needed:literal),*))?
         $(does($($trait:ident)*))?
         $(by $answerer:ident)?
         in $group:ident($since:literal, $complexity:literal, $summary:literal)
@@ -77,6 +78,9 @@ macro_rules! commands {
 
         /// The feature level of each row's group.
         pub(super) static LEVELS: [u8; COMMAND_COUNT] = [$($(commands!(@level $level $id),)*)*];
+
+        /// The Redis commands whose job each row does.
+        pub(super) static NEEDED_RIGHTS: [&[&str]; COMMAND_COUNT] = [$($(&[$($($needed),*)?],)*)*];
 
         impl CommandId {
             /// Every command and subcommand, in the order of the table.

@@ -5,6 +5,7 @@
 //! * id, name, arity, command flags, and the categories that do not follow from the flags;
 //! * `keys(first, last, step: key flags)`; `then` a second group of keys that are used differently; `counted` keys that follow
 //!   their number;
+//! * `needs`: for a command that Redis lacks, the Redis commands whose job it does. A user needs the rights to all of them;
 //! * `does`: traits that Redis has no flag for (see `Traits`); `by`: the component that answers it, if not the one of its group;
 //! * documentation (group, since, complexity, summary); `instead`: since when it is deprecated, and its replacement;
 //! * arguments (in the notation of the module `arguments`) and tips.

@@ -8,6 +8,7 @@ rows! {
         args("numlocal:integer numreplicas:integer timeout:integer")
         tips("request_policy:all_shards", "response_policy:agg_min");
     KvSharding "kv.sharding" -2 [ADMIN NOSCRIPT NO_MULTI] @[]
+        needs("cluster", "cluster|addslots", "cluster|delslots", "cluster|setslot") does(GRANTED_BY_NAME)
         in Server("0.1.0", "O(N) in the number of ranges", "Lists, splits and merges ranges, for `dstore cluster`")
         args("operation(RANGES|CROSSINGS|ENABLE|SPLIT|MERGE) db:integer? key:string? plan:integer?");
     KvOrder "kv.order" 2 [NOSCRIPT LOADING STALE FAST NO_MULTI] @[CONNECTION]
@@ -75,16 +76,19 @@ rows! {
     CommandLog "commandlog" -2 [] @[]
         in Server("8.1.0", "Depends on the subcommand", "Holds the commands about slow and large commands");
     CommandLogGet "commandlog|get" 4 [ADMIN LOADING STALE] @[]
+        needs("slowlog|get") does(GRANTED_BY_NAME)
         in Server("8.1.0", "O(N) in the number of entries", "Gives the latest entries of a log")
         args("count:integer type(SLOW|LARGE-REQUEST|LARGE-REPLY)")
         tips("request_policy:all_nodes", "nondeterministic_output");
     CommandLogHelp "commandlog|help" 2 [LOADING STALE] @[]
         in Server("8.1.0", "O(1)", "Explains the subcommands");
     CommandLogLen "commandlog|len" 3 [ADMIN LOADING STALE] @[]
+        needs("slowlog|len") does(GRANTED_BY_NAME)
         in Server("8.1.0", "O(1)", "Counts the entries of a log")
         args("type(SLOW|LARGE-REQUEST|LARGE-REPLY)")
         tips("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output");
     CommandLogReset "commandlog|reset" 3 [ADMIN LOADING STALE] @[]
+        needs("slowlog|reset") does(GRANTED_BY_NAME)
         in Server("8.1.0", "O(N) in the number of entries", "Empties a log")
         args("type(SLOW|LARGE-REQUEST|LARGE-REPLY)")
         tips("request_policy:all_nodes", "response_policy:all_succeeded");
@@ -124,6 +128,7 @@ rows! {
         in Cluster("8.0.0", "O(1)", "The same as MASTER")
         args("primary-name:string");
     KvCluster "kv.cluster" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_MONITOR SKIP_SLOWLOG] @[]
+        needs("cluster", "cluster|failover", "cluster|forget", "cluster|meet", "cluster|reset", "failover", "replicaof") does(GRANTED_BY_NAME)
         in Server("0.1.0", "O(N) in the number of ranges", "Manages nodes and replicas, for `dstore cluster`")
         args("operation(CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER|UPGRADE) request:string");
 }

@@ -235,35 +235,45 @@ rows! {
 
     // DSTORE's own commands.
     KvRange "kv.range" -3 [READONLY] @[KEYSPACE]
+        needs("scan", "get")
         does(WALKS SPANS) in Generic("0.1.0", "O(log N + M), M being the keys given", "Gives the keys from a start to an end, in order")
         args("start:string end:string LIMIT=count:integer? REVERSE? KEYSONLY?");
     KvVersion "kv.version" 2 [READONLY FAST] @[KEYSPACE] keys(1, 1, 1: RO ACCESS)
+        needs("exists")
         in Generic("0.1.0", "O(1)", "Gives the version of a key; 0 if it does not exist")
         args("key");
     KvCas "kv.cas" -4 [WRITE DENYOOM FAST] @[STRING] keys(1, 1, 1: RW ACCESS UPDATE)
+        needs("set")
         in String("0.1.0", "O(1)", "Sets the value of a key if its version is the one given")
         args(
             "key version:string value:string expiration(EX=seconds:integer|PX=milliseconds:integer|",
             "EXAT=unix-time-seconds:unix-time|PXAT=unix-time-milliseconds:unix-time|KEEPTTL)?"
         );
     KvWatch "kv.watch" -2 [NOSCRIPT BLOCKING] @[KEYSPACE]
+        needs("scan", "get", "psubscribe")
         does(MAY_WRITE SPANS) in Generic("0.1.0", "O(N) in the number of changes that are given", "Tells which keys with a prefix have changed since a version")
         args("prefix:string FROM=version:string? COUNT=count:integer? BLOCK=milliseconds:integer?");
     KvStamp "kv.stamp" 1 [READONLY FAST] @[KEYSPACE]
+        needs("time") does(GRANTED_BY_NAME)
         in Generic("0.1.0", "O(1)", "Gives the version up to which this read sees all changes");
     KvBackup "kv.backup" -2 [ADMIN NOSCRIPT NO_MULTI] @[]
+        needs("sync", "psync") does(GRANTED_BY_NAME)
         in Server("0.1.0", "O(1) for each megabyte", "Hands out all records of a range as they are at one moment, for `dstore backup`")
         args("operation(RANGES|BEGIN|NEXT|LOG|END) range:integer? position:integer?");
-    KvSetting "kv.setting" -3 [WRITE ADMIN NOSCRIPT] @[] by Range
+    KvSetting "kv.setting" -3 [WRITE ADMIN NOSCRIPT] @[]
+        needs("config|set") by Range
         in Server("0.1.0", "O(N) in the number of settings", "Changes settings of the whole cluster, for CONFIG SET")
         args("parameter_value{parameter:string value:string}*");
     KvLoadUsers "kv.loadusers" -2 [ADMIN NOSCRIPT] @[]
+        needs("acl|load", "acl|setuser", "acl|deluser")
         in Server("0.1.0", "O(N) in the number of users", "Replaces all users by those of a Redis ACL file, whose text is the last argument")
         args("FORCE? text:string");
-    KvUser "kv.user" -3 [WRITE ADMIN NOSCRIPT] @[] by Range
+    KvUser "kv.user" -3 [WRITE ADMIN NOSCRIPT] @[]
+        needs("acl|load", "acl|setuser", "acl|deluser", "config|set") by Range
         in Server("0.1.0", "O(N) in the number of users", "Changes the users of the whole cluster, for ACL SETUSER, ACL DELUSER and KV.LOADUSERS")
         args("operation(SET|DEL|LOAD) arg:string*");
-    KvLastId "kv.lastid" -2 [READONLY FAST] @[STREAM] keys(1, -1, 1: RO)
+    KvLastId "kv.lastid" -2 [READONLY FAST] @[STREAM] keys(1, -1, 1: RO ACCESS)
+        needs("xinfo|stream")
         in Stream("0.1.0", "O(N) in the number of keys", "Gives the last id of each stream; 0-0 if there is none")
         args("key*");
 }

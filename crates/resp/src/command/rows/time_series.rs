@@ -56,15 +56,19 @@ rows! {
         args("key from:string to:string LATEST? FILTER_BY_TS=timestamp:integer?* FILTER_BY_VALUE=values{min:double max:double}? COUNT=count:integer? ALIGN=alignment:string? AGGREGATION=aggregation{aggregators:string duration:integer BUCKETTIMESTAMP=position:string? EMPTY?}?");
 
     KvTsBackfill "kv.tsbackfill" 4 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
+        needs("ts.add", "ts.createrule")
         in Generic("0.1.0", "O(N*M) in the samples after the payload and the number of rules", "Writes the buckets that the rules of a DUMP payload have missed")
         args("key end:integer payload:string");
     KvTsDump "kv.tsdump" -2 [READONLY] @[] keys(1, 1, 1: RO ACCESS)
+        needs("dump", "ts.range")
         in Generic("0.1.0", "O(1)", "Gives a part of a time series as a DUMP payload")
         args("key from:integer?");
     KvTsMerge "kv.tsmerge" 4 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
+        needs("restore", "ts.add", "ts.create", "ts.alter", "ts.createrule")
         in Generic("0.1.0", "O(N*M) in the samples of the payload and the number of rules", "Adds what a time series lacks of a DUMP payload")
         args("key end:integer payload:string");
     KvTsRestore "kv.tsrestore" 3 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
+        needs("restore", "ts.add")
         in Generic("0.1.0", "O(N) in the samples of the payload", "Appends the samples of a DUMP payload to a time series")
         args("key payload:string");
 }

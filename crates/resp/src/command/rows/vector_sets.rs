@@ -47,9 +47,11 @@ rows! {
             "FILTER-EF=max-filtering-effort:integer? TRUTH? NOTHREAD?");
 
     KvVDump "kv.vdump" 3 [READONLY] @[] keys(1, 1, 1: RO ACCESS)
+        needs("dump")
         in Generic("0.1.0", "O(N) in the elements that are returned", "Gives the next elements of a vector set, in the format of DUMP without a graph")
         args("key first:integer");
     KvVRestore "kv.vrestore" 3 [WRITE DENYOOM] @[] keys(1, 1, 1: RW UPDATE)
+        needs("restore", "vadd")
         in Generic("0.1.0", "O(N) in the elements of the payload", "Adds the elements of a DUMP payload to a vector set")
         args("key payload:string");
 }

@@ -36,12 +36,15 @@ const KEYWORDS: [&str; 10] = [
 ];
 const SELECTED_LABELS_MAX: usize = 50;
 
-/// `TS.QUERYINDEX expression ...`
+/// `TS.QUERYINDEX expression ...`. It leaves out the series that the user may not read.
 pub(crate) fn keys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (mut names, mut room) = (Vec::new(), ReplyRoom::new(evaluation));
+    let (user, db) = (evaluation.context.restricted_user(), evaluation.context.db);
     index::each_match(evaluation, &Filter::parse(&command.args[1..])?, |series, _| {
-        room.take(series.name.len())?;
-        names.push(Reply::Bulk(series.name));
+        if user.as_ref().is_none_or(|user| user.may_read_key(command.spec, command.args, db, &series.name)) {
+            room.take(series.name.len())?;
+            names.push(Reply::Bulk(series.name));
+        }
         Ok(())
     })?;
     Ok(Reply::Set(names))
