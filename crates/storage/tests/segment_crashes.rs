@@ -167,14 +167,18 @@ fn newest(disk: &SimDisk) -> String {
     segments(disk).pop().unwrap()
 }
 
-/// Adds one frame of a few records to a log, and returns where in the newest segment it lies and what was there before.
-fn add_frame(disk: &SimDisk) -> (std::ops::Range<usize>, Vec<u8>) {
+fn marker(disk: &SimDisk) -> String {
+    disk.names().into_iter().find(|name| name.starts_with("newest-")).unwrap()
+}
+
+/// Adds one frame of a few records to a log, and returns where in the newest segment it lies and the disk before it.
+fn add_frame(disk: &SimDisk) -> (std::ops::Range<usize>, SimDisk) {
     let log = open(disk).unwrap();
     let last = log.status(R).map_or(0, |status| status.last.index.0);
     // A segment of its own may begin; so add until one does not.
     loop {
         let name = newest(disk);
-        let before = disk.content(&name);
+        let (earlier, before) = (disk.fork(), disk.content(&name));
         let term = log.status(R).map_or(1, |status| status.last.term.0);
         let first = log.status(R).map_or(last, |status| status.last.index.0) + 1;
         submit(&log, vec![append(R, first, first + 2, term.max(1))]);
@@ -187,7 +191,7 @@ fn add_frame(disk: &SimDisk) -> (std::ops::Range<usize>, Vec<u8>) {
             let body_bytes = u32::from_le_bytes(after[first + BODY_BYTES_AT..][..4].try_into().unwrap());
             let end = first + FRAME_HEADER_BYTES + body_bytes as usize;
             assert!((end..after.len()).filter(changed).all(|at| after[at] == 0));
-            return (first..end, before);
+            return (first..end, earlier);
         }
     }
 }
@@ -197,15 +201,11 @@ fn a_last_frame_torn_at_any_byte_is_dropped_whole() {
     for_each_seed(3, |seed| {
         let disk = SimDisk::new();
         prepare(&disk, seed);
-        let (frame, before) = add_frame(&disk);
+        let (frame, earlier) = add_frame(&disk);
         let name = newest(&disk);
-        let after = disk.content(&name);
+        let (before, after) = (earlier.content(&name), disk.content(&name));
         let whole = Model::of(&open(&disk.fork()).unwrap()).unwrap();
-        let dropped = {
-            let disk = disk.fork();
-            disk.damage(&name, before.clone());
-            Model::of(&open(&disk).unwrap()).unwrap()
-        };
+        let dropped = Model::of(&open(&earlier.fork()).unwrap()).unwrap();
         assert_ne!(whole, dropped);
         let padding = frame.end..frame.end.next_multiple_of(4096);
         for cut in frame.clone().chain(padding.step_by(41)) {
@@ -214,7 +214,7 @@ fn a_last_frame_torn_at_any_byte_is_dropped_whole() {
                 let mut torn = head[..cut].to_vec();
                 torn.extend_from_slice(&tail[cut..]);
                 let all_there = torn[frame.clone()] == after[frame.clone()];
-                let disk = disk.fork();
+                let disk = earlier.fork();
                 disk.damage(&name, torn);
                 let log = open(&disk).unwrap_or_else(|error| panic!("torn at {cut} of {frame:?}: {error}"));
                 let found = Model::of(&log).unwrap();
@@ -235,14 +235,11 @@ fn no_flipped_bit_makes_the_log_return_what_was_not_written() {
     for_each_seed(2, |seed| {
         let disk = SimDisk::new();
         prepare(&disk, seed);
-        let (last_frame, before) = add_frame(&disk);
+        let (last_frame, _) = add_frame(&disk);
         let name = newest(&disk);
         let whole = Model::of(&open(&disk.fork()).unwrap()).unwrap();
-        let shorter = disk.fork();
-        shorter.damage(&name, before);
-        let shorter = Model::of(&open(&shorter).unwrap()).unwrap();
         let choices = &mut Choices::new(seed);
-        let (mut refused, mut dropped, mut unseen) = (0, 0, 0);
+        let (mut refused, mut unseen) = (0, 0);
         for damaged in segments(&disk) {
             let content = disk.content(&damaged);
             for at in (0..content.len()).filter(|at| at % 41 == 0 || (damaged == name && last_frame.contains(at))) {
@@ -256,19 +253,40 @@ fn no_flipped_bit_makes_the_log_return_what_was_not_written() {
                         refused += 1;
                     }
                     Err(error) => panic!("byte {at} of {damaged}: {error}"),
-                    Ok(found) if found == whole => unseen += 1,
                     Ok(found) => {
-                        assert!(damaged == name && last_frame.contains(&at), "byte {at} of {damaged} lost something");
-                        assert!(found == shorter, "byte {at} of {damaged}: neither the whole log nor without its tail");
-                        dropped += 1;
+                        assert!(found == whole, "byte {at} of {damaged} lost something");
+                        unseen += 1;
                     }
                 }
             }
         }
-        // Every byte of the last frame matters, and so does every byte of the others; only what is behind does not.
-        assert_eq!(dropped, last_frame.len());
+        // Every byte of every frame matters; only what is behind the last one does not.
         assert!(refused > 1000 && unseen > 20, "{refused} refused, {unseen} unseen");
     });
+}
+
+#[test]
+fn a_synced_frame_that_is_gone_is_refused_unless_the_marker_is_gone_empty_or_damaged() {
+    let disk = SimDisk::new();
+    prepare(&disk, 1);
+    let (_, earlier) = add_frame(&disk);
+    let (name, marker) = (newest(&disk), marker(&disk));
+    disk.damage(&name, earlier.content(&name));
+    let error = open(&disk).unwrap_err().to_string();
+    assert!(error.contains(&name) && error.contains(&marker), "{error}");
+    let shorter = Model::of(&open(&earlier).unwrap()).unwrap();
+    for content in [None, Some(Vec::new()), Some(vec![0xff; 8])] {
+        let disk = disk.fork();
+        match content {
+            Some(content) => disk.damage(&marker, content),
+            None => disk.lose_file(&marker),
+        }
+        assert!(Model::of(&open(&disk).unwrap()).unwrap() == shorter);
+        // The marker works again from then on.
+        let (_, earlier) = add_frame(&disk);
+        disk.damage(&newest(&disk), earlier.content(&newest(&disk)));
+        assert!(matches!(open(&disk), Err(LogError::Damaged { .. })));
+    }
 }
 
 #[test]

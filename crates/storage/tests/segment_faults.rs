@@ -362,13 +362,9 @@ fn frames_across_pieces_and_larger_ones_are_recovered_and_damage_to_them_is_foun
         let (disk, mut content) = (disk.fork(), disk.content(name));
         content[middle] ^= 1;
         disk.damage(name, content);
-        match open(&disk) {
-            Ok(log) => assert_eq!((index, log.status(R).unwrap().last.index), (7, LogIndex(6))),
-            Err(error) => {
-                assert!(index < 7, "{error}");
-                assert!(error.to_string().contains("was written after it was synced"), "entry {index}: {error}");
-            }
-        }
+        let error = open(&disk).unwrap_err().to_string();
+        let proof = if index < sizes.len() { "was written after it was synced" } else { "newest-1 shows" };
+        assert!(error.contains(proof), "entry {index}: {error}");
     }
 }
 

@@ -142,6 +142,8 @@ fn a_write_that_a_crash_cut_short_is_no_damage() {
     let mut content = disk.content(&newest);
     content[end - 8..end].fill(0);
     disk.damage(&newest, content);
+    assert!(inspect_on(&disk).unwrap().refusal.is_some(), "the marker shows that this frame was synced");
+    disk.lose_file(disk.names().iter().find(|name| name.starts_with("newest-")).unwrap());
     let inspection = inspect_on(&disk).unwrap();
     assert!(!inspection.is_damaged() && inspection.refusal.is_none(), "{:?}", said(&inspection));
     assert!(inspection.findings.iter().all(|finding| finding.is_expected) && inspection.findings.len() == 1);

@@ -333,6 +333,29 @@ fn a_rotten_log_is_refused_with_the_name_of_its_file() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_last_write_before_a_kill_is_refused_until_its_loss_is_accepted() {
+    const VALUE: &str = "the last acknowledged value";
+    let scratch = Scratch::new("rot-tail");
+    let (dstore, data) = stopped_node(&scratch, 1);
+    let mut server = dstore.start(&scratch).unwrap();
+    let mut client = Client::connect(server.address(), PATIENCE).unwrap();
+    assert_eq!(call(&mut client, &["SET", "last", VALUE]), Reply::Simple("OK".to_owned()));
+    server.kill();
+    let segment = files(&data.join("log"), "0", ".log").pop().expect("there is a log");
+    let at = std::fs::read(&segment).unwrap().windows(VALUE.len()).position(|bytes| bytes == VALUE.as_bytes());
+    flip(&segment, at.unwrap() as u64);
+    let refused = dstore.start(&scratch).unwrap_err();
+    assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
+    // A later frame, such as one with the commit index, may prove the damage too. Then the marker is not all that stands in the way.
+    if refused.stderr.contains("newest-1") {
+        std::fs::remove_file(data.join("log/newest-1")).unwrap();
+        let server = dstore.start(&scratch).unwrap();
+        let mut client = Client::connect(server.address(), PATIENCE).unwrap();
+        assert_eq!(call(&mut client, &["EXISTS", "k0", "last"]), Reply::Integer(1));
+    }
+}
+
+#[test]
 fn rotten_data_stops_the_node_when_it_is_read_and_names_its_file() {
     let scratch = Scratch::new("rot-data");
     let (dstore, data) = stopped_node(&scratch, 200);

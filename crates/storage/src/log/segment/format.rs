@@ -131,6 +131,19 @@ impl Header {
     }
 }
 
+/// Size of the content of the log's marker: an offset and its checksum.
+pub(crate) const SYNCED_END_BYTES: usize = 8;
+
+/// Encodes the offset up to which the segment of this life is synced.
+pub(crate) fn encode_synced_end(end: u32, life: Life) -> [u8; SYNCED_END_BYTES] {
+    ((u64::from(life.crc(&end.to_le_bytes())) << 32) | u64::from(end)).to_le_bytes()
+}
+
+/// That offset; none if the bytes are damaged, or belong to another life.
+pub(crate) fn decode_synced_end(bytes: [u8; SYNCED_END_BYTES], life: Life) -> Option<u32> {
+    Some(u32_at(&bytes, 0)).filter(|end| encode_synced_end(*end, life) == bytes)
+}
+
 /// The records of a frame with their offsets in the segment.
 pub(crate) type Records = Vec<(u32, Record)>;
 

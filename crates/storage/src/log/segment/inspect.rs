@@ -15,6 +15,7 @@ use dstore_ids::{LogIndex, RangeId, Term};
 
 use super::file::{SegmentFile, segment_name, segment_number};
 use super::format::{ALIGN, FRAME_HEADER_BYTES, FrameHeader, HEADER_BYTES, Header, HeaderError, Life, Record};
+use super::marker::Marker;
 use super::{keeper, recovery};
 use crate::log::disk::{Disk, DiskFile, ReadOnly};
 use crate::log::entry::{Entry, HardState};
@@ -137,10 +138,11 @@ pub fn inspect_on(disk: &dyn Disk) -> Result<Inspection, LogError> {
     let names = disk.list().map_err(|error| LogError::io("list", &here, error))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
-    let lost_end = super::marker::Marker::find(&names).check(disk, &numbers).err();
+    let marker = Marker::find(&names);
+    let lost_end = marker.check(disk, &numbers).err();
     let mut spares: Vec<String> = names.into_iter().filter(|name| keeper::is_spare_name(name)).collect();
     spares.sort_unstable();
-    let refusal = lost_end.or_else(|| refusal(disk, &here, &numbers, &spares));
+    let refusal = lost_end.or_else(|| refusal(disk, &here, &numbers, &spares, &marker));
     let mut inspection = Inspection {
         segments: Vec::new(),
         spares,
@@ -160,14 +162,14 @@ pub fn inspect_on(disk: &dyn Disk) -> Result<Inspection, LogError> {
 }
 
 /// The result of recovery.
-fn refusal(disk: &dyn Disk, here: &Path, numbers: &[u64], spares: &[String]) -> Option<LogError> {
+fn refusal(disk: &dyn Disk, here: &Path, numbers: &[u64], spares: &[String], marker: &Marker) -> Option<LogError> {
     if let Err(error) = recovery::check_numbers(here, numbers, spares) {
         return Some(error);
     }
     if numbers.is_empty() {
         return None;
     }
-    recovery::recover(disk, numbers, 0, false).err()
+    recovery::recover(disk, numbers, marker, 0, false).err()
 }
 
 /// A segment file with its header, if that is valid.

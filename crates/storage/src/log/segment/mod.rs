@@ -204,7 +204,7 @@ impl SegmentLog {
         }
         // Makes renames durable that a previous process did not sync.
         disk.sync().map_err(|error| LogError::io("fsync", &here, error))?;
-        let mut recovered = recovery::recover(&*disk, &numbers, options.cache_bytes_max, created)?;
+        let mut recovered = recovery::recover(&*disk, &numbers, &marker, options.cache_bytes_max, created)?;
         recovered.settle()?;
         marker.advance(&*disk, numbers[numbers.len() - 1])?;
         if recovered.ledger.ranges_len() > recovery::ranges_max(options.segment_bytes) {
@@ -220,6 +220,7 @@ impl SegmentLog {
         );
         let keeper = Arc::new(Keeper::new(Arc::clone(&disk), options.segment_bytes, spares, threaded)?);
         let newest = recovered.segments.values().next_back().expect("there is at least one segment");
+        marker.record_end(&*disk, newest, recovered.end)?;
         let newest = (Arc::clone(newest), recovered.end, marker);
         let shared = Arc::new(Shared::new(recovered.logs, recovered.segments));
         let writer =

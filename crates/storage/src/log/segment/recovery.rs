@@ -11,9 +11,10 @@
 //!   anywhere after it. Such a frame was written after the unreadable one was synced, so the unreadable one is damaged,
 //!   not incomplete.
 //! - Headers are synced before their file gets the name of a segment, so an invalid header is always damage.
+//! - The frames must reach as far as the [`Marker`] says. Otherwise damage to the very last frame would look like an
+//!   interrupted write.
 //!
-//! The dropped frame was never acknowledged. One case cannot be distinguished without writing everything twice: damage
-//! to the very last frame after it was acknowledged looks like an interrupted write.
+//! The dropped frame was never acknowledged.
 //!
 //! # Data that was read may not be durable
 //!
@@ -32,6 +33,7 @@ use super::format::{
     ALIGN, FRAME_HEADER_BYTES, FrameHeader, HEADER_BYTES, Header, HeaderError, Life, RANGE_STATE_BYTES, Record, Records,
 };
 use super::ledger::Ledger;
+use super::marker::Marker;
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::error::LogError;
 use crate::log::index::{Place, RangeLogs, Slot};
@@ -88,6 +90,7 @@ pub(crate) fn check_numbers(path: &Path, numbers: &[u64], spares: &[String]) -> 
 pub(crate) fn recover(
     disk: &dyn Disk,
     numbers: &[u64],
+    marker: &Marker,
     cache_bytes_max: usize,
     is_new: bool,
 ) -> Result<Recovered, LogError> {
@@ -119,7 +122,8 @@ pub(crate) fn recover(
         0 | 1 => newest.damaged(end.into(), what),
         oldest => newest.damaged(end.into(), format!("{what}; {} is missing", segment_name(oldest - 1))),
     })?;
-    let segments = found.into_iter().map(|segment| (segment.number(), Arc::new(segment.into_file()))).collect();
+    let segments: BTreeMap<_, _> = found.into_iter().map(|it| (it.number(), Arc::new(it.into_file()))).collect();
+    marker.check_end(disk, &segments[&numbers[numbers.len() - 1]], end)?;
     Ok(Recovered { segments, end, ledger, logs, last_frame })
 }
 

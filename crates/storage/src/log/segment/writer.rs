@@ -224,6 +224,7 @@ impl Writer {
         let (synced, timing) = ThreadScheduling::time(self.shared.writer_scheduling.get(), || segment.file.sync_data());
         synced.map_err(|error| LogError::io("fdatasync", &segment.path, error))?;
         self.end += frame.bytes.len() as u32;
+        self.marker.record_end(&*self.disk, segment, self.end)?;
         self.shared.set_durable_offset(segment.life.segment, self.end);
         Ok(timing)
     }
