@@ -380,7 +380,11 @@ fn open_node(
         contacts: bootstrapped.contacts.clone(),
         peer_address: bootstrapped.peer_address.clone(),
         pass: bootstrapped.pass.clone(),
-        limits: NodeLimits { free_bytes_floor: config.space.floor_of(disk_bytes), ..node_limits(config, &*log) },
+        limits: NodeLimits {
+            free_bytes_floor: config.space.floor_of(disk_bytes),
+            policy: config.cluster.policy_for(bootstrapped.founders.len()),
+            ..node_limits(config, &*log)
+        },
         facts: facts(config, dir, bootstrapped)?,
         host: Box::new(Process::new(
             dir.path().to_owned(),
@@ -501,7 +505,6 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
         write_buffer_bytes_max: write_buffer_bytes(config),
-        policy: config.cluster.policy.clone(),
         backup_to: config.backups.as_ref().map(|backups| backups.to.clone()),
         ..limits
     }

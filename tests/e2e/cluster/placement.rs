@@ -61,7 +61,7 @@ fn holds_any(cluster: &Cluster, node: usize, ranges: &[Range]) -> bool {
 
 /// A cut cluster with a node in each of these zones.
 fn start_in_zones(name: &str, zones: &[&str]) -> Cluster {
-    let mut cluster = plan(name).nodes(zones.len()).prepare();
+    let mut cluster = plan(name).nodes(zones.len()).flags(&["--replicas", "3"]).prepare();
     for (node, zone) in zones.iter().enumerate() {
         cluster.add_flags(node, &["--place", &format!("zone={zone},host=m{node}")]);
     }
@@ -157,6 +157,15 @@ fn a_removal_is_cancelled_while_its_node_drains() {
     cluster.remove(0, 3, &ids[3]);
     refused(&run_to_end(&mut cancel(), b""), "too late");
     data.verify(&mut client(&cluster, 0));
+}
+
+#[test]
+fn five_founders_keep_five_copies_after_the_first_split() {
+    let cluster = plan("placement-five").nodes(5).start();
+    split(cluster.address(0), "m");
+    let policy = administer(&cluster, 0, &["placement", "--json"]);
+    assert!(policy.contains("\"replicas\": 5"), "{policy}");
+    wait_all(&cluster, 0, "each range has five voters", |range| range.is_at_rest && range.voters.len() == 5);
 }
 
 #[test]

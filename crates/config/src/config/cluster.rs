@@ -55,6 +55,8 @@ pub struct ClusterConfig {
     pub place: Vec<String>,
     /// The policy of a cluster that has none yet.
     pub policy: Policy,
+    /// Whether neither `replicas` nor `voters_max` is given.
+    pub has_default_replicas: bool,
 }
 
 impl ClusterConfig {
@@ -126,7 +128,19 @@ impl ClusterConfig {
             snapshot_bytes_per_second: pace.map(|pace| pace.0),
             place: place(settings)?,
             policy: first_policy(settings, voters_max)?,
+            has_default_replicas: settings.replicas.is_none() && settings.voters_max.is_none(),
         })
+    }
+
+    /// The policy of a cluster with so many founders. They all vote until the first split, so by default each range then gets enough
+    /// replicas to tolerate as many failures.
+    pub fn policy_for(&self, founders: usize) -> Policy {
+        let replicas = founders.saturating_sub(1) / 2 * 2 + 1;
+        if self.has_default_replicas && replicas > self.voters_max {
+            Policy { replicas: replicas as u32, ..self.policy.clone() }
+        } else {
+            self.policy.clone()
+        }
     }
 
     /// The path of the secret's file as text, for a command that runs in another directory.
@@ -217,6 +231,14 @@ mod tests {
         assert_eq!(config.heartbeat_interval(), Duration::from_millis(70));
         assert_eq!(config.lease(), Duration::from_millis(350));
         assert_eq!((config.reads, config.follower_reads), (Reads::ReadIndex, false));
+    }
+
+    #[test]
+    fn ranges_tolerate_as_many_failures_as_the_founders_unless_a_setting_says_otherwise() {
+        let replicas = |text: &str, founders| resolve(text).unwrap().policy_for(founders).replicas;
+        // 0 stands for `voters_max`.
+        assert_eq!([0, 1, 3, 4, 5, 6, 7].map(|founders| replicas("", founders)), [0, 0, 0, 0, 5, 5, 7]);
+        assert_eq!([replicas("replicas = 3", 5), replicas("voters_max = 3", 5)], [3, 0]);
     }
 
     #[test]

@@ -233,7 +233,7 @@ settings! {
         limit place = config.cluster.place.clone(),
         redis "availability-zone", get config.cluster.zone().unwrap_or_default();
 
-    /// Voting copies of each range. [default: voters-max]
+    /// Voting copies of each range. [default: voters-max; 5 with five or six founders, and so on]
     #[arg(long, value_name = "N", help_heading = PLACEMENT)]
     replicas: u32;
 
