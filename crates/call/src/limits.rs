@@ -22,6 +22,8 @@ pub struct Limits {
     pub script_memory_bytes_max: usize,
     /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
     pub measures_scripts: bool,
+    /// If the log's time is further ahead of the date, one of the two is wrong, and commands that depend on which are refused.
+    pub time_ahead_ms_max: u64,
     /// OBJECT ENCODING reports a hash with more fields as `hashtable`. CONFIG SET changes this and all that follow.
     pub hash_max_listpack_entries: u64,
     /// The same for a hash with a longer field or value.
@@ -74,6 +76,20 @@ pub struct Limits {
     pub cuckoo_sub_filters_max: u32,
 }
 
+impl Limits {
+    /// Whether the log's time is further ahead of the date than [`Limits::time_ahead_ms_max`].
+    #[inline]
+    pub fn is_far_ahead(&self, time_ms: u64, date_ms: u64) -> bool {
+        time_ms.saturating_sub(date_ms) > self.time_ahead_ms_max
+    }
+
+    /// The date that commands at this time of the log get to see: that time, unless it is far ahead of the date.
+    #[inline]
+    pub fn date_for(&self, time_ms: u64, date_ms: u64) -> u64 {
+        if self.is_far_ahead(time_ms, date_ms) { date_ms } else { time_ms }
+    }
+}
+
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
@@ -86,6 +102,7 @@ impl Default for Limits {
             scan_count_max: 10_000,
             script_memory_bytes_max: 64 << 20,
             measures_scripts: true,
+            time_ahead_ms_max: 10_000,
             hash_max_listpack_entries: 512,
             hash_max_listpack_value: 64,
             list_max_listpack_size: -2,

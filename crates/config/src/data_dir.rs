@@ -6,6 +6,8 @@
 //! DIR/INCARNATION   the number of the last process that used the directory, in decimal; see next_incarnation
 //! DIR/STARTS        the latest starts; see the server's history.rs
 //! DIR/WITNESSED     how far the logs of its peers were seen
+//! DIR/INODES        which files the last start saw, to notice a copy of the directory
+//! DIR/COPIED        only in a copy, until the other nodes or the operator have vouched for it
 //! DIR/OUTDATED      only if the directory went back in time or was declared lost, until its node has joined again
 //! DIR/outdated-ID/  the data directory of that former node, after it has joined again
 //! DIR/SECRET        the cluster's secret, if the node was invited and no other file was named for it

@@ -43,6 +43,14 @@ pub trait Host {
         Ok(level)
     }
 
+    /// The path of the file that marks the data directory as a copy, while that file exists. The operator may delete it.
+    fn copy_mark(&self) -> Option<String> {
+        None
+    }
+
+    /// Deletes that file: the copy is known to lack nothing.
+    fn remove_copy_mark(&self) {}
+
     /// The cluster's secrets, for a node that was invited.
     fn secrets(&self) -> Vec<Bytes>;
 

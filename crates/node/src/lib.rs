@@ -94,7 +94,7 @@ pub use dstore_range::{
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
 pub use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
-pub use dstore_wire::dates::{BackupAges, CertificateExpiry};
+pub use dstore_wire::dates::{BackupAges, CertificateExpiry, RangeTime, ResetTime};
 pub use dstore_wire::events::{ClusterEvent, ClusterEvents, EventKind};
 pub use dstore_wire::history::Samples;
 pub use dstore_wire::indexes::IndexOverview;

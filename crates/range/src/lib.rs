@@ -65,7 +65,7 @@ pub use format::level::{
     ARCHIVE_RETENTION_LEVEL, AUTO_UPGRADE_LEVEL_MAX, BACKUP_RECORDS_LEVEL, FORWARDED_REQUESTS_LEVEL,
     JSON_AND_SEARCH_LEVEL, LEVEL_MAX, ORDERED_PUBSUB_LEVEL, PIPELINED_BLOCKING_POPS_LEVEL, QUOTAS_LEVEL,
     RANGE_FAULT_ISOLATION_LEVEL, REDIS_8_LEVEL, REPLICA_PLACEMENT_LEVEL, REPLICATED_METRICS_LEVEL, SITE_SWITCH_LEVEL,
-    STRING_KEY_LISTS_LEVEL, decode_level, level_write_op, may_have_receipts,
+    STRING_KEY_LISTS_LEVEL, TIME_RESET_LEVEL, decode_level, level_write_op, may_have_receipts,
 };
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{

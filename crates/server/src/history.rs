@@ -3,18 +3,21 @@
 //! ```text
 //! STARTS      for each of the latest starts: its incarnation, and the offset of the log when it began
 //! WITNESSED   for each peer: its id, and the incarnation and log offset at which it was last seen
+//! INODES      the inode numbers and birth times of this file and of WITNESSED; a copy of the directory has others
+//! COPIED      only in a copy, until all peers or the operator have vouched for it; it has only the first line
 //! ```
 //!
-//! Both are text. The first line names the cluster and the node, each further line has decimal numbers, and the last is a checksum.
+//! All are text. The first line names the cluster and the node, each further line has decimal numbers, and the last is a checksum.
 //! A file that is missing, damaged or of another node counts as empty. The node then knows less, but nothing wrong.
 
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{self, Thread};
+use std::time::UNIX_EPOCH;
 
 use anyhow::Context;
 use dstore_config::data_dir::{DataDir, DataDirError, write_beside};
@@ -27,6 +30,9 @@ use dstore_storage::{Log, LogError};
 
 const STARTS: &str = "STARTS";
 const WITNESSED: &str = "WITNESSED";
+const INODES: &str = "INODES";
+/// The name of the file that marks a copied directory.
+pub const COPIED: &str = "COPIED";
 
 /// Reads the history of a directory, and durably adds this start to it.
 ///
@@ -34,6 +40,7 @@ const WITNESSED: &str = "WITNESSED";
 ///
 /// A file cannot be read or written.
 pub fn begin_start(dir: &DataDir, identity: Identity, log: &dyn Log) -> Result<History, DataDirError> {
+    mark_if_copied(dir.path(), identity)?;
     let point = |incarnation, log_offset| DiskPoint { incarnation, log_offset };
     let starts = read(&dir.path().join(STARTS), identity)?.into_iter();
     let witnessed = read(&dir.path().join(WITNESSED), identity)?.into_iter();
@@ -46,6 +53,54 @@ pub fn begin_start(dir: &DataDir, identity: Identity, log: &dyn Log) -> Result<H
     write_beside(dir.path(), STARTS, text)
         .map_err(|error| DataDirError::Io { path: dir.path().join(STARTS), error })?;
     Ok(history)
+}
+
+/// Creates `COPIED` if the files of this node are no longer the ones that its last start saw.
+///
+/// An inode keeps its number and birth time when its directory is renamed, given to another user, or mounted from another device. A copy
+/// may get the same number, but not the same birth time. `INODES` is a new file at each start, so an older version shows even if it is
+/// written over the present one. `WITNESSED` changes all the time, so a tool that restores only changed files replaces it.
+fn mark_if_copied(dir: &Path, identity: Identity) -> Result<(), DataDirError> {
+    let at = |name: &str| {
+        let path = dir.join(name);
+        move |error| DataDirError::Io { path, error }
+    };
+    let witnessed = open_witnessed(dir).and_then(|file| inode_of(&file)).map_err(at(WITNESSED))?;
+    let recorded = read(&dir.join(INODES), identity)?;
+    let present = || File::open(dir.join(INODES)).and_then(|file| inode_of(&file)).map_err(at(INODES));
+    if !recorded.is_empty() && recorded != [present()?, witnessed] {
+        write_beside(dir, COPIED, heading(identity)).map_err(at(COPIED))?;
+    } else if is_mark_of_another_node(&dir.join(COPIED), identity) {
+        std::fs::remove_file(dir.join(COPIED)).map_err(at(COPIED))?;
+    }
+    record_inodes(dir, identity, witnessed).map_err(at(INODES))
+}
+
+/// Whether the directory has got another node or cluster since it was marked. An operator's empty mark holds for any node.
+fn is_mark_of_another_node(path: &Path, identity: Identity) -> bool {
+    std::fs::read_to_string(path)
+        .is_ok_and(|text| text.starts_with("cluster ") && !text.starts_with(&heading(identity)))
+}
+
+/// Durably replaces `INODES` by a file that names its own inode.
+fn record_inodes(dir: &Path, identity: Identity, witnessed: [u64; 2]) -> io::Result<()> {
+    let new = dir.join(format!("{INODES}.new"));
+    let file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
+    file.write_all_at(encode(identity, [inode_of(&file)?, witnessed].into_iter()).as_bytes(), 0)?;
+    file.sync_all()?;
+    std::fs::rename(new, dir.join(INODES))?;
+    File::open(dir)?.sync_all()
+}
+
+/// The number of a file's inode, and its birth time in nanoseconds; 0 on a filesystem that keeps none.
+fn inode_of(file: &File) -> io::Result<[u64; 2]> {
+    let metadata = file.metadata()?;
+    let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Ok([metadata.ino(), birth.map_or(0, |since| since.as_nanos() as u64)])
+}
+
+fn open_witnessed(dir: &Path) -> io::Result<File> {
+    OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(dir.join(WITNESSED))
 }
 
 /// A table to write, and where to report a failure.
@@ -69,8 +124,7 @@ impl WitnessFile {
     /// One of the two fails.
     pub fn open(dir: &DataDir, identity: Identity) -> anyhow::Result<WitnessFile> {
         let path = dir.path().join(WITNESSED);
-        let file = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
-        let file = file.map_err(|error| DataDirError::Io { path: path.clone(), error })?;
+        let file = open_witnessed(dir.path()).map_err(|error| DataDirError::Io { path: path.clone(), error })?;
         let unwritten = Arc::default();
         let shared = Arc::downgrade(&unwritten);
         let thread =
@@ -164,6 +218,37 @@ mod tests {
         assert_eq!(decode(&format!("{text}6 7\nchecksum 0\n"), IDENTITY), Some(rows), "it replaced a longer one");
         assert!((0..text.len()).all(|length| decode::<2>(&text[..length], IDENTITY).is_none()));
         assert_eq!(decode::<2>(&text.replace("30 4", "30 5"), IDENTITY), None);
+    }
+
+    #[test]
+    fn a_copy_is_marked_and_a_renamed_directory_is_not() {
+        let scratch = tempfile::tempdir().unwrap();
+        let [first, dir, copy] = ["first", "renamed", "copy"].map(|name| scratch.path().join(name));
+        let is_marked =
+            |dir: &Path, identity| mark_if_copied(dir, identity).map(|()| dir.join(COPIED).exists()).unwrap();
+        let copy_files = |from: &Path, to: &Path| {
+            std::fs::create_dir_all(to).unwrap();
+            for name in [INODES, WITNESSED] {
+                std::fs::copy(from.join(name), to.join(name)).unwrap();
+            }
+        };
+        std::fs::create_dir(&first).unwrap();
+        assert!(!is_marked(&first, IDENTITY) && !is_marked(&first, IDENTITY));
+        std::fs::rename(&first, &dir).unwrap();
+        assert!(!is_marked(&dir, IDENTITY));
+
+        copy_files(&dir, &copy);
+        assert!(is_marked(&copy, IDENTITY) && is_marked(&copy, IDENTITY), "a restart does not clear the mark");
+        assert!(!is_marked(&copy, Identity { cluster: ClusterId(6), ..IDENTITY }), "it was recovered");
+
+        copy_files(&dir, &copy);
+        assert!(!is_marked(&dir, IDENTITY));
+        copy_files(&copy, &dir);
+        assert!(is_marked(&dir, IDENTITY), "older files were written over the present ones");
+        std::fs::remove_file(dir.join(COPIED)).unwrap();
+        assert!(!is_marked(&dir, IDENTITY));
+        std::fs::rename(copy.join(WITNESSED), dir.join(WITNESSED)).unwrap();
+        assert!(is_marked(&dir, IDENTITY), "only the changed file was replaced");
     }
 
     #[test]

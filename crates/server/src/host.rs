@@ -12,6 +12,7 @@ use dstore_node::{CertificateExpiry, Host, LogUse, ScratchStorage, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
+use crate::history::COPIED;
 use crate::scratch::DiskScratch;
 
 /// This process.
@@ -93,6 +94,16 @@ impl Host for Process {
 
     fn fence(&self, level: u32) -> Result<u32, String> {
         DataDir::fence(&self.data_dir, level).map_err(|error| error.to_string())
+    }
+
+    fn copy_mark(&self) -> Option<String> {
+        let path = self.data_dir.join(COPIED);
+        path.try_exists().unwrap_or(true).then(|| path.display().to_string())
+    }
+
+    fn remove_copy_mark(&self) {
+        // If the file stays, the next start only waits for its peers again.
+        let _ = std::fs::remove_file(self.data_dir.join(COPIED));
     }
 
     fn secrets(&self) -> Vec<Bytes> {

@@ -1,4 +1,32 @@
-//! The dates that an operator must watch: of the last backup, and of the expiry of certificates.
+//! The dates that an operator must watch: of the last backup, of the expiry of certificates, and of the cluster's own time.
+
+/// One step of `dstore cluster reset-time` for one range. Repeated until the answer is not `pending`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ResetTime {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// A data key. Unless it is empty, the range that has it is meant instead.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: bytes::Bytes,
+    /// The era of timestamps that the range is to reach. With 0, it only deletes its expired keys.
+    #[prost(uint64, tag = "3")]
+    pub era: u64,
+    /// Whether the step was requested before.
+    #[prost(bool, tag = "4")]
+    pub is_repeated: bool,
+}
+
+/// The time of a range.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RangeTime {
+    /// The era of its timestamps.
+    #[prost(uint64, tag = "1")]
+    pub era: u64,
+    /// By how much it is ahead of the date; 0 unless that is far.
+    #[prost(uint64, tag = "2")]
+    pub ahead_ms: u64,
+}
 
 /// What `dstore backup` has stored, in milliseconds since the Unix epoch. It is also a record of the system range.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

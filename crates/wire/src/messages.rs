@@ -162,6 +162,9 @@ pub struct Administer {
     /// Finalize an upgrade, or set the time for that.
     #[prost(message, optional, tag = "13")]
     pub finalize: Option<crate::upgrade::Finalize>,
+    /// Make a range's time follow the date again.
+    #[prost(message, optional, tag = "40")]
+    pub reset_time: Option<crate::dates::ResetTime>,
 }
 
 impl Administer {
@@ -405,6 +408,9 @@ pub struct Administered {
     /// For a comparison of replicas: whether the error is only about indexes, which the leader builds again.
     #[prost(bool, tag = "18")]
     pub rebuilds_indexes: bool,
+    /// For a reset of the time: the time of the range. `next_key` is then set as for a comparison.
+    #[prost(message, optional, tag = "40")]
+    pub time: Option<crate::dates::RangeTime>,
 }
 
 /// A replica's checksum at the entry of a check.

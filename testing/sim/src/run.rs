@@ -620,6 +620,8 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         limits.staged_records_max = limits.staged_records_max.max(100);
     }
     limits.commands.measures_scripts = false;
+    // Clocks lie by minutes, and the workload's deadlines must be taken all the same.
+    limits.commands.time_ahead_ms_max = u64::MAX;
     // Sometimes so little that writes leave tombstones.
     limits.commands.rewritten_page_bytes_max = *Random::new(!seed.rotate_left(11)).pick(&[1 << 20, 1 << 20, 1_000]);
     limits

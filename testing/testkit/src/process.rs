@@ -49,6 +49,9 @@ pub fn wait_for_spare_segment(data: &Path) {
     });
 }
 
+/// For [`Dstore::start_through`]: the process sees a date that is a year ahead.
+pub const YEAR_AHEAD: [&str; 2] = ["env", concat!("LD_PRELOAD=", env!("YEAR_AHEAD_LIBRARY"))];
+
 /// Flags for a node with files so small that a test's writes fill several of them.
 pub const SMALL: [&str; 8] = [
     "--value-bytes-max",

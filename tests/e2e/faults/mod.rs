@@ -8,3 +8,4 @@ mod lost_ranges;
 mod power_loss;
 mod rollback;
 mod space;
+mod wrong_date;

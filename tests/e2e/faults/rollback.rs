@@ -109,6 +109,50 @@ fn a_node_on_a_snapshot_forms_no_majority_and_joins_again_with_a_new_id() {
     write(&cluster, b, "after");
 }
 
+fn assert_waits_as_a_copy(cluster: &Cluster, node: usize) {
+    let refusal = ask(cluster, node, &["SET", "split", "brain"]);
+    assert!(matches!(refusal, Reply::Error(_)), "{refusal:?}");
+    cluster.wait("the way out", |cluster| cluster.stderr(node).contains("/COPIED").then_some(()));
+    assert_eq!(cluster.info(node, "persistence", "dstore_unconfirmed_copy").as_deref(), Some("1"));
+}
+
+#[test]
+fn a_copy_waits_for_the_only_node_that_knows_better() {
+    let mut cluster = Plan::new("copy-waits").flags(&SMALL).start();
+    let a = cluster.leader();
+    let [b, c] = cluster.others(a)[..] else { panic!("there are three nodes") };
+    let old_id = cluster.id(b);
+    let snapshot = write_past_a_snapshot(&mut cluster, [a, b, c]);
+    cluster.kill_all();
+    restore(&cluster, b, snapshot);
+    cluster.restart(c);
+    cluster.restart(b);
+    assert_waits_as_a_copy(&cluster, b);
+    cluster.start_all();
+    assert_replaced(&cluster, b, &old_id);
+}
+
+#[test]
+fn a_current_copy_goes_on_when_all_nodes_or_the_operator_vouch_for_it() {
+    let mut cluster = Plan::new("copy-current").flags(&SMALL).start();
+    let (id, mark) = (cluster.id(1), cluster.data(1).join("COPIED"));
+    let move_by_copying = |cluster: &mut Cluster| {
+        cluster.kill(1);
+        restore(cluster, 1, copy(cluster, 1));
+        cluster.restart(1);
+    };
+    move_by_copying(&mut cluster);
+    cluster.wait("a copy that all have vouched for", |_| (!mark.exists()).then_some(()));
+    cluster.kill(0);
+    write(&cluster, 1, "without-0");
+
+    move_by_copying(&mut cluster);
+    assert_waits_as_a_copy(&cluster, 1);
+    fs::remove_file(&mark).unwrap();
+    write(&cluster, 1, "vouched");
+    assert_eq!(cluster.id(1), id);
+}
+
 #[test]
 fn a_peer_that_was_killed_remembers_what_it_has_seen_of_a_leader() {
     let mut cluster = Plan::new("witness").flags(&SMALL).start();

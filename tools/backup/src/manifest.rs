@@ -23,7 +23,7 @@ pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
 /// The stored format version of a multi-range backup with receipts of KV.ONCE, whose spans older releases would take for damage. In
 /// memory it has [`FORMAT_MULTI_RANGE`], since both continue the same archive.
 const FORMAT_WITH_RECEIPTS: u32 = 3;
-/// The limit for log indexes, timestamps and sizes in a manifest. Real values are far lower; the limit keeps additions
+/// The limit for log indexes and sizes in a manifest. Real values are far lower; the limit keeps additions
 /// from overflowing.
 const MANIFEST_NUMBER_MAX: u64 = 1 << 62;
 
@@ -141,9 +141,10 @@ impl Manifest {
         if manifest.format == FORMAT_WITH_RECEIPTS {
             manifest.format = FORMAT_MULTI_RANGE;
         }
-        let numbers = |range: &RangeBackup| [range.index, range.stamp, range.keys, range.records, range.bytes];
+        let numbers = |range: &RangeBackup| [range.index, range.keys, range.records, range.bytes];
         if !is_cluster_id(&manifest.cluster)
             || manifest.ranges.iter().flat_map(numbers).any(|number| number > MANIFEST_NUMBER_MAX)
+            || manifest.last_stamp() > dstore_range::TIMESTAMP_MAX
         {
             return Err("no cluster has such a state".to_owned());
         }
@@ -193,6 +194,11 @@ impl Manifest {
         } else {
             self.ranges.iter().all(|range| range.stamp < end.as_u64())
         }
+    }
+
+    /// The highest timestamp in the backup.
+    pub fn last_stamp(&self) -> u64 {
+        self.ranges.iter().map(|range| range.stamp).max().unwrap_or(0)
     }
 
     /// Returns the backup's log positions as a restore point at which all ranges are consistent. Its time is that of the backup's newest

@@ -48,6 +48,10 @@ pub struct NodeInfo {
     pub disk_stalled: bool,
     /// Whether that stall is due to a lack of processor time.
     pub is_writer_starved: bool,
+    /// Whether the node waits for its peers because its data directory is a copy.
+    pub is_unconfirmed_copy: bool,
+    /// By how much the time of the node's ranges is ahead of the date; 0 unless that is far.
+    pub time_ahead_ms: u64,
     /// The nodes of the cluster.
     pub members: Vec<Member>,
     /// Nodes that were removed.
@@ -193,6 +197,8 @@ impl NodeInfo {
             backups: BackupSummary::parse(&fields),
             disk_space: fields.get("dstore_disk_space").copied().unwrap_or_default().to_owned(),
             disk_stalled: fields.get("dstore_disk_stalled") == Some(&"1"),
+            is_unconfirmed_copy: fields.get("dstore_unconfirmed_copy") == Some(&"1"),
+            time_ahead_ms: fields.get("dstore_time_ahead_ms").and_then(|ms| ms.parse().ok()).unwrap_or(0),
             is_writer_starved: fields.get("dstore_log_writer_starved") == Some(&"1"),
             members: members.map(|line| Member::parse(line)).collect::<Result<_, _>>()?,
             ranges: ranges

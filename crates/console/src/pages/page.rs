@@ -300,6 +300,8 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         backups: archives::summary(&node_text(node), overview),
         disk_space: overview.disk_space.clone(),
         disk_stalled: overview.disk_stalled,
+        is_unconfirmed_copy: false,
+        time_ahead_ms: 0,
         is_writer_starved: overview.is_writer_starved,
         members: overview.members.iter().map(member).collect(),
         removed: overview.removed.iter().map(|node| node_text(NodeId(*node))).collect(),

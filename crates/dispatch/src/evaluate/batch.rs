@@ -271,7 +271,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             return Ok(None);
         }
         let meter = event_loop_read_meter(sources.limits(), &item.work);
-        let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
+        let mut evaluator = Evaluator::new(sources.date_ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;
         let mode = Mode::Write { stamp, ordinal: self.versions };
         let divided = planted!(sources, DivideCondition).then(|| split_into_key_value_commands(&item.work));

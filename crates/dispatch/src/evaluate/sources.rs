@@ -192,6 +192,11 @@ impl EvaluationInputs {
         &self.assumptions
     }
 
+    /// The date that the transaction's commands see.
+    pub(super) fn date_ms(&self) -> u64 {
+        self.limits().commands.date_for(Stamp::from_u64(self.assumptions.stamp).ms(), self.assumptions.date_ms)
+    }
+
     pub(super) fn limits(&self) -> &NodeLimits {
         &self.settings.limits
     }
@@ -227,7 +232,7 @@ impl EvaluationInputs {
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
         let (all, stamp) = (MetadataReadTracker::new(data), Stamp::from_u64(self.assumptions.stamp));
-        let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
+        let mut evaluator = Evaluator::new(self.date_ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
         let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory_budget());
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =

@@ -1,7 +1,7 @@
 //! KV.CLUSTER: an operator's requests about nodes and replicas, for `dstore cluster`. The node answers them.
 //!
 //! ```text
-//!  KV.CLUSTER CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER|UPGRADE request
+//!  KV.CLUSTER CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|RESET-TIME|TRANSFER-LEADER|UPGRADE request
 //! ```
 //!
 //! The request is the part of [`Administer`] that the word names, so a rule such as `+kv.cluster|check` allows just that. The reply is an
@@ -39,6 +39,7 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         b"PLACEMENT" => request.policy = Some(decode(&args[2])?),
         b"RECOVER" => request.recover = Some(decode(&args[2])?),
         b"REMOVE" => request.remove = Some(decode(&args[2])?),
+        b"RESET-TIME" => request.reset_time = Some(decode(&args[2])?),
         b"TRANSFER-LEADER" => request.hand_over = Some(decode(&args[2])?),
         b"UPGRADE" => request.finalize = Some(decode(&args[2])?),
         _ => return fail(SYNTAX),
@@ -85,6 +86,7 @@ fn describe_change(request: &Administer) -> Option<String> {
             let nodes = Vec::from_iter(wanted.nodes.iter().filter_map(|node| node.names.first().cloned()));
             format!("RECOVER without {}, may give up the ranges {:?}", nodes.join(" "), wanted.give_up)
         }
+        Administer { reset_time: Some(_), .. } => "RESET-TIME".to_owned(),
         Administer { hand_over: Some(_), .. } => "TRANSFER-LEADER".to_owned(),
         Administer { finalize: Some(wanted), .. } => match wanted.delay_ms {
             _ if wanted.is_immediate => "UPGRADE, final now".to_owned(),

@@ -25,7 +25,7 @@ pub struct Context<'a> {
     pub db: u8,
     /// Whether the command is part of a log entry.
     pub mode: Mode,
-    /// The node's wall clock, milliseconds since the Unix epoch. Only reads outside the log look at it.
+    /// The node's wall clock, milliseconds since the Unix epoch. Reads outside the log take their time from it, and writes check the log's time against it.
     pub now_ms: u64,
     /// Limits for the command.
     pub limits: &'a Limits,

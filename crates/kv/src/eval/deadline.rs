@@ -7,6 +7,9 @@ use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::stop::Stop;
 
+const TIME_AHEAD: &str = "ERR the cluster's time is far ahead of the date, so this deadline or timestamp would be wrong: correct the \
+    clocks, and if they are right, run `dstore cluster reset-time`";
+
 /// The form of an expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeForm {
@@ -37,9 +40,29 @@ pub(crate) fn invalid_expire_time(spec: &CommandSpec) -> Reply {
 }
 
 /// The deadline for an expiry given in or at `time`. Negative is before the epoch; none if out of range.
-pub(crate) fn deadline_ms(form: TimeForm, time: i64, now_ms: u64) -> Option<i64> {
-    let ms = if form.seconds { time.checked_mul(1000)? } else { time };
-    if form.absolute { Some(ms) } else { ms.checked_add_unsigned(now_ms) }
+pub(crate) fn deadline_ms(evaluation: &Evaluation<'_>, form: TimeForm, time: i64) -> Result<Option<i64>, Stop> {
+    let Some(ms) = (if form.seconds { time.checked_mul(1000) } else { Some(time) }) else { return Ok(None) };
+    if form.absolute {
+        check_absolute(evaluation, ms.try_into().unwrap_or(0))?;
+        return Ok(Some(ms));
+    }
+    // An expiry that is not in the future deletes the key, whatever the date.
+    let now_ms = if ms > 0 { trusted_time_ms(evaluation)? } else { evaluation.time_ms() };
+    Ok(ms.checked_add_unsigned(now_ms))
+}
+
+/// The present time, for a value that is stored. Refused while the log's time is far ahead of the date: either of them may be the wrong one.
+pub(crate) fn trusted_time_ms(evaluation: &Evaluation<'_>) -> Result<u64, Stop> {
+    let (time_ms, context) = (evaluation.time_ms(), &evaluation.context);
+    if context.limits.is_far_ahead(time_ms, context.now_ms) { Err(Stop::error(TIME_AHEAD)) } else { Ok(time_ms) }
+}
+
+/// Refuses a deadline that has passed by the log's time, but not by a date that is far behind it.
+pub(crate) fn check_absolute(evaluation: &Evaluation<'_>, deadline_ms: u64) -> Result<(), Stop> {
+    if evaluation.context.now_ms < deadline_ms && deadline_ms <= evaluation.time_ms() {
+        trusted_time_ms(evaluation)?;
+    }
+    Ok(())
 }
 
 /// NX, XX, GT, LT: the condition on the current expiry. XX can be combined with GT or LT.

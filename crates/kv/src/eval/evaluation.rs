@@ -114,6 +114,11 @@ impl Evaluation<'_> {
         }
     }
 
+    /// The time for stream ids, idle times and scripts. As in Redis, it follows a date that was set far back.
+    pub(crate) fn date_ms(&self) -> u64 {
+        self.context.limits.date_for(self.time_ms(), self.context.now_ms)
+    }
+
     /// Whether the key with this head is not expired.
     pub(crate) fn is_live(&self, head: &Head) -> Result<bool, Stop> {
         Ok(!self.has_passed(head.expires_at_ms)?)

@@ -13,6 +13,7 @@ use dstore_storage::layout::head;
 
 use crate::eval::arguments::OptionValues;
 use crate::eval::context::Context;
+use crate::eval::deadline::{TimeForm, deadline_ms};
 use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
@@ -85,7 +86,8 @@ pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     }
     let now_ms = evaluation.time_ms();
     // In Redis a TTL that overflows wraps around and is therefore in the past.
-    let deadline_ms = if options.absolute { ttl } else { ttl.checked_add_unsigned(now_ms).unwrap_or(0) };
+    let deadline_ms =
+        deadline_ms(evaluation, TimeForm { seconds: false, absolute: options.absolute }, ttl)?.unwrap_or(0);
     match u64::try_from(deadline_ms) {
         Ok(deadline_ms) if deadline_ms > now_ms => put(evaluation, slot, dumped, Some(deadline_ms))?,
         _ if slot.live().is_some() => evaluation.remove(&slot),

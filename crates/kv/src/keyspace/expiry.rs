@@ -32,7 +32,7 @@ fn expire_in(evaluation: &mut Evaluation<'_>, command: Command<'_>, form: TimeFo
     let condition = Condition::parse(&command.args[3..])?;
     let time = parse_i64(&command.args[2]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
     let deadline_ms =
-        deadline_ms(form, time, evaluation.time_ms()).ok_or_else(|| Stop::Reply(invalid_expire_time(command.spec)))?;
+        deadline_ms(evaluation, form, time)?.ok_or_else(|| Stop::Reply(invalid_expire_time(command.spec)))?;
     let slot = evaluation.open(&command.args[1])?;
     if slot.live().is_none() {
         return Ok(Reply::Integer(0));

@@ -293,11 +293,11 @@ fn change_of(op: &WriteOp) -> Option<(Bytes, Bytes)> {
     }
 }
 
-/// Removes up to `max` records that are outdated at `now_ms`, and feeds without requests.
+/// Removes up to `max` records that are outdated at `now`, and feeds without requests.
 ///
 /// # Errors
 /// If the view fails.
-pub fn sweep_feeds(view: &dyn View, now_ms: u64, max: usize) -> Result<Vec<WriteOp>, ViewError> {
+pub fn sweep_feeds(view: &dyn View, now: Stamp, max: usize) -> Result<Vec<WriteOp>, ViewError> {
     let (all, mut feeds) = (feed::feeds(), Vec::new());
     view.scan(&all.start..&all.end, Direction::Forward, &mut |key, record| {
         feeds.extend(Feed::decode(record).map(|feed| (Bytes::copy_from_slice(key), feed)));
@@ -305,9 +305,9 @@ pub fn sweep_feeds(view: &dyn View, now_ms: u64, max: usize) -> Result<Vec<Write
     })?;
     let mut ops = Vec::new();
     for (at, known) in feeds {
-        let is_unwanted = known.asked_ms + HISTORY_MS < now_ms;
+        let is_unwanted = known.asked_ms + HISTORY_MS < now.ms();
         // Versions start with the time of their entry.
-        let until = if is_unwanted { u64::MAX } else { Stamp::from_ms(now_ms.saturating_sub(HISTORY_MS)).as_u64() };
+        let until = if is_unwanted { u64::MAX } else { now.with_ms(now.ms().saturating_sub(HISTORY_MS)).as_u64() };
         let (start, end) = (feed::change_key(known.id, 0), feed::change_key(known.id, until));
         let (mut last, mut is_all) = (None, true);
         view.scan(&start..&end, Direction::Forward, &mut |key, _| {

@@ -197,8 +197,8 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             CommandId::ScriptHelp => help(CommandId::Script),
             CommandId::FunctionHelp => help(CommandId::Function),
             CommandId::Time => {
-                // The entry's time, so that a script that stores it stores the log's time.
-                let ms = self.evaluation.time_ms();
+                // Usually the entry's time, so that a script that stores it stores the log's time.
+                let ms = self.evaluation.date_ms();
                 let number = |number: u64| Reply::Bulk(Bytes::from(number.to_string()));
                 Reply::Array(vec![number(ms / 1000), number(ms % 1000 * 1000)])
             }

@@ -55,7 +55,7 @@ fn run(spec: &'static CommandSpec, request: &[Bytes], view: &dyn View, stamp: St
     let context = Context {
         db: 0,
         mode,
-        now_ms: 0,
+        now_ms: stamp.ms(),
         limits: &limits,
         state: &dstore_kv::RangeState::default(),
         cursors,

@@ -97,6 +97,7 @@ impl Controller {
                 self.archives.administer(now, from, wanted, level, ranges)
             }
             Administer { finalize: Some(wanted), .. } => self.finalize(now, *wanted, ranges),
+            Administer { reset_time: Some(wanted), .. } => super::time_reset::step(now, wanted, self.level(), ranges),
             _ => refuse("this version does not know what is asked"),
         };
         answer.or_else(|failure| match failure {
@@ -257,18 +258,24 @@ fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut imp
     Ok(if invitations.invite(now, wanted, ranges)? { done("the node is invited") } else { pending("") })
 }
 
-/// Starts a comparison of a range's replicas, or returns the result of one.
-fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
-    let (mut range, ids) = (RangeId(wanted.range), BTreeSet::from_iter(ranges.known()));
-    let has_key = |span: Option<&std::ops::Range<Bytes>>| span.is_some_and(|span| span.contains(&wanted.key));
-    if !wanted.key.is_empty() {
-        let owners = ids.iter().filter_map(|id| Some((*id, ranges.shape(*id).filter(|it| has_key(Some(&it.span)))?)));
-        let Some((owner, _)) = owners.max_by_key(|(_, shape)| shape.generation) else { return Ok(pending("")) };
+/// The range that has `key`, or `range` if the key is empty. None while no range is known to have it. Redirects unless it is served here.
+pub(super) fn served_range(mut range: RangeId, key: &Bytes, ranges: &impl Store) -> Result<Option<RangeId>, Failure> {
+    let ids = BTreeSet::from_iter(ranges.known());
+    if !key.is_empty() {
+        let owners = ids.iter().filter_map(|id| Some((*id, ranges.shape(*id).filter(|it| it.span.contains(key))?)));
+        let Some((owner, _)) = owners.max_by_key(|(_, shape)| shape.generation) else { return Ok(None) };
         range = owner;
     } else if !ids.contains(&range) {
         return refuse(format!("there is no range {range}"));
     }
-    require_served(range, ranges)?;
+    require_served(range, ranges).map(|()| Some(range))
+}
+
+/// Starts a comparison of a range's replicas, or returns the result of one.
+fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
+    let Some(range) = served_range(RangeId(wanted.range), &wanted.key, ranges)? else { return Ok(pending("")) };
+    let ids = BTreeSet::from_iter(ranges.known());
+    let has_key = |span: Option<&std::ops::Range<Bytes>>| span.is_some_and(|span| span.contains(&wanted.key));
     if wanted.id == 0 {
         ranges.send(now, range, RangeCommand::BeginCheck);
         let running = ranges.status(range).and_then(|it| it.check).filter(|check| !check.has_ended());
@@ -300,7 +307,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
 }
 
 /// The first key of the range behind the one that ends here. The metadata range follows the keys of clients, and is the last.
-fn key_behind(end: &Bytes) -> Option<Bytes> {
+pub(super) fn key_behind(end: &Bytes) -> Option<Bytes> {
     if *end == key::user_span().end {
         return Some(metadata_span().start);
     }

@@ -31,6 +31,7 @@ pub(crate) mod snapshots;
 pub(crate) mod store;
 #[cfg(test)]
 mod testing;
+pub(crate) mod time_reset;
 pub(crate) mod traffic;
 mod upgrade;
 
@@ -313,6 +314,7 @@ impl Controller {
         }
         self.membership.probe_peers(now, ranges, out);
         self.rollback.tick(now.mono, &self.connected, self.membership.registry(), ranges, out);
+        self.rollback.follow_copy_mark(now.mono, host, self.membership.registry());
         self.event_log.log_lost_quorum(now, &self.connected, &self.membership, ranges);
         // Which peers a range needs can change with consensus alone.
         self.membership.sync_peers(ranges, out);

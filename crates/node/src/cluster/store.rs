@@ -75,6 +75,8 @@ pub(crate) trait Store {
     fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeReport>, NodeError>;
     /// The report on this node's replica of the metadata range.
     fn metadata_report(&self, now: Time) -> Option<MetadataReport>;
+    /// Whether this node leads a range whose time may fall to the date without bringing an expired key back.
+    fn allows_new_era(&self, now: Now, id: RangeId) -> bool;
     /// Reads a record of the system range, including all writes that were sent to it and are not applied yet.
     fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError>;
 

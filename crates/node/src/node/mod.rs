@@ -172,7 +172,10 @@ impl<E: Engine> Node<E> {
         let mut outputs = Outbox::new();
         let membership =
             Membership::open(own, &founders, &contacts, parts.pass, ranges.engine(), ranges.log(), &mut outputs)?;
-        let guard = RollbackGuard::new(now.mono, parts.history, is_restart, membership.registry());
+        let mut guard = RollbackGuard::new(now.mono, parts.history, is_restart, membership.registry());
+        if parts.host.copy_mark().is_some() {
+            guard.distrust_copy(now.mono, membership.registry(), &ranges);
+        }
         let dispatcher = Dispatcher::new(identity, USER_RANGE, &limits, &ranges.resources().pool, !seed);
         let mut cluster = Controller::open(membership, guard, voters, &*parts.host, &ranges, &mut outputs)?;
         cluster.health.update_verdicts(now, &mut ranges);

@@ -116,6 +116,10 @@ impl<E: Engine> Store for Ranges<E> {
         metadata_replicas::own_report(now, self)
     }
 
+    fn allows_new_era(&self, now: Now, id: RangeId) -> bool {
+        self.get(id).is_some_and(|replica| replica.allows_new_era(now))
+    }
+
     fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError> {
         self.get(SYSTEM_RANGE).map_or(Ok(None), |system| system.get(key))
     }

@@ -399,6 +399,8 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
     lines.extend(disk.free_bytes.map(|bytes| format!("dstore_disk_free_bytes:{bytes}")));
     lines.push(format!("dstore_disk_stalled:{}", u8::from(disk.stalled)));
     lines.push(format!("dstore_log_writer_starved:{}", u8::from(disk.is_writer_starved)));
+    lines.push(format!("dstore_unconfirmed_copy:{}", u8::from(info.status.is_unconfirmed_copy)));
+    lines.push(format!("dstore_time_ahead_ms:{}", info.status.time_ahead_ms));
     lines.push(format!("dstore_growth_refused:{}", u8::from(disk.refuses.is_some())));
     if let Some(gaps) = &info.status.backup_ages.gaps {
         lines.push(format!("dstore_archive_checked_ms:{}", gaps.checked_ms));

@@ -80,6 +80,10 @@ pub struct NodeStatus {
     pub segment_cache_bytes: u64,
     /// The state of the disk.
     pub disk: DiskStatus,
+    /// Whether the node waits for its peers because its data directory is a copy.
+    pub is_unconfirmed_copy: bool,
+    /// By how much the time of its ranges is ahead of the date; 0 unless that is far.
+    pub time_ahead_ms: u64,
     /// The size of the log.
     pub log: LogUse,
     /// The ages of the last backup and of the archive.

@@ -22,6 +22,7 @@ use super::totals::Totals;
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, expires, info, transactions};
 use crate::cluster::membership::reachable;
 use crate::cluster::store::Store;
+use crate::cluster::time_reset;
 use crate::cluster::{Controller, backup_times};
 use crate::host::Process;
 use crate::metadata::USER_RANGE;
@@ -242,12 +243,20 @@ impl<E: Engine> NodeView<'_, E> {
             cache: self.ranges.engine().cache_status(),
             segment_cache_bytes: self.ranges.resources().pool.segments.used_bytes() as u64,
             disk: self.cluster.health.disk_status(),
+            is_unconfirmed_copy: self.cluster.rollback.is_unconfirmed_copy(),
+            time_ahead_ms: self.time_ahead_ms(now),
             backups: BackupStatus::of(self.ranges, &backup_times),
             backup_ages: backup_times.ages(now.wall_ms()),
             certificates: self.process.host().certificates(),
             log: self.process.host().log(),
             upgrade: self.cluster.level.status(now, self.ranges.limits()),
         })
+    }
+
+    /// By how much the replicas in use are ahead of the date. The system range has no deadlines.
+    fn time_ahead_ms(&self, now: Now) -> u64 {
+        let in_use = self.ranges.statuses().filter(|it| it.id != SYSTEM_RANGE && Store::is_in_use(self.ranges, it.id));
+        in_use.map(|replica| time_reset::time_of(now, &replica, self.ranges.limits()).ahead_ms).max().unwrap_or(0)
     }
 
     /// The replicas whose lists of members are up to date.

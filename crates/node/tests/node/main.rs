@@ -55,3 +55,4 @@ mod transactions;
 mod upgrade;
 mod users;
 mod waiting;
+mod wrong_date;

@@ -330,7 +330,7 @@ impl<'a> Evaluator<'a> {
             Work::Watch { db, keys } => return versions.watch(*db, keys).map(Some),
             Work::Block { watched, commands } => (watched, commands),
         };
-        let versions_by_wall_clock = KeyVersions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
+        let versions_by_wall_clock = KeyVersions { at: applied.max(applied.with_ms(self.now_ms)), ..versions };
         for Watched { db, key, version } in watched {
             let current = versions.version_for_watch_check(*db, key, *version)?;
             if current != versions_by_wall_clock.version_for_watch_check(*db, key, *version)? {

@@ -400,7 +400,7 @@ impl Executor {
         replica: &Replica<impl Engine>,
     ) -> Result<Attempt, ViewError> {
         let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
-        let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
+        let by_clock = || applied.max(applied.with_ms(now.wall_ms()));
         let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
         let outcome = match work {
             Work::One(command) => {

@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use dstore_kv::{Direction, View, ViewError, Visitor};
 use dstore_storage::layout::feed::{self, Feed};
-use dstore_storage::layout::{key, local};
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{RangeId, WriteOp};
 
 use super::spans::GLOBAL_CHANGE_FEEDS_RANGE;
@@ -76,14 +76,14 @@ pub(crate) fn to_range_local_op(range: RangeId, mut op: WriteOp) -> WriteOp {
     op
 }
 
-/// Returns the operations that delete a range's unused change feeds, and up to `max` feed records that are outdated at `now_ms`.
+/// Returns the operations that delete a range's unused change feeds, and up to `max` feed records that are outdated at `now`.
 pub(crate) fn feed_cleanup_ops(
     view: &dyn View,
     range: RangeId,
-    now_ms: u64,
+    now: Stamp,
     max: usize,
 ) -> Result<Vec<WriteOp>, ViewError> {
-    let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
+    let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now, max)?;
     Ok(ops.into_iter().map(|op| to_range_local_op(range, op)).collect())
 }
 

@@ -26,6 +26,7 @@
 //!            the keys of GET and MGET across ranges in one list; the receipts of KV.ONCE; blocking pops within a batch
 //! level 19   sketches: Bloom and cuckoo filters, count-min sketches, top-k and t-digest
 //! level 20   arrays; time series; databases from 16 on; patches for the chunks of strings; pending bits of Bloom filters
+//! level 21   eras of timestamps, by which the cluster's time is reset
 //! ```
 
 use bytes::Bytes;
@@ -34,7 +35,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
-pub const LEVEL_MAX: u32 = 20;
+pub const LEVEL_MAX: u32 = 21;
 
 /// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
 /// upgrade.
@@ -138,6 +139,9 @@ const ARRAYS_AND_TIME_SERIES_LEVEL: u32 = 20;
 
 /// A cluster must be upgraded to this feature level before small changes of strings and Bloom filters are stored beside their chunks and pages.
 const PATCHES_LEVEL: u32 = 20;
+
+/// A cluster must be upgraded to this feature level before its time can be reset, which begins a new era of timestamps.
+pub const TIME_RESET_LEVEL: u32 = 21;
 
 /// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features_at_level(level: u32) -> Features {

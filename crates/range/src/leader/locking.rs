@@ -10,7 +10,6 @@ use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::Reserved;
 use dstore_transaction::messages::{Grant, Id, LockRequest, RefusalReason, Subject, Verdict, Wait};
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::Now;
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
@@ -21,7 +20,6 @@ use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, Rem
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::job::Token;
-use crate::replica::Replica;
 use crate::scheduler::{ResumeAction, WaitReason};
 
 impl Leader {
@@ -34,8 +32,7 @@ impl Leader {
         let locks = Locks::from(request);
         if request.is_reservation {
             let (free, taken) = self.concurrency.try_lock(context.now.mono, subject, locks);
-            let grant =
-                grant_lock(context.now, subject, free, &mut self.proposals, &mut self.concurrency, context.replica);
+            let grant = grant_lock(subject, free, &mut self.proposals, &mut self.concurrency, context);
             return Response::Now(
                 taken.map_or(Verdict::Granted(grant), |taken| Verdict::Reserved(Reserved { grant, taken })),
             );
@@ -68,20 +65,15 @@ impl Leader {
         };
         match self.concurrency.request_lock(context.now.mono, subject, locks, request.is_for_batch, writes_wait) {
             Some(locks) => Response::Now(Verdict::Granted(grant_lock(
-                context.now,
                 subject,
                 locks,
                 &mut self.proposals,
                 &mut self.concurrency,
-                context.replica,
+                context,
             ))),
-            None if tells_wait => Response::Now(renew_lock(
-                context.now,
-                subject.id,
-                &self.participant,
-                &mut self.concurrency,
-                context.replica,
-            )),
+            None if tells_wait => {
+                Response::Now(renew_lock(subject.id, &self.participant, &mut self.concurrency, context))
+            }
             None => Response::Nothing,
         }
     }
@@ -89,27 +81,28 @@ impl Leader {
     /// Grants the queued unreplicated locks that no longer conflict. Call it after locks were released.
     pub(crate) fn grant_locks(&mut self, context: &mut Context<'_, impl Engine>) {
         for (subject, locks) in self.concurrency.dequeue_grantable_locks() {
-            let granted = Verdict::Granted(grant_lock(
-                context.now,
-                subject,
-                locks,
-                &mut self.proposals,
-                &mut self.concurrency,
-                context.replica,
-            ));
+            let granted =
+                Verdict::Granted(grant_lock(subject, locks, &mut self.proposals, &mut self.concurrency, context));
             context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, granted));
         }
     }
 }
 
+/// The date for a transaction that holds a lock here. A time that is far ahead must not pass for the date: the transaction would set wrong
+/// deadlines, and carry that time into a new era.
+fn date_for_grant(context: &Context<'_, impl Engine>) -> u64 {
+    let (now, replica, limits) = (context.now, &*context.replica, &context.executor.settings().limits.commands);
+    limits.date_for(replica.next_timestamp(now).ms(), replica.corrected_wall_clock_ms(now))
+}
+
 fn grant_lock(
-    now: Now,
     subject: Subject,
     locks: Locks,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
-    replica: &Replica<impl Engine>,
+    context: &Context<'_, impl Engine>,
 ) -> Grant {
+    let (now, replica) = (context.now, &*context.replica);
     // A metadata change that gets stuck blocks all later ones. So first prove that this range has a quorum, by making the coordinator wait
     // until a new log entry commits.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
@@ -117,21 +110,20 @@ fn grant_lock(
         proposals.next_command_timestamp(now, replica)
     });
     let needs = concurrency.grant(subject.id, locks, replica.state().applied().stamp, new_entry);
-    Grant { changed_at: needs.as_u64(), date_ms: replica.next_timestamp(now).ms() }
+    Grant { changed_at: needs.as_u64(), date_ms: date_for_grant(context) }
 }
 
 /// Keeps the in-memory lock of transaction `id` from expiring. Returns the answer for its coordinator: granted, still waiting or refused.
 pub(super) fn renew_lock(
-    now: Now,
     id: Id,
     participant: &ParticipantState,
     concurrency: &mut ConcurrencyManager,
-    replica: &Replica<impl Engine>,
+    context: &Context<'_, impl Engine>,
 ) -> Verdict {
-    match concurrency.renew_lock(now.mono, id) {
+    match concurrency.renew_lock(context.now.mono, id) {
         LockStatus::Ended => Verdict::CONFLICT,
         LockStatus::Granted(changed_at) => {
-            Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_timestamp(now).ms() })
+            Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: date_for_grant(context) })
         }
         LockStatus::Waiting(Some(Blocker::InDoubt(other))) => {
             participant.in_doubt_refusal(other).map_or(Verdict::Waiting(()), Verdict::from)
@@ -216,7 +208,7 @@ pub(super) fn wake_client_at_coordinator(
     } else if !concurrency.try_wake_remote_client(token, &locks) {
         return Ok(WakeOutcome::Locked);
     }
-    let granted = Verdict::Granted(grant_lock(context.now, subject, locks, proposals, concurrency, context.replica));
+    let granted = Verdict::Granted(grant_lock(subject, locks, proposals, concurrency, context));
     context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, granted));
     Ok(WakeOutcome::Done)
 }

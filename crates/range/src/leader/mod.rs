@@ -32,6 +32,7 @@ mod size_counter;
 mod sizes;
 pub(crate) mod steps;
 mod sweep;
+mod swept;
 pub(crate) mod unsplit;
 mod validation;
 mod versions;

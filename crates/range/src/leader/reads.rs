@@ -131,7 +131,7 @@ pub(super) fn serve_forwarded_reads(
     let reader = ForwardedReader {
         ownership,
         conflicting: ConflictingKeys { locked: ownership.locked_keys(), changed, is_outdated: Cell::new(false) },
-        lately_ms: since.ms() + 1..applied.ms() + 1,
+        lately_ms: (if since.era() == applied.era() { since.ms() + 1 } else { 0 })..applied.ms() + 1,
         read_before: context.executor.node_resources().turn.read_bytes(),
     };
     let mut replies = reader.serve_commands(commands, context)?;

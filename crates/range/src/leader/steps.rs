@@ -131,7 +131,7 @@ impl Leader {
                 Response::Nothing
             }
             Action::Lock(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
-                Response::Now(locking::renew_lock(now, id, participant, concurrency, context.replica))
+                Response::Now(locking::renew_lock(id, participant, concurrency, context))
             }
             Action::Release(()) => {
                 concurrency.unlock(id);

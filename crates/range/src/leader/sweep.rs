@@ -52,6 +52,8 @@ pub(super) struct Sweeper {
     deadline: Time,
     /// The position at which the next sweep starts. The expiry index has no record before it.
     from: SweepPosition,
+    /// The era of the last sweep. The time starts lower in the next one, and so must `from`.
+    era: u64,
     /// Whether the last sweep has left due records. The next one then comes soon, also after an attempt that had to wait.
     has_backlog: bool,
     prefetches: PrefetchState,
@@ -117,6 +119,9 @@ impl Sweeper {
         let settings = context.executor.settings();
         let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
+        if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() {
+            self.from = SweepPosition::default();
+        }
         let (from, io, records_max) =
             (self.from.clone(), self.prefetches.next_io_mode(), records_per_sweep_max(&settings.limits));
         let mut resume = from.clone();
@@ -144,6 +149,8 @@ impl Sweeper {
                 mark!(SweepRemoves);
             }
             resume = sweep.resume.min(view.skipped_ms.get().into());
+            let is_complete = sweep.effects.is_empty() && view.skipped_ms.get() == u64::MAX;
+            proposals.swept.record(is_complete.then_some(stamp), context.replica);
             let expired = count_expired_keys(&sweep.effects);
             let messages = settings.state.shared.events.messages(&sweep.happened);
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
@@ -178,9 +185,10 @@ impl Sweeper {
         if context.now.mono < self.feeds_deadline || self.feed_prefetches.is_running() {
             return Ok(false);
         }
-        let (now_ms, local) =
-            (context.replica.corrected_wall_clock_ms(context.now), unsplit::change_feed_range_id(context.replica));
-        let sweep = move |view: &dyn View| feeds::feed_cleanup_ops(view, local, now_ms, FEED_RECORDS_PER_SWEEP_MAX);
+        let now =
+            context.replica.state().last_timestamp().with_ms(context.replica.corrected_wall_clock_ms(context.now));
+        let local = unsplit::change_feed_range_id(context.replica);
+        let sweep = move |view: &dyn View| feeds::feed_cleanup_ops(view, local, now, FEED_RECORDS_PER_SWEEP_MAX);
         let ops = match sweep(&proposals.view(self.feed_prefetches.next_io_mode(), context.replica)) {
             Err(ViewError::NotInMemory) => {
                 self.feed_prefetches.start(context.replica, context.scheduler, move |view| sweep(view).map(drop));

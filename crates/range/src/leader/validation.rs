@@ -56,6 +56,7 @@ pub(super) fn validate_reads_and_unlock(
     let is_current = is_unchanged
         && is_on_time
         && assumptions.end() < TIMESTAMP_MAX
+        && proposals.may_advance_to(now, Stamp::from_u64(assumptions.stamp), replica)
         && u32::try_from(assumptions.versions).is_ok()
         && assumptions.metadata_version == ownership.metadata_version()
         && !(ownership.is_metadata_changing() && ownership.locked_keys().meets(&required_metadata_keys(part)))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::{Growth, Limits, Quota};
 use dstore_raft::{EntryId, NodeId};
+use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex, Position, WriteOp};
 use dstore_transaction::messages::{Id, Part};
 use dstore_wire::eviction::Uses;
@@ -13,7 +14,7 @@ use dstore_wire::placement::Policy;
 use dstore_wire::plan::Plan;
 use dstore_wire::{Now, Origin};
 
-use super::Range;
+use super::{Range, serving_leader_mut};
 use crate::error::NodeError;
 
 use crate::format::shape::LocalDescriptor;
@@ -41,6 +42,8 @@ pub enum RangeCommand {
         /// The cluster's feature level: the number that decides which features its nodes may use.
         level: u32,
     },
+    /// Leader: advance the range's clock beyond this timestamp. It enters a later era only once no expired key can come back.
+    AdvanceClock(Stamp),
     /// Leader: start a consistency check of the replicas, unless one is running.
     BeginCheck,
     /// Leader: record a replica's checksum for the running consistency check.
@@ -154,6 +157,11 @@ impl<E: Engine> Range<E> {
                 self.store_suspect_replicas(now, level)?;
                 self.poll_consistency_check(now)?;
                 self.delete_stale_dedup_records(now)?;
+            }
+            C::AdvanceClock(stamp) => {
+                if let Some(leader) = serving_leader_mut(&mut self.leader, &self.replica) {
+                    leader.proposals_mut().advance_clock_if_behind(now, stamp.as_u64(), &self.replica);
+                }
             }
             C::BeginCheck => _ = self.begin_consistency_check(now),
             C::RecordChecksum(node, sum) => self.record_checksum(node, &sum),

@@ -324,6 +324,11 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
+    /// Whether this node leads the range, and its time may fall to the date without bringing an expired key back.
+    pub fn allows_new_era(&self, now: Now) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.proposals().allows_new_era(now, &self.replica))
+    }
+
     /// On the leader: the last consistency check of the replicas.
     pub(super) fn consistency_check(&self) -> Option<&ConsistencyCheckStatus> {
         self.leader.as_ref()?.consistency_check()

@@ -415,7 +415,7 @@ pub struct Grant {
     /// applied it.
     #[prost(uint64, tag = "1")]
     pub changed_at: u64,
-    /// The time of the range's next entry.
+    /// The time of the range's next entry, or the leader's date if that time is far ahead of it.
     #[prost(uint64, tag = "2")]
     pub date_ms: u64,
 }

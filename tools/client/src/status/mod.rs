@@ -512,6 +512,8 @@ fn node_info_for_replica(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -
         disk_space: info.disk_space.clone(),
         disk_stalled: info.disk_stalled,
         is_writer_starved: info.is_writer_starved,
+        is_unconfirmed_copy: info.is_unconfirmed_copy,
+        time_ahead_ms: info.time_ahead_ms,
         members: info.members.clone(),
         removed: info.removed.clone(),
         ..NodeInfo::default()
@@ -649,6 +651,7 @@ impl<'a> MembershipView<'a> {
             _ if self.removed.contains(&*asked.node) => "removed".to_owned(),
             Err(why) if is(|member| member.leaving) => format!("leaving; does not answer: {why}"),
             Err(why) => format!("does not answer: {why}"),
+            Ok(info) if info.is_unconfirmed_copy => "on a copy: waits for all nodes; see its log".to_owned(),
             Ok(_) if is(|member| member.leaving) => "leaving".to_owned(),
             Ok(_) if is(|member| member.snapshot) => "catching up by snapshot".to_owned(),
             Ok(_) if part != VOTER_ROLE_NAME && part != LEARNER_ROLE_NAME => "joining".to_owned(),
@@ -661,6 +664,7 @@ impl<'a> MembershipView<'a> {
             Ok(info) if info.disk_space == "low" => "disk nearly full".to_owned(),
             Ok(info) if info.disk_space == "critical" => "disk full".to_owned(),
             Ok(_) if lag.is_some_and(|lag| lag > HEALTHY_LAG_ENTRIES_MAX) => "catching up".to_owned(),
+            Ok(info) if info.time_ahead_ms > 0 => "is ahead of the date (`dstore cluster reset-time`)".to_owned(),
             Ok(_) => "ok".to_owned(),
         };
         NodeStatus {

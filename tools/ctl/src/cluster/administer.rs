@@ -440,7 +440,7 @@ impl AdminClient {
 
     /// Resends a request until the cluster reports that the operation has ended. Each pending answer goes to `on_pending`, which may change
     /// the next request, or stop the polling by returning an error.
-    fn poll_until_done(
+    pub(super) fn poll_until_done(
         &mut self,
         mut request: Administer,
         mut on_pending: impl FnMut(Administered, &mut Administer) -> anyhow::Result<()>,

@@ -23,6 +23,7 @@ use super::churn::RangeChurn;
 use super::operations;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, ShardingClient, SplitKey};
+use super::reset_time::reset_time;
 
 /// The client addresses to try if the user gives none: a node's default address, followed by the default addresses of the `dstore demo`
 /// nodes.
@@ -171,6 +172,15 @@ pub enum ClusterCommand {
             dstore cluster upgrade --finalize-after 7d --connect 10.0.0.1:6379"
     )]
     Upgrade(UpgradeCluster),
+
+    /// Make deadlines follow the date again, after the date was far ahead
+    #[command(
+        long_about = "Make deadlines follow the date again, after the date was far ahead. Correct the clocks first.\n\n\
+            Keys that have expired by the wrong date stay away, and versions go on rising. If the command is interrupted, run it again.",
+        after_help = "Exit codes:\n  0  the cluster's time is the date\n  1  refused, or nobody answers\n  2  wrong usage\n\n\
+            Example:\n  dstore cluster reset-time --connect 10.0.0.1:6379"
+    )]
+    ResetTime(ResetClusterTime),
 
     /// Allow splits in a cluster that an older version has founded
     #[command(long_about = format!(
@@ -396,6 +406,13 @@ pub struct UpgradeCluster {
     json: bool,
 }
 
+/// `dstore cluster reset-time`.
+#[derive(Args)]
+pub struct ResetClusterTime {
+    #[command(flatten)]
+    access: AdminConnectArgs,
+}
+
 /// `dstore cluster churn`.
 #[derive(Args)]
 pub struct RunChurn {
@@ -480,6 +497,7 @@ impl ClusterCommand {
             }
             ClusterCommand::SwitchSite(switch) => switch.run()?,
             ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
+            ClusterCommand::ResetTime(reset) => reset_time(&mut reset.access.connect_admin_client()?)?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
                 let operator = (moves || access.cluster_secret_file.is_some())
                     .then(|| access.connect_admin_client())

@@ -11,3 +11,4 @@ mod operations;
 mod policy;
 pub(crate) mod ranges;
 mod relay;
+mod reset_time;

@@ -11,7 +11,8 @@ use prost::Message as _;
 pub(super) fn completes_without_polling(request: &Administer) -> bool {
     let is_switch = request.policy.as_ref().is_some_and(|change| change.main_site.is_some());
     let reads_policy = request.policy == Some(PolicyChange::default());
-    !is_switch && !reads_policy && request.check.is_none() && request.operations.is_none() && request.recover.is_none()
+    let visits_ranges = request.check.is_some() || request.reset_time.is_some();
+    !is_switch && !reads_policy && !visits_ranges && request.operations.is_none() && request.recover.is_none()
 }
 
 pub(super) fn send_admin_request(link: &mut ClusterConnection, request: &Administer) -> anyhow::Result<Administered> {
@@ -25,6 +26,7 @@ pub(super) fn send_admin_request(link: &mut ClusterConnection, request: &Adminis
         Administer { operations: Some(it), .. } => ("OPERATIONS", it.encode_to_vec()),
         Administer { cancel: Some(it), .. } => ("CANCEL", it.encode_to_vec()),
         Administer { recover: Some(it), .. } => ("RECOVER", it.encode_to_vec()),
+        Administer { reset_time: Some(it), .. } => ("RESET-TIME", it.encode_to_vec()),
         Administer { finalize: Some(it), .. } => ("UPGRADE", it.encode_to_vec()),
         _ => bail!("this request needs the cluster's secret"),
     };

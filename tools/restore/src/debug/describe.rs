@@ -67,7 +67,7 @@ pub(crate) fn quote_truncated(bytes: &[u8], bytes_max: usize) -> String {
 
 /// Formats a hybrid timestamp as its physical time and its logical counter.
 pub(crate) fn format_timestamp(stamp: Stamp) -> String {
-    let count = stamp.as_u64() & ((1 << Stamp::LOGICAL_BITS) - 1);
+    let count = stamp.counter();
     format!("{} +{count}", time(stamp.ms()))
 }
 

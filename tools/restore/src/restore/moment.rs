@@ -4,6 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use dstore_backup::Manifest;
 use dstore_storage::date::{parse_time, time};
 use dstore_storage::layout::Stamp;
 
@@ -23,6 +24,15 @@ impl TimestampCutoff {
         TimestampCutoff { end }
     }
 
+    /// The same time in the era of a backup's timestamps. A time in text names no era.
+    pub(crate) fn in_era_of(self, backup: &Manifest) -> TimestampCutoff {
+        let last = Stamp::from_u64(backup.last_stamp());
+        if last.era() == self.end.era() {
+            return self;
+        }
+        TimestampCutoff::before(Stamp::from_u64(last.with_ms(self.end.ms()).as_u64() + self.end.counter()))
+    }
+
     /// The last millisecond that lies at least partly before the cutoff, counted from the Unix epoch.
     pub(crate) fn physical_ms(self) -> u64 {
         Stamp::from_u64(self.end.as_u64().saturating_sub(1)).ms()
@@ -31,7 +41,7 @@ impl TimestampCutoff {
 
 impl fmt::Display for TimestampCutoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.end.as_u64() % (1 << Stamp::LOGICAL_BITS) {
+        match self.end.counter() {
             0 => f.write_str(&time(self.physical_ms())),
             counter => write!(f, "{}#{counter}", time(self.physical_ms())),
         }

@@ -213,7 +213,7 @@ impl Undo {
             .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
 
         let now = end_of_millisecond(now_ms);
-        let keep_after = self.init_keep_after_time(&work, now)?;
+        let keep_after = self.init_keep_after_time(&work, now)?.in_era_of(&origin.backup);
         let rules = UndoOptions {
             overwrites: self.overwrite,
             merges: self.merge,
@@ -305,7 +305,7 @@ impl Undo {
     fn choose_backup_and_cutoff(&self, store: Store, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
         let (name, backup) = match self.to {
             Some(moment) => {
-                let is_earlier = |backup: &Manifest| backup.precedes(moment.end);
+                let is_earlier = |backup: &Manifest| backup.precedes(moment.in_era_of(backup).end);
                 // Several clusters may share the backup store, so prefer a backup of this cluster.
                 newest_backup_at_or_before(&store, moment.physical_ms(), |backup| {
                     is_earlier(backup) && backup.cluster_id() == cluster
@@ -323,7 +323,7 @@ impl Undo {
         if self.keep_after.is_some_and(|after| after <= moment) {
             bail!("--keep-after must be later than {moment} UTC, and later than the mistake");
         }
-        Ok(UndoBackupAndCutoff { store, name, backup, moment })
+        Ok(UndoBackupAndCutoff { moment: moment.in_era_of(&backup), store, name, backup })
     }
 
     /// Rebuilds the selected keys in `state` as they were at the undo's target time, from the backup and the archived log. Prints how much

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use dstore_rdb::{Dialect, Element, Kind, REDIS_FIELD_DEADLINE_MS_MAX, Shape};
 
 use super::Hash;
+use crate::eval::deadline::check_absolute;
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
@@ -56,6 +57,7 @@ fn restore(
     while let Some(Element::Field { name, value, deadline_ms }) = dumped.reader.next().map_err(refuse)? {
         evaluation.spend(name.text().len() + value.text().len())?;
         if evaluation.has_passed(deadline_ms)? {
+            check_absolute(evaluation, deadline_ms.unwrap_or(0))?;
             has_expired = true;
             continue;
         }

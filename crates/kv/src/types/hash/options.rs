@@ -45,7 +45,7 @@ pub(super) fn deadline_ms(
     match parse_i64(time) {
         None => Err(Stop::error(errors::NOT_AN_INTEGER)),
         Some(..0) => Err(Stop::error("ERR invalid expire time, must be >= 0")),
-        Some(time) => deadline::deadline_ms(form, time, evaluation.time_ms())
+        Some(time) => deadline::deadline_ms(evaluation, form, time)?
             .map(i64::cast_unsigned)
             .ok_or_else(|| Stop::Reply(invalid_expire_time(command.spec))),
     }

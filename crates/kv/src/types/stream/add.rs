@@ -149,7 +149,7 @@ pub(crate) fn xadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         return Ok(Reply::Null);
     }
     stream.set_up(evaluation)?;
-    let id = choose_id(stream.totals.last_id, wanted, evaluation.time_ms());
+    let id = choose_id(stream.totals.last_id, wanted, evaluation.date_ms());
     let id = if let Some((name, message)) = &options.producer {
         stream.needs_redis_8()?;
         let message = message.clone().unwrap_or_else(|| id_of_content(fields));

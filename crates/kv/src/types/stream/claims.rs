@@ -38,7 +38,7 @@ impl<'a> Claim<'a> {
         mut group: Group,
         name: &Bytes,
     ) -> Result<Claim<'a>, Stop> {
-        let now_ms = evaluation.time_ms().cast_signed();
+        let now_ms = evaluation.date_ms().cast_signed();
         let consumer = stream.consumer(evaluation, &mut group, name)?;
         Ok(Claim { stream, group, consumer, now_ms })
     }
@@ -127,7 +127,7 @@ pub(crate) fn xclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let mut group = stream.group(name)?.ok_or_else(missing)?;
     let idle_ms = number(&command.args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<StreamId> = command.args[5..].iter().map_while(|id| parse(id, 0).ok()).collect();
-    let options = Options::parse(&command.args[5 + ids.len()..], evaluation.time_ms().cast_signed())?;
+    let options = Options::parse(&command.args[5 + ids.len()..], evaluation.date_ms().cast_signed())?;
     group.last_id = group.last_id.max(options.last_id);
     let mut claim = Claim::begin(evaluation, stream, group, &command.args[3])?;
     let mut room = ReplyRoom::new(evaluation);

@@ -126,7 +126,7 @@ pub(crate) fn xgroup_createconsumer(evaluation: &mut Evaluation<'_>, command: Co
     if group.consumer(stream.of_groups(), name)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    let (number, now_ms) = (evaluation.next_version(), evaluation.time_ms().cast_signed());
+    let (number, now_ms) = (evaluation.next_version(), evaluation.date_ms().cast_signed());
     group.add_consumer(stream.of_groups(), name, number, now_ms);
     group.put(stream.of_groups())?;
     stream.store_groups(evaluation);
@@ -215,7 +215,7 @@ fn list_pending(
     group: &Group,
     wanted: &Wanted<'_>,
 ) -> Result<Reply, Stop> {
-    let (now_ms, mut room) = (evaluation.time_ms().cast_signed(), ReplyRoom::new(evaluation));
+    let (now_ms, mut room) = (evaluation.date_ms().cast_signed(), ReplyRoom::new(evaluation));
     let records = stream.records()?;
     let mut found = Vec::new();
     let mut visit = |id: StreamId, pending: Pending| {

@@ -139,7 +139,7 @@ pub(crate) fn xinfo_groups(evaluation: &mut Evaluation<'_>, command: Command<'_>
 pub(crate) fn xinfo_consumers(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let stream = open(evaluation, command)?;
     let group = stream.group(&command.args[3])?.ok_or_else(|| no_such_group(&command.args[2], &command.args[3]))?;
-    let now_ms = evaluation.time_ms().cast_signed();
+    let now_ms = evaluation.date_ms().cast_signed();
     let consumers = group.all_consumers(stream.records()?)?.into_iter().map(|consumer| {
         let inactive_ms = if consumer.active_ms < 0 { -1 } else { now_ms.saturating_sub(consumer.active_ms) };
         map(vec![

@@ -136,7 +136,7 @@ impl<'a> Stream<'a> {
     }
 
     fn producers(&self, evaluation: &Evaluation<'_>) -> Result<Producers, Stop> {
-        Producers::read(self.records.as_ref(), evaluation.time_ms())
+        Producers::read(self.records.as_ref(), evaluation.date_ms())
     }
 
     /// Prepares a stream that does not exist yet.
@@ -161,7 +161,7 @@ impl<'a> Stream<'a> {
 
     /// The consumer with this name, created if necessary, with its last-seen time updated.
     fn consumer(&mut self, evaluation: &mut Evaluation<'a>, group: &mut Group, name: &Bytes) -> Result<Consumer, Stop> {
-        let now_ms = evaluation.time_ms().cast_signed();
+        let now_ms = evaluation.date_ms().cast_signed();
         match group.consumer(self.records()?, name)? {
             Some(mut consumer) => {
                 consumer.seen_ms = now_ms;

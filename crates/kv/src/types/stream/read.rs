@@ -209,7 +209,7 @@ fn read_for<'a>(
 ) -> Result<Option<Vec<Reply>>, Stop> {
     let Some((name, consumer_name)) = request.group else { return Ok(None) };
     let Some(mut group) = stream.group(name)? else { return Ok(None) };
-    let now_ms = evaluation.time_ms().cast_signed();
+    let now_ms = evaluation.date_ms().cast_signed();
     let known = group.consumer(stream.records()?, consumer_name)?;
     let seen_ms = known.map(|consumer| consumer.seen_ms);
     let mut consumer = stream.consumer(evaluation, &mut group, consumer_name)?;

@@ -5,7 +5,7 @@ use dstore_call::ArgumentReader;
 use dstore_resp::CommandSpec;
 
 use crate::eval::arguments::OptionValues;
-use crate::eval::deadline::{TimeForm, invalid_expire_time};
+use crate::eval::deadline::{self, TimeForm, invalid_expire_time};
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::number::parse_i64;
@@ -96,12 +96,6 @@ pub(crate) fn deadline_ms(
     time: &[u8],
 ) -> Result<u64, Stop> {
     let time = parse_i64(time).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
-    let in_ms = |time: i64| if form.seconds { time.checked_mul(1000) } else { Some(time) };
-    let from_epoch = |ms: i64| if form.absolute { Some(ms) } else { ms.checked_add_unsigned(evaluation.time_ms()) };
-    Some(time)
-        .filter(|time| *time > 0)
-        .and_then(in_ms)
-        .and_then(from_epoch)
-        .and_then(|ms| u64::try_from(ms).ok())
-        .ok_or_else(|| Stop::Reply(invalid_expire_time(spec)))
+    let deadline_ms = if time > 0 { deadline::deadline_ms(evaluation, form, time)? } else { None };
+    deadline_ms.and_then(|ms| u64::try_from(ms).ok()).ok_or_else(|| Stop::Reply(invalid_expire_time(spec)))
 }

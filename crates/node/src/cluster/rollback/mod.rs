@@ -9,14 +9,17 @@
 //!    starts [pass through](has_passed) that point. If they do not, the peer ignores the node, and the node stops.
 //! 4. After a start, a node takes no part in consensus until each peer has answered or was silent for two seconds. Otherwise it could
 //!    form a majority with a peer that knows nothing, just before it hears from the one that knows better.
+//! 5. If the [host](Host::copy_mark) knows that the directory is a copy, silence is not enough: the node waits until every peer has
+//!    answered, or until the operator vouches for the copy.
 //!
-//! A node that was set back while every peer that knew better is down cannot be found out in time.
+//! A snapshot of a whole disk does not look like a copy. If it starts while every peer that knew better is down, it is not found out in time.
 
 mod history;
 mod probation;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
@@ -29,7 +32,11 @@ use self::probation::Probation;
 use self::witness::Witness;
 use super::membership::Registry;
 use crate::cluster::store::Store;
+use crate::host::Host;
 use crate::output::{Caller, Outbox, Output, RolledBack};
+
+/// A copy says this often what it waits for.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -42,6 +49,8 @@ pub(crate) struct RollbackGuard {
     last_call: u64,
     /// The peers whose call has failed. They ignore this node's Raft messages until one succeeds.
     unanswered: BTreeSet<NodeId>,
+    /// While the directory is marked as a copy: when the node says next what it waits for.
+    next_copy_reminder: Option<Time>,
 }
 
 /// Whether a node has ever voted or followed a leader, according to its log.
@@ -59,6 +68,45 @@ impl RollbackGuard {
             witness: Witness::new(history.witnessed),
             probation: (is_restart && !peers.is_empty()).then(|| Probation::new(now, peers)),
             ..RollbackGuard::default()
+        }
+    }
+
+    /// Makes a node on a copied directory wait for every other member, however long that is silent. Any of them may have led a range
+    /// since the copy was made. The registry alone may lack members that are only in the log yet.
+    pub(crate) fn distrust_copy(&mut self, now: Time, registry: &Registry, ranges: &impl Store) {
+        let members = registry.members().map(|record| record.id()).chain(ranges.nodes());
+        let peers = BTreeSet::from_iter(members.filter(|node| *node != ranges.me() && !registry.is_removed(*node)));
+        self.probation = (!peers.is_empty()).then(|| Probation::of_copy(peers));
+        self.next_copy_reminder = Some(now);
+    }
+
+    /// Whether the node waits for its peers because its directory is a copy.
+    pub(crate) fn is_unconfirmed_copy(&self) -> bool {
+        self.next_copy_reminder.is_some() && self.is_on_probation()
+    }
+
+    /// Removes the mark of a copy when all peers have vouched for it, and stops waiting when the operator has. Once a second.
+    pub(crate) fn follow_copy_mark(&mut self, now: Time, host: &dyn Host, registry: &Registry) {
+        let Some(next_reminder) = self.next_copy_reminder else { return };
+        let Some(probation) = &mut self.probation else {
+            host.remove_copy_mark();
+            self.next_copy_reminder = None;
+            return;
+        };
+        let Some(mark) = host.copy_mark() else {
+            tracing::warn!("the operator has vouched for this copy of a data directory");
+            probation.accept_silence(now);
+            self.next_copy_reminder = None;
+            return;
+        };
+        if now >= next_reminder {
+            let awaited = Vec::from_iter(probation.awaited().map(|peer| registry.name(peer))).join(", ");
+            tracing::warn!(
+                "this data directory is a copy, and may lack writes that the node has acknowledged. The node neither votes nor leads until \
+                 these nodes have answered: {awaited}. Start them. If they are lost, and the original has not run since it was copied or \
+                 you accept the loss of writes, delete {mark}"
+            );
+            self.next_copy_reminder = Some(now + REMINDER_INTERVAL);
         }
     }
 

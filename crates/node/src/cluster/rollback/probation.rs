@@ -31,6 +31,21 @@ impl Probation {
         Probation { awaited, callers: BTreeSet::new(), durable: Vec::new() }
     }
 
+    /// The probation of a copied directory, which no silence ends.
+    pub(super) fn of_copy(awaited: BTreeSet<NodeId>) -> Probation {
+        let awaited = awaited.into_iter().map(|peer| (peer, Time::FAR_FUTURE)).collect();
+        Probation { awaited, callers: BTreeSet::new(), durable: Vec::new() }
+    }
+
+    /// Makes the probation of a copy an ordinary one.
+    pub(super) fn accept_silence(&mut self, now: Time) {
+        self.awaited.values_mut().for_each(|until| *until = now + SILENCE_MAX);
+    }
+
+    pub(super) fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.awaited.keys().copied()
+    }
+
     /// Peers can be dialed only from now on.
     pub(super) fn begin_silence(&mut self, now: Time) {
         self.awaited.values_mut().for_each(|until| *until = (*until).max(now + SILENCE_MAX));

@@ -23,6 +23,7 @@ use super::open_entry::OpenEntry;
 use super::receipts::ReceiptCounter;
 use super::results::{PendingResult, PendingResults};
 use super::sizes::DatabaseSizes;
+use super::swept::SweptTime;
 use super::unsplit;
 use super::versions::FeedVersions;
 use crate::concurrency::ConcurrencyManager;
@@ -72,6 +73,7 @@ pub(crate) struct Proposals {
     sizes: DatabaseSizes,
     pub(super) indexer: Indexer,
     pub(super) receipts: ReceiptCounter,
+    pub(super) swept: SweptTime,
 }
 
 impl Proposals {
@@ -93,6 +95,7 @@ impl Proposals {
             sizes: DatabaseSizes::default(),
             indexer: Indexer::default(),
             receipts: ReceiptCounter::default(),
+            swept: SweptTime::default(),
         }
     }
 

@@ -40,11 +40,25 @@ impl Proposals {
         open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
     }
 
-    /// Advances the range's clock beyond a timestamp from another range, unless the log has already reached it.
+    /// Advances the range's clock beyond a timestamp from another range, unless the log has already reached it or [must wait](Self::may_advance_to).
     pub(crate) fn advance_clock_if_behind(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
-        if replica.state().last_timestamp().as_u64() < stamp && stamp < TIMESTAMP_MAX {
+        if replica.state().last_timestamp().as_u64() < stamp
+            && stamp < TIMESTAMP_MAX
+            && self.may_advance_to(now, Stamp::from_u64(stamp), replica)
+        {
             self.advance_clock_past(now, Stamp::from_u64(stamp), replica);
         }
+    }
+
+    /// False for a timestamp of a later era, as long as that would bring an expired key back.
+    #[inline]
+    pub(crate) fn may_advance_to(&self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) -> bool {
+        stamp.era() <= replica.state().last_timestamp().era() || self.allows_new_era(now, replica)
+    }
+
+    /// Whether the range's time may fall to the date without bringing an expired key back.
+    pub(crate) fn allows_new_era(&self, now: Now, replica: &Replica<impl Engine>) -> bool {
+        self.swept.allows_new_era(now, replica)
     }
 
     /// Reserves `count` consecutive key versions, and returns the first. The log entry being built is then proposed even if it has no

@@ -130,5 +130,5 @@ rows! {
     KvCluster "kv.cluster" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_MONITOR SKIP_SLOWLOG] @[]
         needs("cluster", "cluster|failover", "cluster|forget", "cluster|meet", "cluster|reset", "failover", "replicaof") does(GRANTED_BY_NAME)
         in Server("0.1.0", "O(N) in the number of ranges", "Manages nodes and replicas, for `dstore cluster`")
-        args("operation(CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER|UPGRADE) request:string");
+        args("operation(CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|RESET-TIME|TRANSFER-LEADER|UPGRADE) request:string");
 }

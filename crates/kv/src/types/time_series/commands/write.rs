@@ -6,6 +6,7 @@ use dstore_resp::{CommandId, Reply};
 use super::arguments::{Keywords, OrError, arity_error, parse_natural, parse_times};
 use super::create::create_for_write;
 use super::replies::integer;
+use crate::eval::deadline::trusted_time_ms;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
@@ -71,7 +72,7 @@ pub(crate) fn increment(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
     let time_ms = match keywords.behind("TIMESTAMP") {
         Some([time, ..]) if time != "*" => parse_natural(time).or_error(BAD_TIME)?,
         Some([]) => return Err(Stop::error(BAD_TIME)),
-        _ => evaluation.time_ms(),
+        _ => trusted_time_ms(evaluation)?,
     };
     if time_ms < last.time_ms {
         return Err(Stop::error("TSDB: timestamp must be equal to or higher than the maximum existing timestamp"));
@@ -99,7 +100,7 @@ fn parse_sample(evaluation: &Evaluation<'_>, time: &[u8], value: &[u8]) -> Resul
     let value = str::from_utf8(value).ok().and_then(|text| text.parse::<f64>().ok());
     let value = value.filter(|value| !value.is_infinite()).or_error("ERR TSDB: invalid value")?;
     if time == b"*" {
-        return Ok(Sample { time_ms: evaluation.time_ms(), value });
+        return Ok(Sample { time_ms: trusted_time_ms(evaluation)?, value });
     }
     let time_ms = parse_i64(time).or_error(BAD_TIME)?.try_into().ok();
     Ok(Sample { time_ms: time_ms.or_error("ERR TSDB: invalid timestamp, must be a nonnegative integer")?, value })
