@@ -5,6 +5,7 @@ With --record, it also renews what `make test` replays: how the oracle saves and
 
 import argparse
 import pathlib
+import re
 import signal
 import socket
 import subprocess
@@ -145,8 +146,16 @@ def flat(reply: Reply) -> str:
     return " ".join(map(flat, reply.items)) if reply.items else reply.text
 
 
+def answer(server: Connection, line: str) -> str:
+    """The oracle's sums and variances of time series have rounding errors, so only ten digits of aggregates count."""
+    text = flat(server.call(line.split()))
+    if line.startswith("TS.") and ("kind=bucket" in line or "RANGE long" in line):
+        return re.sub(r"\b\d+\.\d+(E-?\d+)?", lambda number: f"{float(number[0]):.10g}", text)
+    return text
+
+
 def send(server: Connection, lines: str) -> list[str]:
-    return [f"{line} => {flat(server.call(line.split()))}" for line in lines.strip().replace(";", "\n").splitlines()]
+    return [f"{line} => {answer(server, line)}" for line in lines.strip().replace(";", "\n").splitlines()]
 
 
 def description(server: Connection, index: str) -> Reply:

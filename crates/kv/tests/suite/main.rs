@@ -40,6 +40,8 @@ mod stream_merges;
 mod streams;
 mod support;
 mod time_series;
+mod time_series_exact;
+mod time_series_model;
 mod time_series_parts;
 mod vector_filters;
 mod vector_requests;

@@ -103,9 +103,15 @@ fn old_rules_write_the_buckets_that_they_have_missed() {
             assert_eq!(backfill(store, "k 99001", definition), Reply::Integer(0));
             fill(store, "k", 205..300);
             fill(unharmed, "k", 200..300);
-            for line in ["TS.RANGE k 295000 +", "TS.RANGE sums - + LATEST", "TS.QUERYINDEX kind=cpu"] {
+            for line in ["TS.RANGE k 295000 +", "TS.QUERYINDEX kind=cpu"] {
                 assert_eq!(run(store, line), run(unharmed, line), "{rule}, retention {retention}: {line}");
             }
+            // The payload has the open bucket's sum in one double. Without the samples, its rounding stays.
+            let tolerance = if retention == 0 { 0.0 } else { 2.0 * f64::EPSILON };
+            let [ours, right] = [&mut *store, unharmed].map(|store| rows(store, "TS.RANGE sums - + LATEST"));
+            let is_near =
+                ours.iter().zip(&right).all(|(one, other)| one.0 == other.0 && (one.1 - other.1).abs() <= tolerance);
+            assert!(is_near && ours.len() == right.len(), "{rule}, retention {retention}: {ours:?} for {right:?}");
             store.data.check(true);
         }
     }

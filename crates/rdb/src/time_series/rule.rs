@@ -56,6 +56,11 @@ impl Aggregator {
         Aggregator::ALL.iter().map(|(one, _)| *one).find(|one| *one as u64 == number)
     }
 
+    /// Whether it is a variance or a standard deviation.
+    pub fn is_variance(self) -> bool {
+        matches!(self, Aggregator::StdP | Aggregator::StdS | Aggregator::VarP | Aggregator::VarS)
+    }
+
     /// Its name, in lower case.
     pub fn name(self) -> &'static str {
         Aggregator::ALL[self as usize - 1].1
@@ -83,6 +88,11 @@ pub struct PartialAggregate {
     pub begin_ms: u64,
     /// See the table.
     pub last_ms: u64,
+    /// If `value` is a sum or an area: what its additions have lost by rounding. A payload has no field for it.
+    pub rounding_error: f64,
+    /// For deviations and variances: the sum of the squared differences between any two samples. It is `count²` times the variance, and
+    /// keeps its precision when the mean is large. None if only `value` and `second` are known, as from a payload.
+    pub squared_differences: Option<f64>,
 }
 
 /// A rule of a source series.
@@ -121,17 +131,18 @@ impl CompactionRule {
         parts.integers([self.bucket_ms, self.alignment_ms, self.aggregator as u64]);
         // The state of a sum cannot tell that its bucket has only NaN.
         parts.integer(self.open_bucket_ms.filter(|_| self.partial.count > 0).unwrap_or(u64::MAX));
-        let PartialAggregate { count, value, second, begin_ms, last_ms } = self.partial;
+        let PartialAggregate { count, value, second, begin_ms, last_ms, rounding_error, .. } = self.partial;
         let mut doubles = |doubles: &[f64]| doubles.iter().for_each(|double| parts.double(*double));
         match self.aggregator {
             Aggregator::Min | Aggregator::Max | Aggregator::Range if count == 0 => doubles(&[f64::MIN, f64::MAX]),
             Aggregator::Min => doubles(&[f64::MIN, value]),
             Aggregator::Max => doubles(&[value, f64::MAX]),
             Aggregator::Range => doubles(&[value, second]),
-            Aggregator::Sum | Aggregator::Last => doubles(&[value]),
+            Aggregator::Sum => doubles(&[value + rounding_error]),
+            Aggregator::Last => doubles(&[value]),
             Aggregator::Count | Aggregator::CountNan | Aggregator::CountAll => doubles(&[count as f64]),
             Aggregator::Avg => {
-                doubles(&[value, count as f64]);
+                doubles(&[value + rounding_error, count as f64]);
                 parts.integer((second != 0.0).into());
             }
             Aggregator::First => {

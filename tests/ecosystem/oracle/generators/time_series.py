@@ -6,6 +6,13 @@ The oracle has faults that Redis 8's documentation does not share, so these requ
 - a deletion of the last sample of a series with rules, which crashes it;
 - a sample out of order as the first one for a rule, which it also counts in the next bucket;
 - RENAME onto a series, which stays in its index.
+
+These are left out because the oracle's results differ from those of the exact model in crates/kv/tests/suite:
+
+- a sample out of order or a deletion with a twa rule, after which it keeps the old values of the buckets beside it;
+- a sample out of order with a rule and a retention, after which the bucket lacks its expired samples;
+- twa with a filter, whose line leads to rejected samples, and with LATEST, whose line misses an open bucket behind the read;
+- BUCKETTIMESTAMP for a bucket that begins before 0.
 """
 
 import math
@@ -65,6 +72,10 @@ class Episode:
     def __init__(self, random: Random) -> None:
         self.random, self.now = random, random.choice([0, 1000, 1_700_000_000_000])
         self.first, self.step = self.now, random.choice([3, 20, 1000])
+        self.has_retention = random.random() < 0.3
+        self.is_ordered = random.random() < (0.5 if self.has_retention else 0.25)
+        self.has_rules = self.is_ordered or not self.has_retention
+        self.has_twa_rules = self.is_ordered and not self.has_retention
 
     def recent(self) -> int:
         reach = self.random.choice([3 * self.step, self.now - self.first])
@@ -75,7 +86,7 @@ class Episode:
         return self.now
 
     def time(self) -> int:
-        return self.later() if self.random.random() < 0.85 else self.recent()
+        return self.later() if self.is_ordered or self.random.random() < 0.85 else self.recent()
 
     def span(self) -> Words:
         start, end = sorted([self.recent(), self.recent()])
@@ -85,16 +96,18 @@ class Episode:
         random, span = self.random, self.span()
         aggregator = random.choice(REDUCERS if is_reversed else REDUCERS + ORDERED)
         aggregation: Words = ["AGGREGATION", aggregator, self.step * random.choice([1, 4, 50])]
-        aggregation += options(random, ["BUCKETTIMESTAMP", random.choice(["-", "+", "~", "start", "mid", "END"])])
+        alignment = options(random, ["ALIGN", random.choice(["start", "+", 7])], share=0.2)
+        if not alignment or self.first > 1000:
+            aggregation += options(random, ["BUCKETTIMESTAMP", random.choice(["-", "+", "~", "start", "mid", "END"])])
         filters: Words = []
         if span == ["-", "+"] and not is_reversed and (is_raw or aggregator != "twa") and random.random() < 0.4:
             aggregation += ["EMPTY"]
         elif aggregator != "twa":
             listed: Words = ["FILTER_BY_TS", *(self.recent() for _ in range(9))]
             filters = options(random, ["FILTER_BY_VALUE", 2, 20], listed, share=0.15)
-        aggregation = options(random, ["ALIGN", random.choice(["start", "+", 7])], share=0.2) + aggregation
+        aggregation = alignment + aggregation
         count: Words = ["COUNT", random.choice([1, 5, 100])]
-        latest: Words = [] if is_reversed else ["LATEST"]
+        latest: Words = [] if is_reversed or (aggregator == "twa" and span[1] != "+") else ["LATEST"]
         return [*span, *options(random, latest, count), *filters, *options(random, aggregation, share=0.7)]
 
     def writes(self) -> Iterator[Words]:
@@ -109,16 +122,17 @@ class Episode:
             yield ["TS.MADD", *(word for triple in triples for word in triple)]
         elif choice == 12:
             yield [random.choice(["TS.INCRBY", "TS.DECRBY"]), key, value(random), "TIMESTAMP", self.time()]
-        elif choice == 13:
+        elif choice == 13 and not self.has_twa_rules:
             yield ["TS.ADD", key, self.later() + self.step * 50, 1]
             self.now += self.step * 50
             yield ["TS.DEL", key, *sorted([max(self.recent() - self.step * 50, 0) for _ in range(2)])]
-        elif choice == 14:
+        elif choice < 15:
             yield ["TS.CREATE", random.choice([key, target]), *settings(random)]
         elif choice == 15:
             yield ["TS.ALTER", key, *settings(random)]
-        elif choice < 19:
-            rule: Words = ["AGGREGATION", random.choice(REDUCERS + ORDERED), self.step * random.choice([2, 15])]
+        elif choice < 19 and self.has_rules:
+            aggregators = [*REDUCERS, "first", "last", *(["twa"] * 6 if self.has_twa_rules else [])]
+            rule: Words = ["AGGREGATION", random.choice(aggregators), self.step * random.choice([2, 15])]
             yield ["TS.CREATE", target, *settings(random)]
             yield ["TS.CREATERULE", key, target, *rule, *options(random, [random.randint(0, 9)])]
             yield ["TS.ADD", key, self.later() + 9, 100 + self.now % 2 * 100, "ON_DUPLICATE", "SUM"]
@@ -149,7 +163,7 @@ class Episode:
 
 def episode(random: Random) -> Iterator[Request]:
     state = Episode(random)
-    if random.random() < 0.3:
+    if state.has_retention:
         yield ["TS.CREATE", "a", "RETENTION", state.step * random.choice([30, 200]), "LABELS", "kind", "cpu"]
     for _ in range(150):
         if random.random() < 0.4:

@@ -84,7 +84,13 @@ impl TimeSeriesDefaults {
         "ts-retention-policy",
     ];
 
+    /// The options of a series that a client creates. `ts-encoding` does not apply to it.
     pub(crate) fn options(&self) -> SeriesOptions {
+        SeriesOptions { is_compressed: true, ..self.options }
+    }
+
+    /// The options of the destinations that `ts-compaction-policy` creates.
+    pub(crate) fn destination_options(&self) -> SeriesOptions {
         self.options
     }
 

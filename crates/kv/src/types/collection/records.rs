@@ -116,6 +116,8 @@ pub(crate) enum Table {
     LabelPostings = 48,
     /// In the index of labels: the labels of time series, by key.
     IndexedSeries = 49,
+    /// The one record with the aggregates of the samples that a time series has freed for its retention.
+    FreedBuckets = 50,
 }
 
 /// See the [module](self).

@@ -1,4 +1,7 @@
 //! [`Accumulator`]: what the aggregators compute from the samples of a bucket. [`Bucketing`]: where the buckets lie.
+//!
+//! Counters and sensors have large values with small differences. So sums carry their rounding errors along (compensated summation), and
+//! variances grow by each sample's distance from the mean (the update of Youngs and Cramer). A difference of squares would cancel.
 
 use dstore_rdb::{Aggregator, CompactionRule, PartialAggregate, Sample};
 
@@ -84,11 +87,10 @@ impl Accumulator {
             Aggregator::Range => {
                 (partial.value, partial.second) = (partial.value.max(value), partial.second.min(value))
             }
-            Aggregator::Sum => partial.value += value,
+            Aggregator::Sum => add_to_sum(partial, value),
             Aggregator::Avg => add_to_mean(partial, value),
             Aggregator::StdP | Aggregator::StdS | Aggregator::VarP | Aggregator::VarS => {
-                partial.value += value;
-                partial.second += value * value;
+                add_to_variance(partial, value)
             }
             Aggregator::Twa => {
                 if is_first {
@@ -102,17 +104,23 @@ impl Accumulator {
 
     /// The result. Twa ends at `edge_ms`, on the line to the sample `after` the bucket.
     pub(super) fn finish(&self, edge_ms: u64, after: Option<Sample>) -> f64 {
-        let PartialAggregate { count, value, second, .. } = self.partial;
+        let PartialAggregate { count, value, second, rounding_error, .. } = self.partial;
         let count = count as f64;
-        let variance = || ((second - 2.0 * value * value / count + (value / count).powi(2) * count) / count).max(0.0);
-        let sample_variance = || if count > 1.0 { variance() * count / (count - 1.0) } else { 0.0 };
+        let differences =
+            || self.partial.squared_differences.unwrap_or_else(|| difference_of_squares(count, value, second));
+        let variance = || differences() / (count * count);
+        let sample_variance = || if count > 1.0 { differences() / (count * (count - 1.0)) } else { 0.0 };
         match self.aggregator {
             Aggregator::Count | Aggregator::CountNan | Aggregator::CountAll => count,
-            Aggregator::Sum => value,
+            Aggregator::Sum => value + rounding_error,
             _ if self.is_empty() => f64::NAN,
             Aggregator::First | Aggregator::Last | Aggregator::Min | Aggregator::Max => value,
             Aggregator::Range => value - second,
-            Aggregator::Avg if second == 0.0 => value / count,
+            Aggregator::Avg if second == 0.0 => {
+                let (sum, error) = two_sum(value, rounding_error);
+                let mean = sum / count;
+                if mean.is_finite() { mean + (mean.mul_add(-count, sum) + error) / count } else { mean }
+            }
             Aggregator::Avg => value,
             Aggregator::VarP => variance(),
             Aggregator::VarS => sample_variance(),
@@ -131,19 +139,57 @@ impl Accumulator {
     }
 }
 
-fn add_to_mean(partial: &mut PartialAggregate, value: f64) {
-    let (count, sum) = (partial.count as f64, partial.value + value);
-    if partial.second == 0.0 && sum.is_finite() {
-        partial.value = sum;
-        return;
-    }
-    let share_of_others = if partial.second == 0.0 { 1.0 / count } else { (count - 1.0) / count };
-    (partial.value, partial.second) = (partial.value * share_of_others + value / count, 1.0);
+/// The rounded sum of two numbers, and what it lacks of the exact one (Knuth's TwoSum). The latter is 0 after an overflow.
+fn two_sum(one: f64, other: f64) -> (f64, f64) {
+    let sum = one + other;
+    let part = sum - one;
+    let error = (one - (sum - part)) + (other - part);
+    (sum, if error.is_finite() { error } else { 0.0 })
 }
 
-/// Adds the trapezoid up to a sample.
+fn add_to_sum(partial: &mut PartialAggregate, value: f64) {
+    let (sum, error) = two_sum(partial.value, value);
+    partial.value = sum;
+    partial.rounding_error += error;
+}
+
+/// `partial.count` includes the new value.
+fn add_to_mean(partial: &mut PartialAggregate, value: f64) {
+    if partial.second == 0.0 && (partial.value + value).is_finite() {
+        return add_to_sum(partial, value);
+    }
+    let count = partial.count as f64;
+    let share_of_others = if partial.second == 0.0 { 1.0 / count } else { (count - 1.0) / count };
+    partial.value = partial.value * share_of_others + value / count;
+    (partial.second, partial.rounding_error) = (1.0, 0.0);
+}
+
+/// `partial.count` includes the new value.
+fn add_to_variance(partial: &mut PartialAggregate, value: f64) {
+    let (others, sum) = ((partial.count - 1) as f64, partial.value);
+    partial.squared_differences = Some(if others == 0.0 {
+        0.0
+    } else {
+        let earlier = partial.squared_differences.unwrap_or_else(|| difference_of_squares(others, sum, partial.second));
+        // A sum that has overflowed tells only whether the value is as huge as the others.
+        let is_alike = sum.is_infinite() && others * value == sum;
+        // This is `others` times the distance from their mean. The fused operation does not round the product.
+        let distance = if is_alike { 0.0 } else { others.mul_add(value, -sum) - partial.rounding_error };
+        ((others + 1.0) * earlier + distance * distance) / others
+    });
+    add_to_sum(partial, value);
+    partial.second += value * value;
+}
+
+/// The squared differences of samples of which only the sums are left. It is imprecise if their mean is large.
+fn difference_of_squares(count: f64, sum: f64, squares: f64) -> f64 {
+    (count * squares - sum * sum).max(0.0)
+}
+
+/// Adds the trapezoid up to a sample. The area stays the nearest double, so its rounding error is tiny and a rule stores it in few bits.
 fn add_area(partial: &mut PartialAggregate, sample: Sample) {
-    partial.value += (partial.second + sample.value) * sample.time_ms.abs_diff(partial.last_ms) as f64 / 2.0;
+    add_to_sum(partial, (partial.second + sample.value) * sample.time_ms.abs_diff(partial.last_ms) as f64 / 2.0);
+    (partial.value, partial.rounding_error) = two_sum(partial.value, partial.rounding_error);
     (partial.last_ms, partial.second) = (sample.time_ms, sample.value);
 }
 

@@ -25,9 +25,11 @@ pub(super) struct Aggregation {
 }
 
 impl Aggregation {
-    /// Whether the rows depend on the samples next to the times of the read.
+    /// Whether a row can depend on the nearest numbers outside its bucket. Last needs them for a bucket that is reported without a number.
     pub(super) fn needs_neighbours(&self) -> bool {
-        self.reports_empty || self.aggregators.contains(&Aggregator::Twa)
+        let has = |aggregator| self.aggregators.contains(&aggregator);
+        let reports_without_numbers = self.reports_empty || has(Aggregator::CountNan) || has(Aggregator::CountAll);
+        has(Aggregator::Twa) || (has(Aggregator::Last) && reports_without_numbers)
     }
 }
 
@@ -43,15 +45,20 @@ pub(super) struct BucketRows<'q> {
     entry_ms: u64,
     /// The last sample that is a number.
     before: Option<Sample>,
+    /// The next number behind the present run of NaN, or None within if there is none. It is known only after a look ahead.
+    ahead: Option<Option<Sample>>,
+    /// Whether the series has a sample before the times of the read. Empty buckets are reported only between samples.
+    has_earlier: bool,
 }
 
 impl<'q> BucketRows<'q> {
-    /// `before` is the sample before the times of the read.
+    /// `before` is the last number before the times of the read.
     pub(super) fn new(
         aggregation: &'q Aggregation,
         times: RangeInclusive<u64>,
         direction: Direction,
         before: Option<Sample>,
+        has_earlier: bool,
     ) -> BucketRows<'q> {
         let accumulator = |aggregator: &Aggregator| match (*aggregator, direction) {
             (Aggregator::First, Direction::Backward) => Accumulator::new(Aggregator::Last),
@@ -59,7 +66,32 @@ impl<'q> BucketRows<'q> {
             (aggregator, _) => Accumulator::new(aggregator),
         };
         let accumulators = aggregation.aggregators.iter().map(accumulator).collect();
-        BucketRows { aggregation, times, direction, accumulators, bucket: Bucket::default(), entry_ms: 0, before }
+        let bucket = Bucket::default();
+        BucketRows {
+            aggregation,
+            times,
+            direction,
+            accumulators,
+            bucket,
+            entry_ms: 0,
+            before,
+            ahead: None,
+            has_earlier,
+        }
+    }
+
+    /// Whether a sample must wait for [`BucketRows::look_ahead`]. That is a NaN which closes a bucket that needs the next number.
+    #[inline]
+    pub(super) fn must_look_ahead(&self, sample: Sample) -> bool {
+        !is_number(sample)
+            && self.ahead.is_none()
+            && !self.bucket.contains(sample.time_ms)
+            && self.aggregation.needs_neighbours()
+    }
+
+    /// Tells the next number that will come, within the times of the read or after them.
+    pub(super) fn look_ahead(&mut self, number: Option<Sample>) {
+        self.ahead = Some(number);
     }
 
     /// Takes the next sample, and reports the buckets that it closes.
@@ -79,13 +111,14 @@ impl<'q> BucketRows<'q> {
         }
         if is_number(sample) {
             self.before = Some(sample);
+            self.ahead = None;
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Reports the last buckets. `after` is the sample after the times of the read.
-    pub(super) fn finish(mut self, after: Option<Sample>, sink: &mut RowSink<'_>) -> Result<(), Stop> {
-        self.close(after, sink).map(drop)
+    /// Reports the last buckets. `next` is the first sample after the times of the read.
+    pub(super) fn finish(mut self, next: Option<Sample>, sink: &mut RowSink<'_>) -> Result<(), Stop> {
+        self.close(next, sink).map(drop)
     }
 
     /// Orders two things that are given in the order of time by the direction of the read, or the other way round.
@@ -114,7 +147,7 @@ impl<'q> BucketRows<'q> {
             return Ok(ControlFlow::Break(()));
         }
         let Some(next) = next.filter(|_| self.aggregation.reports_empty) else { return Ok(ControlFlow::Continue(())) };
-        let first_ms = self.before.map(|_| self.oriented(*self.times.start(), *self.times.end()).0);
+        let first_ms = self.has_earlier.then(|| self.oriented(*self.times.start(), *self.times.end()).0);
         let mut time_ms = if is_open { self.time_after_bucket() } else { first_ms };
         while let Some(within_ms) = time_ms.filter(|time_ms| self.times.contains(time_ms)) {
             self.open(within_ms);
@@ -134,7 +167,8 @@ impl<'q> BucketRows<'q> {
     }
 
     fn report(&self, next: Option<Sample>, sink: &mut RowSink<'_>) -> Result<ControlFlow<()>, Stop> {
-        let ((entry_ms, exit_ms), after) = (self.edges_ms(), next.filter(|next| is_number(*next)));
+        let (entry_ms, exit_ms) = self.edges_ms();
+        let after = next.filter(|next| is_number(*next)).or(self.ahead.flatten());
         let value = |(accumulator, aggregator): (&Accumulator, &Aggregator)| match aggregator {
             Aggregator::Last if accumulator.is_empty() => {
                 self.oriented(self.before, after).0.map_or(f64::NAN, |earlier| earlier.value)
@@ -146,6 +180,8 @@ impl<'q> BucketRows<'q> {
         };
         let values: SmallVec<[f64; AGGREGATORS_MAX]> =
             self.accumulators.iter().zip(&self.aggregation.aggregators).map(value).collect();
-        sink((self.bucket.start_ms + self.aggregation.reported_after_ms).min(i64::MAX as u64), &values)
+        // The start of the first bucket may be cut off at 0, so the time counts back from the end.
+        let before_end_ms = self.aggregation.bucketing.duration_ms - self.aggregation.reported_after_ms;
+        sink(self.bucket.end_ms.saturating_sub(before_end_ms).min(i64::MAX as u64), &values)
     }
 }

@@ -4,12 +4,13 @@
 //! head                 options | source | rules | the totals of the samples | the newest chunk
 //! table SampleChunks   time of the last sample (u64)  =  an older chunk
 //! table Labels         (no key)                       =  (name | value) ...
+//! table FreedBuckets   (no key)                       =  the rules' aggregates of the samples that the retention has freed
 //! ```
 //!
 //! A new sample changes only the head, until the newest chunk is full. `docs/internals/layout.md` has the bytes.
 //!
 //! - [`samples`]: the chunks of one series; [`header`]: its options and links;
-//! - [`aggregate`]: what aggregators compute; [`buckets`]: aggregated reads;
+//! - [`aggregate`]: what aggregators compute; [`selection`]: the samples that a read sees; [`buckets`]: aggregated reads;
 //! - [`compaction`]: writes, and how rules pass them on;
 //! - [`labels`]: labels and filters; [`index`]: finds series by their labels.
 
@@ -24,6 +25,7 @@ mod header;
 mod index;
 mod labels;
 mod samples;
+mod selection;
 mod stored_times;
 mod transfer;
 
@@ -104,7 +106,14 @@ impl<'a> Series<'a> {
         evaluation.check_key(&slot)?;
         let version = evaluation.next_version();
         let samples = Samples::new(Records::new(evaluation.view, slot.data_key(), version));
-        let header = Header { options, has_labels: false, is_restored: false, source: None, rules: Vec::new() };
+        let header = Header {
+            options,
+            has_labels: false,
+            has_freed_buckets: false,
+            is_restored: false,
+            source: None,
+            rules: Vec::new(),
+        };
         let (name, version) = (name.clone(), Some(version));
         Ok(Series { name, slot, expires_at_ms: None, header, samples, version, is_changed: true })
     }
@@ -175,7 +184,7 @@ impl<'a> Series<'a> {
         }
         let version = self.version.unwrap_or_else(|| evaluation.next_version());
         if self.samples.needs_copy() {
-            self.samples = self.samples.copy_to(self.slot.data_key(), version)?;
+            self.samples = self.samples.copy_to(self.slot.data_key(), version, self.header.has_freed_buckets)?;
         }
         let mut fields = Vec::with_capacity(128);
         self.header.encode(&mut fields);

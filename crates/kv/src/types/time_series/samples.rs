@@ -142,8 +142,13 @@ impl<'a> Samples<'a> {
         self.dropped.is_some()
     }
 
-    /// The same samples and labels in a new generation of the key at `data_key`. Their records are spilled, so they take little memory.
-    pub(super) fn copy_to(&self, data_key: &[u8], generation: u64) -> Result<Samples<'a>, Stop> {
+    /// The same samples and other records in a new generation of the key at `data_key`. They are spilled, so they take little memory.
+    pub(super) fn copy_to(
+        &self,
+        data_key: &[u8],
+        generation: u64,
+        has_freed_buckets: bool,
+    ) -> Result<Samples<'a>, Stop> {
         let mut records = self.records.empty_at(data_key, generation);
         if self.older.chunks > 0 {
             self.scan_records(self.floor_ms..=*ALL_TIMES.end(), Direction::Forward, &mut |key, record| {
@@ -152,8 +157,10 @@ impl<'a> Samples<'a> {
                 ControlFlow::Continue(())
             })?;
         }
-        if let Some(labels) = self.records.get(Table::Labels, b"")? {
-            records.put(Table::Labels, b"", labels);
+        for table in [Some(Table::Labels), has_freed_buckets.then_some(Table::FreedBuckets)].into_iter().flatten() {
+            if let Some(record) = self.records.get(table, b"")? {
+                records.put(table, b"", record);
+            }
         }
         records.maybe_spill_rest();
         Ok(Samples { records, newest: self.newest.clone(), dropped: None, ..*self })
@@ -457,8 +464,8 @@ impl<'a> Samples<'a> {
         Ok(())
     }
 
-    /// Removes the oldest chunks that end before a time. If there are many, later calls remove the rest.
-    pub(super) fn trim(&mut self, time_ms: u64) -> Result<(), Stop> {
+    /// Removes the oldest chunks that end before a time, and shows each to `freed`. If there are many, later calls remove the rest.
+    pub(super) fn trim(&mut self, time_ms: u64, mut freed: impl FnMut(StoredChunk<'_>)) -> Result<(), Stop> {
         if time_ms <= self.floor_ms {
             return Ok(());
         }
@@ -469,6 +476,7 @@ impl<'a> Samples<'a> {
                 return Ok(ControlFlow::Break(()));
             }
             expired.push(chunk.extent());
+            freed(chunk);
             Ok(ControlFlow::Continue(()))
         })?;
         self.floor_ms = floor_ms;

@@ -28,7 +28,7 @@ pub(crate) fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot, l
         index::collect_garbage(evaluation, &name_of(&to)?)?;
     }
     let version = evaluation.next_version();
-    let samples = samples.copy_to(to.data_key(), version)?;
+    let samples = samples.copy_to(to.data_key(), version, header.has_freed_buckets)?;
     if links == Links::Dropped {
         (header.source, header.rules) = (None, Vec::new());
     }

@@ -63,7 +63,7 @@ pub(super) fn create_for_write<'a>(
             continue;
         }
         let Opened::Missing(slot) = Series::open(evaluation, &destination.clone().into())? else { continue };
-        let options = SeriesOptions { retention_ms, ..defaults.options() };
+        let options = SeriesOptions { retention_ms, ..defaults.destination_options() };
         let mut compacted = Series::new(evaluation, &destination.clone().into(), slot, options)?;
         let own_labels = [("aggregation".into(), upper_name.into()), ("time_bucket".into(), duration.into())];
         compacted.set_labels(evaluation, &Labels([&labels.0[..], &own_labels].concat()))?;

@@ -12,10 +12,10 @@ use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 use crate::types::time_series::Series;
-use crate::types::time_series::aggregate::{Bucketing, is_number};
-use crate::types::time_series::buckets::{Aggregation, BucketRows, RowSink};
+use crate::types::time_series::aggregate::Bucketing;
+use crate::types::time_series::buckets::Aggregation;
 use crate::types::time_series::compaction::open_sample;
-use crate::types::time_series::samples::ALL_TIMES;
+use crate::types::time_series::selection::Selection;
 use crate::types::zset::bounds::parse_score;
 
 /// What the meter charges for a row.
@@ -78,79 +78,25 @@ impl RangeQuery {
             left -= 1;
             Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         };
-        let floor_ms = series.retained_from_ms();
-        let times = floor_ms.max(*self.times.start())..=*self.times.end();
+        let times = series.retained_from_ms().max(*self.times.start())..=*self.times.end();
         let is_newest = |open: &Sample| series.samples.last().is_none_or(|last| last.time_ms < open.time_ms);
         let latest = if self.is_latest { latest(evaluation, series)?.filter(is_newest) } else { None };
-        let Some(aggregation) = self.aggregation.as_ref().filter(|_| !times.is_empty()) else {
-            return self.each_sample(series, times, latest, |it| counted(it.time_ms, &[it.value])).map(drop);
-        };
-        let mut neighbours = [None; 2];
-        if aggregation.needs_neighbours() {
-            if let Some(to_ms) = times.start().checked_sub(1) {
-                neighbours[0] = series.samples.find(floor_ms..=to_ms, Direction::Backward, is_number)?;
-            }
-            neighbours[1] = series.samples.find(times.end() + 1..=*ALL_TIMES.end(), Direction::Forward, is_number)?;
+        if self.count == usize::MAX && self.listed_ms.is_none() {
+            series.samples.expect(&times)?;
         }
-        if self.direction == Direction::Backward {
-            neighbours.reverse();
+        let selection =
+            Selection { series, latest, listed_ms: self.listed_ms.as_deref(), values: self.values.as_ref() };
+        match self.aggregation.as_ref().filter(|_| !times.is_empty()) {
+            Some(aggregation) => selection.aggregate(aggregation, times, self.direction, &mut counted),
+            None => selection.visit(times, self.direction, |it| counted(it.time_ms, &[it.value])).map(drop),
         }
-        let (sink, [before, after]): (&mut RowSink<'_>, _) = (&mut counted, neighbours);
-        let mut rows = BucketRows::new(aggregation, times.clone(), self.direction, before);
-        if self.each_sample(series, times, latest, |sample| rows.push(sample, sink))?.is_break() {
-            return Ok(());
-        }
-        rows.finish(after, sink)
-    }
-
-    /// Visits the samples within these times that pass the filters. Returns whether `visit` has broken.
-    fn each_sample(
-        &self,
-        series: &Series<'_>,
-        times: RangeInclusive<u64>,
-        latest: Option<Sample>,
-        mut visit: impl FnMut(Sample) -> Result<ControlFlow<()>, Stop>,
-    ) -> Result<ControlFlow<()>, Stop> {
-        let mut flow = ControlFlow::Continue(());
-        let mut filtered = |sample: Sample| {
-            let passes = self.values.as_ref().is_none_or(|values| values.contains(&sample.value))
-                && self.listed_ms.as_ref().is_none_or(|listed| listed.binary_search(&sample.time_ms).is_ok());
-            if passes && flow.is_continue() {
-                flow = visit(sample)?;
-            }
-            Ok(flow)
-        };
-        let latest = latest.filter(|latest| times.contains(&latest.time_ms));
-        let is_forward = self.direction == Direction::Forward;
-        if let Some(latest) = latest.filter(|_| !is_forward) {
-            let _ = filtered(latest)?;
-        }
-        match &self.listed_ms {
-            Some(listed) => {
-                for at in 0..listed.len() {
-                    let time_ms = listed[if is_forward { at } else { listed.len() - 1 - at }];
-                    if times.contains(&time_ms) {
-                        series.samples.visit(time_ms..=time_ms, Direction::Forward, &mut filtered)?;
-                    }
-                }
-            }
-            None => {
-                if self.count == usize::MAX {
-                    series.samples.expect(&times)?;
-                }
-                series.samples.visit(times, self.direction, &mut filtered)?;
-            }
-        }
-        if let Some(latest) = latest.filter(|_| is_forward) {
-            let _ = filtered(latest)?;
-        }
-        Ok(flow)
     }
 }
 
 /// The open bucket of the rule that writes to a series.
 pub(super) fn latest<'a>(evaluation: &Evaluation<'a>, series: &Series<'a>) -> Result<Option<Sample>, Stop> {
-    Ok(series.source(evaluation)?.and_then(|source| open_sample(source.rule_for(series)?)))
+    let Some(source) = series.source(evaluation)? else { return Ok(None) };
+    source.rule_for(series).map_or(Ok(None), |rule| open_sample(&source.samples, rule))
 }
 
 fn parse_count(keywords: Keywords<'_>) -> Result<usize, Stop> {

@@ -2,14 +2,15 @@
 
 use std::ops::ControlFlow;
 
-use dstore_rdb::{CompactionRule, PartialAggregate, Sample, SeriesOptions};
+use dstore_rdb::{Aggregator, CompactionRule, PartialAggregate, Sample, SeriesOptions};
 use dstore_storage::Direction;
 
-use super::{Compactions, Retained, SAMPLE_COST, SeriesWriter, advance};
+use super::recompute::Recomputer;
+use super::{Compactions, SAMPLE_COST, SeriesWriter, advance};
 use crate::eval::evaluation::Evaluation;
 use crate::eval::stop::Stop;
 use crate::types::time_series::Series;
-use crate::types::time_series::aggregate::{Bucket, Bucketing};
+use crate::types::time_series::aggregate::{Bucket, Bucketing, is_number};
 use crate::types::time_series::samples::{ALL_TIMES, Samples};
 
 /// The memory of a bucket that is to be written, besides the key of its destination.
@@ -52,21 +53,28 @@ impl<'a> SeriesWriter<'a> {
         let (mut shared, mut held_bytes) = (Vec::new(), 0);
         for rule in &series.header.rules {
             let buckets = shared_buckets(&series.samples, rule, &lacking)?;
-            held_bytes += buckets.len() * (COMPACTION_BYTES + rule.destination.len());
+            let neighbours = neighbouring_buckets(&series.samples, rule, &lacking)?;
+            held_bytes += (buckets.len() + neighbours.len()) * (COMPACTION_BYTES + rule.destination.len());
             evaluation.context.meter.hold(held_bytes)?;
-            shared.push(buckets);
+            shared.push((buckets, neighbours));
         }
         series.samples.insert_all(&lacking)?;
         series.is_changed = true;
 
-        let (retained, mut compactions) = (Retained { from_ms, samples: &series.samples }, Compactions::new());
-        for (rule, buckets) in series.header.rules.iter_mut().zip(shared) {
-            let open = retained.open_bucket(rule).expect("samples were added");
+        let recomputer =
+            Recomputer { freed: series.freed_buckets_before(lacking[0].time_ms)?, samples: &series.samples };
+        let mut compactions = Compactions::new();
+        let is_whole = |bucket: &Bucket| bucket.start_ms >= from_ms.max(copied.from_ms);
+        for (rule, (buckets, neighbours)) in series.header.rules.iter_mut().zip(shared) {
+            let open = recomputer.open_bucket(rule).expect("samples were added");
             if open.start_ms <= lacking[lacking.len() - 1].time_ms {
-                retained.reopen(rule, open)?;
+                recomputer.reopen(rule, open)?;
             }
-            for bucket in buckets.into_iter().filter(|it| *it != open && it.start_ms >= from_ms.max(copied.from_ms)) {
-                compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));
+            for bucket in buckets.into_iter().filter(|it| *it != open && is_whole(it)) {
+                compactions.push((rule.destination.clone(), recomputer.closed(rule, bucket)?));
+            }
+            for bucket in neighbours.into_iter().filter(is_whole) {
+                recomputer.amend(rule, bucket, &mut compactions)?;
             }
         }
         self.compact(evaluation, name, compactions).map(|()| lacking.len() as u64)
@@ -136,13 +144,13 @@ impl<'a> Series<'a> {
 
     /// A rule of an older copy, with the bucket that is open now.
     fn with_open_bucket(&self, old: &CompactionRule, copied: CopiedTimes) -> Result<CompactionRule, Stop> {
-        let (retained, mut rule) =
-            (Retained { from_ms: self.retained_from_ms(), samples: &self.samples }, unstarted(old));
-        match retained.open_bucket(old) {
+        let (recomputer, mut rule) =
+            (Recomputer { freed: self.freed_buckets()?, samples: &self.samples }, unstarted(old));
+        match recomputer.open_bucket(old) {
             Some(open) if old.open_bucket_ms.map_or(open.start_ms < copied.end_ms, |ms| ms == open.start_ms) => {
                 (rule, _) = replay(self, old, copied)?
             }
-            Some(open) => retained.reopen(&mut rule, open)?,
+            Some(open) => recomputer.reopen(&mut rule, open)?,
             None => {}
         }
         Ok(rule)
@@ -167,9 +175,14 @@ fn replay(
         true => (old.clone(), copied.end_ms),
         false => (unstarted(old), old.open_bucket_ms.unwrap_or(0).max(retained_from_ms)),
     };
-    // The aggregator twa also needs the sample before a bucket.
+    // The aggregator twa also needs the number before a bucket, and its line leads across NaN. The last sample opens its bucket in any case.
+    let counts = |sample: Sample| {
+        old.aggregator != Aggregator::Twa
+            || is_number(sample)
+            || samples.last().is_some_and(|last| last.time_ms == sample.time_ms)
+    };
     let mut last = match from_ms.checked_sub(1) {
-        Some(to_ms) => samples.find(retained_from_ms..=to_ms, Direction::Backward, |_| true)?,
+        Some(to_ms) => samples.find(retained_from_ms..=to_ms, Direction::Backward, counts)?,
         None => None,
     };
     if let Some(before) = last.filter(|_| !resumes) {
@@ -177,6 +190,9 @@ fn replay(
     }
     let mut closed = Vec::new();
     samples.visit(from_ms..=*ALL_TIMES.end(), Direction::Forward, |sample| {
+        if !counts(sample) {
+            return Ok(ControlFlow::Continue(()));
+        }
         let bucket = advance(&mut rule, last.replace(sample), sample);
         closed.extend(bucket.filter(|bucket| resumes || bucket.time_ms >= from_ms));
         samples.records.hold(closed.len() * COMPACTION_BYTES)?;
@@ -198,6 +214,19 @@ fn shared_buckets(samples: &Samples<'_>, rule: &CompactionRule, added: &[Sample]
     }
     let open = samples.last().map(|last| bucketing.bucket_at(last.time_ms));
     buckets.extend(open.filter(|open| added.last().is_some_and(|last| last.time_ms >= open.end_ms)));
+    buckets.dedup();
+    Ok(buckets)
+}
+
+/// The buckets of a twa rule with the present numbers next to the `added` ones. Their lines will lead to other samples.
+fn neighbouring_buckets(samples: &Samples<'_>, rule: &CompactionRule, added: &[Sample]) -> Result<Vec<Bucket>, Stop> {
+    let (mut buckets, mut rest) = (Vec::new(), added);
+    while let Some(first) = rest.first().filter(|_| rule.aggregator == Aggregator::Twa) {
+        let before = samples.find(0..=first.time_ms, Direction::Backward, is_number)?;
+        let after = samples.find(first.time_ms..=*ALL_TIMES.end(), Direction::Forward, is_number)?;
+        buckets.extend([before, after].into_iter().flatten().map(|it| Bucketing::of(rule).bucket_at(it.time_ms)));
+        rest = &rest[rest.partition_point(|it| after.is_none_or(|after| it.time_ms <= after.time_ms))..];
+    }
     buckets.dedup();
     Ok(buckets)
 }

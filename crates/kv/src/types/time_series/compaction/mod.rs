@@ -3,19 +3,22 @@
 //! A rule keeps its open bucket in the head of its source. So most new samples touch one key, and one range. The destination is read and
 //! written only when a bucket closes, or when a closed one changes.
 
+mod freed;
 mod merge;
+mod recompute;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dstore_rdb::{Aggregator, CompactionRule, CompressedChunk, DuplicatePolicy, Sample};
 use dstore_storage::Direction;
 
 pub(super) use self::merge::CopiedTimes;
+use self::recompute::{Recomputer, with_squared_differences};
 use super::aggregate::{Accumulator, Bucket, Bucketing, is_number};
-use super::samples::{ALL_TIMES, Samples};
+use super::samples::Samples;
 use super::{Opened, Series};
 use crate::eval::evaluation::Evaluation;
 use crate::eval::stop::Stop;
@@ -38,6 +41,8 @@ enum Compaction {
     Close(Sample),
     /// A closed bucket has a new value.
     Correct(Sample),
+    /// A closed bucket of twa has a new value because of a sample outside it. That counts only if the destination has the bucket.
+    Amend(Sample),
     /// The buckets that start within these times are gone.
     Remove(RangeInclusive<u64>),
 }
@@ -97,13 +102,7 @@ impl<'a> SeriesWriter<'a> {
                 series.samples.upsert(sample, |old| merge(policy, old, sample.value))?;
                 series.correct_rules(sample.time_ms, &mut compactions)?;
             }
-            last => {
-                series.push(sample)?;
-                for rule in &mut series.header.rules {
-                    let closed = advance(rule, last, sample);
-                    compactions.extend(closed.map(|closed| (rule.destination.clone(), Compaction::Close(closed))));
-                }
-            }
+            _ => series.append(sample, &mut compactions)?,
         }
         series.is_changed = true;
         self.compact(evaluation, name, compactions).map(|()| sample.time_ms)
@@ -153,6 +152,12 @@ impl<'a> SeriesWriter<'a> {
                     destination.tell(evaluation, "ts.add:dest");
                 }
                 Compaction::Correct(sample) => destination.put(sample)?,
+                Compaction::Amend(sample) => {
+                    let times = sample.time_ms..=sample.time_ms;
+                    if destination.samples.find(times, Direction::Forward, |_| true)?.is_some() {
+                        destination.put(sample)?;
+                    }
+                }
                 Compaction::Remove(times) => drop(destination.samples.remove(times)?),
             }
         }
@@ -179,7 +184,27 @@ impl<'a> Series<'a> {
 
     /// Adds a sample that is later than all others.
     fn push(&mut self, sample: Sample) -> Result<(), Stop> {
-        if self.samples.push(sample) { self.samples.trim(self.retained_from_ms()) } else { Ok(()) }
+        if self.samples.push(sample) { self.trim() } else { Ok(()) }
+    }
+
+    /// Adds a sample that is later than all others, and gives it to the rules.
+    fn append(&mut self, sample: Sample, compactions: &mut Compactions) -> Result<(), Stop> {
+        let last = self.samples.last();
+        for rule in &mut self.header.rules {
+            rule.partial = with_squared_differences(&self.samples, rule)?.partial;
+            let closed = advance(rule, last, sample);
+            compactions.extend(closed.map(|closed| (rule.destination.clone(), Compaction::Close(closed))));
+        }
+        self.push(sample)?;
+        // The line of twa leads across NaN. So the first number behind them ends the bucket of the number before them.
+        let lacks_line = |rule: &CompactionRule| rule.aggregator == Aggregator::Twa && rule.partial.count == 1;
+        if is_number(sample) && last.is_some_and(|last| !is_number(last)) && self.header.rules.iter().any(lacks_line) {
+            let recomputer = Recomputer { freed: self.freed_buckets()?, samples: &self.samples };
+            for rule in self.header.rules.iter_mut().filter(|rule| lacks_line(rule)) {
+                recomputer.correct(rule, sample.time_ms, compactions)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds or replaces a sample.
@@ -190,29 +215,26 @@ impl<'a> Series<'a> {
         }
     }
 
-    /// Aggregates the buckets with this time again.
+    /// Updates the rules after the sample at this time was added or replaced.
     fn correct_rules(&mut self, time_ms: u64, compactions: &mut Compactions) -> Result<(), Stop> {
-        let retained = Retained { from_ms: self.retained_from_ms(), samples: &self.samples };
-        for rule in &mut self.header.rules {
-            let bucket = Bucketing::of(rule).bucket_at(time_ms);
-            if retained.samples.last().is_some_and(|last| bucket.contains(last.time_ms)) {
-                retained.reopen(rule, bucket)?;
-            } else {
-                compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));
-            }
-        }
-        Ok(())
+        let recomputer = Recomputer { freed: self.freed_buckets_before(time_ms)?, samples: &self.samples };
+        self.header.rules.iter_mut().try_for_each(|rule| recomputer.correct(rule, time_ms, compactions))
     }
 
     /// Updates the rules after the samples within these times were removed.
     fn remove_from_rules(&mut self, times: RangeInclusive<u64>, compactions: &mut Compactions) -> Result<(), Stop> {
-        let retained = Retained { from_ms: self.retained_from_ms(), samples: &self.samples };
+        // An empty series takes any time as its next one.
+        let changed_from_ms = self.samples.last().map_or(0, |_| *times.start());
+        let recomputer = Recomputer { freed: self.freed_buckets_before(changed_from_ms)?, samples: &self.samples };
         for rule in &mut self.header.rules {
             let bucketing = Bucketing::of(rule);
             let [first, last] = [*times.start(), *times.end()].map(|time_ms| bucketing.bucket_at(time_ms));
-            let open = retained.open_bucket(rule);
+            let open = recomputer.open_bucket(rule);
             let keeps_samples = |bucket: Bucket| -> Result<bool, Stop> {
-                Ok(retained.samples.find(bucket.start_ms..=bucket.end_ms - 1, Direction::Forward, |_| true)?.is_some())
+                Ok(recomputer
+                    .samples
+                    .find(bucket.start_ms..=bucket.end_ms - 1, Direction::Forward, |_| true)?
+                    .is_some())
             };
             let whole_from_ms = if keeps_samples(first)? { first.end_ms } else { first.start_ms };
             let stays_closed = open.is_some_and(|open| last.start_ms < open.start_ms) && keeps_samples(last)?;
@@ -222,61 +244,17 @@ impl<'a> Series<'a> {
             compactions.push((rule.destination.clone(), Compaction::Remove(removed_from_ms..=removed_to_ms)));
             for bucket in [Some(first), (last != first).then_some(last)].into_iter().flatten() {
                 if open.is_some_and(|open| bucket.start_ms < open.start_ms) {
-                    compactions.push((rule.destination.clone(), retained.closed(rule.aggregator, bucket)?));
+                    compactions.push((rule.destination.clone(), recomputer.closed(rule, bucket)?));
                 }
             }
             match open {
-                Some(open) if open.start_ms <= last.start_ms => retained.reopen(rule, open)?,
+                Some(open) if open.start_ms <= last.start_ms => recomputer.reopen(rule, open)?,
                 Some(_) => {}
                 None => (rule.open_bucket_ms, rule.partial) = Default::default(),
             }
+            recomputer.correct_neighbours(rule, times.clone(), compactions)?;
         }
         Ok(())
-    }
-}
-
-/// The samples within the retention.
-struct Retained<'s, 'a> {
-    samples: &'s Samples<'a>,
-    from_ms: u64,
-}
-
-impl Retained<'_, '_> {
-    fn accumulate(&self, aggregator: Aggregator, bucket: Bucket) -> Result<Accumulator, Stop> {
-        let before = match bucket.start_ms.checked_sub(1).filter(|_| aggregator == Aggregator::Twa) {
-            Some(to_ms) => self.samples.find(self.from_ms..=to_ms, Direction::Backward, is_number)?,
-            None => None,
-        };
-        let mut accumulator = Accumulator::new(aggregator);
-        self.samples.visit(bucket.start_ms.max(self.from_ms)..=bucket.end_ms - 1, Direction::Forward, |sample| {
-            accumulator.add(sample, bucket.start_ms, before);
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(accumulator)
-    }
-
-    /// The bucket of the last sample.
-    fn open_bucket(&self, rule: &CompactionRule) -> Option<Bucket> {
-        self.samples.last().map(|last| Bucketing::of(rule).bucket_at(last.time_ms))
-    }
-
-    fn reopen(&self, rule: &mut CompactionRule, bucket: Bucket) -> Result<(), Stop> {
-        rule.partial = self.accumulate(rule.aggregator, bucket)?.partial;
-        rule.open_bucket_ms = Some(bucket.start_ms);
-        Ok(())
-    }
-
-    /// What the destination needs to have the present value of a closed bucket.
-    fn closed(&self, aggregator: Aggregator, bucket: Bucket) -> Result<Compaction, Stop> {
-        let accumulator = self.accumulate(aggregator, bucket)?;
-        if accumulator.is_empty() {
-            return Ok(Compaction::Remove(bucket.start_ms..=bucket.start_ms));
-        }
-        let after = match aggregator {
-            Aggregator::Twa => self.samples.find(bucket.end_ms..=*ALL_TIMES.end(), Direction::Forward, is_number)?,
-            _ => None,
-        };
-        Ok(Compaction::Correct(Sample { time_ms: bucket.start_ms, value: accumulator.finish(bucket.end_ms, after) }))
     }
 }
 
@@ -296,10 +274,10 @@ fn advance(rule: &mut CompactionRule, last: Option<Sample>, sample: Sample) -> O
 }
 
 /// The value that a rule's open bucket has so far.
-pub(super) fn open_sample(rule: &CompactionRule) -> Option<Sample> {
-    let accumulator = Accumulator::of(rule);
-    let time_ms = rule.open_bucket_ms.filter(|_| !accumulator.is_empty())?;
-    Some(Sample { time_ms, value: accumulator.finish(time_ms, None) })
+pub(super) fn open_sample(source: &Samples<'_>, rule: &CompactionRule) -> Result<Option<Sample>, Stop> {
+    let accumulator = with_squared_differences(source, rule)?;
+    let open_ms = rule.open_bucket_ms.filter(|_| !accumulator.is_empty());
+    Ok(open_ms.map(|time_ms| Sample { time_ms, value: accumulator.finish(time_ms, None) }))
 }
 
 /// The value of a time that gets a second sample.
