@@ -1,7 +1,7 @@
 //! [`Browser`]: a headless Chromium without a user's settings, driven over its DevTools protocol.
 //!
 //! The protocol is JSON with a zero byte behind each message, over two pipes. The browser runs the page's own code; nothing of it is
-//! simulated here.
+//! simulated here. An exception that the page does not catch fails the test.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -54,6 +54,7 @@ impl Browser {
         let attach = json!({ "targetId": page["targetId"], "flatten": true });
         browser.session = Some(browser.call("Target.attachToTarget", attach)["sessionId"].take());
         browser.call("Page.enable", json!({}));
+        browser.call("Runtime.enable", json!({}));
         browser
     }
 
@@ -133,7 +134,9 @@ impl Browser {
         let mut message = Vec::new();
         self.output.read_until(0, &mut message).expect("the browser's pipe can be read");
         assert_eq!(message.pop(), Some(0), "the browser has ended; Debian's package `chromium` is needed");
-        serde_json::from_slice(&message).expect("the browser speaks JSON")
+        let message: Value = serde_json::from_slice(&message).expect("the browser speaks JSON");
+        assert_ne!(message["method"], "Runtime.exceptionThrown", "a script of the page has failed: {message}");
+        message
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod page;
 mod requests;
+mod values;
 
 use std::net::SocketAddr;
 

@@ -14,7 +14,7 @@ const DRAWN_SAMPLES_MAX: u64 = 1_000_000;
 /// See the [module](self).
 #[derive(Serialize)]
 pub(super) struct SeriesPage {
-    /// The samples, newest first.
+    /// The samples, newest first. Their times are text, because JavaScript's numbers have only 53 bits.
     #[serde(flatten)]
     table: Table,
     /// Names and values, in turn.
@@ -24,7 +24,7 @@ pub(super) struct SeriesPage {
     source: Cell,
     /// The destination, the duration and the aggregator of each rule.
     rules: Vec<Vec<Cell>>,
-    /// The start of each bucket, with its minimum, mean and maximum. The last one has the page's first sample.
+    /// The start of each bucket, with its minimum, mean and maximum, and the number of its samples, NaN included. The last one has the page's first sample.
     points: Vec<Vec<Cell>>,
     bucket_ms: u64,
 }
@@ -42,12 +42,17 @@ pub(super) fn page(client: &Client, key: &[u8], from: &[u8], count: u64) -> Resu
     let samples = call("TS.REVRANGE", &format!("- {end_ms} COUNT {}", count + 1))?;
     let next = samples.item(count as usize).item(0).number().map(|time_ms| time_ms.to_string().into());
     let rows_of = |rows: &[Excerpt]| Vec::from_iter(rows.iter().map(|row| cells(row.items())));
-    let rows = rows_of(&samples.items()[..samples.items().len().min(count as usize)]);
+    let row = |sample: &Excerpt| {
+        let time = sample.item(0).number().unwrap_or(0).to_string();
+        vec![Cell::of(&Excerpt::Text(time.clone().into(), time.len())), Cell::of(sample.item(1))]
+    };
+    let rows = samples.items().iter().take(count as usize).map(row).collect();
 
     let drawn_ms = last_ms.saturating_sub(first_ms) / total.div_ceil(DRAWN_SAMPLES_MAX).max(1);
     let start_ms = end_ms.saturating_sub(drawn_ms).max(first_ms);
     let bucket_ms = end_ms.saturating_sub(start_ms) / POINTS + 1;
-    let points = call("TS.RANGE", &format!("{start_ms} {end_ms} ALIGN start AGGREGATION min,avg,max {bucket_ms}"))?;
+    let points =
+        call("TS.RANGE", &format!("{start_ms} {end_ms} ALIGN start AGGREGATION min,avg,max,countall {bucket_ms}"))?;
     let labels = rows_of(info.field("labels").items()).into_iter().flatten().collect();
     let table = Table { columns: &["Time", "Sample"], rows, next };
     let (source, rules) = (Cell::of(info.field("sourceKey")), rows_of(info.field("rules").items()));

@@ -7,10 +7,12 @@ import { sampleTime, sampleValue, seriesChart, seriesFacts } from "/data/series.
 const unknown = ({ error }) => h("span", { class: "soft", title: error }, "unknown");
 const remaining = (ms) => `in ${period(Math.max(0, ms - Date.now()) / 1000)}`;
 
-/// A text that may be cut. `more` leads to all of it.
+/// A cell of any kind. A text may be cut, and `more` leads to all of it.
 function text(cell, more) {
   if (cell === null) return null;
+  if (typeof cell === "number") return count(cell);
   if (cell.error) return unknown(cell);
+  if (cell.items) return cell.items.flatMap((item) => text(item));
   return [h("div", { class: "clip" }, raw(cell.text, true)), cell.is_cut && h("p", { class: "note" }, `Cut: it has ${size(cell.len)}. `, more)];
 }
 
@@ -55,9 +57,12 @@ function consumerName(cell, view, row) {
   return named(cell, view, { list: "pending", group: view.group, consumer: cell.text });
 }
 
+/// The index of an array's element comes as text, because it may have 64 bits.
+const position = (cell) => count(cell.text ? BigInt(cell.text) : cell);
+
 /// How the cells of a column are shown, and their class. Other columns are plain text.
 const COLUMNS = {
-  Index: [count, "narrow"],
+  Index: [position, "narrow"],
   Rank: [count, "narrow"],
   ID: [entryId, "narrow"],
   Time: [sampleTime],
