@@ -96,6 +96,20 @@ fn fill(log: &SegmentLog, from: u64, count: u64) -> Result<(), LogError> {
 }
 
 #[test]
+fn a_log_with_the_empty_marker_of_an_earlier_version_opens_on_a_full_disk() {
+    let disk = SimDisk::new();
+    fill(&stepped(&disk), 1, 1).unwrap();
+    disk.damage("newest-1", Vec::new());
+    disk.fail(Operation::Create, ErrorKind::StorageFull, u64::MAX);
+    fill(&stepped(&disk), 2, 1).unwrap();
+    assert!(disk.content("newest-1").is_empty());
+
+    let with_space = disk.fork();
+    assert_eq!(stepped(&with_space).status(R).unwrap().last.index, LogIndex(2));
+    assert!(!with_space.content("newest-1").is_empty());
+}
+
+#[test]
 fn the_segments_of_a_burst_serve_the_next_one_until_they_are_dropped() {
     let disk = SimDisk::new();
     let log = stepped(&disk);

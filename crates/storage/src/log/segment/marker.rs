@@ -7,7 +7,7 @@
 //!
 //! The marker changes only after the name or the frame that it tells of is durable, so it is never ahead. It is not synced itself: it
 //! survives the end of the process, and after a power loss it is as old as the kernel's last writeback. It may also be behind or absent
-//! after a version ran that ignores it.
+//! after a version ran that ignores it, or if the disk had no space for it.
 
 use std::io::ErrorKind;
 
@@ -21,12 +21,20 @@ const PREFIX: &str = "newest-";
 /// See the [module](self).
 pub(crate) struct Marker {
     number: Option<u64>,
-    /// Open from the first [`Marker::advance`] on.
+    /// Open from the first [`Marker::advance`] on, unless the disk was full at the last one.
     file: Option<Box<dyn DiskFile>>,
 }
 
 fn name_of(number: u64) -> String {
     format!("{PREFIX}{number}")
+}
+
+/// No acknowledged write depends on the marker, so a lack of space for it must neither stop the log nor block a start.
+fn unless_full<T>(result: Result<T, LogError>) -> Result<Option<T>, LogError> {
+    match result {
+        Err(LogError::Full { .. }) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 impl Marker {
@@ -77,14 +85,15 @@ impl Marker {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => create(),
         };
-        self.file = Some(file.map_err(|error| LogError::io("create", &disk.path(&name), error))?);
+        self.file = unless_full(file.map_err(|error| LogError::io("create", &disk.path(&name), error)))?;
         Ok(())
     }
 
     /// Records that the marked segment is synced up to `end`. Call it before those frames are acknowledged.
     pub(crate) fn record_end(&self, disk: &dyn Disk, newest: &SegmentFile, end: u32) -> Result<(), LogError> {
-        let file = self.file.as_ref().expect("the segment is marked");
-        file.write_at(&encode_synced_end(end, newest.life), 0)
-            .map_err(|error| LogError::io("write", &disk.path(&name_of(newest.life.segment)), error))
+        let Some(file) = &self.file else { return Ok(()) };
+        let written = file.write_at(&encode_synced_end(end, newest.life), 0);
+        let path = || disk.path(&name_of(newest.life.segment));
+        unless_full(written.map_err(|error| LogError::io("write", &path(), error))).map(drop)
     }
 }
