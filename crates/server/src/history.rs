@@ -57,18 +57,20 @@ pub fn begin_start(dir: &DataDir, identity: Identity, log: &dyn Log) -> Result<H
 
 /// Creates `COPIED` if the files of this node are no longer the ones that its last start saw.
 ///
-/// An inode keeps its number and birth time when its directory is renamed, given to another user, or mounted from another device. A copy
-/// may get the same number, but not the same birth time. `INODES` is a new file at each start, so an older version shows even if it is
-/// written over the present one. `WITNESSED` changes all the time, so a tool that restores only changed files replaces it.
+/// An inode stays the same when its directory is renamed, given to another user, or mounted from another device. `INODES` is a new file
+/// at each start, so an older version shows even if it is written over the present one. `WITNESSED` changes all the time, so a tool that
+/// restores only changed files replaces it.
 fn mark_if_copied(dir: &Path, identity: Identity) -> Result<(), DataDirError> {
     let at = |name: &str| {
         let path = dir.join(name);
         move |error| DataDirError::Io { path, error }
     };
     let witnessed = open_witnessed(dir).and_then(|file| inode_of(&file)).map_err(at(WITNESSED))?;
-    let recorded = read(&dir.join(INODES), identity)?;
+    let recorded = read::<2>(&dir.join(INODES), identity)?;
     let present = || File::open(dir.join(INODES)).and_then(|file| inode_of(&file)).map_err(at(INODES));
-    if !recorded.is_empty() && recorded != [present()?, witnessed] {
+    if !recorded.is_empty()
+        && !recorded.into_iter().zip([present()?, witnessed]).all(|(then, now)| is_same_inode(then, now))
+    {
         write_beside(dir, COPIED, heading(identity)).map_err(at(COPIED))?;
     } else if is_mark_of_another_node(&dir.join(COPIED), identity) {
         std::fs::remove_file(dir.join(COPIED)).map_err(at(COPIED))?;
@@ -97,6 +99,11 @@ fn inode_of(file: &File) -> io::Result<[u64; 2]> {
     let metadata = file.metadata()?;
     let birth = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Ok([metadata.ino(), birth.map_or(0, |since| since.as_nanos() as u64)])
+}
+
+/// Birth times decide if both are known: a copy may get the same number, and some filesystems number their inodes anew at each mount.
+fn is_same_inode([number, birth]: [u64; 2], [other_number, other_birth]: [u64; 2]) -> bool {
+    if birth == 0 || other_birth == 0 { number == other_number } else { birth == other_birth }
 }
 
 fn open_witnessed(dir: &Path) -> io::Result<File> {
@@ -224,8 +231,12 @@ mod tests {
     fn a_copy_is_marked_and_a_renamed_directory_is_not() {
         let scratch = tempfile::tempdir().unwrap();
         let [first, dir, copy] = ["first", "renamed", "copy"].map(|name| scratch.path().join(name));
-        let is_marked =
-            |dir: &Path, identity| mark_if_copied(dir, identity).map(|()| dir.join(COPIED).exists()).unwrap();
+        let is_marked = |dir: &Path, identity: Identity| {
+            mark_if_copied(dir, identity).unwrap();
+            // Birth times advance with the kernel's tick, which takes up to 10 ms.
+            thread::sleep(std::time::Duration::from_millis(25));
+            dir.join(COPIED).exists()
+        };
         let copy_files = |from: &Path, to: &Path| {
             std::fs::create_dir_all(to).unwrap();
             for name in [INODES, WITNESSED] {
@@ -249,6 +260,14 @@ mod tests {
         assert!(!is_marked(&dir, IDENTITY));
         std::fs::rename(copy.join(WITNESSED), dir.join(WITNESSED)).unwrap();
         assert!(is_marked(&dir, IDENTITY), "only the changed file was replaced");
+    }
+
+    #[test]
+    fn inode_numbers_count_only_where_a_birth_time_is_unknown() {
+        assert!(is_same_inode([1, 50], [2, 50]), "a mount has renumbered the inodes");
+        assert!(is_same_inode([1, 0], [1, 50]) && is_same_inode([1, 50], [1, 0]));
+        assert!(!is_same_inode([1, 50], [1, 60]), "a copy has got the same number");
+        assert!(!is_same_inode([1, 0], [2, 0]) && !is_same_inode([1, 0], [2, 50]));
     }
 
     #[test]
