@@ -103,8 +103,8 @@ impl RollbackGuard {
             let awaited = Vec::from_iter(probation.awaited().map(|peer| registry.name(peer))).join(", ");
             tracing::warn!(
                 "this data directory is a copy, and may lack writes that the node has acknowledged. The node neither votes nor leads until \
-                 these nodes have answered: {awaited}. Start them. If they are lost, and the original has not run since it was copied or \
-                 you accept the loss of writes, delete {mark}"
+                 these nodes have answered: {awaited}. Start them. If they are lost or were removed from the cluster, delete {mark}. \
+                 That may lose writes if the original has run since it was copied"
             );
             self.next_copy_reminder = Some(now + REMINDER_INTERVAL);
         }
