@@ -98,7 +98,7 @@ pub struct UndoOptions {
     pub merges: Option<MergeScope>,
     /// Whether this is a dry run, which writes nothing.
     pub is_dry: bool,
-    /// The undo never changes a key whose current version is at least this value, so that newer writes are kept.
+    /// The undo never changes a key whose current version has at least the time of this one, so that newer writes are kept.
     pub protected_version: u64,
     /// The undo's id, which follows [`TEMPORARY_KEY_PREFIX`] in temporary keys. It is the same in all runs of one undo.
     pub id: String,

@@ -6,6 +6,7 @@ use std::time::Instant;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Kind;
 use dstore_transfer::command::{Command, Key, parse_number};
 use dstore_transfer::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
@@ -85,7 +86,7 @@ impl KeyUndoTask {
             Some(self.unconfirmed.clone().unwrap_or(KeyOutcome::Same))
         } else if self.is_merged {
             None
-        } else if self.has_moved || self.version >= rules.protected_version || is_protected {
+        } else if self.has_moved || is_at_or_after(self.version, rules.protected_version) || is_protected {
             Some(KeyOutcome::Protected)
         } else {
             (self.version != 0 && self.old.is_some() && !rules.overwrites).then_some(KeyOutcome::Differs)
@@ -105,6 +106,13 @@ impl KeyUndoTask {
             ConditionalWriteOutcome::NotExecuted => {}
         }
     }
+}
+
+/// Compares two versions by their times, whatever their eras. The time of the cluster may have been reset more or less often than that of
+/// the backup.
+fn is_at_or_after(version: u64, threshold: u64) -> bool {
+    let time = |stamp: Stamp| (stamp.ms(), stamp.counter());
+    time(Stamp::from_u64(version)) >= time(Stamp::from_u64(threshold))
 }
 
 /// Whether writing in place gets around this refusal of a staged write.
@@ -379,6 +387,21 @@ impl<'a> KeyReverter<'a> {
                 names => names?,
             };
             self.cluster.run_with_retries(database, |client| client.call(&[&["DEL".into()], &names[..]].concat()))?;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newer_writes_are_told_from_older_ones_in_any_era() {
+        let at = |era: u64, ms: u64| Stamp::first_of_era(era).unwrap().with_ms(1_800_000_000_000 + ms).as_u64();
+        for (of_cluster, of_backup) in [(0, 0), (0, 1), (1, 0), (1, 2), (2, 2)] {
+            let threshold = at(of_backup, 5) + 1;
+            assert!(is_at_or_after(at(of_cluster, 6), threshold) && is_at_or_after(at(of_cluster, 5) + 1, threshold));
+            assert!(!is_at_or_after(at(of_cluster, 5), threshold) && !is_at_or_after(0, threshold));
         }
     }
 }
