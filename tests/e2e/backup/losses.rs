@@ -112,6 +112,28 @@ fn a_copy_without_the_end_of_the_archive_is_neither_verified_nor_restored() {
 }
 
 #[test]
+fn a_damaged_end_record_is_a_loss_that_can_be_accepted_and_hinders_no_removal() {
+    let cluster = Plan::new("losses-record").nodes(1).flags(&FILES).start();
+    let (place, data, node) = (path(&cluster, "backups"), path(&cluster, "restored"), cluster.address(0).to_string());
+    let following = Following(follow(&place, &node));
+    query::<()>(cluster.address(0), &["SET", "a", "1"]);
+    following.stop();
+    let said = run(&mut dstore(&["backup", &place, "--connect", &node]), b"");
+    let (newest, _) = said.split_once(": ").unwrap();
+    let record = first_file(&Path::new(&place).join("ends"));
+    let why = format!("{} is damaged", record.file_name().unwrap().display());
+    for content in [Vec::new(), vec![b'0'; 10_000]] {
+        fs::write(&record, content).unwrap();
+        refused(&tool(&["backup", "verify", &place]), &why);
+        refused(&tool(&["restore", &place, "--data-dir", &data]), &why);
+    }
+    run(&mut dstore(&["backup", "remove", &place, newest]), b"");
+    assert!(run(&mut dstore(&["backup", "verify", &place, "--allow-gap"]), b"").starts_with("incomplete"));
+    let restored = run(&mut dstore(&["restore", &place, "--data-dir", &data, "--allow-gap"]), b"");
+    assert!(restored.contains("restored: 1 keys"), "{restored}");
+}
+
+#[test]
 fn the_end_of_an_older_releases_archive_is_unknown_and_that_is_no_failure() {
     let scratch = Scratch::new("losses-older");
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/98191cd9/backup.tar.xz");

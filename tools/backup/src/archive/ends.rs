@@ -143,6 +143,12 @@ pub enum ArchiveLoss {
         /// The records' directory.
         path: PathBuf,
     },
+    /// An end record is damaged.
+    #[error("{} is damaged: it recorded where the archive ends, so later writes may be missing", .path.display())]
+    DamagedRecord {
+        /// The record's file.
+        path: PathBuf,
+    },
     /// A backup began an archive without end records, and that archive has no file.
     #[error("an archive was begun in {}, but none of its files is there", .path.display())]
     Everything {
@@ -180,8 +186,12 @@ impl Store {
     }
 
     /// Reads the end records of the clusters whose ids satisfy `is_wanted`. Those of one writer are adjacent, and its latest comes last.
-    fn read_end_records(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<EndRecord>, StoreError> {
-        let mut records = Vec::new();
+    /// Also returns a loss for each damaged record.
+    fn read_end_records(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(Vec<EndRecord>, Vec<ArchiveLoss>), StoreError> {
+        let (mut records, mut damaged) = (Vec::new(), Vec::new());
         for directory in self.backend().list(ENDS_DIR)? {
             let cluster = directory.file_name();
             if !directory.is_directory || !is_wanted(without_recovery_epoch(cluster)) {
@@ -192,18 +202,25 @@ impl Store {
                 let range = parts.next().and_then(|range| range.parse().ok());
                 let writer = parts.next().and_then(|writer| u64::from_str_radix(writer, 16).ok());
                 let Some((range, writer)) = range.zip(writer) else { continue };
-                let text = match parts.next() {
-                    Some(text) => Some(text.as_bytes().to_vec()),
-                    None => self.backend().read(&file.name, RECORD_BYTES_MAX)?,
+                let end = match parts.next() {
+                    Some(text) => parse_end(text.as_bytes()),
+                    None => match self.backend().read(&file.name, RECORD_BYTES_MAX) {
+                        Ok(Some(text)) => parse_end(&text),
+                        // A removal of backups may have deleted the record since the listing.
+                        Ok(None) => continue,
+                        Err(error) if error.is_too_large() || matches!(error, StoreError::Damaged { .. }) => None,
+                        Err(error) => return Err(error),
+                    },
                 };
-                // A removal of backups may have deleted the record since the listing.
-                let Some(text) = text else { continue };
-                let end = parse_end(&text).ok_or_else(|| self.damaged_file_error(&file.name, "it is no end record"))?;
+                let Some(end) = end else {
+                    damaged.push(ArchiveLoss::DamagedRecord { path: self.backend().display_path(&file.name) });
+                    continue;
+                };
                 records.push(EndRecord { archive: ArchiveId::of_range(cluster, range), writer, end, name: file.name });
             }
         }
         records.sort_by(|a, b| (&a.archive, a.writer, a.end).cmp(&(&b.archive, b.writer, b.end)));
-        Ok(records)
+        Ok((records, damaged))
     }
 
     /// Checks that the archives after `backups`, which are oldest first and not standalone, end where their writers have recorded.
@@ -213,13 +230,13 @@ impl Store {
     /// A record or the last file of a writer cannot be read.
     pub fn check_archive_ends(&self, backups: &[Manifest]) -> Result<ArchiveEndCheck, StoreError> {
         // The records are read before the files, so a running archiver can only be ahead of them.
-        let records = self.read_end_records(|id| backups.iter().any(|backup| backup.cluster_id() == id))?;
+        let (records, losses) = self.read_end_records(|id| backups.iter().any(|backup| backup.cluster_id() == id))?;
         let mut archives: BTreeMap<ArchiveId, Vec<&EndRecord>> =
             backups.iter().map(|backup| (ArchiveId::of_backup(backup), Vec::new())).collect();
         for record in records.chunk_by(is_same_writer).filter_map(<[EndRecord]>::last) {
             archives.entry(record.archive.clone()).or_default().push(record);
         }
-        let mut check = ArchiveEndCheck::default();
+        let mut check = ArchiveEndCheck { losses, is_unknown: false };
         for (archive, records) in archives {
             let own = Vec::from_iter(backups.iter().filter(|backup| ArchiveId::of_backup(backup) == archive));
             if own.is_empty() {
@@ -307,8 +324,9 @@ impl Store {
     }
 
     /// Deletes the end records that say nothing about the archives after `backups`. Each of these archives keeps at least one.
+    /// A damaged record stays, since it may be the only sign of a lost tail.
     pub(super) fn prune_end_records(&self, backups: &[Manifest]) -> Result<(), StoreError> {
-        let records = self.read_end_records(|_| true)?;
+        let (records, _) = self.read_end_records(|_| true)?;
         for of_archive in records.chunk_by(|a, b| a.archive == b.archive) {
             let archive = &of_archive[0].archive;
             let has_backup = backups.iter().any(|backup| ArchiveId::of_backup(backup) == *archive);
