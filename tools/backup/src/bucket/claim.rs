@@ -24,7 +24,7 @@ pub const CLAIM_TTL: Duration = Duration::from_secs(30);
 /// The same for a claim without a renewal number, which its process rewrites only once a minute.
 const UNNUMBERED_CLAIM_TTL: Duration = Duration::from_secs(600);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
-/// The holder begins no removal later than this after a renewal. The rest of [`CLAIM_TTL`] is for requests on their way.
+/// The holder gives up its removals this long after a renewal. The rest of [`CLAIM_TTL`] is for requests that it has already sent.
 const HELD_MS: u64 = 20_000;
 
 const ADDS: &str = "adds";
@@ -37,7 +37,11 @@ pub(super) struct ClaimDeadline(AtomicU64);
 
 impl ClaimDeadline {
     pub(super) fn is_held(&self) -> bool {
-        now_ms() < self.0.load(Ordering::Relaxed)
+        !self.time_left().is_zero()
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        Duration::from_millis(self.0.load(Ordering::Relaxed).saturating_sub(now_ms()))
     }
 }
 
@@ -125,10 +129,10 @@ impl Renewer {
             if self.deadline.is_held() {
                 self.deadline.0.store(begun_ms + HELD_MS, Ordering::Relaxed);
             }
-            is_tidy = is_tidy && self.remote.delete(&self.name(current), &|| true).is_ok();
+            is_tidy = is_tidy && self.remote.delete(&self.name(current), &|| None).is_ok();
             current += 1;
         }
-        if !(is_tidy && self.remote.delete(&self.name(current), &|| true).is_ok()) {
+        if !(is_tidy && self.remote.delete(&self.name(current), &|| None).is_ok()) {
             // If this fails too, the claim expires.
             let _ = self.remote.put(&format!("{CLAIMS_DIR}/{RELEASED}-{}", self.id), &[], &|_| {});
         }

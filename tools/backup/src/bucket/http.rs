@@ -95,6 +95,11 @@ impl HttpClient {
         HttpClient { agent: self.agent.clone(), timeout: METADATA_SERVICE_TIMEOUT, uses_proxy: false }
     }
 
+    /// A client that gives up each request after `timeout`, which includes the time to connect.
+    pub(super) fn with_timeout(&self, timeout: Duration) -> HttpClient {
+        HttpClient { timeout, ..self.clone() }
+    }
+
     /// Sends a request without retries. Fails with [`ErrorKind::FileTooLarge`] if the body of a successful response exceeds both
     /// `bytes_max` and `SMALL_RESPONSE_BYTES_MAX`. The body of an error response is truncated instead.
     pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<HttpResponse> {

@@ -170,7 +170,7 @@ impl StorageBackend for Bucket {
         let (name, refused, deadline) = (name.to_owned(), self.refused.clone(), lock(&self.deadline).clone());
         self.spawn_request(move |remote| {
             // Once the claim has lapsed, a new backup may count on the file.
-            match remote.delete(&name, &|| deadline.as_ref().is_none_or(|deadline| deadline.is_held())) {
+            match remote.delete(&name, &|| deadline.as_deref().map(ClaimDeadline::time_left)) {
                 Err(error @ StoreError::Io { .. }) => lock(&refused).push((name, error)),
                 result => result?,
             }

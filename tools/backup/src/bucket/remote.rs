@@ -2,6 +2,7 @@
 //!
 //! HTTP status 200 alone is never trusted: the body may be an S3 error, or come from a server that is not S3.
 
+use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -80,7 +81,11 @@ impl std::fmt::Debug for S3Client {
 
 impl S3Client {
     pub(super) fn new(bucket: &str, prefix: &str) -> anyhow::Result<S3Client> {
-        let context = host::signing_context(host::non_empty_env_vars());
+        S3Client::with_env_vars(bucket, prefix, host::non_empty_env_vars())
+    }
+
+    fn with_env_vars(bucket: &str, prefix: &str, variables: HashMap<String, String>) -> anyhow::Result<S3Client> {
+        let context = host::signing_context(variables);
         let endpoint = Endpoint::resolve(&context, bucket)?;
         let http = HttpClient::new(endpoint.ca_bundle.as_deref())?;
         let attempts = context.env_var("AWS_MAX_ATTEMPTS").map_or(Ok(usize::MAX), |text| text.parse());
@@ -133,14 +138,18 @@ impl S3Client {
         })
     }
 
-    /// Deletes a file. No attempt begins unless `is_claimed` returns true.
-    pub(super) fn delete(&self, name: &str, is_claimed: &dyn Fn() -> bool) -> Result<(), StoreError> {
+    /// Deletes a file. Each attempt is limited to the time that is left of the claim, if `claim_time_left` returns one.
+    pub(super) fn delete(&self, name: &str, claim_time_left: &dyn Fn() -> Option<Duration>) -> Result<(), StoreError> {
         let is_deleted = self.retry(("remove", name), &|_| {}, || {
-            if !is_claimed() {
-                return Ok(false);
-            }
+            // Signing comes first, since it may wait for credentials until the claim has lapsed.
+            let request = self.sign(Method::DELETE, &self.url(name), &[]);
+            let http = match claim_time_left() {
+                Some(left) if left.is_zero() => return Ok(false),
+                Some(left) => self.http.with_timeout(left),
+                None => self.http.clone(),
+            };
             // Make sure that the file is gone, or a manifest could remain after its chunks are deleted.
-            let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
+            let is_confirmed = self.send_signed(&http, request, 0).map(|answer| answer.status() == 204);
             if none_if_missing(is_confirmed)? == Some(true) || self.fetch_listing_page(name, "")?.lacks_file(name) {
                 return Ok(true);
             }
@@ -205,10 +214,20 @@ impl S3Client {
 
     /// Signs and sends a request without retries. Fails with [`ErrorKind::NotFound`] if the file does not exist.
     fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<HttpResponse, RequestFailure> {
+        self.send_signed(&self.http, self.sign(method, url, body), bytes_max)
+    }
+
+    /// Sends the result of [`S3Client::sign`]. A failure to sign counts like a failure to connect.
+    fn send_signed(
+        &self,
+        http: &HttpClient,
+        request: anyhow::Result<Request<&[u8]>>,
+        bytes_max: u64,
+    ) -> Result<HttpResponse, RequestFailure> {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, FileTooLarge, TimedOut, UnexpectedEof};
         let was_reached = self.is_reached.load(Ordering::Relaxed);
-        let request = self.sign(method, url, body).map_err(|error| io::Error::other(format!("{error:#}")));
-        let answer = request.and_then(|request| self.http.send(request, bytes_max)).map_err(|error| {
+        let request = request.map_err(|error| io::Error::other(format!("{error:#}")));
+        let answer = request.and_then(|request| http.send(request, bytes_max)).map_err(|error| {
             let is_transient = match error.kind() {
                 BrokenPipe | ConnectionAborted | ConnectionReset | TimedOut | UnexpectedEof => true,
                 FileTooLarge => false,
@@ -276,5 +295,45 @@ fn none_if_missing<T>(result: Result<T, RequestFailure>) -> Result<Option<T>, Re
     match result {
         Err(failure) if failure.error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::io::Write;
+    use std::net::TcpListener;
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_checks_its_claim_after_signing_and_ends_with_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        // The service confirms the deletion only to a client that waits far beyond its claim.
+        thread::spawn(move || -> io::Result<()> {
+            let (mut stream, _) = listener.accept()?;
+            stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+            let _ = io::copy(&mut stream, &mut io::sink()); // it ends with the connection, or with the timeout
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+        });
+        let variables = [
+            ("AWS_ENDPOINT_URL", url.as_str()),
+            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", url.as_str()),
+            ("AWS_ACCESS_KEY_ID", "backup"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ];
+        let variables = HashMap::from(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let mut client = S3Client::with_env_vars("bucket", "", variables).unwrap();
+        // This client ignores the proxy of the test's environment.
+        client.http = client.http.for_metadata_service().with_timeout(RETRY_TIMEOUT);
+        let left = Cell::new(Duration::from_millis(200));
+        let result = client.delete("chunk", &|| {
+            let cached = lock(&client.credentials).get_or_renew(Timestamp::now(), || Err(anyhow::anyhow!("none")));
+            assert!(cached.is_ok(), "the claim is checked before the credentials are loaded");
+            Some(left.take())
+        });
+        assert!(matches!(result, Err(StoreError::LeaseExpired { .. })), "{result:?}");
     }
 }
