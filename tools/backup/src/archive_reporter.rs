@@ -69,6 +69,8 @@ struct Report {
     earliest: Option<(u64, Instant)>,
     /// The latest loss of files, and when it was noticed.
     loss: Option<(String, Instant)>,
+    /// Why the latest removal of old backups has left files.
+    leftovers: Option<String>,
     /// The latest failure of each task, and since when the task has failed without a break.
     failures: BTreeMap<BackupTask, (String, Instant)>,
     is_muted: bool,
@@ -114,6 +116,11 @@ impl ArchiveReporter {
     pub(crate) fn set_loss(&self, what: &str) {
         lock(&self.report).loss = Some((what.to_owned(), Instant::now()));
         self.set_earliest_ms(0);
+    }
+
+    /// Sets why the latest removal of old backups has left files, or that it has left none. Failures and losses take precedence in the report.
+    pub fn set_leftovers(&self, why: Option<String>) {
+        lock(&self.report).leftovers = why;
     }
 
     /// Sets why a task fails at present, or that it works. The end of a failure is reported at once.
@@ -193,7 +200,7 @@ impl ReportConnection {
 
     fn send(&mut self, report: &Report) -> anyhow::Result<()> {
         let loss = report.loss.as_ref().filter(|(_, noticed)| noticed.elapsed() < LOSS_SHOWN_FOR);
-        let failure = report.failures.values().next().or(loss).map(|(why, _)| why);
+        let failure = report.failures.values().next().or(loss).map(|(why, _)| why).or(report.leftovers.as_ref());
         let has_state = report.earliest.is_some() || failure.is_some();
         if report.is_muted || (report.position.is_empty() && !has_state) {
             return Ok(());

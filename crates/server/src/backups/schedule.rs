@@ -99,7 +99,10 @@ impl<'a> Schedule<'a> {
             cluster_id: Some(self.job.cluster_id.clone()),
         };
         match retention.prune_backups(&self.job.place, newest.snapshot_time_ms(), false) {
-            Ok(removal) => removal.show(&mut log_progress),
+            Ok(removal) => {
+                removal.show(&mut log_progress);
+                self.state.reporter.set_leftovers(removal.describe_leftovers());
+            }
             // A restore or an undo may be reading the store. That is no failure.
             Err(StoreError::InUse { .. }) => self.due = self.due.min(Instant::now() + RETRY_INTERVAL),
             Err(error) => return Err(error),

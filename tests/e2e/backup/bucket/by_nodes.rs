@@ -1,4 +1,4 @@
-//! The long runs of `make test-archive`: nodes with `backup_to` archive into SeaweedFS while they are killed and the bucket is away.
+//! Nodes with `backup_to` archive into SeaweedFS. In the long runs of `make test-archive`, they are killed and the bucket is away.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -151,6 +151,23 @@ fn kill_lease_holder(cluster: &mut Cluster, awaits_successor: bool) {
     let successor = awaits_successor.then(|| lease_holder(cluster, Some(holder)));
     println!("killed node {holder}; successor: {successor:?}");
     cluster.restart(holder);
+}
+
+#[test]
+fn the_status_shows_that_the_bucket_refuses_to_remove_old_backups() {
+    let (mut bucket, may_delete) = (Bucket::start("undeletable"), Arc::new(AtomicBool::new(false)));
+    let (port, is_allowed) = (bucket.service.port(), may_delete.clone());
+    bucket.proxy = serve(move |request| {
+        let is_refused = request.is("DELETE", "") && !is_allowed.load(Ordering::Relaxed);
+        if is_refused { error(403, "AccessDenied") } else { request.forward(port) }
+    });
+    let mut cluster = Plan::new("archive-undeletable").nodes(1).flags(&SMALL).start();
+    bucket.turn_on(&mut cluster, &["--backup-every", "1s", "--backup-keep-for", "1s"]);
+    let is_shown =
+        |cluster: &Cluster| archive_field(cluster, 0, "failure").is_some_and(|why| why.contains("stay until"));
+    cluster.wait("the refusal is shown", |cluster| is_shown(cluster).then_some(()));
+    may_delete.store(true, Ordering::Relaxed);
+    cluster.wait("the refusal is no longer shown", |cluster| (!is_shown(cluster)).then_some(()));
 }
 
 #[test]
