@@ -84,3 +84,23 @@ fn deadlines_are_refused_until_the_time_is_reset() {
 fn the_time_of_all_ranges_is_reset() {
     is_put_right(Some("m"));
 }
+
+#[test]
+fn the_archive_of_before_a_reset_is_not_continued() {
+    let scratch = Scratch::new("wrong-date-archive");
+    let dstore = Dstore::on(&scratch.directory("data")).flags(&SMALL);
+    let place = scratch.path().join("backups").display().to_string();
+    let mut server = dstore.start(&scratch).unwrap();
+    assert_eq!(number(&server, "INCR a"), 1);
+    run(&mut tool(&server, &["backup", &place]), b"");
+    server.kill();
+    let mut server = dstore.start_through(&YEAR_AHEAD, &scratch).unwrap();
+    assert_eq!(number(&server, "INCR a"), 2);
+    server.kill();
+
+    let server = dstore.start(&scratch).unwrap();
+    assert_eq!(number(&server, "INCR a"), 3);
+    assert!(run(&mut tool(&server, &["cluster", "reset-time"]), b"").contains("follows the date again"));
+    let ended = run_to_end(&mut tool(&server, &["backup", &place, "--follow"]), b"");
+    assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("a new place"), "{ended:?}");
+}

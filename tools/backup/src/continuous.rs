@@ -14,7 +14,7 @@ use crate::archive_reporter::BackupTask;
 use crate::error::StoreError;
 use crate::files::{AccessMode, now_ms};
 use crate::first_split::FirstSplit;
-use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
+use crate::follow::{ArchiveResumePosition, ArchiverOutcome, TimeWasReset, run_log_archiver};
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;
@@ -32,7 +32,8 @@ const LOG_DISCARDED: &str = "the log was discarded before it was archived, so a 
 ///
 /// # Errors
 ///
-/// The store cannot be used, the user may not read the log, the work was cancelled, or the last writes could not be archived.
+/// The store cannot be used, the user may not read the log, the work was cancelled, the last writes could not be archived, or the
+/// cluster's time was reset.
 pub fn archive_continuously(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
@@ -56,6 +57,11 @@ pub fn archive_continuously(
             }
             ArchiverOutcome::Incomplete { covered_ms } => {
                 bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
+            }
+            ArchiverOutcome::TimeWasReset => {
+                cluster.reporter.set_failure(BackupTask::Archive, Some(&TimeWasReset.to_string()));
+                cluster.reporter.report_now();
+                return Err(TimeWasReset.into());
             }
             ArchiverOutcome::Lost => "the cluster does not have the next part of its log any more",
             ArchiverOutcome::Diverged => "a range was recovered or set back, and its log may not continue the archive",
@@ -110,7 +116,9 @@ impl ContinuousArchiver<'_> {
             (self.show)(&BackupProgress::ArchiverEnded);
             outcome = Some(ended);
             let needs_no_later_backup = match ended {
-                ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. } => true,
+                ArchiverOutcome::Stopped { .. }
+                | ArchiverOutcome::Incomplete { .. }
+                | ArchiverOutcome::TimeWasReset => true,
                 ArchiverOutcome::Sharded(split) => {
                     !is_last && split.is_some_and(|split| is_first_split_frozen(cluster, split))
                 }

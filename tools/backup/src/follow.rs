@@ -72,12 +72,20 @@ pub(crate) enum ArchiverOutcome {
     /// The cluster's only range was split, which ends a single-range archive. Archiving can continue only from a new backup. Names the
     /// split if the archive has reached it.
     Sharded(Option<FirstSplit>),
+    /// See [`TimeWasReset`]. Archiving can continue only in another place.
+    TimeWasReset,
 }
 
 /// The error when the archiver is told to stop, but cannot upload its backlog to the bucket.
 #[derive(Debug, thiserror::Error)]
 #[error("the log cannot be stored")]
 struct UploadStalled;
+
+/// The cluster has begun a later era of timestamps than the backup's. The times of an archive never fall, so it would label all further
+/// writes with the wrong date. A new backup in the same place would sort before those with that date.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster's time was reset, and this archive cannot go back in time: give the backups a new place")]
+pub(crate) struct TimeWasReset;
 
 /// The node belongs to a different cluster than the backup.
 #[derive(Debug, thiserror::Error)]
@@ -104,6 +112,7 @@ pub(crate) fn run_log_archiver(
         ArchiverState::Ranges(Box::new(MultiRangeArchiverState::new(MultiRangeArchiver::new(
             MultiRangeArchiveWriter::begin(files, backup)?,
             backup.restore_point(),
+            backup.era(),
         ))))
     } else {
         ArchiverState::Range(Box::new(SingleRangeArchiver::begin(files, backup)?))
@@ -136,6 +145,7 @@ fn run_archiver_from_state(
             Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
                 Ok(Some(ArchiverOutcome::Sharded(tail.first_split())))
             }
+            Err(error) if error.is::<TimeWasReset>() => Ok(Some(ArchiverOutcome::TimeWasReset)),
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
             Err(error) if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
             // Try other nodes: one that installed a Raft snapshot lacks older entries.

@@ -16,6 +16,7 @@ use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::connection::has_error_code;
+use crate::follow::TimeWasReset;
 use crate::log_source::{ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
 use crate::point::{LastLogEntryTerm, LastLogIndexByRange, RestorePoint, advance_log_indexes, range_absorbed_by};
@@ -32,6 +33,8 @@ pub(crate) struct MultiRangeArchiver {
     terms: BTreeMap<u64, LastLogEntryTerm>,
     /// The time of the newest archived write.
     written_ms: u64,
+    /// The era of the backup's timestamps. The archive ends before the first entry of a later one.
+    era: u64,
     /// The last restore point that was written to the archive.
     last_point: RestorePoint,
     /// Tracks the transactions in the log entries archived since the last restore point at which all ranges were consistent.
@@ -73,13 +76,14 @@ enum LogReadLimit {
 }
 
 impl MultiRangeArchiver {
-    pub(crate) fn new(sequence: MultiRangeArchiveWriter, backup: RestorePoint) -> MultiRangeArchiver {
+    pub(crate) fn new(sequence: MultiRangeArchiveWriter, backup: RestorePoint, era: u64) -> MultiRangeArchiver {
         let (reached, terms) = (backup.indexes.clone(), backup.terms.clone());
         MultiRangeArchiver {
             sequence,
             reached,
             terms,
             written_ms: 0,
+            era,
             last_point: backup,
             transactions: TransactionTracker::default(),
         }
@@ -97,7 +101,7 @@ impl MultiRangeArchiver {
         let complete = route.last_complete_restore_point().cloned().unwrap_or_else(|| backup.restore_point());
         let sequence =
             MultiRangeArchiveWriter::begin_at_restore_point(store.location().open(false)?, &backup.cluster, &complete)?;
-        let mut logs = MultiRangeArchiver::new(sequence, complete.clone());
+        let mut logs = MultiRangeArchiver::new(sequence, complete.clone(), backup.era());
         let Some(end) = route.last_restore_point().filter(|end| !end.is_complete()) else { return Ok(logs) };
         logs.reached = store.replay_last_segment(&complete, &route, |at, payload, entry| {
             make_room(&logs.sequence.archive);
@@ -231,6 +235,7 @@ impl MultiRangeArchiver {
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {
                 let at = (range, u64::from_be_bytes(index.try_into()?));
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
+                ensure!(entry.as_ref().is_none_or(|entry| entry.last_stamp.era() <= self.era), TimeWasReset);
                 if let Some(right) = entry.as_ref().and_then(range_absorbed_by) {
                     self.archive_range_to_index(right, LogReadLimit::All, waiting, source)?;
                     self.terms.remove(&right.0);

@@ -201,6 +201,11 @@ impl Manifest {
         self.ranges.iter().map(|range| range.stamp).max().unwrap_or(0)
     }
 
+    /// How often the cluster's time was reset before the backup.
+    pub(crate) fn era(&self) -> u64 {
+        Stamp::from_u64(self.last_stamp()).era()
+    }
+
     /// Returns the backup's log positions as a restore point at which all ranges are consistent. Its time is that of the backup's newest
     /// write.
     pub(crate) fn restore_point(&self) -> RestorePoint {

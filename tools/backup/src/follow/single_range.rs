@@ -11,7 +11,7 @@ use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, TimeWasReset};
 use crate::archive::ArchiveWriter;
 use crate::connection::{has_error_code, node_time_ms};
 use crate::files::StorageBackend;
@@ -32,6 +32,8 @@ pub(super) struct SingleRangeArchiver {
     term: u64,
     /// The highest timestamp in the last non-empty archived entry.
     stamp: u64,
+    /// The era of the backup's timestamps.
+    era: u64,
     /// Whether the cluster's log is known to match the last archived entry.
     is_confirmed: bool,
     /// Set when the archive has all entries before the first split.
@@ -48,6 +50,7 @@ impl SingleRangeArchiver {
             range: range.range,
             term: range.term,
             stamp: range.stamp,
+            era: backup.era(),
             is_confirmed: true,
             first_split: None,
             archive,
@@ -63,6 +66,7 @@ impl SingleRangeArchiver {
             range: range.range,
             term: range.term,
             stamp,
+            era: backup.era(),
             is_confirmed: false,
             first_split: None,
             archive,
@@ -180,6 +184,7 @@ impl BackupSession<'_> {
             // Read the node's clock first, so that the log up to `stamp` has every write acknowledged by `now_ms`.
             let now_ms = node_time_ms(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
+            ensure!(Stamp::from_u64(stamp).era() <= log.era, TimeWasReset);
             log.verify_resume_position(client, "LOG", log.archived_log_end())?;
             if log.stamp >= stamp {
                 // The log looks idle, but so would a log that disaster recovery has truncated. Rule that out.

@@ -162,6 +162,7 @@ impl TestStore {
         MultiRangeArchiver::new(
             MultiRangeArchiveWriter::begin(self.files.clone(), backup).unwrap(),
             backup.restore_point(),
+            backup.era(),
         )
     }
 
@@ -207,6 +208,21 @@ fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
     }
     assert_eq!(kept.store.archived_until_ms(&backups).unwrap(), [model.now_ms; 13]);
     assert_eq!(kept.store.verify_logs(&backups).unwrap(), 1);
+}
+
+#[test]
+fn an_archive_does_not_go_on_after_a_reset_of_the_time() {
+    let (kept, mut model) = (TestStore::new(), Model::new());
+    let mut logs = kept.follow(&model.backup());
+    model.run(3);
+    model.archive(&mut logs);
+    let stamp = Stamp::first_of_era(1).unwrap().with_ms(5);
+    let op = WriteOp::Put { key: key(0), value: Bytes::new() };
+    let payload = Entry { stamp, last_stamp: stamp, ops: vec![op] }.encode();
+    model.logs.entry(1).or_default().push(payload);
+    for _ in 0..2 {
+        assert!(model.reach(&mut logs, usize::MAX).unwrap_err().is::<crate::follow::TimeWasReset>());
+    }
 }
 
 #[test]
