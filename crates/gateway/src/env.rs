@@ -68,6 +68,11 @@ pub trait LocalNode {
     /// Whether the first argument of EVAL, EVALSHA or FCALL is, or names, code with the flag `no-writes`.
     fn declares_no_writes(&self, command: CommandId, code: &[u8]) -> bool;
 
+    /// Whether the cluster may have a script or a function.
+    fn may_have_scripts(&self) -> bool {
+        true
+    }
+
     /// The batches, of any gateway, whose first piece runs on another thread of this node.
     fn long_work(&self) -> Vec<&Batch>;
 

@@ -49,6 +49,13 @@ pub enum Output {
         /// The session to resume.
         session: SessionId,
     },
+    /// Begin or end to buffer the input of a paused session that waits for data. The end of its connection lies behind that input.
+    BufferInput {
+        /// The session.
+        session: SessionId,
+        /// Whether to buffer.
+        is_on: bool,
+    },
     /// Stop this node in an orderly way, as on a signal: SHUTDOWN.
     Shutdown,
     /// Send a one-way message to a peer. It may be lost.

@@ -5,9 +5,12 @@ use crate::budget::Stopped;
 /// Why there is no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The input is invalid, or beyond a limit. The text is the whole error for a client, and may quote line breaks.
+    /// The input is invalid. The text is the whole error for a client, and may quote line breaks.
     #[error("{0}")]
     Invalid(String),
+    /// A path exceeds a limit that Redis lacks. The text is the whole error for a client.
+    #[error("{0}")]
+    Limit(String),
     /// The budget or the document has ended the work.
     #[error("the work was stopped")]
     Stopped,

@@ -52,8 +52,8 @@ pub fn evaluates(id: CommandId) -> bool {
 }
 
 impl Block<'_> {
-    /// Evaluates the next command. If it fails, its changes are dropped and those of earlier commands stay. All
-    /// commands of a block use the mode of its beginning.
+    /// Evaluates the next command. If it fails, its changes are dropped and those of earlier commands stay; but see
+    /// [`Block::own_error`]. All commands of a block use the mode of its beginning.
     ///
     /// # Errors
     /// If the view fails. The command has changed nothing then.
@@ -74,6 +74,7 @@ impl Block<'_> {
         }
         self.announce(Need::of(spec, args));
         let outcome = evaluate(spec, args, &*self, self.within(context))?;
+        self.own_error = self.own_error.or(outcome.own_error);
         Ok(self.take(outcome))
     }
 }

@@ -11,7 +11,7 @@
 //!
 //! 1. The outcome depends only on the arguments: no clock, no randomness, no global state. (Each thread caches compiled scripts, and the
 //!    clock may send a slow script to another thread.)
-//! 2. An error reply changes nothing.
+//! 2. An error reply changes nothing, except that a script keeps its earlier writes. An [`OwnError`] discards those too.
 //! 3. If the view fails, the result is an `Err` and never an invented reply: the node stops.
 //! 4. Every written key gets its own version, above all earlier versions (see [`Mode::Write`]).
 //! 5. After the effects are applied, the key count of a database equals the number of its head records, and each head
@@ -74,6 +74,7 @@ pub use eval::layer::{Bounds, Layer, scan_through};
 pub use eval::meter::{Memory, Meter, RECORD_BYTES};
 pub use eval::need::Need;
 pub use eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow, OverflowView};
+pub use eval::own_error::OwnError;
 pub use eval::receipt_totals::{ClusterReceipts, ReceiptTotals};
 pub use eval::remote::{RemoteRanges, ShardRequest, ShardResponse};
 pub use eval::settings::policy::Policy;

@@ -1,15 +1,19 @@
 //! [`run`]: executes the implementation of a command, and makes one [`Outcome`] of all that it did.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use dstore_rdb::Malformed;
 use dstore_resp::Reply;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Handler};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
+use crate::eval::value::Record;
 use crate::eval::view::View;
 use crate::keyspace::events;
 use crate::types::time_series;
@@ -32,14 +36,15 @@ pub(crate) fn run(
         return Ok(Outcome::unchanged(spec.arity_error()));
     }
     if !context.state.features.has_commands_of(spec.needed_level(command.args)) {
-        return Ok(Outcome::unchanged(errors::constant(errors::NO_REDIS_8)));
+        let error = OwnError::FeatureLevel;
+        return Ok(Outcome { own_error: Some(error), ..Outcome::unchanged(errors::constant(error.text())) });
     }
     let mut evaluation = Evaluation::new(view, context.borrowed());
     let result = catch_unwind(AssertUnwindSafe(|| {
         let reply = handler(&mut evaluation, command)?;
         time_series::forget_removed(&mut evaluation).map(|()| reply)
     }));
-    let result = result.unwrap_or_else(|_| Err(Stop::error(errors::BUG)));
+    let result = result.unwrap_or_else(|panic| Err(after_panic(&*panic, command, evaluation.context.db)));
     let needs_time = evaluation.met_expired();
     let mut messages = match &evaluation.missed {
         Some(missed) => wanted.messages(&missed.take_events(&evaluation.context, spec, command.args)),
@@ -65,7 +70,20 @@ pub(crate) fn run(
         }
         Err(Stop::View(error)) => return Err(error),
         Err(Stop::Reply(reply)) => (reply, needs_time),
+        Err(Stop::Own(error, text)) => {
+            return Ok(Outcome { needs_time, own_error: Some(error), ..Outcome::unchanged(Reply::Error(text)) });
+        }
         Err(Stop::NeedsTime) => (Reply::Null, true),
     };
     Ok(Outcome { needs_time, messages, ..Outcome::unchanged(reply) })
+}
+
+/// The end of a command that has panicked. Stored listpacks, intsets and samples are not checked in advance: a malformed one panics.
+#[cold]
+fn after_panic(panic: &(dyn Any + Send), command: Command<'_>, db: u8) -> Stop {
+    if !panic.is::<Malformed>() {
+        return Stop::from(OwnError::Bug);
+    }
+    let name = command.spec.keys(command.args).next().cloned().unwrap_or_default();
+    Record::corrupt(&key::encode(db, &name))
 }

@@ -180,6 +180,8 @@ pub(crate) struct Connection<H> {
     pub(crate) output_passed: bool,
     /// Input is read although it is not processed, until the peer takes output: see [`Net::buffer_input`](crate::Net::buffer_input).
     pub(crate) buffers_input: bool,
+    /// The same for as long as the application wants: see [`Net::watch_for_end`](crate::Net::watch_for_end).
+    pub(crate) watches_for_end: bool,
     /// Whether it is to be flushed. It is then in the list of such connections, at least once.
     pub(crate) dirty: bool,
     /// Whether it is in the list of connections to serve without a new event.
@@ -230,6 +232,7 @@ impl<H> Connection<H> {
             output_high: false,
             output_passed: false,
             buffers_input: false,
+            watches_for_end: false,
             dirty: false,
             scheduled: false,
             lingering: false,
@@ -277,7 +280,7 @@ impl<H> Connection<H> {
 
     /// Whether input is read even if it may not be processed.
     pub(crate) fn may_buffer(&self) -> bool {
-        self.buffers_input && self.state() == ConnectionState::Established
+        (self.buffers_input || self.watches_for_end) && self.state() == ConnectionState::Established
     }
 
     /// Whether the pause hides the end of the peer's stream from the protocol.

@@ -168,6 +168,17 @@ impl<A: Application> Net<A> {
         }
     }
 
+    /// Begins or ends to read a paused connection's input without processing it. So the end of the peer's stream is
+    /// [announced](crate::Protocol::on_end_announced) even behind more input than the sockets hold. The connection is closed at
+    /// [`ConnectionConfig::input_bytes_max`].
+    pub fn watch_for_end(&mut self, id: ConnectionId, is_on: bool) {
+        let Some(connection) = self.connection_mut(id) else { return };
+        connection.watches_for_end = is_on;
+        if is_on {
+            self.schedule(id);
+        }
+    }
+
     /// Sets or removes the connection's deadline, for [`Protocol::on_deadline`](crate::Protocol::on_deadline). A connection has only one.
     pub fn set_deadline(&mut self, id: ConnectionId, deadline: Option<Instant>) {
         let Some(connection) = self.connections.get_mut(id.index as usize) else { return };

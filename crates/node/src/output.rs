@@ -70,6 +70,13 @@ pub enum Output {
         /// Whether the thread may answer them. Otherwise they go to the loop.
         is_confirmed: bool,
     },
+    /// Begin or end to buffer the input of a paused session that waits for data. The end of its connection lies behind that input.
+    BufferInput {
+        /// The session.
+        session: SessionId,
+        /// Whether to buffer.
+        is_on: bool,
+    },
     /// Append to the log; when the write is durable, call [`Node::handle_durable`](crate::Node::handle_durable).
     Write {
         /// The range whose log it is.

@@ -50,10 +50,10 @@ impl<'a> Intset<'a> {
     ///
     /// # Panics
     ///
-    /// When they are none.
+    /// With [`Malformed`](crate::Malformed) when they are none.
     #[inline]
     pub fn trusted(bytes: &'a [u8]) -> Intset<'a> {
-        Intset::framed(bytes).unwrap_or_else(|| panic!("{} trusted bytes are no intset", bytes.len()))
+        Intset::framed(bytes).unwrap_or_else(|| crate::malformed::malformed())
     }
 
     #[inline]

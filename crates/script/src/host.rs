@@ -61,6 +61,14 @@ pub trait Host {
         0
     }
 
+    /// The script has reached the limit of memory in its second run too. Unless the host ends it, it fails with an error.
+    ///
+    /// # Errors
+    /// If the script must end.
+    fn run_out_of_memory(&mut self) -> Result<(), Halt> {
+        Ok(())
+    }
+
     /// Undoes the script's commands: it is about to run again from its start.
     fn restart(&mut self) {}
 

@@ -387,7 +387,9 @@ impl Interpreter {
         self.world.take_if(|world| matches!(done, Err(End::OutOfMemory)) || !world.tidy());
         match done {
             Ok(done) => Ok(done.map_err(|Failure(reply)| reply)),
-            Err(End::OutOfMemory) => Ok(Err(Reply::error("ERR Error running script: not enough memory"))),
+            Err(End::OutOfMemory) => {
+                host.run_out_of_memory().map(|()| Err(Reply::error("ERR Error running script: not enough memory")))
+            }
             Err(End::Halted) => Err(Halt),
         }
     }

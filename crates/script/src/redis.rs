@@ -24,6 +24,7 @@ fn request<'a>(state: &State, args: impl ExactSizeIterator<Item = Argument<'a>>)
             Argument::Text(text) => {
                 // A script can hold one long string and pass it many times.
                 if text.len() > bytes_left {
+                    dstore_lua::end(End::OutOfMemory);
                     return Err("ERR the command is too long");
                 }
                 spend(text.len() as u64 / 8)?;
@@ -61,7 +62,7 @@ impl Shortcut for Command {
         RUNNING.with_borrow(|state| {
             let reply = match request(state, arguments) {
                 Ok(request) => with_host(|host| host.call(request)).and_then(Result::ok),
-                Err(why) => Some(Reply::error(why)),
+                Err(why) => dstore_lua::ended().is_none().then(|| Reply::error(why)),
             };
             if let Some(reply) = reply.as_ref().filter(|reply| reply.bytes_len() <= PLAIN_BYTES_MAX) {
                 fill(result, reply, state.resp3.get());

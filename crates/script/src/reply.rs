@@ -1,6 +1,7 @@
 //! Converts between replies and Lua values, by the rules of Redis.
 
 use bytes::Bytes;
+use dstore_lua::End;
 use dstore_lua::{Argument, Slot};
 use dstore_rdb::ScoreText;
 use dstore_resp::Reply;
@@ -8,7 +9,7 @@ use mlua::{Lua, Table, Value};
 
 use crate::natives::{truncated, until_zero};
 use crate::refusal::Refusal;
-use crate::state::State;
+use crate::state::{State, end};
 
 /// Maximum nesting of a reply. As in Redis, deeper values are cut off.
 const DEPTH_MAX: usize = 100;
@@ -181,7 +182,7 @@ impl<'a> Answer<'a> {
     }
 
     fn take(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or("ERR the reply of the script is too long")?;
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| end(End::OutOfMemory))?;
         Ok(())
     }
 

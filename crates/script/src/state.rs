@@ -81,7 +81,7 @@ impl State {
 
     /// Checks the length of a string built outside the interpreter's own memory.
     pub(crate) fn bounded(&self, len: usize) -> Result<(), Refusal> {
-        if len > self.bytes_max { Err("the result is too long".into()) } else { Ok(()) }
+        if len > self.bytes_max { Err(end(End::OutOfMemory).into()) } else { Ok(()) }
     }
 
     /// Counts work. Fails if the script has ended.

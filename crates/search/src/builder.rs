@@ -4,7 +4,7 @@
 use crate::budget::{Budget, ScopedBudget};
 use crate::distance::Vector;
 use crate::documents::Document;
-use crate::error::{Error, refuse};
+use crate::error::{Error, unsupported};
 use crate::execute::matcher::{Analyzer, TermDetail, TermTable};
 use crate::geo::shape::indexed_box;
 use crate::index::IndexDefinition;
@@ -155,7 +155,7 @@ impl<'a> SegmentBuilder<'a> {
         if indexed_bytes(self.index, field_values) > self.document_bytes_max
             || is_too_large_to_index(self.index, field_values)
         {
-            return refuse("The document is too large for a segment");
+            return unsupported("The document is too large for a segment");
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
             self.store_sort_value(at, field, document)?;

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::tokenizer::{Folding, PATTERN_BYTES_MAX, Pattern};
 
 /// The maximum size of a stored dictionary. Each change rewrites the whole record.
@@ -45,13 +45,13 @@ impl Dictionary {
         let (mut terms, mut bytes) = (BTreeSet::from_iter(self.terms()), self.0.len());
         for term in added.iter().filter(|term| !term.is_empty()) {
             if term.len() > PATTERN_BYTES_MAX {
-                return refuse(format!("A term is limited to {PATTERN_BYTES_MAX} bytes"));
+                return unsupported(format!("A term is limited to {PATTERN_BYTES_MAX} bytes"));
             }
             if terms.insert(term) {
                 bytes += size_of::<u16>() + term.len();
             }
             if bytes > DICTIONARY_BYTES_MAX {
-                return refuse(format!("A dictionary is limited to {DICTIONARY_BYTES_MAX} bytes"));
+                return unsupported(format!("A dictionary is limited to {DICTIONARY_BYTES_MAX} bytes"));
             }
         }
         Ok(Dictionary::from_terms(terms))

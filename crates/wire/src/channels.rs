@@ -106,6 +106,12 @@ pub struct Published {
     /// The start of the receiving node that they were lost for.
     #[prost(uint64, tag = "3")]
     pub lost_for: u64,
+    /// Whether messages of unknown channels were lost too.
+    #[prost(bool, tag = "8")]
+    pub has_lost_others: bool,
+    /// Whether the sender stops, and has sent the messages of all its writes.
+    #[prost(bool, tag = "9")]
+    pub is_last: bool,
 }
 
 /// A message to the subscribers of a channel.

@@ -76,6 +76,8 @@ pub struct Outcome {
 pub enum Told {
     /// Publish this message to the subscribers of its channel.
     Message(Box<Outgoing>),
+    /// This message will not be published, although its write may be committed.
+    Lost(Box<Message>),
     /// Entries have changed keys. The node decides what its own clients and other nodes must hear.
     Applied(AppliedChanges),
     /// A client has flushed databases that were empty: clients at all nodes drop their caches, as after any flush.

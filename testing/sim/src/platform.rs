@@ -253,6 +253,7 @@ impl Platform for SimPlatform {
             | Output::Pause { .. }
             | Output::Resume { .. }
             | Output::RoundEnded { .. }
+            | Output::BufferInput { .. }
             | Output::WriteBack(_)
             | Output::Witnessed(_)
             | Output::BackUp(_)

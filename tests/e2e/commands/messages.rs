@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -95,6 +95,37 @@ fn subscribers_who_have_missed_messages_are_disconnected() {
     wait_for_listeners(&mut sender, 2);
     assert_eq!(publish(&mut sender, "heard"), 2);
     assert_eq!(again.receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), bulk("heard")]));
+}
+
+#[test]
+fn a_subscriber_of_events_outlasts_the_stop_of_a_leader_but_not_its_death() {
+    let mut cluster = Plan::new("missed-events").start();
+    let first = cluster.leader();
+    let mut admin = cluster.dialer().connect(cluster.address(first), PATIENCE).unwrap();
+    admin.call(&[b"CONFIG", b"SET", b"notify-keyspace-events", b"K$"]).unwrap();
+    let mut listeners = Vec::from_iter(cluster.others(first).into_iter().map(|node| {
+        let mut client = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
+        client.call(&[b"SUBSCRIBE", b"__keyspace@0__:k", b"news"]).unwrap();
+        client.receive().unwrap();
+        (node, client)
+    }));
+    wait_for_listeners(&mut admin, 2);
+    assert_eq!(cluster.stop(first), Some(0));
+    cluster.restart(first);
+    let second = cluster.leader();
+    let mut writer = cluster.dialer().connect(cluster.address(second), PATIENCE).unwrap();
+    wait_for_listeners(&mut writer, 2);
+    writer.call(&[b"SET", b"k", b"v"]).unwrap();
+    for (_, client) in &mut listeners {
+        assert_eq!(
+            client.receive().unwrap(),
+            Reply::Array(vec![bulk("message"), bulk("__keyspace@0__:k"), bulk("set")])
+        );
+    }
+    cluster.kill(second);
+    let (_, mut survivor) = listeners.into_iter().find(|(node, _)| *node != second).unwrap();
+    let error = survivor.receive().unwrap_err();
+    assert!(!matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "it is still connected");
 }
 
 #[test]

@@ -135,12 +135,15 @@ fn nothing_is_popped_for_the_clients_of_a_node_that_died() {
 
 #[test]
 fn nothing_is_popped_for_a_client_that_left_behind_a_long_pipeline() {
-    let cluster = Plan::new("gone-waiters").start();
-    let leader = cluster.leader();
-    for node in [leader, cluster.others(leader)[0]] {
+    let mut cluster = Plan::new("gone-waiters").prepare();
+    cluster.nodes().for_each(|node| cluster.add_flags(node, &["--io-threads", &node.to_string()]));
+    cluster.start_all();
+    cluster.leader();
+    // The node takes no requests before the end of these. The longer pipelines also exceed what the sockets hold.
+    let pipelines = [7000, 350_000, 4_000_000].map(|pings| ["BLPOP jobs 0\r\n", &"PING\r\n".repeat(pings)].concat());
+    for (node, pipeline) in cluster.nodes().flat_map(|node| pipelines.iter().map(move |pipeline| (node, pipeline))) {
         let mut worker = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
-        // The node stops reading before the end of these.
-        worker.send(["BLPOP jobs 0\r\n", &"PING\r\n".repeat(7000)].concat().as_bytes()).unwrap();
+        worker.send(pipeline.as_bytes()).unwrap();
         let wait_for_blocked = |count: &str| {
             cluster.wait(&format!("{count} blocked clients"), |cluster| {
                 cluster.info(node, "clients", "blocked_clients").filter(|blocked| blocked == count)

@@ -408,6 +408,7 @@ fn try_checkpointed_transaction(
     commands: &[Command],
     next: &str,
 ) -> anyhow::Result<(Option<TransactionOutcome>, Option<String>)> {
+    const DISCARDED: &[u8] = b"EXECABORT Transaction discarded because of: ";
     // Each sent command's index in `commands`; `None` for a command that this function adds.
     let (mut positions, mut database) = (Vec::new(), 0);
     client.queue_command(&["MULTI"]);
@@ -458,7 +459,9 @@ fn try_checkpointed_transaction(
         (Reply::Null | Reply::NullArray, _) => None,
         (Reply::Error(_), Some(refusal)) => Some(TransactionOutcome::Refused(refusal)),
         (Reply::Error(_), _) if !invalid.is_empty() => Some(TransactionOutcome::Invalid(invalid)),
-        (Reply::Error(text), _) if is_permanent_error_reply(&text) => Some(TransactionOutcome::Refused(shown(&text))),
+        (Reply::Error(text), _) if is_permanent_error_reply(text.strip_prefix(DISCARDED).unwrap_or(&text)) => {
+            Some(TransactionOutcome::Refused(shown(&text)))
+        }
         (other, _) => return Err(unexpected_reply_error(&other)),
     };
     Ok((outcome, read_watched_checkpoint(client)?))

@@ -158,6 +158,11 @@ impl Commits {
         self.all.is_empty()
     }
 
+    /// Whether Pub/Sub messages wait for the decision on a commit.
+    pub(super) fn holds_messages(&self) -> bool {
+        self.all.values().any(|commit| commit.is_undecided() && !commit.messages.is_empty())
+    }
+
     pub(super) fn contains(&self, id: Id) -> bool {
         self.all.contains_key(&id)
     }

@@ -365,6 +365,10 @@ impl Coordinator {
         self.shared.outputs.pop_front()
     }
 
+    pub(crate) fn holds_messages(&self) -> bool {
+        self.shared.commits.holds_messages()
+    }
+
     /// Returns and resets the counts of commands that needed more than one range.
     pub(crate) fn take_cross_range_counts(&mut self) -> Traffic {
         self.shared.crossings.take()

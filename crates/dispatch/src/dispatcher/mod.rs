@@ -193,6 +193,11 @@ impl Dispatcher {
         self.coordinator.open_transactions(self.ranges())
     }
 
+    /// Whether Pub/Sub messages wait for the decision on a transaction that this node coordinates.
+    pub fn holds_messages(&self) -> bool {
+        self.coordinator.holds_messages()
+    }
+
     /// Returns statistics about the transactions that this node has coordinated.
     pub fn transaction_counts(&self) -> TransactionCounts {
         self.coordinator.transaction_counts()

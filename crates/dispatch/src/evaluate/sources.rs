@@ -235,7 +235,7 @@ impl EvaluationInputs {
         let mut evaluator = Evaluator::new(self.date_ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
         let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory_budget());
-        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
+        let (Outcome { reply, changes, versions_used, needs_time, messages, own_error: _ }, staged) =
             self.map_limit_error_to_reply(result, &first.work, is_last_try)?;
         let mut done = vec![to_item_result(&first.work, encode_large_item_replies(first, reply))];
         let (ends, changes_metadata) = (read.key_bounds(), changes.iter().any(must_bump_metadata_version));

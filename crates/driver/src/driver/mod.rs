@@ -254,10 +254,13 @@ impl<P: Platform> Driver<P> {
                 Output::Pause { session } => self.clients.connection(session).into_iter().for_each(|id| net.pause(id)),
                 Output::Resume { session } => self.clients.resume(net, session, self.node.is_authenticated(session)),
                 Output::RoundEnded { range, ticket, is_confirmed } => self.io.end_round(range, ticket, is_confirmed),
+                Output::BufferInput { session, is_on } => self.buffer_input(net, session, is_on),
                 Output::Write { range, ticket, ops } => self.log.push(range, ticket, ops),
                 Output::Send { to, method, body } => {
                     // Dropped if the peer is away or slow; consensus resends what is still needed.
-                    self.peers.rpc().send_raw(net.now(), to, method, body, TraceId(0));
+                    if !self.peers.rpc().send_raw(net.now(), to, method, body, TraceId(0)) {
+                        self.node.handle_unsent(to, method);
+                    }
                 }
                 Output::Call { to, token, method, body, timeout } => {
                     let options = CallOptions::deadline(net.now() + timeout);
@@ -646,7 +649,13 @@ impl<P: Platform> Application for Driver<P> {
                     self.node.hang_up_all();
                     self.carry_out(net);
                 }
-                Some(ShutdownStep::StopLoop(linger)) if self.internal.poll_finished(net.now()) => net.stop(linger),
+                Some(ShutdownStep::StopLoop(linger)) if self.internal.poll_finished(net.now()) => {
+                    if self.node.finish_messages() {
+                        self.carry_out(net);
+                        end_of_turn(self, net);
+                    }
+                    net.stop(linger);
+                }
                 Some(ShutdownStep::StopLoop(_)) | None => {}
             }
         }

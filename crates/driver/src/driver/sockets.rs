@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use dstore_net::{Address, CloseReason, Context, Decoded, EventLoop, LoopConfig, Net, Protocol, TlsServer};
-use dstore_node::{SNAPSHOT, SNAPSHOT_REST};
+use dstore_node::{SNAPSHOT, SNAPSHOT_REST, SessionId};
 use dstore_rpc::Code;
 use dstore_rpc::driver::{Host, LinkEvent, Rpc, StreamEvent};
 use dstore_rpc::service::{Incoming, Origin};
@@ -86,6 +86,15 @@ pub fn listen_for_clients<P: Platform>(
 }
 
 impl<P: Platform> Driver<P> {
+    /// Carries out [`Output::BufferInput`](dstore_node::Output::BufferInput).
+    pub(super) fn buffer_input(&mut self, net: &mut Net<Self>, session: SessionId, is_on: bool) {
+        if self.io.are_used() {
+            self.io.watch_for_end(session, is_on);
+        } else if let Some(id) = self.clients.connection(session) {
+            net.watch_for_end(id, is_on);
+        }
+    }
+
     /// A node that stops accepts clients for as long as other nodes may name it as the primary.
     fn accepts_clients(&self) -> bool {
         !self.shutdown.has_begun() || self.node.is_handing_over_clients()

@@ -89,6 +89,8 @@ pub(super) enum Order {
     /// Its weight is that of [`run_weight`].
     Replies(Key, ReplyRun),
     Ack(Key, Ack),
+    /// See [`Net::watch_for_end`](dstore_net::Net::watch_for_end).
+    WatchForEnd(Key, bool),
     /// Close a client after its output.
     Close(Key),
     Abort(Key),

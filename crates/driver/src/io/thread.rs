@@ -356,6 +356,9 @@ impl<E: Engine> Application for IoThread<E> {
                 Order::Replies(key, run) => self.reply(net, key, (&run.replies, run.version), run_weight(&run)),
                 Order::Ack(key, ack) => self.ack(net, key, ack),
                 Order::Close(key) => self.close(net, key),
+                Order::WatchForEnd(key, is_on) => {
+                    self.client(key).into_iter().for_each(|client| net.watch_for_end(client.id, is_on))
+                }
                 Order::Abort(key) => self.client(key).into_iter().for_each(|client| net.abort(client.id)),
                 Order::Count => self.count(net),
                 Order::RoundEnded { range, turn, is_confirmed } => {

@@ -208,6 +208,11 @@ impl IoThreads {
         self.ack_later(key);
     }
 
+    /// See [`Net::watch_for_end`].
+    pub(crate) fn watch_for_end(&mut self, session: SessionId, is_on: bool) {
+        self.key(session).into_iter().for_each(|key| self.order(key, Order::WatchForEnd(key, is_on)));
+    }
+
     /// Holds a client back because too many writes are in flight.
     pub(crate) fn throttle(&mut self, key: Key) {
         self.proxies[key].is_throttled = true;

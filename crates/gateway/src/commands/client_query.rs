@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Nodes that do not answer are left out, but fail a command that must reach them all, such as PAUSE. Inside a transaction,
-//! which cannot wait, the replies cover this node only.
+//! the replies cover this node only. But EXEC's reply waits until all nodes have confirmed a PAUSE or UNPAUSE.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,8 +41,13 @@ pub(crate) struct Query {
     /// The tokens of the calls in progress.
     calls: BTreeSet<u64>,
     failed_calls: usize,
+    /// How many nodes were asked.
+    nodes: usize,
     /// Whether a command that must reach all nodes fails unless they all answer.
     needs_all: bool,
+    /// For the pauses of a transaction: their places in EXEC's reply, and that reply.
+    places_in_exec: Vec<usize>,
+    exec_replies: Option<Vec<Reply>>,
 }
 
 impl Query {
@@ -57,12 +62,33 @@ impl Query {
             hot_keys: Vec::from_iter(here.hot_keys),
             calls: BTreeSet::new(),
             failed_calls: 0,
+            nodes: 0,
             needs_all: false,
+            places_in_exec: Vec::new(),
+            exec_replies: None,
         }
+    }
+
+    /// Asks these nodes.
+    fn ask(command: &Command, here: ClientsTold, nodes: impl Iterator<Item = NodeId>, out: &mut Outbox) -> Query {
+        let started_us = here.hot_keys.as_ref().map_or(0, |told| told.started_us);
+        let asked = ClientsAsked { args: command.args.clone(), started_us, ..ClientsAsked::default() };
+        let mut query = Query::new(command, here);
+        query.calls.extend(nodes.map(|node| out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN)));
+        query.nodes = query.calls.len();
+        query
     }
 
     fn reply(self) -> Reply {
         let silent = self.failed_calls + self.calls.len();
+        if let Some(mut replies) = self.exec_replies {
+            for place in self.places_in_exec.into_iter().filter(|_| silent > 0) {
+                if replies[place] == Reply::OK {
+                    replies[place] = unconfirmed(silent.min(self.nodes));
+                }
+            }
+            return Reply::Array(replies);
+        }
         match self.command {
             CommandId::ClientList => Reply::Text(self.text.freeze()),
             CommandId::ClientKill if self.is_plain && self.count == 0 => Reply::error("ERR No such client"),
@@ -76,7 +102,7 @@ impl Query {
             | CommandId::HotKeysReset
                 if self.needs_all && silent > 0 =>
             {
-                Reply::error(format!("ERR {silent} of the nodes did not confirm; it is in effect at the others"))
+                unconfirmed(silent)
             }
             CommandId::ClientPause | CommandId::ClientUnpause => Reply::OK,
             CommandId::HotKeysStop if self.count == 0 => Reply::Null,
@@ -88,6 +114,14 @@ impl Query {
             _ => Reply::Integer(self.count),
         }
     }
+}
+
+fn unconfirmed(nodes: usize) -> Reply {
+    Reply::error(format!("ERR {nodes} of the nodes did not confirm; it is in effect at the others"))
+}
+
+fn changes_pause(command: CommandId) -> bool {
+    matches!(command, CommandId::ClientPause | CommandId::ClientUnpause)
 }
 
 /// The queries that wait for other nodes.
@@ -104,14 +138,45 @@ impl ClientQueries {
         nodes: impl Iterator<Item = NodeId>,
         out: &mut Outbox,
     ) -> Option<Reply> {
-        let started_us = here.hot_keys.as_ref().map_or(0, |told| told.started_us);
-        let asked = ClientsAsked { args: command.args.clone(), started_us, ..ClientsAsked::default() };
-        let mut query = Query::new(command, here);
-        query.calls.extend(nodes.map(|node| out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN)));
+        let query = Query::ask(command, here, nodes, out);
         if query.calls.is_empty() {
             return Some(query.reply());
         }
         self.0.insert(id, query);
+        None
+    }
+
+    /// The same inside EXEC. Returns the reply for this node. The calls of all pauses of the transaction form one query.
+    pub(crate) fn start_in_exec(
+        &mut self,
+        id: SessionId,
+        command: &Command,
+        here: ClientsTold,
+        nodes: impl Iterator<Item = NodeId>,
+        out: &mut Outbox,
+    ) -> Reply {
+        let mut query = Query::ask(command, here, nodes, out);
+        if changes_pause(command.spec.id) && !query.calls.is_empty() {
+            let pauses = self.0.entry(id).or_insert_with(|| Query::new(command, ClientsTold::default()));
+            pauses.nodes = query.nodes;
+            pauses.calls.append(&mut query.calls);
+        }
+        query.reply()
+    }
+
+    /// Notes the place of a command in EXEC's reply, if other nodes must confirm it.
+    pub(crate) fn note_place_in_exec(&mut self, id: SessionId, command: CommandId, place: usize) {
+        if changes_pause(command) {
+            self.0.entry(id).and_modify(|query| query.places_in_exec.push(place));
+        }
+    }
+
+    /// Keeps EXEC's reply for [`ClientQueries::finish`] if other nodes must confirm a pause. Otherwise returns it.
+    pub(crate) fn hold_exec_reply(&mut self, id: SessionId, reply: Reply) -> Option<Reply> {
+        match (self.0.get_mut(&id), reply) {
+            (Some(query), Reply::Array(replies)) => query.exec_replies = Some(replies),
+            (_, reply) => return Some(reply),
+        }
         None
     }
 

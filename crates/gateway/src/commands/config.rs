@@ -18,8 +18,16 @@ const NO_EMPTY_PASSWORD: &str =
 const ALONE: &str = "it cannot be set together with other settings of the whole cluster";
 const NOT_IN_BLOCK: &str = "it holds for the whole cluster, and cannot be set inside a transaction";
 
+const IMMUTABLE: &str = "can't set immutable config";
+
 fn failed(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+}
+
+/// Whether an error of [`set`] refuses a change that Redis may make.
+pub(crate) fn is_unsupported(error: &Reply) -> bool {
+    let text = String::from_utf8_lossy(crate::reply::error_text(error).unwrap_or_default());
+    [IMMUTABLE, NO_REDIS_8, NOT_IN_BLOCK].iter().any(|why| text.contains(why))
 }
 
 /// The error of CONFIG REWRITE.
@@ -122,5 +130,5 @@ fn why_fixed(name: &str) -> String {
         "cluster-enabled" | "replicaof" | "slaveof" => "the cluster is the node's own",
         _ => "it is given at the node's start",
     };
-    format!("can't set immutable config: {why}")
+    format!("{IMMUTABLE}: {why}")
 }

@@ -170,11 +170,16 @@ fn hello(
     Ok(Reply::Map(fields))
 }
 
-/// Validates and copies a name. Names appear in CLIENT LIST, which separates fields by spaces and lines by newlines.
-pub(super) fn valid_name(name: &[u8], what: &str) -> OrError<Bytes> {
+pub(crate) fn check_name_size(name: &[u8], what: &str) -> OrError<()> {
     if name.len() > NAME_BYTES_MAX {
         return fail(format!("ERR {what} may have {NAME_BYTES_MAX} bytes"));
     }
+    Ok(())
+}
+
+/// Validates and copies a name. Names appear in CLIENT LIST, which separates fields by spaces and lines by newlines.
+pub(super) fn valid_name(name: &[u8], what: &str) -> OrError<Bytes> {
+    check_name_size(name, what)?;
     let printable = name.iter().all(|byte| (b'!'..=b'~').contains(byte));
     let refusal = || Reply::error(format!("ERR {what} cannot contain spaces, newlines or special characters."));
     printable.then(|| Bytes::copy_from_slice(name)).ok_or_else(refusal)

@@ -10,6 +10,7 @@ use dstore_wire::{Command, SessionId, Work, publishes};
 use prost::Message as _;
 
 use super::Gateway;
+use super::exec_limits::{LARGE_CURSOR, NO_DEBUG, REPORT_BYTES_MAX, is_report};
 use super::once::attach_receipt;
 use crate::auth::{USERS_QUESTION, audit, restricted_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, is_for_all_nodes};
@@ -24,10 +25,9 @@ use crate::pubsub::Topic;
 use crate::reply::{OrError, database, either, fail, joined};
 use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
 
-/// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
-const BYTES_HERE_MAX: usize = 8 << 20;
-
-const LARGE_CURSOR: &str = "TRYAGAIN the rows of this cursor could not be loaded before EXEC; read it outside MULTI";
+/// Maximum size of all replies that the gateway makes for one transaction. They can grow after EXEC has measured them. Beyond this size
+/// the transaction still runs, and its client is disconnected, as at Redis's limit for a client's output.
+const BYTES_HERE_MAX: usize = 8 * REPORT_BYTES_MAX;
 
 impl Gateway {
     /// Runs a command that no range evaluates, outside of a transaction.
@@ -270,7 +270,7 @@ impl Gateway {
             CommandId::Time => server::time(env.now),
             CommandId::Lolwut => server::lolwut(args, settings.info().version, redis_version),
             CommandId::Wait | CommandId::WaitAof => Wait::parse(env.now.mono, spec.id, args)?.reply(env, ranges, 0),
-            CommandId::Debug => Reply::error("ERR DEBUG is not supported inside a transaction"),
+            CommandId::Debug => Reply::error(NO_DEBUG),
             _ => answer_command(spec.id, args)
                 .unwrap_or_else(|| Reply::error(format!("ERR {} is not supported", spec.full_name))),
         })
@@ -303,14 +303,13 @@ impl Gateway {
         }
     }
 
-    /// A command about all clients, inside EXEC. It takes effect at all nodes, but the reply cannot wait for the others.
+    /// A command about all clients, inside EXEC. It takes effect at all nodes, but its reply covers only this one.
     fn tell_all_nodes(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
         let name = command.spec.id;
         let here = self.query_clients(env, Some(id), name, &command.args)?;
         let only_asks = matches!(name, CommandId::ClientList | CommandId::HotKeysGet);
         let others = self.pubsub.linked_nodes().filter(|_| !only_asks);
-        let reply = self.queries.start(id, command, here, others, &mut self.out);
-        Ok(reply.or_else(|| self.queries.finish(id)).unwrap_or(Reply::Null))
+        Ok(self.queries.start_in_exec(id, command, here, others, &mut self.out))
     }
 
     /// This node's share of a command about all clients. `asker` is the calling client, if it is connected here.
@@ -395,6 +394,7 @@ impl Gateway {
     /// EXEC: the commands on data go to the range as one block; the others run here after it has succeeded.
     fn exec(&mut self, env: Env<'_>, id: SessionId) -> OrError<Option<Reply>> {
         self.check_rights_of_once(env.now, id)?;
+        self.check_exec_limits(env, id)?;
         let Some(session) = self.sessions.get_mut(id) else { return Ok(None) };
         let (multi, transaction, watches) = session.transaction.exec()?;
         let (mut db, is_first) = (session.client.db, session.replies_owed() == 0);
@@ -438,7 +438,8 @@ impl Gateway {
         }
         // Behind other requests it waits for its turn, so that a PUBLISH in it does not overtake them.
         if commands.is_empty() && !watches && is_first {
-            return Ok(Some(self.combine(env, id, steps, Vec::new()).0));
+            let reply = self.combine(env, id, steps, Vec::new()).0;
+            return Ok(self.await_pauses(env.now.mono, id, reply));
         }
         if let Some((options, session)) = once.zip(self.sessions.get(id)) {
             attach_receipt(&mut commands, true, &options, session);
@@ -470,13 +471,12 @@ impl Gateway {
                     of_range.next();
                     receivers
                 }
-                Step::Here(_) if bytes_here > BYTES_HERE_MAX => Reply::error(
-                    "ERR not executed: the replies of the transaction about this node are too large together",
-                ),
+                Step::Here(command) if bytes_here > BYTES_HERE_MAX && is_report(command.spec) => Reply::Null,
                 Step::Here(command) => {
                     let reply = self.run_here(env, id, &command).unwrap_or_else(|error| error);
+                    self.queries.note_place_in_exec(id, command.spec.id, all.len());
                     bytes_here += reply.bytes_len();
-                    reply
+                    if bytes_here > BYTES_HERE_MAX { Reply::Null } else { reply }
                 }
                 Step::Users { what } => {
                     let (reply, version) = self.users_changed(id, of_range.next().unwrap_or(Reply::Null), what);
@@ -492,6 +492,18 @@ impl Gateway {
                 Step::Refused(refusal) => refusal,
             });
         }
+        if bytes_here > BYTES_HERE_MAX {
+            self.abort([id]);
+        }
         (Reply::Array(all), changes)
+    }
+
+    /// Returns EXEC's reply, unless it must wait until the other nodes have confirmed a CLIENT PAUSE or UNPAUSE in it.
+    pub(super) fn await_pauses(&mut self, now: Time, id: SessionId, reply: Reply) -> Option<Reply> {
+        let reply = self.queries.hold_exec_reply(id, reply);
+        if reply.is_none() {
+            self.sessions.block(id, Blocked::ClientQuery, now + ANSWER_WITHIN);
+        }
+        reply
     }
 }

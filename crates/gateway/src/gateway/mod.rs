@@ -8,6 +8,7 @@ mod certificate;
 mod console;
 mod cursor_reads;
 mod discovery;
+mod exec_limits;
 mod internal;
 mod level;
 mod local;
@@ -56,7 +57,7 @@ use crate::fences::{Fences, fence_opened};
 use crate::hot_keys::HotKeys;
 use crate::output::{Outbox, Output};
 use crate::permits::Permits;
-use crate::pubsub::PubSub;
+use crate::pubsub::{PubSub, Topic};
 use crate::session::{Blocked, ClientAddress, Session, Sessions};
 use crate::settings::Settings;
 use crate::stats::Stats;
@@ -316,6 +317,11 @@ impl Gateway {
                 self.finish(env, finished);
             }
             self.publish_topology(env);
+            let ranges = self.dispatcher.ranges();
+            let leader = ranges.leaders().next().map(|(_, leader)| leader);
+            if self.pubsub.review_outages(leader, ranges.ids_in_key_order().len() > 1) {
+                self.abort_exposed_subscribers(env);
+            }
             let stuck = self.maintenance.check(env.now.mono, &mut self.sessions, &mut self.out);
             self.abort(stuck);
         }
@@ -336,6 +342,7 @@ impl Gateway {
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
         self.abort(strangers);
         self.pubsub.tick(now.mono, &mut self.out);
+        self.abort_exposed_subscribers(env);
         self.dispatcher.sender.report_closed_connections();
         Sample { incarnation: self.settings.identity().incarnation.0, ..sample }
     }
@@ -379,6 +386,20 @@ impl Gateway {
         self.pubsub.handle_link(now.mono, peer, is_up, &mut self.out);
     }
 
+    /// A message for a peer was dropped, because the peer is away or slow.
+    pub fn handle_unsent(&mut self, peer: NodeId, method: u32) {
+        if method == PUBLISHED.number {
+            self.pubsub.handle_unsent(peer);
+        }
+    }
+
+    /// This node stops, and leads no range: tells the other nodes that their subscribers have missed nothing, if that is so.
+    pub fn finish_messages(&mut self) {
+        if !self.dispatcher.holds_messages() {
+            self.pubsub.finish(&mut self.out);
+        }
+    }
+
     /// A node has restarted: removes the subscriptions of its previous start.
     pub fn peer_started(&mut self, from: Identity) {
         self.pubsub.peer_started(from);
@@ -420,6 +441,11 @@ impl Gateway {
             Told::Message(message) => {
                 self.pubsub.defer(*message, &self.settings.limits().commands);
                 self.publish_deferred();
+                self.abort_dropped_subscribers();
+            }
+            Told::Lost(message) => {
+                self.pubsub.lose(&Topic::channel_of(&message));
+                self.abort_dropped_subscribers();
             }
             Told::FlushedNothing => self.hear_changes(Touched { all: true, ..Touched::default() }),
             Told::Hint(ReplyTo::Session(id), hint) => {
@@ -455,6 +481,14 @@ impl Gateway {
     fn publish_deferred(&mut self) {
         if self.pubsub.has_deferred() {
             self.pubsub.publish_deferred(&self.sessions, &mut self.out);
+            self.abort_dropped_subscribers();
+        }
+    }
+
+    /// Disconnects the subscribers that may have missed messages of a node that has failed.
+    fn abort_exposed_subscribers(&mut self, env: Env<'_>) {
+        if self.pubsub.has_exposed() {
+            self.pubsub.drop_exposed(env.node.shared().events.is_any(), env.node.may_have_scripts());
             self.abort_dropped_subscribers();
         }
     }

@@ -231,8 +231,16 @@ impl Gateway {
                 let (reply, users) = self.combine(env, id, steps, replies);
                 let messages = self.out.take_messages(from, id);
                 match users {
-                    None => self.send(id, reply, version),
-                    Some(users) => self.answer_when_in_force(env, id, reply, users),
+                    None => {
+                        if let Some(reply) = self.await_pauses(env.now.mono, id, reply) {
+                            self.send(id, reply, version);
+                        }
+                    }
+                    Some(users) => {
+                        // The wait for the users takes the place of that for pauses.
+                        self.queries.finish(id);
+                        self.answer_when_in_force(env, id, reply, users);
+                    }
                 }
                 return messages.into_iter().for_each(|message| self.out.push(message));
             }

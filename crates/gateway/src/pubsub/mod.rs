@@ -13,14 +13,14 @@
 //! 1. After a client's subscription is confirmed, it receives every later message, from any node. So it is confirmed
 //!    only when every connected node knows of it, or after [`ACK_TIMEOUT`] if a node is stalled.
 //! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects.
-//! 3. Messages of one sender arrive in order (see `fences.rs`) and at most once. They are lost if the connection between two nodes breaks, or if a
-//!    node receives more than it can take; then the subscribers there are disconnected as soon as it is reached again. So are clients that do not
-//!    read, at [`UNREAD_BYTES_MAX`]. Messages that a leader sends are not logged: they are lost if it steps down before their entry is applied,
-//!    except those of PUBLISH in a MULTI (see `copies.rs`).
+//! 3. Messages of one sender arrive in order (see `fences.rs`) and at most once. A subscriber that may have missed one is
+//!    disconnected: if it does not read, at [`UNREAD_BYTES_MAX`]; if the sending node knows of a loss (see `peer.rs`); and if a node fails that
+//!    may have had keyspace events or messages of scripts (see `outages.rs`). A PUBLISH in a MULTI outlasts its leader (see `copies.rs`).
 //! 4. The messages that are sent with writes to one range leave its leader in the order of the log, and keep that order.
 //! 5. A subscriber gets the messages of its own command behind that command's reply, as in Redis. Later messages wait behind them.
 
 mod copies;
+mod outages;
 mod peer;
 mod topic;
 
@@ -35,6 +35,7 @@ use dstore_wire::channels::{Cause, HEARD, Heard, Publication, Published, Wanted,
 use dstore_wire::{Outgoing, PerSession, SessionId};
 
 use self::copies::Copies;
+use self::outages::Outages;
 use self::peer::Peer;
 pub(crate) use self::topic::{Topic, TopicKind};
 use self::topic::{matching, patterns};
@@ -47,7 +48,7 @@ const UNREAD_BYTES_MAX: usize = 32 << 20;
 /// After this many steps of matching patterns with channels, the next message waits for another turn. So a client with
 /// expensive patterns does not delay the others.
 const STEPS_A_TURN: u64 = 10_000_000;
-/// Maximum number of messages that wait for another turn. More are dropped.
+/// Maximum number of messages that wait for another turn. More are lost.
 const DEFERRED_MAX: usize = 100_000;
 
 /// The pattern `*`.
@@ -121,6 +122,7 @@ pub(crate) struct PubSub {
     /// Messages of scripts and keyspace events that wait for the next turn, because this one has compared enough.
     deferred: VecDeque<(Topic, Bytes, Option<Cause>)>,
     copies: Copies,
+    outages: Outages,
     /// Subscribers that have missed a message. They get no later one, and must be disconnected.
     dropped: BTreeSet<SessionId>,
     /// Subscribers whose pattern `*` is meant for a Sentinel. It is not in `topics`, so it brings them no message of a client.
@@ -207,6 +209,7 @@ impl PubSub {
     /// Removes the subscriptions of a client that is gone or has sent RESET.
     pub(crate) fn remove(&mut self, id: SessionId) {
         self.unconfirmed.remove(&id);
+        self.outages.remove(id);
         self.subscribers.remove(id).unwrap_or_default().topics.iter().for_each(|topic| self.leave(topic, id));
     }
 
@@ -253,24 +256,90 @@ impl PubSub {
         sessions: &Sessions,
         out: &mut Outbox,
     ) -> u64 {
-        if channel.kind == TopicKind::Channel {
-            let elsewhere = self.linked().flat_map(|peer| patterns(peer.topics())).map(|(topic, _)| topic);
-            let all = patterns(&self.topics).map(|(topic, _)| topic).chain(elsewhere);
-            self.steps += all.map(|topic| (topic.name.len() * channel.name.len()) as u64).sum::<u64>();
-        }
+        self.steps += self.steps_to_match(channel);
         let elsewhere: u64 = self.peers.values_mut().map(|peer| peer.publish(channel, payload, cause)).sum();
         self.needs_flush |= elsewhere > 0;
         self.deliver(channel, payload, cause, sessions, out) + elsewhere
     }
 
+    /// The most steps that the patterns of all nodes take for a channel.
+    fn steps_to_match(&self, channel: &Topic) -> u64 {
+        let elsewhere = self.linked().flat_map(|peer| patterns(peer.topics()));
+        let all = patterns(&self.topics).map(|(topic, _)| topic).chain(elsewhere.map(|(topic, _)| topic));
+        let name_bytes = if channel.kind == TopicKind::Channel { channel.name.len() } else { return 0 };
+        all.map(|topic| (topic.name.len() * name_bytes) as u64).sum()
+    }
+
     /// Queues a message of a range, for [`PubSub::publish_deferred`].
     pub(crate) fn defer(&mut self, Outgoing { message, cause }: Outgoing, limits: &Limits) {
-        let command = if message.is_shard { CommandId::SPublish } else { CommandId::Publish };
-        if self.deferred.len() >= DEFERRED_MAX {
-            tracing::debug!("a message is dropped: comparing the patterns of subscribers takes too long");
-        } else if let Ok(channel) = Topic::to_publish(command, &message.channel, &message.payload, limits) {
+        let channel = Topic::channel_of(&message);
+        // The channel of a keyspace event has the name of its key, and so may be longer than any other.
+        let is_costly = channel.name.len() > limits.pattern_bytes_max && self.steps_to_match(&channel) > STEPS_A_TURN;
+        if is_costly || self.deferred.len() >= DEFERRED_MAX {
+            tracing::debug!("a message is lost: comparing the patterns of subscribers takes too long");
+            self.lose(&channel);
+        } else {
             self.deferred.push_back((channel, message.payload, cause));
         }
+    }
+
+    /// A message to this channel will not be published: drops its subscribers at all nodes. If this turn has no time to compare the
+    /// patterns, all of them count as matching.
+    pub(crate) fn lose(&mut self, channel: &Topic) {
+        let steps = self.steps + self.steps_to_match(channel);
+        let compares = steps <= STEPS_A_TURN;
+        if compares {
+            self.steps = steps;
+        }
+        let matches = |topic: &Topic| !compares || glob_matches(&topic.name, &channel.name);
+        let by_pattern =
+            patterns(&self.topics).filter(|(topic, _)| channel.kind == TopicKind::Channel && matches(topic));
+        let clients = self.topics.get_key_value(channel).into_iter().chain(by_pattern);
+        self.dropped.extend(clients.flat_map(|(_, clients)| clients.keys()));
+        for peer in self.peers.values_mut().filter(|peer| !peer.topics().is_empty()) {
+            if !compares || peer.receivers(channel) > 0 {
+                peer.lose(channel);
+                self.needs_flush = true;
+            }
+        }
+    }
+
+    /// Messages for a node were dropped before they left this one.
+    pub(crate) fn handle_unsent(&mut self, node: NodeId) {
+        self.peer(node).lose_unknown();
+        self.needs_flush = true;
+    }
+
+    /// This node stops: sends its last messages, and says so if there are no others.
+    pub(crate) fn finish(&mut self, out: &mut Outbox) {
+        if !self.has_deferred() {
+            self.peers.values_mut().filter(|peer| peer.is_linked()).for_each(|peer| peer.finish(out));
+        }
+    }
+
+    /// See [`Outages::review`].
+    pub(crate) fn review_outages(&mut self, leader: Option<NodeId>, has_several_ranges: bool) -> bool {
+        self.outages.review(leader, has_several_ranges)
+    }
+
+    /// Whether subscribers have outlived a node that sends the messages of writes.
+    pub(crate) fn has_exposed(&self) -> bool {
+        self.outages.has_exposed()
+    }
+
+    /// Drops those of them that could have got such a message. A script can publish to any channel.
+    pub(crate) fn drop_exposed(&mut self, has_events: bool, has_scripts: bool) {
+        let subscribers = &self.subscribers;
+        self.dropped.extend(self.outages.take_exposed(|id| {
+            let matches_events = |it: &Subscriber| it.topics.iter().any(Topic::may_match_events);
+            subscribers.get(id).is_none_or(|it| has_scripts || (has_events && matches_events(it)))
+        }));
+    }
+
+    /// The subscribers that get messages from other nodes.
+    fn remote_subscribers(&self) -> BTreeSet<SessionId> {
+        let topics = self.topics.iter().filter(|(topic, _)| !topic.is_served_locally());
+        topics.flat_map(|(_, clients)| clients.keys().copied()).collect()
     }
 
     /// Publishes queued messages while this turn has time.
@@ -363,6 +432,11 @@ impl PubSub {
 
     /// The connection to a node is up or down.
     pub(crate) fn handle_link(&mut self, now: Time, node: NodeId, is_up: bool, out: &mut Outbox) {
+        if is_up {
+            self.outages.set_finished(node, false);
+        } else if self.peer(node).is_linked() {
+            self.outages.begin(node, self.remote_subscribers().into_iter());
+        }
         self.peer(node).set_linked(is_up);
         self.topics_at(node).iter().for_each(|topic| self.recount(topic));
         if is_up {
@@ -384,6 +458,8 @@ impl PubSub {
         self.copies.tick(now);
         let late = self.peers.iter_mut().filter_map(|(node, peer)| peer.check(now, self.version).then_some(*node));
         late.collect::<Vec<_>>().into_iter().for_each(|node| self.send_all_topics(now, node, out));
+        let has_losses = self.linked().any(Peer::has_losses);
+        self.needs_flush |= has_losses;
     }
 
     pub(crate) fn peer_started(&mut self, from: Identity) {
@@ -398,6 +474,7 @@ impl PubSub {
             |wanted: &Wanted| Some(Topic { kind: TopicKind::from_wire(wanted.kind)?, name: wanted.name.clone() });
         changed.extend(wants.topics.iter().filter_map(topic));
         self.peer(from.node).handle_wants(from.incarnation.0, wants, out);
+        self.needs_flush |= self.peers[&from.node].has_losses();
         changed.iter().for_each(|topic| self.recount(topic));
     }
 
@@ -413,10 +490,14 @@ impl PubSub {
         sessions: &Sessions,
         out: &mut Outbox,
     ) {
-        for lost in published.lost.iter().filter(|_| published.lost_for == self.me.1) {
-            let clients: BTreeSet<SessionId> = self.subscribers_of(&Topic::of(lost)).map(|(_, id, _)| id).collect();
+        self.outages.set_finished(from, published.is_last);
+        if published.lost_for == self.me.1 {
+            let mut clients = if published.has_lost_others { self.remote_subscribers() } else { BTreeSet::new() };
+            for lost in &published.lost {
+                clients.extend(self.subscribers_of(&Topic::of(lost)).map(|(_, id, _)| id));
+            }
             if let count @ 1.. = clients.len() {
-                tracing::warn!("closed {count} subscribers: this node was cut off, and they have missed messages");
+                tracing::warn!("closed {count} subscribers: they may have missed messages of another node");
             }
             self.dropped.extend(clients);
         }

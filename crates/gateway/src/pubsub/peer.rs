@@ -1,4 +1,6 @@
 //! [`Peer`]: the subscriptions of another node, and the messages on their way to it.
+//!
+//! If a message may not have reached that node, it is told the channel, and disconnects the subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,8 +14,11 @@ use dstore_wire::channels::{
 use super::topic::{Topic, TopicKind, matching};
 use crate::output::Outbox;
 
-/// Maximum number of channels of which another node's clients have missed messages.
-const LOST_MAX: usize = 1000;
+/// Maximum number of channels in a [`Channels`], and maximum length of their names.
+const CHANNELS_MAX: usize = 1000;
+const NAME_BYTES_MAX: usize = 1 << 10;
+/// After so many checks with a connection, a node that has not sent its subscriptions again has no new ones.
+const CHECKS_FOR_TOPICS: u8 = 3;
 /// Maximum bytes in flight to another node. More is dropped, since consensus messages would wait behind it.
 const FLYING_BYTES_MAX: u64 = 16 << 20;
 /// Maximum size of a message to another node; a single larger publication is allowed.
@@ -22,6 +27,27 @@ const PUBLISHED_BYTES: u64 = 1 << 20;
 const TOPICS_A_MESSAGE: usize = 10_000;
 /// Messages to another node that are not acknowledged for this long were dropped on the way.
 const LOST_AFTER: Duration = Duration::from_secs(10);
+
+/// A bounded set of channels.
+#[derive(Debug, Default)]
+struct Channels {
+    known: BTreeSet<Topic>,
+    /// Whether any other channel may belong to it.
+    has_others: bool,
+}
+
+impl Channels {
+    fn insert(&mut self, channel: &Topic) {
+        if self.has_others || self.known.contains(channel) {
+            return;
+        }
+        if self.known.len() < CHANNELS_MAX && channel.name.len() <= NAME_BYTES_MAX {
+            self.known.insert(Topic::copied(channel.kind, &channel.name));
+        } else {
+            self.has_others = true;
+        }
+    }
+}
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -41,7 +67,13 @@ pub(super) struct Peer {
     /// When there were none, or fewer than before, for the last time.
     caught_up_at: Time,
     /// Channels of which its clients have missed messages. They are told when it is reached again.
-    lost: BTreeSet<Topic>,
+    lost: Channels,
+    /// Channels that had messages and no known subscriber since the connection broke. Its clients may have subscribed meanwhile.
+    unheard: Channels,
+    /// For how many more checks its subscriptions may be outdated because of that break.
+    checks_in_doubt: u8,
+    /// Whether it was told that this node has sent its last message.
+    is_finished: bool,
     /// Its subscriptions, the start that they are from, and the number of its last update.
     topics: BTreeMap<Topic, u64>,
     incarnation: u64,
@@ -54,6 +86,10 @@ impl Peer {
     }
 
     pub(super) fn set_linked(&mut self, is_up: bool) {
+        if self.is_linked && !is_up {
+            self.lost.has_others |= self.flying_bytes > 0;
+            self.checks_in_doubt = CHECKS_FOR_TOPICS;
+        }
         (self.is_linked, self.flying_bytes, self.known_version) = (is_up, 0, 0);
         std::mem::take(&mut self.pending).iter().for_each(|message| self.lose(&Topic::of(message)));
     }
@@ -62,9 +98,13 @@ impl Peer {
     pub(super) fn started(&mut self, incarnation: u64) {
         if self.incarnation < incarnation {
             self.topics.clear();
-            self.lost.clear();
+            self.forget_losses();
             (self.incarnation, self.last_number) = (incarnation, 0);
         }
+    }
+
+    fn forget_losses(&mut self) {
+        (self.lost, self.unheard, self.checks_in_doubt) = Default::default();
     }
 
     /// Sends it this node's topics; with `anew` they replace all earlier ones.
@@ -88,6 +128,9 @@ impl Peer {
         if wants.anew {
             self.topics.clear();
         }
+        if incarnation > self.incarnation {
+            self.forget_losses();
+        }
         (self.incarnation, self.last_number) = (incarnation, wants.number);
         for Wanted { kind, name, clients } in wants.topics {
             let Some(kind) = TopicKind::from_wire(kind) else { continue };
@@ -98,7 +141,22 @@ impl Peer {
             };
         }
         if wants.version > 0 {
+            self.lose_unheard();
             out.send(self.node, HEARD.number, &Heard { version: wants.version, ..Heard::default() });
+        }
+    }
+
+    /// Counts those messages as lost that had no subscriber when they were sent, but have one by its present topics.
+    fn lose_unheard(&mut self) {
+        let unheard = std::mem::take(&mut self.unheard);
+        self.lost.has_others |= unheard.has_others && !self.topics.is_empty();
+        for channel in unheard.known {
+            if self.receivers(&channel) > 0 {
+                self.lose(&channel);
+            }
+        }
+        if self.is_linked {
+            self.checks_in_doubt = 0;
         }
     }
 
@@ -113,7 +171,12 @@ impl Peer {
     /// Stops waiting for messages that were lost. True if its acknowledgement of `version` is overdue.
     pub(super) fn check(&mut self, now: Time, version: u64) -> bool {
         if self.flying_bytes == 0 || now.since(self.caught_up_at) >= LOST_AFTER {
+            self.lost.has_others |= self.flying_bytes > 0;
             (self.flying_bytes, self.caught_up_at) = (0, now);
+        }
+        self.checks_in_doubt = self.checks_in_doubt.saturating_sub(self.is_linked.into());
+        if self.checks_in_doubt == 0 {
+            self.unheard = Channels::default();
         }
         self.is_linked && !self.knows(version) && now.since(self.sent_at) >= ACK_TIMEOUT
     }
@@ -124,6 +187,8 @@ impl Peer {
         if receivers > 0 && !self.is_linked {
             self.lose(channel);
             return 0;
+        } else if receivers == 0 && self.checks_in_doubt > 0 {
+            self.unheard.insert(channel);
         }
         let cause = cause.filter(|cause| cause.node == self.node.0 || cause.place > 0);
         self.pending.extend((receivers > 0).then(|| channel.publication(payload.clone(), cause)));
@@ -133,10 +198,8 @@ impl Peer {
     /// Sends the queued messages.
     pub(super) fn flush(&mut self, out: &mut Outbox) {
         let (to, mut messages, mut bytes) = (self.node, Vec::new(), 0);
-        if self.flying_bytes == 0 && !self.lost.is_empty() {
-            let lost =
-                std::mem::take(&mut self.lost).iter().map(|topic| topic.publication(Bytes::new(), None)).collect();
-            out.send(to, PUBLISHED.number, &Published { lost, lost_for: self.incarnation, ..Published::default() });
+        if self.flying_bytes == 0 {
+            self.send_losses(out);
         }
         let mut pending = std::mem::take(&mut self.pending).into_iter().peekable();
         while let Some(message) = pending.next() {
@@ -151,17 +214,45 @@ impl Peer {
                 messages.iter().for_each(|message| self.lose(&Topic::of(message)));
                 continue;
             }
+            self.send_losses(out);
+            self.is_finished = false;
             self.flying_bytes += bytes;
             self.sent_bytes += bytes;
             out.send(to, PUBLISHED.number, &Published { messages, ..Published::default() });
         }
     }
 
-    /// A message does not reach its clients.
-    fn lose(&mut self, channel: &Topic) {
-        if self.lost.len() < LOST_MAX {
-            self.lost.insert(Topic::copied(channel.kind, &channel.name));
+    fn send_losses(&mut self, out: &mut Outbox) {
+        if self.has_losses() {
+            let Channels { known, has_others: has_lost_others } = std::mem::take(&mut self.lost);
+            let lost = known.iter().map(|topic| topic.publication(Bytes::new(), None)).collect();
+            let losses = Published { lost, lost_for: self.incarnation, has_lost_others, ..Published::default() };
+            out.send(self.node, PUBLISHED.number, &losses);
         }
+    }
+
+    /// Sends the queued messages and the losses. Then says that nothing follows, if it has subscribers.
+    pub(super) fn finish(&mut self, out: &mut Outbox) {
+        self.flush(out);
+        self.send_losses(out);
+        if !self.topics.is_empty() && !std::mem::replace(&mut self.is_finished, true) {
+            out.send(self.node, PUBLISHED.number, &Published { is_last: true, ..Published::default() });
+        }
+    }
+
+    /// A message does not reach its clients.
+    pub(super) fn lose(&mut self, channel: &Topic) {
+        self.lost.insert(channel);
+    }
+
+    /// The same for messages of unknown channels.
+    pub(super) fn lose_unknown(&mut self) {
+        self.lost.has_others = true;
+    }
+
+    /// Whether it must be told of lost messages.
+    pub(super) fn has_losses(&self) -> bool {
+        self.lost.has_others || !self.lost.known.is_empty()
     }
 
     pub(super) fn is_linked(&self) -> bool {

@@ -53,6 +53,32 @@ impl Topic {
         }
     }
 
+    /// The channel of a message that a range sends.
+    pub(crate) fn channel_of(message: &dstore_kv::Message) -> Topic {
+        Topic {
+            kind: if message.is_shard { TopicKind::Shard } else { TopicKind::Channel },
+            name: message.channel.clone(),
+        }
+    }
+
+    /// Whether this subscription is for the events of a Sentinel or for invalidations, which the subscriber's own node sends.
+    pub(super) fn is_served_locally(&self) -> bool {
+        let names = ["+switch-", "+sdown", "-sdown", "+slave", "__redis__:invalidate"];
+        names.iter().any(|start| self.name.starts_with(start.as_bytes()))
+    }
+
+    /// Whether this subscription may match the channel of a keyspace event.
+    pub(super) fn may_match_events(&self) -> bool {
+        ["__key", "__subkey"].map(str::as_bytes).iter().any(|start| match self.kind {
+            TopicKind::Channel => self.name.starts_with(start),
+            TopicKind::Pattern => {
+                let literal = self.name.iter().take_while(|byte| !b"*?[\\".contains(byte));
+                literal.zip(*start).all(|(own, wanted)| own == wanted)
+            }
+            TopicKind::Shard => false,
+        })
+    }
+
     /// The channel of a PUBLISH or SPUBLISH, if the message is within the limits.
     pub(crate) fn to_publish(command: CommandId, name: &Bytes, payload: &[u8], limits: &Limits) -> OrError<Topic> {
         Topic::check_name(name, limits)?;
@@ -63,7 +89,7 @@ impl Topic {
     }
 
     /// Refuses long names: matching costs up to the length of the pattern plus the length of the name.
-    pub(super) fn check_name(name: &[u8], limits: &Limits) -> OrError<()> {
+    pub(crate) fn check_name(name: &[u8], limits: &Limits) -> OrError<()> {
         if name.len() > limits.pattern_bytes_max {
             return fail(format!("ERR the name of a channel is longer than {} bytes", limits.pattern_bytes_max));
         }

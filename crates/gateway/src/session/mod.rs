@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_acl::{PasswordHash, User};
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, ProtocolVersion, Reply, resolve};
 use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
@@ -240,6 +240,8 @@ pub(crate) struct Session {
     bytes: usize,
     invalidation_bytes: usize,
     is_reading: bool,
+    /// See [`Output::BufferInput`].
+    buffers_input: bool,
     /// The CLIENT REPLY mode, and whether the current request gets no reply.
     reply_mode: ReplyMode,
     is_muted: bool,
@@ -268,6 +270,7 @@ impl Session {
             bytes: 0,
             invalidation_bytes: 0,
             is_reading: true,
+            buffers_input: false,
             reply_mode: ReplyMode::On,
             is_muted: false,
             schedule: table::Schedule::default(),
@@ -588,13 +591,37 @@ impl Session {
         if self.is_full(1) && std::mem::take(&mut self.is_reading) {
             out.push(Output::Pause { session: self.id });
         }
+        if !self.is_reading {
+            self.review_buffering(out);
+        }
+    }
+
+    /// A client that waits for data must not take any once it has closed its connection. The end of the connection arrives only behind
+    /// all its requests. So these are buffered while the session is paused, up to the size of a request.
+    #[cold]
+    fn review_buffering(&mut self, out: &mut Outbox) {
+        let is_blocking = |args: &Vec<Bytes>| resolve(args).is_ok_and(|spec| spec.flags.has(CommandFlags::BLOCKING));
+        let waits_for_data = match (&self.blocked, self.slots.back()) {
+            (Some(Blocked::Barrier), Some(Slot::Pending(last))) => {
+                matches!(last.expects, Expects::Unblocked | Expects::Ahead)
+            }
+            (Some(Blocked::Paused), _) => self.backlog.front().is_some_and(is_blocking),
+            _ => false,
+        };
+        let is_on = waits_for_data && !self.is_reading;
+        if std::mem::replace(&mut self.buffers_input, is_on) != is_on {
+            out.push(Output::BufferInput { session: self.id, is_on });
+        }
     }
 
     /// After replies were sent: reads again if little waits, and closes if they were the last.
     pub(crate) fn after_replies(&mut self, out: &mut Outbox) {
-        if !self.is_reading && !self.is_full(2) {
-            self.is_reading = true;
-            out.push(Output::Resume { session: self.id });
+        if !self.is_reading {
+            if !self.is_full(2) {
+                self.is_reading = true;
+                out.push(Output::Resume { session: self.id });
+            }
+            self.review_buffering(out);
         }
         if self.phase != Phase::Open {
             self.hang_up(out);

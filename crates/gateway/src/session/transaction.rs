@@ -67,6 +67,10 @@ impl Multi {
         self.commands.iter().any(|(spec, _)| condition(spec))
     }
 
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
     pub(crate) fn commands(&self) -> &[QueuedCommand] {
         &self.commands
     }

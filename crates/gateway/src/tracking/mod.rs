@@ -59,6 +59,14 @@ pub(crate) struct Tracking {
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
+/// Refuses long prefixes among the arguments of CLIENT TRACKING.
+pub(crate) fn check_prefixes(args: &[Bytes], limits: &Limits) -> OrError<()> {
+    if args.iter().any(|arg| arg.len() > limits.pattern_bytes_max) {
+        return fail(format!("ERR a prefix is longer than {} bytes", limits.pattern_bytes_max));
+    }
+    Ok(())
+}
+
 impl Tracking {
     pub(crate) fn of_node(node: NodeId) -> Tracking {
         Tracking { redirects: Redirects::of_node(node), ..Tracking::default() }
@@ -78,9 +86,7 @@ impl Tracking {
             self.remove(id, out);
             return Ok(Reply::OK);
         }
-        if args.iter().any(|arg| arg.len() > limits.pattern_bytes_max) {
-            return fail(format!("ERR a prefix is longer than {} bytes", limits.pattern_bytes_max));
-        }
+        check_prefixes(args, limits)?;
         let node_of = |client| elsewhere.filter(|(found, _)| *found == client).map(|(_, node)| node);
         let exists = |client| node_of(client).is_some() || sessions.find(client).is_some();
         let mut options = Options::parse(&args[1..], self.clients.get(id), exists)?;

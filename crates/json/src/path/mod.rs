@@ -36,7 +36,7 @@ impl Path {
     /// If it is invalid, longer than [`PATH_BYTES_MAX`] or deeper than [`FILTER_DEPTH_MAX`].
     pub fn parse(text: &[u8]) -> Result<Path, Error> {
         if text.len() > PATH_BYTES_MAX {
-            return Err(Error::Invalid(format!("ERR JSON path is longer than {PATH_BYTES_MAX} bytes")));
+            return Err(Error::Limit(format!("ERR JSON path is longer than {PATH_BYTES_MAX} bytes")));
         }
         let is_legacy = Path::is_legacy_text(text);
         let text = match utf8(text)? {

@@ -179,7 +179,7 @@ impl<'a> Parser<'a> {
 
     fn any(&mut self) -> Result<Filter, Error> {
         if self.depth == FILTER_DEPTH_MAX {
-            return Err(Error::Invalid(format!(
+            return Err(Error::Limit(format!(
                 "ERR JSON path nests more than {FILTER_DEPTH_MAX} filters and parentheses"
             )));
         }

@@ -106,5 +106,5 @@ fn steps_per_byte(nfa: &NFA) -> usize {
 }
 
 fn too_large() -> Error {
-    Error::Invalid("ERR regular expression in JSON path is too large".to_owned())
+    Error::Limit("ERR regular expression in JSON path is too large".to_owned())
 }

@@ -29,6 +29,7 @@ use crate::eval::layer::{Bounds, Layer, scan_through};
 use crate::eval::meter::Meter;
 use crate::eval::need::Need;
 use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
+use crate::eval::own_error::OwnError;
 use crate::eval::remote::RemoteRanges;
 use crate::eval::view::{View, Visitor};
 
@@ -58,6 +59,8 @@ pub struct Block<'a> {
     event_bytes: usize,
     /// The most memory that the meter was told of.
     counted_bytes: usize,
+    /// See [`Block::own_error`].
+    pub(crate) own_error: Option<OwnError>,
 }
 
 impl<'a> Block<'a> {
@@ -76,6 +79,7 @@ impl<'a> Block<'a> {
             messages: Vec::new(),
             event_bytes: 0,
             counted_bytes: 0,
+            own_error: None,
             overflow: None,
             covered_spilled: Covered::default(),
         }
@@ -111,7 +115,7 @@ impl<'a> Block<'a> {
 
     /// Adds what a command of the block did. Returns its reply.
     pub fn take(&mut self, outcome: Outcome) -> Reply {
-        let Outcome { reply, changes, versions_used, needs_time, messages } = outcome;
+        let Outcome { reply, changes, versions_used, needs_time, messages, own_error: _ } = outcome;
         for message in messages {
             self.event_bytes += size_of::<Message>() + message.channel.len() + message.payload.len();
             self.messages.push(message);
@@ -138,6 +142,11 @@ impl<'a> Block<'a> {
         self.event_bytes > EVENT_BYTES_MAX
     }
 
+    /// The first error that Redis lacks among the commands of [`Block::evaluate`]. The block must then be given up.
+    pub fn own_error(&self) -> Option<OwnError> {
+        self.own_error
+    }
+
     /// Size of the changes in bytes.
     pub fn bytes_len(&self) -> usize {
         self.bytes
@@ -161,6 +170,7 @@ impl<'a> Block<'a> {
             versions_used: self.versions_used,
             needs_time: self.needs_time,
             messages: self.messages,
+            own_error: None,
         }
     }
 

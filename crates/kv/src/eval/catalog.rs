@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::library::catalog::{
     COUNT_KEY, DICTIONARY_SPAN, SPAN, dictionary_key, dictionary_name, key, name,
@@ -12,6 +11,7 @@ use dstore_storage::layout::local::{decode_count, encode_count};
 
 use crate::eval::change::Change;
 use crate::eval::evaluation::Evaluation;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// As in Redis, only this database has indexes.
@@ -60,7 +60,7 @@ pub(crate) fn put(evaluation: &mut Evaluation<'_>, name: &[u8], kind: u8, conten
 
 /// Counts a new name, if the limits allow it.
 fn admit(evaluation: &mut Evaluation<'_>, name: &[u8]) -> Result<(), Stop> {
-    let refuse = |why: String| Err(Stop::Reply(Reply::error(why)));
+    let refuse = |why: String| Err(Stop::own(OwnError::CatalogSize, why));
     if name.len() > NAME_BYTES_MAX {
         return refuse(format!("ERR the name of an index, alias or dictionary may have {NAME_BYTES_MAX} bytes"));
     }

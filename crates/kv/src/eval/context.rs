@@ -16,6 +16,7 @@ use crate::eval::errors;
 use crate::eval::growth::Growth;
 use crate::eval::key_use::UseRecorder;
 use crate::eval::meter::Meter;
+use crate::eval::own_error::OwnError;
 use crate::eval::receipt_totals::ClusterReceipts;
 use crate::eval::settings::shared::Shared;
 
@@ -243,11 +244,20 @@ pub struct Outcome {
     pub needs_time: bool,
     /// Keyspace events, and what a script publishes. They are sent once the changes are committed; those of a read, at once.
     pub messages: Vec<Message>,
+    /// Set if the reply is an error that Redis lacks. A MULTI or script with this command must be discarded.
+    pub own_error: Option<OwnError>,
 }
 
 impl Outcome {
     /// A reply without changes that does not depend on the time.
     pub fn unchanged(reply: Reply) -> Outcome {
-        Outcome { reply, changes: Changes::new(), versions_used: 0, needs_time: false, messages: Vec::new() }
+        Outcome {
+            reply,
+            changes: Changes::new(),
+            versions_used: 0,
+            needs_time: false,
+            messages: Vec::new(),
+            own_error: None,
+        }
     }
 }

@@ -5,10 +5,8 @@ use dstore_resp::{CommandSpec, Reply};
 
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
-
-const TIME_AHEAD: &str = "ERR the cluster's time is far ahead of the date, so this deadline or timestamp would be wrong: correct the \
-    clocks, and if they are right, run `dstore cluster reset-time`";
 
 /// The form of an expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +52,11 @@ pub(crate) fn deadline_ms(evaluation: &Evaluation<'_>, form: TimeForm, time: i64
 /// The present time, for a value that is stored. Refused while the log's time is far ahead of the date: either of them may be the wrong one.
 pub(crate) fn trusted_time_ms(evaluation: &Evaluation<'_>) -> Result<u64, Stop> {
     let (time_ms, context) = (evaluation.time_ms(), &evaluation.context);
-    if context.limits.is_far_ahead(time_ms, context.now_ms) { Err(Stop::error(TIME_AHEAD)) } else { Ok(time_ms) }
+    if context.limits.is_far_ahead(time_ms, context.now_ms) {
+        Err(Stop::from(OwnError::TimeAhead))
+    } else {
+        Ok(time_ms)
+    }
 }
 
 /// Refuses a deadline that has passed by the log's time, but not by a date that is far behind it.

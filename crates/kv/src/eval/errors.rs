@@ -3,8 +3,6 @@
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-pub(crate) const BUG: &str =
-    "ERR this command has met a bug of this server, and changed nothing; the log of the node tells where";
 pub(crate) const NO_COLLECTIONS: &str = "ERR hashes, lists, sets and sorted sets cannot be written yet: some node of the \
     cluster runs a version that does not know them";
 pub(crate) const NO_SCRIPTS: &str =
@@ -38,10 +36,6 @@ pub(crate) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 pub(crate) const DECREMENT_OVERFLOW: &str = "ERR decrement would overflow";
 pub(crate) const NAN_OR_INFINITY: &str = "ERR increment would produce NaN or Infinity";
 pub(crate) const STRING_TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-pub(crate) const KEY_TOO_LONG: &str = "ERR key exceeds maximum allowed size (key-bytes-max)";
-pub(crate) const PATTERN_TOO_LONG: &str = "ERR pattern exceeds maximum allowed size (pattern-bytes-max)";
-pub(crate) const WALK_TOO_LONG: &str = "ERR too many keys to walk over at once (walk-keys-max), use SCAN";
-pub(crate) const REPLY_TOO_LONG: &str = "ERR reply exceeds maximum allowed size (reply-bytes-max)";
 
 /// An error reply from a constant text.
 pub(crate) fn constant(text: &'static str) -> Reply {

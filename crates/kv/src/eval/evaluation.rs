@@ -16,6 +16,7 @@ use crate::eval::errors;
 use crate::eval::events::KeyspaceEvent;
 use crate::eval::keymiss::MissedKeys;
 use crate::eval::meter::Meter;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::{Chunks, Record, WHOLE_BYTES_MAX, chunk_bits, chunk_index};
 use crate::eval::view::View;
@@ -216,7 +217,7 @@ impl Evaluation<'_> {
     #[inline]
     pub(crate) fn put(&mut self, slot: &Slot, value: &Bytes, expires_at_ms: Option<u64>) -> Result<u64, Stop> {
         if value.len() > self.context.limits.value_bytes_max {
-            return Err(Stop::error(errors::STRING_TOO_LONG));
+            return Err(Stop::value_too_long(self.context.limits, value.len() as u64, errors::STRING_TOO_LONG));
         }
         if value.len() > WHOLE_BYTES_MAX {
             return self.put_long(slot, value, expires_at_ms);
@@ -340,7 +341,7 @@ impl Evaluation<'_> {
     /// The limit applies to the encoded key, which escapes may make twice as long.
     pub(crate) fn check_key(&self, slot: &Slot) -> Result<(), Stop> {
         if slot.data_key.len() > self.context.limits.key_bytes_max {
-            return Err(Stop::error(errors::KEY_TOO_LONG));
+            return Err(Stop::from(OwnError::KeySize));
         }
         Ok(())
     }
@@ -349,8 +350,8 @@ impl Evaluation<'_> {
     pub(crate) fn put_whole(&mut self, slot: Slot, head: Head, value: [&[u8]; 2]) -> Result<(), Stop> {
         let features = self.context.state.features;
         match head.kind {
-            Kind::Stream if !features.has_streams => return Err(Stop::error(errors::NO_STREAMS)),
-            _ if !features.has_collections => return Err(Stop::error(errors::NO_COLLECTIONS)),
+            Kind::Stream if !features.has_streams => return Err(Stop::own(OwnError::FeatureLevel, errors::NO_STREAMS)),
+            _ if !features.has_collections => return Err(Stop::own(OwnError::FeatureLevel, errors::NO_COLLECTIONS)),
             _ => {}
         }
         self.check_key(&slot)?;
@@ -416,12 +417,12 @@ impl Evaluation<'_> {
     #[inline]
     pub(crate) fn into_outcome(self, reply: Reply) -> Outcome {
         let Evaluation { changes, versions_used, messages, met_expired, .. } = self;
-        Outcome { reply, changes, versions_used, needs_time: met_expired.get(), messages }
+        Outcome { reply, changes, versions_used, needs_time: met_expired.get(), messages, own_error: None }
     }
 
     /// Adopts the outcome of an evaluation over the same view as this command's own, and returns its reply.
     pub(crate) fn take_over(&mut self, outcome: Outcome) -> Reply {
-        let Outcome { reply, changes, versions_used, needs_time, messages } = outcome;
+        let Outcome { reply, changes, versions_used, needs_time, messages, own_error: _ } = outcome;
         self.messages.extend(messages);
         if self.changes.is_empty() {
             self.changes = changes
@@ -470,7 +471,7 @@ impl<'a> ReplyRoom<'a> {
     /// Fails the command if there is no space for so many elements, however short they are.
     pub(crate) fn has_for(&self, elements: u64) -> Result<(), Stop> {
         match elements.saturating_mul(ELEMENT_OVERHEAD_BYTES as u64) > self.bytes_left as u64 {
-            true => Err(Stop::error(errors::REPLY_TOO_LONG)),
+            true => Err(Stop::from(OwnError::ReplySize)),
             false => Ok(self.meter.hold(elements as usize * ELEMENT_OVERHEAD_BYTES)?),
         }
     }
@@ -488,7 +489,7 @@ impl<'a> ReplyRoom<'a> {
         self.bytes_left = self
             .bytes_left
             .checked_sub(len.saturating_add(ELEMENT_OVERHEAD_BYTES))
-            .ok_or_else(|| Stop::error(errors::REPLY_TOO_LONG))?;
+            .ok_or_else(|| Stop::from(OwnError::ReplySize))?;
         Ok(())
     }
 }

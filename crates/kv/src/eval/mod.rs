@@ -26,6 +26,7 @@ pub(crate) mod meter;
 pub(crate) mod need;
 pub(crate) mod number;
 pub(crate) mod overflow;
+pub(crate) mod own_error;
 pub(crate) mod page_writes;
 pub(crate) mod pass;
 pub(crate) mod patch;

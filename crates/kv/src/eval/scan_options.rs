@@ -9,6 +9,7 @@ use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// The options of SCAN, HSCAN and similar commands.
@@ -82,7 +83,7 @@ pub(crate) fn parse_cursor(text: &[u8]) -> Option<u64> {
 
 pub(crate) fn check_pattern(limits: &Limits, pattern: &[u8]) -> Result<(), Stop> {
     if pattern.len() > limits.pattern_bytes_max {
-        return Err(Stop::error(errors::PATTERN_TOO_LONG));
+        return Err(Stop::from(OwnError::PatternSize));
     }
     Ok(())
 }

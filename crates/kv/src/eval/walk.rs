@@ -10,8 +10,8 @@ use dstore_storage::layout::{key, tag};
 
 use crate::eval::copies::Copies;
 use crate::eval::error::ViewError;
-use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::{Record, behind, head_key};
 use crate::eval::view::View;
@@ -101,7 +101,7 @@ enum Leap {
 }
 
 fn take_key(keys_left: &mut u64) -> Result<(), Stop> {
-    *keys_left = keys_left.checked_sub(1).ok_or_else(|| Stop::error(errors::WALK_TOO_LONG))?;
+    *keys_left = keys_left.checked_sub(1).ok_or_else(|| Stop::from(OwnError::WalkedKeys))?;
     Ok(())
 }
 

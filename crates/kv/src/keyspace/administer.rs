@@ -10,6 +10,7 @@ use crate::eval::context::Features;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::events::Events;
+use crate::eval::own_error::OwnError;
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SearchSetting};
 use crate::eval::settings::shared::Shared;
 use crate::eval::settings::tuning::Tuning;
@@ -37,7 +38,7 @@ const KNOWN_BY_NAME: [&str; 11] = [
 /// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET, while a node lacks KV.USER CONFIG.
 pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     if !evaluation.context.state.features.has_streams {
-        return Err(Stop::error(errors::NO_SETTINGS));
+        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_SETTINGS));
     }
     if command.args[1..].iter().step_by(2).any(|name| name.eq_ignore_ascii_case(Shared::DATABASES.as_bytes())) {
         // Gateways take the number of databases with the users, whose count of changes only KV.USER raises.
@@ -63,30 +64,30 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, shared: &mut Shared, 
     if !evaluation.context.state.features.has_redis_8
         && (has_new_events || !Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str()))
     {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     if !evaluation.context.state.features.has_quotas && Shared::needs_quotas(&name, value) {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     let features = evaluation.context.state.features;
     if (name == "order-by-key" && !features.has_default_order) || (name == DEFAULT_DIALECT && !features.has_documents) {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     if (name == "receipts-max-bytes" && !features.has_receipts)
         || (name == Shared::DATABASES && !features.has_more_databases)
     {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     if (name.starts_with("bf-") || name.starts_with("cf-")) && !features.has_sketches {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     if name.starts_with("ts-") && !features.has_arrays_and_time_series {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     if let Some(setting) = SearchSetting::named(&name) {
         let marker = (name != DEFAULT_DIALECT).then(|| (CONFIGURED_MARKER, "yes".to_owned()));
         if marker.is_some() && !features.has_search_of_redis_8 {
-            return Err(Stop::error(errors::NO_REDIS_8));
+            return Err(Stop::from(OwnError::FeatureLevel));
         }
         for (name, value) in [(setting.record, setting.parse(value).map_err(refuse)?)].into_iter().chain(marker) {
             let key = key(Table::Settings, name.as_bytes());
@@ -121,7 +122,7 @@ fn configure(evaluation: &mut Evaluation<'_>, password: &Bytes, pairs: &[Bytes])
 /// returns the reply for the client, and how often users were changed. By that count a gateway learns when all nodes have the change.
 pub(crate) fn user(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     if !evaluation.context.state.features.has_users {
-        return Err(Stop::error(errors::NO_USERS));
+        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_USERS));
     }
     let rest = &command.args[2..];
     let reply = match command.args[1].to_ascii_lowercase().as_slice() {

@@ -18,6 +18,7 @@ use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 use crate::types;
@@ -106,7 +107,7 @@ fn put(
     match head::Kind::ALL.iter().copied().map(types::descriptor_of).find(|descriptor| (descriptor.recognizes)(&dumped))
     {
         Some(descriptor) => (descriptor.restore)(evaluation, slot, dumped, expires_at_ms),
-        None => Err(Stop::error(OTHER_TYPE)),
+        None => Err(Stop::own(OwnError::Unsupported, OTHER_TYPE)),
     }
 }
 

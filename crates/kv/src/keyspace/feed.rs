@@ -25,6 +25,7 @@ use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 use crate::keyspace::versions::version_reply;
@@ -84,12 +85,12 @@ pub fn feed_cursor(args: &[Bytes]) -> Option<u64> {
 /// `KV.WATCH prefix [FROM version] [COUNT n] [BLOCK ms]`
 pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     if !evaluation.context.state.features.has_streams {
-        return Err(Stop::error(errors::NO_STREAMS));
+        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_STREAMS));
     }
     let request = Request::parse(command.args)?;
     let prefix = &command.args[1];
     if prefix.len() > evaluation.context.limits.pattern_bytes_max {
-        return Err(Stop::error("ERR the prefix is too long"));
+        return Err(Stop::own(OwnError::PatternSize, "ERR the prefix is too long"));
     }
     let Mode::Write { .. } = evaluation.context.mode else { return Err(Stop::NeedsTime) };
     let at = feed::feed_key(&key::encode_prefix(evaluation.context.db, prefix));
@@ -102,14 +103,18 @@ pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     };
     let Some(from) = request.from else {
         if known.is_none() && count(evaluation.view)? >= FEEDS_MAX {
-            return Err(Stop::Reply(Reply::error(format!(
-                "ERR {FEEDS_MAX} prefixes are watched, which is the maximum; one that no client asks for ends after an hour"
-            ))));
+            return Err(Stop::own(
+                OwnError::FeedCount,
+                format!(
+                    "ERR {FEEDS_MAX} prefixes are watched, which is the maximum; one that no client asks for ends after an hour"
+                ),
+            ));
         }
         if known.is_none() && nested(evaluation.view, &at)? > NESTED_MAX {
-            return Err(Stop::Reply(Reply::error(format!(
-                "ERR {NESTED_MAX} watched prefixes may begin with each other: each stores the changes again"
-            ))));
+            return Err(Stop::own(
+                OwnError::FeedCount,
+                format!("ERR {NESTED_MAX} watched prefixes may begin with each other: each stores the changes again"),
+            ));
         }
         let version = evaluation.next_version();
         let feed = known.unwrap_or(Feed { id: version, from: version, asked_ms: 0 });

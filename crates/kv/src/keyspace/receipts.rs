@@ -22,7 +22,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::eval::change::{Change, Owner};
 use crate::eval::context::{Outcome, RangeState};
 use crate::eval::error::{CorruptReason, ViewError};
-use crate::eval::errors;
 use crate::eval::meter::Meter;
 use crate::eval::view::View;
 
@@ -43,7 +42,7 @@ const REPLY_TOO_LARGE: &str = "ERR not executed: KV.ONCE stores replies of up to
 const BUDGET_FULL: &str = "OOM not executed: the receipts of KV.ONCE have reached 'receipts-max-bytes'";
 
 /// The beginnings of the errors by which a command is refused before it runs.
-const REFUSALS: [&str; 5] = ["NOSCRIPT ", "NOPERM ", "OOM ", "ERR Function not found", errors::NO_REDIS_8];
+const REFUSALS: [&str; 4] = ["NOSCRIPT ", "NOPERM ", "OOM ", "ERR Function not found"];
 
 /// Describes the receipt of a command, or of the commands of a MULTI, each with its database. The id must have at most 255 bytes.
 pub fn describe_receipt<'a>(
@@ -121,14 +120,14 @@ pub fn receipt_budget_refusal(state: &RangeState, limits: &Limits) -> Option<Rep
 }
 
 /// Adds a receipt to the outcome of a request that has run at `stamp`, also if it has changed nothing or has failed. A request that was
-/// refused gets none. If the reply is too large to store, the outcome becomes an error without changes.
+/// refused or discarded gets none. If the reply is too large to store, the outcome becomes an error without changes.
 pub fn add_receipt(once: &Once, is_multi: bool, stamp: Stamp, outcome: &mut Outcome) {
     // EVAL caches its script even if it is then refused.
     let is_of_library = |change: &Change| matches!(change, Change::Sub { key, .. } if key.starts_with(&[tag::LIBRARY]));
     let has_no_effect = outcome.changes.iter().all(is_of_library) && outcome.messages.is_empty();
     let replies = match &outcome.reply {
         Reply::Array(replies) if is_multi => &replies[..],
-        _ if is_multi => return,
+        _ if is_multi || outcome.own_error.is_some() => return,
         Reply::Error(text) if has_no_effect && REFUSALS.iter().any(|it| text.starts_with(it.as_bytes())) => return,
         reply => std::slice::from_ref(reply),
     };

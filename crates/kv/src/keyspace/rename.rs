@@ -15,6 +15,7 @@ use dstore_storage::layout::key;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::number::parse_int;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::{Record, WHOLE_BYTES_MAX, chunk_bits};
 use crate::eval::walk::walk;
@@ -26,8 +27,6 @@ use crate::types::time_series::{self, Links};
 /// SWAPDB rewrites both databases in one write, which is built in memory. These limits are for both together.
 const SWAPPED_KEYS_MAX: u64 = 50_000;
 const SWAPPED_BYTES_MAX: usize = 32 << 20;
-const SWAP_TOO_LARGE: &str = "ERR SWAPDB rewrites both databases, which may have 50000 keys and 32 MiB together; let the clients \
-    SELECT the other database instead";
 
 /// `RENAME key newkey`
 pub(crate) fn rename(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -114,7 +113,7 @@ pub(crate) fn move_to(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 fn check_room(evaluation: &Evaluation<'_>, db: u8) -> Result<(), Stop> {
     let state = evaluation.context.state;
     if state.full.has(db) && !state.shared.quota_of(db).databases.has(evaluation.context.db) {
-        return Err(Stop::error(errors::FULL));
+        return Err(Stop::from(OwnError::Space));
     }
     Ok(())
 }
@@ -128,11 +127,11 @@ pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
         return Ok(Reply::OK);
     }
     if evaluation.view.key_count(one)? + evaluation.view.key_count(other)? > SWAPPED_KEYS_MAX {
-        return Err(Stop::error(SWAP_TOO_LARGE));
+        return Err(Stop::from(OwnError::SwapSize));
     }
     let mut bytes_left = SWAPPED_BYTES_MAX;
     let mut take = |bytes: usize| -> Result<(), Stop> {
-        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| Stop::error(SWAP_TOO_LARGE))?;
+        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| Stop::from(OwnError::SwapSize))?;
         Ok(())
     };
     let mut names = BTreeSet::new();

@@ -5,16 +5,17 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_call::{Caller, Erasure, Message, ScriptOptions, Subscribed};
+use dstore_call::{Caller, Erasure, Limits, Message, ScriptOptions, Subscribed};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply, absent, answer_command, help};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
 use crate::eval::block::Block;
-use crate::eval::context::{Context, Mode};
+use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::databases::DatabaseSet;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::need::Need;
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::{OwnError, discarded_script};
 use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
 use crate::handlers::handler;
@@ -86,36 +87,52 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         Err(Halt)
     }
 
+    /// Stops the script because of an error that Redis lacks, and says that none of it was executed.
+    fn discard<T>(&mut self, error: OwnError, text: &[u8]) -> Result<T, Halt> {
+        self.stop(Stop::own(error, discarded_script(text)))
+    }
+
     fn options(&self) -> Option<&ScriptOptions> {
         self.caller.as_deref().map(Caller::options)
     }
 
     fn has_room(&mut self) -> Result<(), Halt> {
         if self.block.has_too_many_events() {
-            return self.stop(Stop::error("ERR the script has too many keyspace events; nothing was done"));
+            return self.stop(Stop::own(
+                OwnError::ScriptChanges,
+                "ERR the script has too many keyspace events; nothing was done",
+            ));
         }
         if self.block.bytes_len() <= CHANGES_BYTES_MAX {
             let kept = self.evaluation.context.meter.keep(self.block.take_growth());
             return kept.or_else(|error| self.stop(Stop::View(error)));
         }
-        self.stop(Stop::error("ERR the changes of the script are too large for one log entry; nothing was done"))
+        self.stop(Stop::from(OwnError::ScriptChanges))
     }
 
     /// Looks up a command, or returns the error if scripts may not call it.
-    fn admit(&self, args: &[Bytes]) -> Result<&'static CommandSpec, Reply> {
-        let error = |text: &'static str| Err(Reply::error(text));
+    fn admit(&self, args: &[Bytes]) -> Result<&'static CommandSpec, Stop> {
+        let error = |text: &'static str| Err(Stop::error(text));
         let Some(spec) = CommandSpec::find(args) else {
-            let is_known = absent(args).is_some();
-            return error(if is_known { NOT_ALLOWED } else { "ERR Unknown Redis command called from script" });
+            return match absent(args) {
+                // Redis refuses the other absent commands too: in a script, or without cluster mode.
+                Some((name, _)) if name.eq_ignore_ascii_case("migrate") => {
+                    Err(Stop::own(OwnError::Unsupported, NOT_ALLOWED))
+                }
+                Some(_) => error(NOT_ALLOWED),
+                None => error("ERR Unknown Redis command called from script"),
+            };
         };
         if !spec.arity_allows(args.len()) {
             return error("ERR Wrong number of args calling Redis command from script");
         }
-        if spec.flags.has(CommandFlags::NOSCRIPT) {
+        if spec.id == CommandId::FtCursor {
+            return Err(Stop::own(OwnError::Unsupported, NOT_ALLOWED));
+        } else if spec.flags.has(CommandFlags::NOSCRIPT) {
             return error(NOT_ALLOWED);
         }
         if let Some(refusal) = self.user.as_ref().and_then(|user| lacks_right(user, spec, args, self.db)) {
-            return Err(refusal);
+            return Err(Stop::Reply(refusal));
         }
         if (spec.writes() || matches!(spec.id, CommandId::Publish | CommandId::SPublish)) && self.flags.no_writes {
             return error("ERR Write commands are not allowed from read-only scripts.");
@@ -129,7 +146,10 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             && !has_begun
             && let Some(oom) = state.refusal(spec, self.db)
         {
-            return Err(Reply::error(oom));
+            // Redis has only `maxmemory`, and refuses only a script's first write.
+            let has_own_quota = state.shared.database_quotas.all().iter().any(|quota| quota.databases.has(self.db));
+            let is_as_in_redis = state.full.has(self.db) && !has_own_quota && self.block.bytes_len() == 0;
+            return Err(if is_as_in_redis { Stop::Reply(Reply::error(oom)) } else { Stop::own(OwnError::Space, oom) });
         }
         Ok(spec)
     }
@@ -169,6 +189,9 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         // The script's own changes are read from memory but metered like other reads.
         let view = Metered { view: &self.block, meter: context.meter };
         let outcome = run(handler, Command { spec, args }, &view, self.block.within(context));
+        if let Ok(Outcome { own_error: Some(error), reply: Reply::Error(text), .. }) = &outcome {
+            return self.discard(*error, text);
+        }
         match outcome.map(|outcome| self.block.take(outcome)) {
             // The result is invalid: the script must be evaluated again at a later time.
             Ok(_) if self.block.needs_time() && matches!(mode, Mode::Read { .. }) => Err(Halt),
@@ -209,9 +232,16 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     /// The message is sent when the script's changes are committed. The reply counts those who listen now.
     fn publish(&mut self, kind: Subscribed, channel: &Bytes, payload: &Bytes) -> Result<Reply, Halt> {
         let (is_shard, meter) = (kind == Subscribed::Shard, self.evaluation.context.meter);
+        let Limits { pattern_bytes_max, value_bytes_max, .. } = *self.evaluation.context.limits;
+        if channel.len() > pattern_bytes_max {
+            let text = format!("ERR the name of a channel is longer than {pattern_bytes_max} bytes");
+            return self.discard(OwnError::PatternSize, text.as_bytes());
+        } else if payload.len() > value_bytes_max {
+            let text = format!("ERR the message is longer than {value_bytes_max} bytes");
+            return self.discard(OwnError::ValueSize, text.as_bytes());
+        }
         self.block.publish(Message { is_shard, channel: channel.clone(), payload: payload.clone() });
-        // A message to a longer name is dropped.
-        let caller = self.caller.as_ref().filter(|_| channel.len() <= self.evaluation.context.limits.pattern_bytes_max);
+        let caller = self.caller.as_ref();
         match caller.map_or(Ok(0), |caller| caller.subscribers().receivers(kind, channel, |work| meter.spend(work))) {
             Ok(receivers) => Ok(Reply::Integer(receivers.cast_signed())),
             Err(error) => self.stop(Stop::View(error)),
@@ -232,7 +262,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             return Ok(answer.clone());
         } else if !may_ask || args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>() > QUESTION_BYTES_MAX
         {
-            return Ok(Reply::error("ERR the script asks too much about the server"));
+            return self.discard(OwnError::ScriptQuestions, OwnError::ScriptQuestions.text().as_bytes());
         }
         self.evaluation.context.meter.note_script(|calls| calls.question = Some(args.to_vec()));
         self.stop(Stop::error(NOT_ALLOWED))
@@ -257,7 +287,9 @@ impl Host for ScriptHost<'_, '_> {
         self.spend(CALL_BYTES + bytes as u64)?;
         let spec = match self.admit(&args) {
             Ok(spec) => spec,
-            Err(refusal) => {
+            Err(Stop::Own(error, text)) => return self.discard(error, &text),
+            Err(stop @ (Stop::View(_) | Stop::NeedsTime)) => return self.stop(stop),
+            Err(Stop::Reply(refusal)) => {
                 if let (Some(spec), Reply::Error(error)) = (CommandSpec::find(&args), &refusal) {
                     self.evaluation.context.meter.note_script(|calls| calls.reject(spec.id, error));
                 }
@@ -290,7 +322,7 @@ impl Host for ScriptHost<'_, '_> {
 
     fn spend(&mut self, ns: u64) -> Result<(), Halt> {
         if self.caller.as_ref().is_some_and(|caller| caller.is_killed()) {
-            return self.stop(Stop::error("ERR Script killed by user with SCRIPT KILL... Its changes were dropped."));
+            return self.stop(Stop::from(OwnError::ScriptKilled));
         }
         self.evaluation.context.meter.spend(ns).or_else(|error| self.stop(Stop::View(error)))
     }
@@ -302,6 +334,10 @@ impl Host for ScriptHost<'_, '_> {
 
     fn random_seed(&mut self) -> u64 {
         self.evaluation.context.cursors.draw()
+    }
+
+    fn run_out_of_memory(&mut self) -> Result<(), Halt> {
+        self.discard(OwnError::ScriptMemory, OwnError::ScriptMemory.text().as_bytes())
     }
 
     fn restart(&mut self) {

@@ -12,6 +12,7 @@ use crate::eval::block::Block;
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Handler};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::run::run as run_command;
 
@@ -145,7 +146,7 @@ fn add(evaluation: &mut Evaluation<'_>, source: &Bytes, replaces: bool) -> Resul
     store::check(evaluation, source)?;
     let (Library { name, functions: new }, sha) = read(evaluation, source)?;
     if new.iter().map(|function| &function.name).chain([&name]).any(|name| name.len() > NAME_BYTES_MAX) {
-        return Err(Stop::error("ERR names of libraries and functions may have 255 bytes"));
+        return Err(Stop::own(OwnError::ScriptSize, "ERR names of libraries and functions may have 255 bytes"));
     }
     let at = key(Table::Libraries, name.as_bytes());
     let stored = evaluation.view.get(&at)?;
@@ -315,7 +316,9 @@ pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     let mut then = |handler: Handler, id: CommandId, args: &[Bytes]| {
         let command = Command { spec: CommandSpec::of(id), args };
         let outcome = run_command(handler, command, &block, block.within(evaluation.context.borrowed()))?;
+        let own_error = outcome.own_error;
         match block.take(outcome) {
+            Reply::Error(text) if let Some(error) = own_error => Err(Stop::own(error, text)),
             // As in Redis, names have quotes only when a library is loaded.
             Reply::Error(text) => Err(Stop::Reply(Reply::error(String::from_utf8_lossy(&text).replace('\'', "")))),
             _ => Ok(()),

@@ -1,7 +1,7 @@
 //! Scripts and functions: EVAL, FCALL and related commands. A script runs in its own [`Block`](crate::Block), so other clients
 //! see all of its changes at once. It may run several times, here or on other nodes, before its changes are committed.
 //!
-//! As in Redis, changes made before an error are kept.
+//! As in Redis, changes made before an error are kept. An [`OwnError`] drops them all, and the script cannot catch it.
 
 pub(crate) mod host;
 pub(crate) mod library;
@@ -18,6 +18,7 @@ use crate::eval::context::Mode;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 thread_local! {
@@ -88,7 +89,7 @@ fn run(
 /// Refuses a script or function with flags if the data has reached `maxmemory` and its flags do not allow it to run then.
 fn check_memory(evaluation: &Evaluation<'_>, flags: Flags) -> Result<(), Stop> {
     if evaluation.context.state.full.has(evaluation.context.db) && !flags.allow_oom && !flags.no_writes {
-        return Err(Stop::error(errors::FULL));
+        return Err(Stop::from(OwnError::Space));
     }
     Ok(())
 }
@@ -116,6 +117,7 @@ fn run_script(
 pub(crate) fn eval(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let given = keys_and_args(command.args)?;
     let source = &command.args[1];
+    store::check_size(source)?;
     let sha = sha_of(evaluation, source)?;
     let script = Script { sha: &sha, source };
     let header = compile(evaluation, script)?;
@@ -144,6 +146,7 @@ pub(crate) fn evalsha(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 /// `SCRIPT LOAD script`
 pub(crate) fn load_script(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let source = &command.args[2];
+    store::check_size(source)?;
     let sha = sha_of(evaluation, source)?;
     let script = Script { sha: &sha, source };
     compile(evaluation, script)?;
@@ -191,7 +194,7 @@ pub(crate) fn debug(_: &mut Evaluation<'_>, command: Command<'_>) -> Result<Repl
     if !command.args[2].eq_ignore_ascii_case(b"yes") && !command.args[2].eq_ignore_ascii_case(b"sync") {
         return Err(Stop::error("ERR Use SCRIPT DEBUG YES/SYNC/NO"));
     }
-    Err(Stop::error("ERR there is no debugger for scripts"))
+    Err(Stop::own(OwnError::Unsupported, "ERR there is no debugger for scripts"))
 }
 
 /// `SCRIPT KILL` and `FUNCTION KILL` inside MULTI. Outside of it, the gateway answers them.

@@ -9,6 +9,7 @@ use dstore_storage::layout::library::{Table, key, name, span};
 use crate::eval::change::Change;
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// Maximum number of scripts kept from EVAL without SCRIPT LOAD. Each further one replaces another, whose client then
@@ -38,9 +39,13 @@ pub(super) fn text(evaluation: &Evaluation<'_>, sha: &str) -> Result<Option<Byte
 /// Checks whether a text may be stored.
 pub(super) fn check(evaluation: &Evaluation<'_>, text: &[u8]) -> Result<(), Stop> {
     if !evaluation.context.state.features.has_streams {
-        return Err(Stop::error(errors::NO_SCRIPTS));
+        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_SCRIPTS));
     }
-    if text.len() > TEXT_BYTES_MAX { Err(Stop::error("ERR a script or library may have 4 MiB")) } else { Ok(()) }
+    check_size(text)
+}
+
+pub(super) fn check_size(text: &[u8]) -> Result<(), Stop> {
+    if text.len() > TEXT_BYTES_MAX { Err(Stop::from(OwnError::ScriptSize)) } else { Ok(()) }
 }
 
 /// Number of scripts stored from EVAL only.
@@ -56,10 +61,7 @@ fn put_evaluated(evaluation: &mut Evaluation<'_>, count: u32) {
 /// Stores a script that a client ran, so that EVALSHA finds it unless too many others follow.
 pub(super) fn remember(evaluation: &mut Evaluation<'_>, sha: &str, source: &Bytes) -> Result<(), Stop> {
     let at = key(Table::Scripts, sha.as_bytes());
-    if !evaluation.context.state.features.has_streams
-        || source.len() > TEXT_BYTES_MAX
-        || evaluation.view.get(&at)?.is_some()
-    {
+    if !evaluation.context.state.features.has_streams || evaluation.view.get(&at)?.is_some() {
         return Ok(());
     }
     let count = evaluated(evaluation)?;

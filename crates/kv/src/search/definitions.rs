@@ -16,6 +16,7 @@ use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::need::Need;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// The work to decode a byte of a definition.
@@ -49,7 +50,7 @@ pub(super) fn decode(
     IndexDefinition::decode_cached(stored, format, &evaluation.context.state.segments, charge).map_err(|error| {
         match error {
             Error::Stopped => ViewError::TooMuch.into(),
-            Error::Refused(_) => refusal(error),
+            Error::Refused(_) | Error::Unsupported(_) => refusal(error),
         }
     })
 }
@@ -92,7 +93,7 @@ fn store(evaluation: &mut Evaluation<'_>, mut index: IndexDefinition) -> Result<
     if evaluation.context.state.features.has_sections {
         index.set_initial_scan_cutoff(|| dividing_version(evaluation)).map_err(refusal)?;
     } else if index.has_shapes_or_chinese() {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     catalog::put(evaluation, index.name(), INDEX, &index.encode())?;
     Ok(Reply::OK)
@@ -108,7 +109,7 @@ pub(super) fn create(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     }
     let index = IndexDefinition::create(&command.args[1], &command.args[2..]).map_err(refusal)?;
     if index.prefixes().len() > PREFIXES_MAX {
-        return Err(Stop::Reply(Reply::error(format!("ERR an index may have {PREFIXES_MAX} prefixes"))));
+        return Err(Stop::own(OwnError::CatalogSize, format!("ERR an index may have {PREFIXES_MAX} prefixes")));
     }
     Rights::of(evaluation, command).check_prefixes(&index)?;
     store(evaluation, index)
@@ -300,7 +301,7 @@ pub(super) fn set_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
     )?;
     match resolve(evaluation, alias)? {
         Some(before) if before.name() == alias => {
-            return Err(Stop::error("Alias conflicts with an existing index name"));
+            return Err(Stop::own(OwnError::Unsupported, "Alias conflicts with an existing index name"));
         }
         Some(_) if command.spec.id == CommandId::FtAliasAdd => return Err(Stop::error("Alias already exists")),
         Some(before) => rights.check_prefixes(&before)?,

@@ -8,6 +8,7 @@ use super::reader::refusal;
 use super::rights::Rights;
 use crate::eval::catalog;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// The work to sort a byte of terms.
@@ -21,7 +22,7 @@ pub(super) fn named_in<'a>(evaluation: &Evaluation<'_>, command: Command<'a>) ->
     let names =
         command.args[3..].windows(3).filter(|words| words[0].eq_ignore_ascii_case(b"TERMS")).map(|words| &words[2]);
     if names.clone().count() > NAMED_MAX {
-        return Err(Stop::Reply(Reply::error(format!("ERR TERMS may be given {NAMED_MAX} times"))));
+        return Err(Stop::own(OwnError::SearchRequest, format!("ERR TERMS may be given {NAMED_MAX} times")));
     }
     names.map(|name| Ok((name, find(evaluation, command, name)?))).collect()
 }

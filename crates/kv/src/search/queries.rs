@@ -71,7 +71,9 @@ pub fn answer_shard_request(
     );
     let found = match documents.conclude(found) {
         Ok(found) => found,
-        Err(Stop::View(ViewError::TooMuch) | Stop::Reply(_) | Stop::NeedsTime) => return Ok(ShardResponse::default()),
+        Err(Stop::View(ViewError::TooMuch) | Stop::Reply(_) | Stop::Own(..) | Stop::NeedsTime) => {
+            return Ok(ShardResponse::default());
+        }
         Err(Stop::View(error)) => return Err(error),
     };
     let mut partial_result = if listed == 0 {

@@ -17,16 +17,14 @@ use dstore_storage::layout::key;
 use super::hashes::{self, Pairs};
 use super::manifest::user_key_at;
 use crate::eval::catalog::INDEXED_DB;
-use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::eval::walk::walk;
 use crate::types::json;
 
 const TOO_MUCH_MEMORY: &str = "ERR the search needs more memory than a reply may have; ask for fewer rows or fields";
-
-const TOO_MUCH_WORK: &str = "ERR the search takes too much work for the documents that it reads";
 
 /// A search may do this much work, about five seconds, and a multiple of what it costs to read its documents.
 const WORK_MAX: u64 = 5_000_000_000;
@@ -45,7 +43,8 @@ const NAMED_KEY_BYTES_MAX: usize = 256;
 pub(super) fn refusal(error: Error) -> Stop {
     match error {
         Error::Refused(text) => Stop::Reply(Reply::error(text)),
-        Error::Stopped => Stop::error(errors::BUG),
+        Error::Unsupported(text) => Stop::own(OwnError::SearchRequest, text),
+        Error::Stopped => Stop::from(OwnError::Bug),
     }
 }
 
@@ -148,6 +147,9 @@ impl<'a, 'e> Reader<'a, 'e> {
             (Some(Stop::Reply(Reply::Error(text))), Some(key)) => {
                 Err(Stop::Reply(Reply::error(format!("{}, at the key '{key}'", String::from_utf8_lossy(&text)))))
             }
+            (Some(Stop::Own(error, text)), Some(key)) => {
+                Err(Stop::own(error, format!("{}, at the key '{key}'", String::from_utf8_lossy(&text))))
+            }
             (Some(stop), _) => Err(stop),
             (None, _) => result.map_err(refusal),
         }
@@ -226,7 +228,8 @@ impl<'a, 'e> Reader<'a, 'e> {
             let hold = |bytes| self.check_document(bytes, FIELD_VALUES_BYTES_MAX);
             hashes::read(self.evaluation, slot, &head, fields, &hold).map(|pairs| pairs.map(Owned::Hash))
         };
-        let content = if let Err(Stop::Reply(_)) = content { Some(Owned::ExceedsLimits) } else { content? };
+        let content =
+            if let Err(Stop::Reply(_) | Stop::Own(..)) = content { Some(Owned::ExceedsLimits) } else { content? };
         Ok(content.map(|content| Loaded { head, content }))
     }
 
@@ -236,7 +239,7 @@ impl<'a, 'e> Reader<'a, 'e> {
         let head = record.head;
         let content = if self.kind == Kind::Json {
             let (selections, work) = json::select(self.evaluation, record, fields).map_err(|stop| match stop {
-                Stop::Reply(Reply::Error(text)) if text == json::TOO_MUCH_WORK => Stop::error(TOO_MUCH_WORK),
+                Stop::Own(OwnError::JsonWork, _) => Stop::from(OwnError::SearchCost),
                 other => other,
             })?;
             self.work.update(|total| total.saturating_add(work as u64));
@@ -252,7 +255,7 @@ impl<'a, 'e> Reader<'a, 'e> {
     fn check_document(&self, bytes: usize, bytes_max: usize) -> Result<(), Stop> {
         let context = &self.evaluation.context;
         if bytes > bytes_max.min(context.limits.reply_bytes_max) {
-            return Err(Stop::error(TOO_MUCH_MEMORY));
+            return Err(Stop::own(OwnError::SearchCost, TOO_MUCH_MEMORY));
         }
         Ok(context.meter.hold(self.held_bytes.get() + bytes)?)
     }
@@ -260,7 +263,7 @@ impl<'a, 'e> Reader<'a, 'e> {
     fn check_memory(&self, more_bytes: usize) -> Result<(), Stop> {
         let (bytes, context) = (self.held_bytes.get().saturating_add(more_bytes), &self.evaluation.context);
         if bytes > context.limits.reply_bytes_max {
-            return Err(Stop::error(TOO_MUCH_MEMORY));
+            return Err(Stop::own(OwnError::SearchCost, TOO_MUCH_MEMORY));
         }
         Ok(context.meter.hold(bytes)?)
     }
@@ -270,7 +273,7 @@ impl<'a, 'e> Reader<'a, 'e> {
         let reading = (self.evaluation.context.meter.spent() - self.spent_before).saturating_sub(self.work.get());
         let allowed =
             (reading + ROW_BYTES * self.rows.get()).saturating_mul(WORK_FOR_EACH_READ).saturating_add(WORK_MAX);
-        if self.work.get() > allowed { Err(Stop::error(TOO_MUCH_WORK)) } else { Ok(()) }
+        if self.work.get() > allowed { Err(Stop::from(OwnError::SearchCost)) } else { Ok(()) }
     }
 }
 

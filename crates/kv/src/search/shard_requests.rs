@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use super::reader::Reader;
 use crate::eval::error::ViewError;
-use crate::eval::errors;
+use crate::eval::own_error::OwnError;
 use crate::eval::remote::{RemoteRanges, ShardRequest};
 use crate::eval::stop::Stop;
 
@@ -116,7 +116,7 @@ fn further_pages(asked: &ShardRequest, bounds: &[Bytes]) -> Option<Vec<RowPage>>
 /// Reads the rows at an address that [`collect`] has returned.
 pub(super) fn read_rows(reader: &Reader<'_, '_>, address: &Bytes) -> Result<Bytes, Stop> {
     let (Ok(address), Some(remote)) = (RowsAddress::decode(address.clone()), reader.evaluation.view.remote()) else {
-        return Err(Stop::error(errors::BUG));
+        return Err(Stop::from(OwnError::Bug));
     };
     let answer = remote.ask(&address.range_start, address.shard_request)?;
     let rows = answer.and_then(|answer| answer.partial_result).ok_or(ViewError::NotHere)?.rows;

@@ -5,6 +5,7 @@ use dstore_rdb::{Dialect, Element, Packing, PayloadReader, RdbError, Shape, Valu
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
@@ -81,11 +82,11 @@ fn packing(limits: &Limits) -> Packing {
 
 /// The error reply for a payload that cannot be decoded.
 pub(super) fn refuse(error: RdbError) -> Stop {
-    Stop::error(match error {
-        RdbError::Version | RdbError::Checksum => BAD_PAYLOAD,
-        RdbError::TooLong(_) => errors::STRING_TOO_LONG,
-        _ => errors::BAD_FORMAT,
-    })
+    match error {
+        RdbError::Version | RdbError::Checksum => Stop::error(BAD_PAYLOAD),
+        RdbError::TooLong(_) => Stop::from(OwnError::ValueSize),
+        _ => Stop::error(errors::BAD_FORMAT),
+    }
 }
 
 /// An empty collection is not a valid value.

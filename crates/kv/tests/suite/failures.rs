@@ -156,3 +156,35 @@ fn a_record_that_no_build_wrote_is_named() {
     let swept = sweep(&data, &owner(), Stamp::from_ms(2), 0, 10);
     assert!(matches!(swept, Err(ViewError::Corrupt { reason: CorruptReason::ExpiryIndex, .. })));
 }
+
+#[test]
+fn a_malformed_entry_in_a_page_is_never_passed_over() {
+    let types = [
+        ("sadd k member#", "smembers k"),
+        ("hset k field# value", "hgetall k"),
+        ("zadd k # member#", "zrange k 0 -1"),
+        ("rpush k a-long-element-of-a-list-#", "lrange k 0 -1"),
+        ("xadd k #-1 field value", "xrange k - +"),
+        ("arset k # value#", "arscan k 0 9999"),
+        ("ts.add k #0 #.#", "ts.range k - +"),
+    ];
+    for (write, read) in types {
+        let (mut store, read) = (Store::new(1_000_000), words(read));
+        (1..1500).for_each(|number| _ = store.run(&words(&write.replace('#', &number.to_string()))));
+        let (spec, stamp) = (resolve(&read).unwrap(), store.next_stamp());
+        let whole = run(spec, &read, &store.data, stamp).unwrap().reply;
+        let is_page =
+            |name: &[u8], record: &Bytes| key::decode(name).is_ok_and(|it| !it.sub.is_empty()) && record.len() > 100;
+        let pages = Vec::from_iter(store.data.0.clone().into_iter().filter(|(name, record)| is_page(name, record)));
+        let mut found = 0;
+        for (name, page) in pages.iter().step_by(1 + pages.len() / 20) {
+            store.data.0.insert(name.clone(), page.slice(..page.len() - 2));
+            match run(spec, &read, &store.data, stamp) {
+                Ok(outcome) => assert!(outcome.reply == whole, "{write}: another reply without a part of {name:?}"),
+                Err(error) => found += usize::from(matches!(error, ViewError::Corrupt { .. })),
+            }
+            store.data.0.insert(name.clone(), page.clone());
+        }
+        assert!(found > 0, "{write}");
+    }
+}

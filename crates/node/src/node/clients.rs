@@ -71,6 +71,23 @@ impl<E: Engine> Node<E> {
         self.drain_gateway(self.now);
     }
 
+    /// The last step before a stop: tells the other nodes that their subscribers have missed nothing, if that is so. Returns whether
+    /// there are messages to send.
+    pub fn finish_messages(&mut self) -> bool {
+        if self.leads() {
+            return false;
+        }
+        self.gateway.finish_messages();
+        let before = self.outputs.len();
+        self.drain_gateway(self.now);
+        self.outputs.len() > before
+    }
+
+    /// A message for a peer was dropped, because the peer is away or slow.
+    pub fn handle_unsent(&mut self, peer: dstore_raft::NodeId, method: u32) {
+        self.gateway.handle_unsent(peer, method);
+    }
+
     /// Closes the session after its last reply and takes no further requests from it.
     pub fn hang_up(&mut self, id: SessionId) {
         self.gateway.hang_up(id);

@@ -427,6 +427,7 @@ impl<E: Engine> Node<E> {
                 FromGateway::Close { session } => Output::Close { session },
                 FromGateway::Pause { session } => Output::Pause { session },
                 FromGateway::Resume { session } => Output::Resume { session },
+                FromGateway::BufferInput { session, is_on } => Output::BufferInput { session, is_on },
                 FromGateway::Shutdown => Output::Shutdown,
                 FromGateway::Rdb(request) => Output::Rdb(request),
                 FromGateway::Send { to, method, body } => Output::Send { to, method, body },

@@ -9,6 +9,7 @@ use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_PUBSUB_LEVEL, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
 use dstore_wire::Now;
 use dstore_wire::channels::RangeTold;
@@ -140,6 +141,15 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         dstore_kv::declares_no_writes(command, code, |key| {
             self.ranges.engine().get(key).map_err(|error| self.process.fail(error.into())).ok()?
         })
+    }
+
+    fn may_have_scripts(&self) -> bool {
+        let has_any = |table| {
+            let found = crate::metadata::scan(self.ranges.engine(), library::span(table), 1, |_, _| Some(()));
+            found.map_err(|error| self.process.fail(error.into())).is_ok_and(|found| !found.is_empty())
+        };
+        // Scripts are stored with the ranges, so a node without a replica does not know.
+        self.ranges.user_ranges().next().is_none() || has_any(Table::Scripts) || has_any(Table::Functions)
     }
 
     fn long_work(&self) -> Vec<&dstore_wire::Batch> {

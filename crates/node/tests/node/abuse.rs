@@ -28,10 +28,8 @@ fn a_transaction_does_not_gather_what_the_node_tells_without_end() {
     driver.settle(client, "MULTI");
     (0..100).for_each(|_| _ = driver.settle(client, "COMMAND DOCS"));
     let replies = driver.settle(client, "EXEC");
-    assert!(
-        replies.ends_with("-ERR not executed: the replies of the transaction about this node are too large together")
-    );
-    assert!(replies.len() < 64 << 20, "{}", replies.len());
+    let why = "ERR the replies of the transaction about this node are too large together";
+    assert_eq!(replies, format!("-EXECABORT Transaction discarded because of: {why}"));
 }
 
 #[test]

@@ -20,6 +20,10 @@ fn too_many_items_are_added_in_chunks_unless_they_are_in_a_multi() {
         assert!(ask(&format!("CMS.INCRBY k {pairs}")) == format!("*4000{}", format!(" :{count}").repeat(4_000)));
     }
     let replies = ["MULTI", &format!("CMS.INCRBY k {pairs}"), "EXEC"].map(&mut ask);
-    assert!(replies[2].starts_with("*1 -ERR too many items"), "{}", replies[2]);
+    assert!(
+        replies[2].starts_with("-EXECABORT Transaction discarded because of: ERR too many items"),
+        "{}",
+        replies[2]
+    );
     assert!(ask("CMS.INFO k").ends_with("+count :8000"));
 }

@@ -3,6 +3,7 @@
 use crate::driver::Driver;
 use crate::driver::cluster::Cluster;
 use dstore_node::{SessionId, USER_RANGE};
+use dstore_raft::NodeId;
 
 #[test]
 fn messages_go_to_those_who_listen_and_to_nobody_else() {
@@ -242,4 +243,125 @@ fn a_leader_that_steps_down_sends_the_messages_of_its_own_clients() {
     cluster.end_delay();
     cluster.pass(20);
     assert_eq!((cluster.take_replies(1), heard(cluster)), (vec!["*2 :1 :1".to_owned()], vec!["once".to_owned()]));
+}
+
+/// Subscribes a new client of node 3 to each of these patterns.
+fn listeners<const N: usize>(cluster: &mut Cluster, patterns: [&str; N]) -> [SessionId; N] {
+    patterns.map(|pattern| {
+        let listener = cluster.connect(3);
+        cluster.request(3, listener, &format!("PSUBSCRIBE {pattern}"));
+        listener
+    })
+}
+
+/// Three connected nodes with keyspace events, of which the first leads. Returns a client of the first.
+fn cluster_with_events() -> (Cluster, SessionId) {
+    let mut cluster = Cluster::of_three();
+    (1..=3).for_each(|node| cluster.back(node));
+    let client = cluster.connect(1);
+    assert_eq!(cluster.request(1, client, "CONFIG SET notify-keyspace-events KA"), "+OK");
+    cluster.pass(100);
+    (cluster, client)
+}
+
+/// Ends the connection that one node has dialed to another.
+fn break_link(cluster: &mut Cluster, from: u64, to: u64) {
+    let now = cluster.now;
+    cluster.machine(from).node.handle_link(now, NodeId(to), false);
+}
+
+#[test]
+fn the_loss_of_a_leader_disconnects_those_who_could_have_missed_its_messages() {
+    let (mut cluster, _) = cluster_with_events();
+    let [of_events, of_news, _of_sentinel] = listeners(&mut cluster, ["__keyspace@0__:*", "news*", "+switch-*"]);
+    break_link(&mut cluster, 3, 2);
+    cluster.pass(200);
+    assert_eq!(cluster.machine(3).closed, [], "a follower has no events");
+    cluster.back(2);
+    cluster.machine(1).away = true;
+    break_link(&mut cluster, 3, 1);
+    cluster.pass(200);
+    assert_eq!(cluster.machine(3).closed, [of_events]);
+    // The lost leader may have run a script that this node hears of only now.
+    cluster.until("another node leads", |cluster| cluster.leader(USER_RANGE).is_some_and(|leader| leader != 1));
+    let client = cluster.connect(2);
+    cluster.request(2, client, "EVAL return(1) 0");
+    cluster.pass(1500);
+    assert_eq!(cluster.machine(3).closed, [of_events, of_news]);
+}
+
+#[test]
+fn a_leader_that_steps_down_before_it_has_sent_an_event_disconnects_its_subscribers() {
+    let (mut cluster, client) = cluster_with_events();
+    let [of_key, _of_other_key] = listeners(&mut cluster, ["__keyspace@0__:k", "__keyspace@0__:other"]);
+    cluster.machine(1).disk_stands_still = true;
+    cluster.delay(3, 1);
+    cluster.send(1, client, "SET k v");
+    cluster.pass(2);
+    cluster.machine(1).away = true;
+    // Only the leader notices that its connection is broken.
+    break_link(&mut cluster, 1, 3);
+    cluster.until("another node leads", |cluster| cluster.leader(USER_RANGE).is_some_and(|leader| leader != 1));
+    cluster.machine(1).disk_stands_still = false;
+    cluster.back(1);
+    cluster.end_delay();
+    cluster.pass(1500);
+    assert_eq!(cluster.take_replies(1), ["+OK"]);
+    assert_eq!(cluster.machine(3).closed, [of_key]);
+}
+
+#[test]
+fn a_message_that_was_on_its_way_or_had_no_known_subscriber_when_a_connection_broke_is_reported() {
+    for is_on_its_way in [true, false] {
+        let (mut cluster, _) = cluster_with_events();
+        let [early] = listeners(&mut cluster, ["early"]);
+        let sender = cluster.connect(2);
+        cluster.machine(3).away = true;
+        if is_on_its_way {
+            assert_eq!(cluster.request(2, sender, "PUBLISH early 1"), ":1");
+        }
+        break_link(&mut cluster, 2, 3);
+        let late = cluster.connect(3);
+        cluster.send(3, late, "SUBSCRIBE late");
+        assert_eq!(cluster.request(2, sender, "PUBLISH late 1"), ":0");
+        cluster.pass(5);
+        cluster.back(3);
+        cluster.pass(100);
+        let expected = if is_on_its_way { vec![early, late] } else { vec![late] };
+        assert_eq!(cluster.machine(3).closed, expected);
+    }
+}
+
+#[test]
+fn the_event_of_a_long_key_arrives() {
+    let (mut cluster, client) = cluster_with_events();
+    listeners(&mut cluster, ["__keyspace@0__:*"]);
+    cluster.request(1, client, &format!("SET {} v", "k".repeat(2000)));
+    cluster.pass(5);
+    assert_eq!(heard(&mut cluster), ["set"]);
+}
+
+#[test]
+fn exec_is_answered_when_all_nodes_have_confirmed_its_pause() {
+    for has_write in [false, true] {
+        let (mut cluster, client) = cluster_with_events();
+        let first = if has_write { "SET k v" } else { "SELECT 0" };
+        for line in ["MULTI", first, "CLIENT PAUSE 100000 WRITE"] {
+            cluster.request(1, client, line);
+        }
+        cluster.machine(3).away = true;
+        let reply = cluster.request(1, client, "EXEC");
+        assert_eq!(reply, "*2 +OK -ERR 1 of the nodes did not confirm; it is in effect at the others");
+        cluster.back(3);
+        for line in ["MULTI", "CLIENT PAUSE 100000 WRITE"] {
+            cluster.request(1, client, line);
+        }
+        assert_eq!(cluster.request(1, client, "EXEC"), "*1 +OK");
+        for node in 1..=3 {
+            let writer = cluster.connect(node);
+            cluster.send(node, writer, "SET k other");
+            cluster.pass(20);
+            assert!(cluster.take_replies(node).is_empty(), "node {node}");
+        }
+    }
 }

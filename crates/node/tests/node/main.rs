@@ -32,6 +32,7 @@ mod non_members;
 mod notifications;
 mod operations;
 mod order;
+mod own_errors;
 mod passwords;
 mod placement;
 mod primary;

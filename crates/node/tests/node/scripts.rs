@@ -58,7 +58,7 @@ fn a_script_asks_the_node_of_its_client_and_takes_effect_once() {
         assert_eq!(client.say(cluster, long), ":7");
         let many = |count| format!("EVAL for\ti=1,{count}\tdo\tredis.call('slowlog','get',i)end 1 n");
         assert_eq!(client.say(cluster, &many(16)), "$-1");
-        assert!(client.say(cluster, &many(17)).starts_with("-ERR the script asks too much"));
+        assert!(client.say(cluster, &many(17)).ends_with("ERR the script asks too much about the server"));
     });
 }
 

@@ -17,8 +17,8 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, NO_REDIS_8, Need, Outcome, OverflowView,
-    RangeState, ScriptCalls, View, ViewError, Wanted,
+    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, RangeState,
+    ScriptCalls, View, ViewError, Wanted,
 };
 use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
@@ -63,14 +63,14 @@ impl Settings {
     fn space_refusal(&self, work: &Work) -> Option<Reply> {
         let oom = work.commands().iter().find_map(|command| self.state.refusal(command.spec, command.db))?;
         Some(match work {
-            Work::Block { .. } => discarded_transaction(&oom),
+            Work::Block { .. } => discarded_transaction(oom.as_bytes()),
             _ => Reply::error(oom),
         })
     }
 }
 
-fn discarded_transaction(error: &str) -> Reply {
-    Reply::error(format!("EXECABORT Transaction discarded because of: {error}"))
+fn discarded_transaction(error: &[u8]) -> Reply {
+    Reply::Error([b"EXECABORT Transaction discarded because of: ", error].concat().into())
 }
 
 /// The outcome of one attempt to run a command, MULTI block or WATCH on the event loop: its result, or the reason to
@@ -200,7 +200,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates the commands of a MULTI block in order, so that each sees the changes of the earlier ones. Returns an array of their
-    /// replies. If the replies are too large, or a command needs a higher feature level, returns one error and discards all changes.
+    /// replies. If the replies are too large, or a command fails with an error that Redis lacks, returns one error and discards all changes.
     pub(crate) fn evaluate_multi(
         &mut self,
         commands: &[Command],
@@ -236,9 +236,8 @@ impl<'a> Evaluator<'a> {
             if self.meter.has_question() {
                 return Ok(Outcome::unchanged(reply));
             }
-            // The gateway has queued the command by the level that it knew, and that may be ahead of the level here.
-            if matches!(&reply, Reply::Error(text) if text.starts_with(NO_REDIS_8.as_bytes())) {
-                return Ok(Outcome::unchanged(discarded_transaction(NO_REDIS_8)));
+            if let (own_error @ Some(_), Reply::Error(text)) = (block.own_error(), &reply) {
+                return Ok(Outcome { own_error, ..Outcome::unchanged(discarded_transaction(text)) });
             }
             let bytes = reply.bytes_len();
             reply_bytes += bytes;
@@ -345,6 +344,10 @@ impl<'a> Evaluator<'a> {
             let outcome = self.evaluate_command(command, view, mode)?;
             if outcome.needs_time {
                 return Ok(None);
+            }
+            if let (Some(_), Reply::Error(text)) = (outcome.own_error, &outcome.reply) {
+                events.clear();
+                return Ok(Some(Done::Reply(discarded_transaction(text))));
             }
             events.extend(outcome.messages);
             reply_bytes += outcome.reply.bytes_len();

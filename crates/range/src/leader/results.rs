@@ -7,7 +7,7 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex, Position};
 use dstore_wire::waits::Cause;
-use dstore_wire::{Done, Outgoing, Refused, planted};
+use dstore_wire::{Done, Outgoing, Refused, Told, planted};
 
 use crate::job::Token;
 use crate::replica::Replica;
@@ -45,7 +45,8 @@ struct ProposedEntry {
     /// The number of results that wait for this entry.
     results: usize,
     /// The Pub/Sub messages to publish once the entry is applied. The log does not contain them. After a leader change, the new leader can
-    /// [recreate](dstore_wire::Request::copies) only the messages of PUBLISH commands, from the retried request.
+    /// [recreate](dstore_wire::Request::copies) only the messages of PUBLISH commands, from the retried request. The subscribers of the
+    /// others are disconnected.
     messages: Vec<Outgoing>,
 }
 
@@ -133,7 +134,8 @@ impl PendingResults {
     /// Handles the unsent command results when the leader steps down. Requests from other nodes are refused, and those nodes retry at the
     /// next leader. Results for this node's clients move to `unresolved` until the log shows whether their writes committed.
     pub(super) fn handle_step_down(mut self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
-        for ProposedEntry { position, results, .. } in self.sealed {
+        for ProposedEntry { position, results, messages } in self.sealed {
+            report_lost(messages, self.results.iter().take(results), scheduler);
             for result in self.results.drain(..results) {
                 if result.task.is_from_local_client() {
                     unresolved.0.push((position, result));
@@ -145,6 +147,26 @@ impl PendingResults {
         // A batch with no proposed entry has had no effect. If only some of its writes were proposed, its outcome is unknown.
         for PendingResult { begun, task, .. } in self.results.into_iter().chain(self.unconfirmed.into_values()) {
             scheduler.refuse(task, if begun.is_some() { Refused::Lost } else { Refused::NotLeader });
+        }
+    }
+}
+
+/// Tells the gateway which of an entry's messages are lost at a step-down: all but those that are sent again with these results.
+fn report_lost<'a>(
+    messages: Vec<Outgoing>,
+    results: impl Iterator<Item = &'a PendingResult>,
+    scheduler: &mut Scheduler,
+) {
+    let mut copies = BTreeMap::<_, usize>::new();
+    for PendingResult { task, done, .. } in results {
+        for Outgoing { message, .. } in done.iter().enumerate().flat_map(|(at, done)| task.request.copies(at, done)) {
+            *copies.entry((message.is_shard, message.channel)).or_default() += 1;
+        }
+    }
+    for Outgoing { message, .. } in messages {
+        match copies.get_mut(&(message.is_shard, message.channel.clone())) {
+            Some(left @ 1..) => *left -= 1,
+            _ => scheduler.notify_gateway(Told::Lost(Box::new(message))),
         }
     }
 }

@@ -25,6 +25,7 @@ use std::fmt;
 pub use self::entry::{Entry, Text};
 use self::entry::{back_length_at, read};
 use crate::integer::parse_i64;
+use crate::malformed::malformed;
 
 /// Total bytes and number of entries.
 const HEADER_BYTES: usize = 6;
@@ -114,10 +115,12 @@ impl<'a> Listpack<'a> {
     ///
     /// # Panics
     ///
-    /// When they are none; so do its methods, when they meet what is wrong.
+    /// With [`Malformed`](crate::Malformed) when they are none; so do its methods, when they meet what is wrong.
     #[inline]
     pub fn trusted(bytes: &'a [u8]) -> Listpack<'a> {
-        assert!(is_framed(bytes), "{} trusted bytes are no listpack", bytes.len());
+        if !is_framed(bytes) {
+            malformed();
+        }
         Listpack { bytes }
     }
 
@@ -173,7 +176,7 @@ impl<'a> Listpack<'a> {
     fn read(self, position: Position) -> (Entry<'a>, Position) {
         match read(self.bytes, position.0) {
             Some((entry, next)) => (entry, Position(next)),
-            None => panic!("a trusted listpack is malformed at byte {}", position.0),
+            None => malformed(),
         }
     }
 
@@ -183,9 +186,8 @@ impl<'a> Listpack<'a> {
         if position.0 <= HEADER_BYTES {
             return None;
         }
-        let (length, length_bytes) =
-            back_length_at(self.bytes, position.0).expect("a trusted listpack can be walked backward");
-        Some(Position(position.0 - length_bytes - length))
+        let (length, length_bytes) = back_length_at(self.bytes, position.0).unwrap_or_else(|| malformed());
+        Some(Position(position.0.checked_sub(length_bytes + length).unwrap_or_else(|| malformed())))
     }
 
     /// The position of the entry with this number, counted from 0; found from the nearer end.

@@ -133,6 +133,8 @@ impl CompressedChunk {
 /// Decodes the samples of a chunk, oldest first. Any bytes give some samples: missing bits count as zeros.
 #[derive(Clone, Debug)]
 pub struct ChunkReader<'a> {
+    /// A sample that ends behind this bit is malformed.
+    position_max: usize,
     bytes: &'a [u8],
     position: usize,
     left: u64,
@@ -143,7 +145,23 @@ pub struct ChunkReader<'a> {
 impl<'a> ChunkReader<'a> {
     /// Reads `count` samples: `first`, and those in `bytes`.
     pub fn new(count: u64, first: Sample, bytes: &'a [u8]) -> ChunkReader<'a> {
-        ChunkReader { bytes, position: 0, left: count, is_at_first: true, state: ChunkState::after(first) }
+        ChunkReader {
+            position_max: usize::MAX,
+            bytes,
+            position: 0,
+            left: count,
+            is_at_first: true,
+            state: ChunkState::after(first),
+        }
+    }
+
+    /// The same for bits that are known to have `count` samples.
+    ///
+    /// # Panics
+    ///
+    /// The iteration does, with [`Malformed`](crate::Malformed), if the bits end earlier.
+    pub fn trusted(count: u64, first: Sample, bytes: &'a [u8]) -> ChunkReader<'a> {
+        ChunkReader { position_max: 8 * bytes.len(), ..ChunkReader::new(count, first, bytes) }
     }
 
     /// The number of bits that were read.
@@ -205,6 +223,9 @@ impl Iterator for ChunkReader<'_> {
             let time_ms = self.state.last.time_ms.wrapping_add(self.state.distance_ms);
             let value = f64::from_bits(self.state.last.value.to_bits() ^ self.take_xor());
             self.state.last = Sample { time_ms, value };
+            if self.position > self.position_max {
+                crate::malformed::malformed();
+            }
         }
         Some(self.state.last)
     }

@@ -67,7 +67,7 @@ impl IndexDefinition {
         }
         match uses_texts(self, command, args, &ScopedBudget::new(budget)) {
             // The command reports the error itself.
-            Err(Error::Refused(_)) => Ok(true),
+            Err(Error::Refused(_) | Error::Unsupported(_)) => Ok(true),
             result => result,
         }
     }

@@ -7,7 +7,7 @@ use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::ScopedBudget;
 use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Content, Documents};
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::numbers::parse_float;
@@ -62,7 +62,7 @@ impl AddArguments {
                         addition.store_option_as_hash_field(&option, options.language_field.as_ref(), name)?;
                     }
                 }
-                "IF" => return refuse("IF is not supported: use WATCH or a script"),
+                "IF" => return unsupported("IF is not supported: use WATCH or a script"),
                 _ => return refuse(format!("Unknown keyword `{}` provided", excerpt(word))),
             }
         }

@@ -41,7 +41,7 @@ impl Filter {
         }
         match self.0.evaluate(&|position| values[position].as_ref().map(ValueRef::Value), budget) {
             Ok(value) => Ok(value.is_true()),
-            Err(Error::Refused(_)) => Ok(false),
+            Err(Error::Refused(_) | Error::Unsupported(_)) => Ok(false),
             Err(Error::Stopped) => Err(Error::Stopped),
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::functions::{Function, Implementation};
 use super::lexer::{Lexer, Token, unescaped};
 use super::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, Expression, MATCHED_TERMS_PROPERTY, Node, Operator, Value};
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 
 /// How tightly operators bind. As in Redis, `&&` binds no tighter than `||`, and `!` negates a whole comparison.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl Operator {
 impl Expression {
     pub(crate) fn parse(text: &[u8]) -> Result<Expression, Error> {
         if text.len() > EXPRESSION_BYTES_MAX {
-            return refuse(format!("An expression is limited to {EXPRESSION_BYTES_MAX} bytes"));
+            return unsupported(format!("An expression is limited to {EXPRESSION_BYTES_MAX} bytes"));
         }
         let mut parser =
             Parser { lexer: Lexer::new(text), depth: 0, properties: Vec::new(), positions: BTreeMap::new() };
@@ -62,7 +62,7 @@ impl Parser<'_> {
     /// function, so it enforces the depth limit.
     fn parse_with_precedence(&mut self, lowest: Precedence) -> Result<Node, Error> {
         if self.depth > EXPRESSION_DEPTH_MAX {
-            return refuse(format!("An expression is limited to a depth of {EXPRESSION_DEPTH_MAX}"));
+            return unsupported(format!("An expression is limited to a depth of {EXPRESSION_DEPTH_MAX}"));
         }
         self.depth += 1;
         let first = self.parse_operand()?;

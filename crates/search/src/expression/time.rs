@@ -9,7 +9,7 @@ use super::Value;
 use super::functions::Call;
 use super::strftime::format_time;
 use super::strptime::parse_unix_seconds;
-use crate::error::{Error, refuse};
+use crate::error::{Error, unsupported};
 
 const DEFAULT_FORMAT: &str = "%FT%TZ";
 /// The maximum length of a time format string, in bytes. This also bounds the length of the formatted time, although padding can make that
@@ -36,7 +36,7 @@ pub(super) fn apply_calendar_fn(seconds: Option<f64>, part: CalendarFn) -> Value
 fn time_format_argument<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
     let format = call.text_argument_or(1, DEFAULT_FORMAT)?;
     if format.len() > TIME_FORMAT_BYTES_MAX {
-        return refuse(format!("A format of times is limited to {TIME_FORMAT_BYTES_MAX} bytes"));
+        return unsupported(format!("A format of times is limited to {TIME_FORMAT_BYTES_MAX} bytes"));
     }
     call.budget.spend(200 + 30 * format.len())?;
     Ok(format)

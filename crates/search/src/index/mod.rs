@@ -32,7 +32,7 @@ use crate::arguments::{Arguments, FloatIntegers, OptionError, uppercase_keyword}
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
 use crate::documents::fields::FieldsToLoad;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::expression::Filter;
 use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
 use crate::index::skips::{DefinitionPartId, InitialScanSkips};
@@ -148,7 +148,7 @@ impl IndexOptions {
                 "ASYNC" => {}
                 "INDEXALL" => _ = args.next_choice(&["ENABLE", "DISABLE"], |name| name).map_err(invalid)?,
                 "TEMPORARY" => {
-                    return refuse("TEMPORARY is not supported: let the documents expire, and drop the index");
+                    return unsupported("TEMPORARY is not supported: let the documents expire, and drop the index");
                 }
                 _ => return refuse(format!("Unknown argument `{}`", excerpt(word))),
             }
@@ -503,14 +503,14 @@ fn check_command_size(word_lengths: impl Iterator<Item = usize>) -> Result<(), E
 
 fn check_definition_size(stored_bytes: usize) -> Result<(), Error> {
     if stored_bytes > DEFINITION_BYTES_MAX {
-        return refuse(format!("The definition of an index is limited to {DEFINITION_BYTES_MAX} bytes"));
+        return unsupported(format!("The definition of an index is limited to {DEFINITION_BYTES_MAX} bytes"));
     }
     Ok(())
 }
 
 fn check_name_length(name: &[u8]) -> Result<(), Error> {
     if name.len() > NAME_BYTES_MAX {
-        return refuse(format!("A name is limited to {NAME_BYTES_MAX} bytes"));
+        return unsupported(format!("A name is limited to {NAME_BYTES_MAX} bytes"));
     }
     Ok(())
 }

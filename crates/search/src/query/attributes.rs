@@ -7,7 +7,7 @@ use super::parser::{ParseResult, Parser};
 use super::{Condition, KnnClause, Node, Proximity, VectorClause, VectorFilterPolicy};
 use crate::arguments::uppercase_keyword;
 use crate::collector::partial_result::VectorSearchKind;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::numbers::{parse_float, parse_integer};
 use crate::schema::{Algorithm, FieldKind};
 
@@ -168,7 +168,7 @@ impl<'a> Parser<'a> {
             return refuse(format!("Property `{shown}` specified more than once"));
         }
         if self.distance_names.len() == DISTANCE_ALIASES_MAX {
-            return refuse(format!("A query is limited to {DISTANCE_ALIASES_MAX} named distances"));
+            return unsupported(format!("A query is limited to {DISTANCE_ALIASES_MAX} named distances"));
         }
         clause.yields = Some(self.distance_names.len());
         self.distance_names.push(name);

@@ -3,7 +3,7 @@
 use super::lexer::{Token, unescaped};
 use super::parser::{Operator, ParseResult, Parser, join_operands, phrase_node};
 use super::{Condition, Node};
-use crate::error::{Error, refuse};
+use crate::error::{Error, unsupported};
 use crate::tokenizer::{Language, Pattern, PatternKind, is_han, word_ranges};
 
 fn count_han_characters(word: &[u8]) -> usize {
@@ -84,7 +84,7 @@ impl Parser<'_> {
             });
         }
         if matches!(kind, PatternKind::Wildcard | PatternKind::Fuzzy(_)) || text.iter().any(u8::is_ascii) {
-            return refuse("A Chinese pattern must be a prefix, suffix or infix of only Chinese characters");
+            return unsupported("A Chinese pattern must be a prefix, suffix or infix of only Chinese characters");
         }
         self.chinese_phrase_node(&text)
     }

@@ -4,7 +4,7 @@
 use super::parser::QUERY_LEAF_COST;
 use super::{Condition, Node, Query, TermSetQuery};
 use crate::budget::Budget;
-use crate::error::{Error, refuse};
+use crate::error::{Error, refuse, unsupported};
 use crate::index::IndexDefinition;
 use crate::schema::FieldMask;
 use crate::tokenizer::{
@@ -19,7 +19,7 @@ pub(super) fn expand_query_terms(index: &IndexDefinition, query: &mut Query, bud
     let Query { root, probes, options, .. } = query;
     let is_too_long = |pattern: &Pattern| pattern.kind != PatternKind::Exact && pattern.text.len() > PATTERN_BYTES_MAX;
     if probes.iter().flat_map(|probe| &probe.patterns).any(is_too_long) {
-        return refuse(format!("A pattern is limited to {PATTERN_BYTES_MAX} bytes"));
+        return unsupported(format!("A pattern is limited to {PATTERN_BYTES_MAX} bytes"));
     }
     let masks = options.in_fields.iter().map(|name| index.schema.field(name).map_or(0, |field| field.mask));
     let fields = masks.reduce(|all, mask| all | mask).unwrap_or(FieldMask::MAX);

@@ -17,7 +17,7 @@ pub(crate) use tree::{
 };
 
 use crate::budget::Budget;
-use crate::error::{Error, refuse};
+use crate::error::{Error, unsupported};
 use crate::index::IndexDefinition;
 
 /// The maximum length of a query string: enough for 20,000 UUIDs as tags.
@@ -45,7 +45,7 @@ impl Query {
         budget: &dyn Budget,
     ) -> Result<Query, Error> {
         if text.len() > QUERY_BYTES_MAX {
-            return refuse(format!("A query is limited to {QUERY_BYTES_MAX} bytes"));
+            return unsupported(format!("A query is limited to {QUERY_BYTES_MAX} bytes"));
         }
         budget.spend(20 * text.len() + 10 * options.clone_heap_bytes())?;
         let mut query = parser::Parser::new(index, text, options, budget).parse_query()?;

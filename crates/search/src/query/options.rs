@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::tree::{Bound, Interval, Proximity};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::geo::{Circle, Point};
 use crate::tokenizer::{Language, Pattern, PatternKind};
 
@@ -170,7 +170,7 @@ impl QueryOptions {
             }
             "EXPANDER" => match uppercase_keyword(rest.next_value().map_err(invalid)?).as_str() {
                 "DEFAULT" | "SBSTEM" | "SYNONYM" | "PHONETIC" => {}
-                _ => return refuse("Custom expanders are not supported"),
+                _ => return unsupported("Custom expanders are not supported"),
             },
             "SCORER" => self.scorer = Scorer::parse(rest.next_value().map_err(invalid)?)?,
             "BM25STD_TANH_FACTOR" => self.tanh_factor = rest.next_positive().map_err(invalid)? as f64,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::lexer::{Atom, Lexer, Token, unescaped};
 use super::{Condition, Node, Proximity, QUERY_DEPTH_MAX, Query, QueryOptions, TermSetQuery};
 use crate::budget::Budget;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, unsupported};
 use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
@@ -340,7 +340,7 @@ pub(super) fn join_operands(operator: Operator, mut parts: Vec<Node>) -> ParseRe
 
 fn check_depth(depth: usize) -> Result<(), Error> {
     if depth > QUERY_DEPTH_MAX {
-        return refuse(format!("A query is limited to {QUERY_DEPTH_MAX} levels of nesting"));
+        return unsupported(format!("A query is limited to {QUERY_DEPTH_MAX} levels of nesting"));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use dstore_vectors::Metric;
 
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::distance::ScalarType;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 
 /// The maximum number of elements in a vector. It leaves ample room, since large embeddings have about 4,096.
 pub const DIMENSIONS_MAX: usize = 32_768;
@@ -126,7 +126,7 @@ impl VectorOptions {
             }
         }
         if dimensions > Some(DIMENSIONS_MAX) {
-            return refuse(format!("A vector is limited to {DIMENSIONS_MAX} dimensions"));
+            return unsupported(format!("A vector is limited to {DIMENSIONS_MAX} dimensions"));
         }
         let missing = |option| {
             Error::Refused(format!(

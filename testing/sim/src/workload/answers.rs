@@ -83,7 +83,7 @@ impl Answers {
             Reply::Array(parts) if parts.len() == self.parts => parts,
             _ => return Err(format!("{} commands cannot be answered like this", self.parts)),
         };
-        // A full disk refuses the command of a script, and the rest of the block is done.
+        // As in Redis, `maxmemory` refuses the command of a script, and the rest of the block is done.
         let is_refused =
             |part: &Reply| values.scripts && matches!(part, Reply::Error(text) if text.starts_with(b"OOM "));
         if let Some(error) = parts.iter().find(|part| matches!(part, Reply::Error(_)) && !is_refused(part)) {

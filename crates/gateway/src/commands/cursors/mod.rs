@@ -292,6 +292,15 @@ impl Cursors {
         false
     }
 
+    /// Whether a read in a session's MULTI needs rows that [`Cursors::prefetch`] could not load.
+    pub(crate) fn lacks_queued_rows(&mut self, session: &Session) -> bool {
+        !self.leased.is_empty()
+            && self.queued_reads(session).into_iter().any(|(id, rows)| {
+                let spooled = self.all.get_mut(&id).and_then(|cursor| cursor.spooled.as_mut());
+                spooled.is_some_and(|spooled| !spooled.has_rows(rows))
+            })
+    }
+
     /// How many rows a session's MULTI will read from each cursor.
     fn queued_reads(&self, session: &Session) -> BTreeMap<u64, usize> {
         let (mut totals, mut page_sizes) = (BTreeMap::<u64, usize>::new(), BTreeMap::new());

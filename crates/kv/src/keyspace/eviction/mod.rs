@@ -81,7 +81,7 @@ pub fn evict<'a>(view: &'a dyn View, context: Context<'a>, wanted: Wanted<'_>) -
         match remove(&mut evaluation, candidate, &wanted, &mut done) {
             Err(Stop::View(ViewError::NotInMemory)) if done.passed > 0 => break,
             Err(Stop::View(error)) => return Err(error),
-            Ok(()) | Err(Stop::Reply(_) | Stop::NeedsTime) => done.passed += 1,
+            Ok(()) | Err(Stop::Reply(_) | Stop::Own(..) | Stop::NeedsTime) => done.passed += 1,
         }
     }
     done.outcome.changes = evaluation.changes;

@@ -57,9 +57,10 @@ pub(super) fn with_metered_reader<T>(
 /// Succeeds if work has stopped because its section is damaged. That section can be built again, so the node need not stop.
 pub(super) fn blame_section(stop: Stop) -> Result<(), ViewError> {
     match stop {
-        Stop::Reply(_) | Stop::NeedsTime | Stop::View(ViewError::Corrupt { reason: CorruptReason::Section, .. }) => {
-            Ok(())
-        }
+        Stop::Reply(_)
+        | Stop::Own(..)
+        | Stop::NeedsTime
+        | Stop::View(ViewError::Corrupt { reason: CorruptReason::Section, .. }) => Ok(()),
         Stop::View(error) => Err(error),
     }
 }

@@ -7,6 +7,7 @@ use dstore_rdb::{ArrayHeader, ArrayPart, ArrayReader, ArrayWriter};
 use super::{Array, ELEMENT_WORK, Filler, Span};
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::descriptor::Descriptor;
@@ -48,7 +49,7 @@ fn restore(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
     if !evaluation.context.state.features.has_arrays_and_time_series {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     let (mut array, mut filler) = (Array::new(slot, expires_at_ms), Filler::default());
     let mut reader = ArrayReader::new(evaluation.context.limits.value_bytes_max);

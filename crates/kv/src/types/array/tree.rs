@@ -19,7 +19,7 @@ use dstore_rdb::{Decimal, array_float_text};
 use smallvec::SmallVec;
 
 use super::leaf::{self, ENTRY_OVERHEAD_BYTES_MAX, Entries, LeafWriter, Stored};
-use crate::eval::error::ViewError;
+use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::stop::Stop;
 use crate::types::collection::SMALL_BYTES_MAX;
 use crate::types::collection::records::{Records, Table};
@@ -171,10 +171,23 @@ impl<'a> Tree<'a> {
 
     /// Moves the elements of a tree without records into these.
     pub(super) fn move_to(&mut self, records: Records<'a>) -> Result<(), Stop> {
+        self.check_leaf(&self.root)?;
         let small = std::mem::replace(self, Tree::in_records(records));
         let edit = |(index, stored)| Edit { start: index, end: index + 1, value: Some(stored) };
         let edits = Vec::from_iter(Entries::new(&small.root).map(edit));
         self.edit(&edits, true, &mut |_, _| {})
+    }
+
+    /// The error for a malformed leaf.
+    fn corruption(&self) -> ViewError {
+        self.records.as_ref().map_or_else(|| ViewError::corrupt(&[], CorruptReason::Collection), Records::corruption)
+    }
+
+    /// Fails if a leaf has a malformed entry. A rewrite would drop or misplace the entries behind it.
+    fn check_leaf(&self, leaf: &[u8]) -> Result<(), ViewError> {
+        let mut entries = Entries::new(leaf);
+        while entries.next().is_some() {}
+        if entries.is_at_end() { Ok(()) } else { Err(self.corruption()) }
     }
 
     /// The node at this height that a link leads to.
@@ -225,7 +238,9 @@ impl<'a> Tree<'a> {
             let links = links_of(below.as_ref().unwrap_or(&self.root));
             below = Some(self.child(&links[position(links, index)], height)?);
         }
-        match Entries::new(below.as_ref().unwrap_or(&self.root)).find(|(found, _)| *found >= index) {
+        let mut entries = Entries::new(below.as_ref().unwrap_or(&self.root));
+        match entries.find(|(found, _)| *found >= index) {
+            None if !entries.is_at_end() => Err(self.corruption()),
             Some((found, Stored::Long(_))) if found == index => self.long_value(index).map(Some),
             Some((found, stored)) if found == index => self.with_text(index, stored, Bytes::copy_from_slice).map(Some),
             _ => Ok(None),
@@ -277,8 +292,8 @@ impl<'a> Tree<'a> {
                 return Ok(ControlFlow::Break(()));
             }
         }
-        if let Some(records) = self.records.as_ref().filter(|_| !entries.is_at_end() && entries.next().is_none()) {
-            return Err(records.corrupt());
+        if !entries.is_at_end() && entries.next().is_none() {
+            return Err(self.corruption().into());
         }
         for (index, stored) in postponed.into_iter().rev() {
             if visit(index, stored)?.is_break() {
@@ -345,6 +360,7 @@ impl<'a> Tree<'a> {
         pass: &mut Pass<'_>,
     ) -> Result<Option<Vec<u8>>, Stop> {
         if height == 0 {
+            self.check_leaf(node)?;
             return Ok(self.edit_leaf(node, edits, pass));
         }
         let links = links_of(node);

@@ -30,7 +30,12 @@ fn bit_offset(evaluation: &Evaluation<'_>, text: &[u8], width: Option<u8>) -> Re
         _ => parse_i64(text).ok_or_else(bad)?,
     };
     let offset = usize::try_from(offset).map_err(|_| bad())?;
-    if offset / 8 >= evaluation.context.limits.value_bytes_max { Err(bad()) } else { Ok(offset) }
+    let (limits, bytes) = (evaluation.context.limits, offset / 8 + 1);
+    if bytes > limits.value_bytes_max {
+        Err(Stop::value_too_long(limits, bytes as u64, BAD_OFFSET))
+    } else {
+        Ok(offset)
+    }
 }
 
 /// `SETBIT key offset 0|1`: returns the old bit.

@@ -8,10 +8,11 @@ pub(super) mod descriptor;
 pub(crate) mod handlers;
 
 use bytes::Bytes;
-use dstore_rdb::{BloomHeader, BloomSubFilter};
+use dstore_rdb::{BloomHeader, BloomSubFilter, FilterHeader};
 use dstore_storage::layout::head::Kind;
 
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::murmur::murmur64a;
 use crate::types::sketch::{Batch, StoredSketch};
@@ -25,6 +26,7 @@ const ERROR_RATE_MAX: f64 = 0.25;
 const BIT_COST: usize = 16;
 
 const NOT_FOUND: &str = "ERR not found";
+const CANNOT_GROW: &str = "ERR problem inserting into filter";
 
 /// A Bloom filter, with the changes of a command.
 struct BloomFilter<'a> {
@@ -85,7 +87,10 @@ impl Parameters {
         let error_rate = self.error_rate.min(ERROR_RATE_MAX) * if is_scaling { TIGHTENING_RATIO } else { 1.0 };
         let header = BloomHeader::new(BloomSubFilter::new(self.capacity, error_rate), self.expansion, is_scaling);
         header.is_valid().then_some(header).ok_or_else(|| {
-            Stop::error("ERR could not create filter: it exceeds 16 GiB, or its error rate is too small")
+            Stop::own(
+                OwnError::SketchSize,
+                "ERR could not create filter: it exceeds 16 GiB, or its error rate is too small",
+            )
         })
     }
 }
@@ -184,8 +189,8 @@ impl<'a> BloomFilter<'a> {
             if !self.header.is_scaling() {
                 return Ok(Added::Refused("ERR non scaling filter is full"));
             }
-            if !self.grow() {
-                return Ok(Added::Refused("ERR problem inserting into filter"));
+            if !self.grow()? {
+                return Ok(Added::Refused(CANNOT_GROW));
             }
         }
         self.sketch.array.spend(self.last().hashes as usize * BIT_COST)?;
@@ -196,10 +201,13 @@ impl<'a> BloomFilter<'a> {
     }
 
     /// Appends a sub-filter. Returns false if the filter would become too large, or its error rate too small for a double.
-    fn grow(&mut self) -> bool {
+    fn grow(&mut self) -> Result<bool, Stop> {
         let last = self.last();
         let capacity = last.capacity.saturating_mul(self.header.expansion.into());
         let next = BloomSubFilter::new(capacity, last.error_rate * TIGHTENING_RATIO);
+        if self.sketch.array.len().saturating_add(next.bytes) > FilterHeader::BYTES_MAX {
+            return Err(Stop::own(OwnError::SketchSize, CANNOT_GROW));
+        }
         self.header.sub_filters.push(next);
         let is_valid = self.header.is_valid();
         if is_valid {
@@ -207,7 +215,7 @@ impl<'a> BloomFilter<'a> {
         } else {
             self.header.sub_filters.pop();
         }
-        is_valid
+        Ok(is_valid)
     }
 
     fn store(self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {

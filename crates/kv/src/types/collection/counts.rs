@@ -103,7 +103,7 @@ impl Path {
             return Ok(ControlFlow::Break(()));
         }
         let (node, index) = *self.steps.last().expect("a path begins at the root");
-        let stored = read(records, Table::Boundaries, node)?;
+        let stored = read_boundaries(records, node, false)?;
         let at = behind(&stored, false, 0, index + 1).ok_or_else(|| corrupt(node))?;
         for (place, _) in (Boundaries { rest: &stored[at..], of_nodes: false }) {
             if visit(place)?.is_break() {
@@ -186,6 +186,11 @@ fn child_of<'a>(stored: &'a [u8], of_nodes: bool, place: &[u8]) -> Option<(usize
             (index, at) = (index + step, next);
         }
     }
+    // The search must have ended at the end or at a later boundary, and not at a malformed one.
+    let next = behind(stored, of_nodes, at, 1)?;
+    if next < stored.len() {
+        behind(stored, of_nodes, next, 1)?;
+    }
     let (boundary, node) = Boundaries { rest: stored.get(at..)?, of_nodes }.next()?;
     Some((index, boundary, node))
 }
@@ -238,6 +243,15 @@ fn varint(number: u64) -> SmallVec<[u8; 10]> {
 
 fn read(records: &Records<'_>, table: Table, node: u32) -> Result<Bytes, ViewError> {
     records.get(table, &node.to_be_bytes())?.ok_or_else(|| corrupt(node))
+}
+
+/// Reads the boundaries of a node that will be iterated, and checks that no malformed one ends the iteration early.
+fn read_boundaries(records: &Records<'_>, node: u32, of_nodes: bool) -> Result<Bytes, ViewError> {
+    let (stored, mut at) = (read(records, Table::Boundaries, node)?, 0);
+    while at < stored.len() {
+        at = behind(&stored, of_nodes, at, 1).ok_or_else(|| corrupt(node))?;
+    }
+    Ok(stored)
 }
 
 fn elements(records: &Records<'_>, node: u32) -> Result<Vec<u64>, ViewError> {
@@ -333,7 +347,7 @@ fn remove(records: &mut Records<'_>, node: u32, level: u8, index: usize) -> Resu
 }
 
 fn children(records: &Records<'_>, node: u32, level: u8) -> Result<Vec<Child>, ViewError> {
-    let stored = read(records, Table::Boundaries, node)?;
+    let stored = read_boundaries(records, node, level > 1)?;
     let boundaries = Boundaries { rest: &stored, of_nodes: level > 1 };
     let child =
         |((boundary, node), elements): ((&[u8], u32), u64)| Child { boundary: boundary.to_vec(), elements, node };
@@ -476,7 +490,8 @@ impl Counts {
             let stored = read(records, Table::Counts, node)?;
             let late = (!self.late.is_empty()).then(|| self.late.children(&indexes));
             let (mut rest, mut index) = (&stored[..], 0);
-            while let Some(entered) = take_varint(&mut rest) {
+            while !rest.is_empty() {
+                let entered = take_varint(&mut rest).ok_or_else(|| corrupt(node))?;
                 let late = late.as_ref().and_then(|late| late.get(index)).map_or(0, |late| i64::from(*late));
                 let elements = entered.saturating_add_signed(late);
                 if position < before + elements {
@@ -486,7 +501,7 @@ impl Counts {
                 index += 1;
             }
             indexes.push(index as u8);
-            let stored = read(records, Table::Boundaries, node)?;
+            let stored = read_boundaries(records, node, level > 1)?;
             let at = behind(&stored, level > 1, 0, index).ok_or_else(|| corrupt(node))?;
             let Some((_, child)) = (Boundaries { rest: &stored[at..], of_nodes: level > 1 }).next() else {
                 return Ok(None);
@@ -510,7 +525,7 @@ impl Counts {
         if self.levels != 1 || records.may_be_remote() {
             return records.copy_to(data_key, generation);
         }
-        let (root, row) = (ROOT.to_be_bytes(), Row { boundaries: read(records, Table::Boundaries, ROOT)?, before: 0 });
+        let (root, row) = (ROOT.to_be_bytes(), Row { boundaries: read_boundaries(records, ROOT, false)?, before: 0 });
         let counts = [Table::Counts, Table::Boundaries].map(|table| (table, &root[..]));
         records.copy_listed_to(data_key, generation, row.places().map(|place| (table, place)).chain(counts))
     }

@@ -10,11 +10,12 @@ pub(crate) mod handlers;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use dstore_rdb::CuckooHeader;
+use dstore_rdb::{CuckooHeader, FilterHeader};
 use dstore_storage::layout::head::Kind;
 use smallvec::{SmallVec, smallvec};
 
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::murmur::murmur64a;
 use crate::types::sketch::StoredSketch;
@@ -170,6 +171,9 @@ impl<'a> CuckooFilter<'a> {
             }
             let grown =
                 self.header.sub_filters.checked_add(1).map(|sub_filters| CuckooHeader { sub_filters, ..self.header });
+            if grown.as_ref().is_some_and(|grown| grown.expansion > 0 && grown.bytes() > FilterHeader::BYTES_MAX) {
+                return Err(Stop::own(OwnError::SketchSize, "Filter is full"));
+            }
             let Some(grown) = grown.filter(CuckooHeader::is_valid) else { return Ok(false) };
             self.sub_filters.extend(grown.spans().last());
             self.fit_to_sub_filters();

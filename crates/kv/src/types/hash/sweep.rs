@@ -73,7 +73,9 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
     match sweep() {
         Ok((fields, more)) => Ok(Swept { changes: evaluation.changes, fields, more }),
         Err(Stop::View(error)) => Err(error),
-        Err(Stop::Reply(_) | Stop::NeedsTime) => Err(ViewError::corrupt(data_key, CorruptReason::Collection)),
+        Err(Stop::Reply(_) | Stop::Own(..) | Stop::NeedsTime) => {
+            Err(ViewError::corrupt(data_key, CorruptReason::Collection))
+        }
     }
 }
 

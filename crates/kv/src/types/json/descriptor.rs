@@ -2,8 +2,8 @@
 
 use dstore_rdb::{dump_json, is_json, json_cbor, json_text};
 
-use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::descriptor::Descriptor;
 use crate::types::payload::{Dumped, refuse};
@@ -28,12 +28,12 @@ fn restore(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
     if !evaluation.context.state.features.has_documents {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     let bytes_max = evaluation.context.limits.value_bytes_max;
     let text = match json_cbor(dumped.bytes, bytes_max).map_err(refuse)? {
         Some(cbor) => Some(super::text_of_cbor(evaluation, &cbor)?),
         None => json_text(dumped.bytes, bytes_max).map_err(refuse)?,
     };
-    super::restore(evaluation, slot, &text.ok_or_else(|| Stop::error(BINARY_JSON))?, expires_at_ms)
+    super::restore(evaluation, slot, &text.ok_or_else(|| Stop::own(OwnError::Unsupported, BINARY_JSON))?, expires_at_ms)
 }

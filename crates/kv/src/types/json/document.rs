@@ -12,6 +12,7 @@ use super::errors;
 use super::stored::{self, Cursor, Found, Item, Parts};
 use super::work::Work;
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// The memory of a place and of the reply about it, besides the turns.
@@ -194,7 +195,7 @@ impl<'a> Document<'a> {
         };
         // A document from before the limit was lowered may still shrink.
         if root.text_len(&self.parts)? > evaluation.context.limits.value_bytes_max.max(self.text_len_before) {
-            return Err(Stop::error(errors::TOO_LARGE));
+            return Err(Stop::from(OwnError::JsonSize));
         }
         evaluation.check_key(&self.slot)?;
         let version = evaluation.next_version();

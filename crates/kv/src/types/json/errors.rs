@@ -7,9 +7,6 @@ pub(super) const WRONG_TYPE: &str = "Existing key has wrong Redis type";
 pub(super) const NO_KEY: &str = "ERR could not perform this operation on a key that doesn't exist";
 pub(super) const NOT_AT_ROOT: &str = "ERR new objects must be created at the root";
 pub(super) const TOO_DEEP: &str = "ERR recursion limit exceeded";
-pub(super) const TOO_LARGE: &str = "ERR JSON document exceeds maximum allowed size (proto-max-bulk-len)";
-pub(super) const TOO_MUCH_MEMORY: &str = "ERR JSON command needs too much memory (reply-bytes-max)";
-pub(crate) const TOO_MUCH_WORK: &str = "ERR JSON command needs too many steps";
 
 /// An error that quotes a client's text.
 pub(super) fn refusal(text: &str) -> Stop {

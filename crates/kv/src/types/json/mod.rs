@@ -20,7 +20,6 @@ mod work;
 use bytes::Bytes;
 
 use self::document::{Document, Input};
-pub(crate) use self::errors::TOO_MUCH_WORK;
 pub(crate) use self::selections::{select, select_covered};
 use self::work::Work;
 use crate::eval::evaluation::{Evaluation, Slot};

@@ -7,9 +7,10 @@ use std::cell::Cell;
 
 use dstore_json::{Budget, Error, Stopped};
 
-use super::errors::{TOO_MUCH_MEMORY, TOO_MUCH_WORK, refusal};
+use super::errors::refusal;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::meter::Meter;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 
@@ -59,7 +60,7 @@ impl<'a> Work<'a> {
     pub(super) fn spend(&self, work: usize) -> Result<(), Stop> {
         self.spent.update(|spent| spent.saturating_add(work));
         if self.spent.get() > self.spent_max.get() {
-            return Err(Stop::error(TOO_MUCH_WORK));
+            return Err(Stop::from(OwnError::JsonWork));
         }
         Ok(self.meter.spend(work as u64)?)
     }
@@ -68,7 +69,7 @@ impl<'a> Work<'a> {
     pub(super) fn hold(&self, bytes: usize) -> Result<(), Stop> {
         self.held_bytes.update(|held| held.saturating_add(bytes));
         if self.held_bytes.get() > self.held_bytes_max.get() {
-            return Err(Stop::error(TOO_MUCH_MEMORY));
+            return Err(Stop::from(OwnError::JsonMemory));
         }
         Ok(self.meter.hold(self.held_bytes.get())?)
     }
@@ -109,6 +110,7 @@ impl<'a> Work<'a> {
     pub(super) fn stop_with(&self, prefix: &str, error: Error) -> Stop {
         match error {
             Error::Invalid(text) => refusal(&[prefix, &text].concat()),
+            Error::Limit(text) => Stop::own(OwnError::JsonPath, text),
             Error::Stopped => self.reason.take().expect("only `park` stops the work"),
         }
     }

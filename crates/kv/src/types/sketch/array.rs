@@ -8,9 +8,9 @@ use dstore_storage::Direction;
 use smallvec::SmallVec;
 
 use super::pending::{BUFFER_BYTES_MEAN, PendingBits};
-use crate::eval::errors::TOO_MANY_PAGES;
 use crate::eval::meter::{Meter, RECORD_BYTES};
 use crate::eval::overflow::CHANGE_OVERHEAD_BYTES;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::collection::records::{Records, Table};
 
@@ -73,7 +73,7 @@ fn count_rewrite(meter: &Meter<'_>, record: (u64, u32), bytes: usize) -> Result<
     if meter.page_writes.try_rewrite(record, bytes, REWRITTEN_BYTES_MAX) {
         Ok(())
     } else {
-        Err(Stop::error(TOO_MANY_PAGES))
+        Err(Stop::from(OwnError::SketchPages))
     }
 }
 

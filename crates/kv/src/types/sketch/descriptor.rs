@@ -7,6 +7,7 @@ use super::StoredSketch;
 use super::array::PAGE_BYTES;
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -34,7 +35,7 @@ pub(crate) fn dumped_array(evaluation: &Evaluation<'_>, sketch: &StoredSketch<'_
 /// Decodes the payload of a RESTORE.
 pub(crate) fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<SketchValue, Stop> {
     if !evaluation.context.state.features.has_sketches {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     // A compressed payload may grow to the limit, which is too much work for the loop.
     let bytes_max = evaluation.context.limits.value_bytes_max;

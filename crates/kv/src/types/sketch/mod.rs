@@ -23,6 +23,7 @@ pub(super) use self::array::{BATCH_PAGES_MAX, Batch, PagedArray, REWRITTEN_BYTES
 use self::pending::PendingBits;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::collection::records::Records;
@@ -162,7 +163,7 @@ impl<'a> StoredSketch<'a> {
 /// Fails unless RESTORE could take a sketch with arrays of this size. Only filters have another way to be copied.
 pub(super) fn check_restorable(evaluation: &Evaluation<'_>, bytes: u64) -> Result<(), Stop> {
     if bytes.saturating_add(PAYLOAD_OVERHEAD_BYTES) > evaluation.context.limits.value_bytes_max as u64 {
-        return Err(Stop::error("ERR sketch exceeds maximum allowed size (proto-max-bulk-len)"));
+        return Err(Stop::from(OwnError::SketchSize));
     }
     Ok(())
 }

@@ -49,8 +49,8 @@ use self::ids::MIN;
 use self::last::{Found, Last};
 use self::producers::{Producers, Window};
 use self::totals::Totals;
-use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::collection::parts;
@@ -132,7 +132,7 @@ impl<'a> Stream<'a> {
     }
 
     fn needs_redis_8(&self) -> Result<(), Stop> {
-        if self.has_redis_8 { Ok(()) } else { Err(Stop::error(errors::NO_REDIS_8)) }
+        if self.has_redis_8 { Ok(()) } else { Err(Stop::from(OwnError::FeatureLevel)) }
     }
 
     fn producers(&self, evaluation: &Evaluation<'_>) -> Result<Producers, Stop> {

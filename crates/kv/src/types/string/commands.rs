@@ -241,8 +241,11 @@ pub(crate) fn setrange(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
 
 /// Checks the length that a string would have.
 fn check_len(evaluation: &Evaluation<'_>, len: usize, more: usize) -> Result<(), Stop> {
-    let fits = len.checked_add(more).is_some_and(|len| len <= evaluation.context.limits.value_bytes_max);
-    if fits { Ok(()) } else { Err(Stop::error(errors::STRING_TOO_LONG)) }
+    let (limits, len) = (evaluation.context.limits, len.saturating_add(more));
+    if len > limits.value_bytes_max {
+        return Err(Stop::value_too_long(limits, len as u64, errors::STRING_TOO_LONG));
+    }
+    Ok(())
 }
 
 /// `GETRANGE key start end` and `SUBSTR key start end`; the range is inclusive.

@@ -62,7 +62,7 @@ pub(crate) fn lcs(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
     let lens = [&first, &second].map(|record| record.as_ref().map_or(0, Record::len));
     let cells = (lens[0] as u64 + 1).saturating_mul(lens[1] as u64 + 1);
     if cells.saturating_mul(4) > evaluation.context.limits.value_bytes_max as u64 {
-        return Err(Stop::error(errors::LCS_TOO_LONG));
+        return Err(Stop::value_too_long(evaluation.context.limits, cells.saturating_mul(4), errors::LCS_TOO_LONG));
     }
     evaluation.spend(cells as usize)?;
     let value = |record: Option<Record>| record.map_or(Ok(Bytes::new()), |record| record.into_value(evaluation.view));

@@ -9,6 +9,7 @@ use dstore_rdb::{ModuleName, ModuleParts, ModuleWriter, RdbError};
 use super::{Entry, Suggestions, Text, checked};
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::collection::records::Table;
 
@@ -47,7 +48,7 @@ pub(crate) fn restore(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
     if !evaluation.context.state.features.has_sections {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
 
     let version = evaluation.next_version();
@@ -79,5 +80,9 @@ fn string(parts: &mut ModuleParts<'_>) -> Result<Vec<u8>, Stop> {
 }
 
 fn refuse(error: RdbError) -> Stop {
-    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { errors::BAD_FORMAT })
+    if matches!(error, RdbError::TooLong(_)) {
+        Stop::from(OwnError::ValueSize)
+    } else {
+        Stop::error(errors::BAD_FORMAT)
+    }
 }

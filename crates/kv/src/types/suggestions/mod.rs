@@ -19,12 +19,12 @@ mod rank;
 mod spellings;
 
 use bytes::{Buf, Bytes};
-use dstore_resp::Reply;
 use dstore_storage::layout::head::{Head, Kind};
 use smallvec::SmallVec;
 
 use self::rank::{Match, Rank};
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -75,7 +75,10 @@ fn lower_case(text: &str) -> String {
 /// The text, if it can be a suggestion.
 fn checked(text: &[u8]) -> Result<&str, Stop> {
     str::from_utf8(text).ok().filter(|text| text.chars().nth(TEXT_CHARS_MAX).is_none()).ok_or_else(|| {
-        Stop::Reply(Reply::error(format!("ERR a suggestion must be UTF-8 of at most {TEXT_CHARS_MAX} characters")))
+        Stop::own(
+            OwnError::SuggestionSize,
+            format!("ERR a suggestion must be UTF-8 of at most {TEXT_CHARS_MAX} characters"),
+        )
     })
 }
 
@@ -194,7 +197,10 @@ impl<'a> Suggestions<'a> {
             return Err(Stop::error(INVALID_SCORE));
         }
         if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(Stop::Reply(Reply::error(format!("ERR a payload may have {PAYLOAD_BYTES_MAX} bytes"))));
+            return Err(Stop::own(
+                OwnError::SuggestionSize,
+                format!("ERR a payload may have {PAYLOAD_BYTES_MAX} bytes"),
+            ));
         }
         self.bytes += text.entry_bytes(payload);
         self.records.put_parts(Table::Suggestions, &text.key, &[&score.to_be_bytes(), payload]);

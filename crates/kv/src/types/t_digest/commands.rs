@@ -9,6 +9,7 @@ use dstore_storage::layout::head::Kind;
 use super::centroids::Distribution;
 use super::{CENTROID_BYTES, Header, TDigest};
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::sketch::{self, Opened, StoredSketch, arity_error, count, double, integer, within};
 
@@ -19,8 +20,12 @@ const NO_RANK: i64 = -2;
 
 fn parse_compression(text: &[u8]) -> Result<u64, Stop> {
     let compression = integer(text, "ERR T-Digest: error parsing compression parameter")?;
-    within(compression, 1..=u64::MAX, "ERR T-Digest: compression parameter needs to be a positive integer")?;
-    within(compression, 1..=TDigestValue::COMPRESSION_MAX, "ERR T-Digest: compression parameter may be 100000 at most")
+    let compression =
+        within(compression, 1..=u64::MAX, "ERR T-Digest: compression parameter needs to be a positive integer")?;
+    if compression > TDigestValue::COMPRESSION_MAX {
+        return Err(Stop::own(OwnError::SketchSize, "ERR T-Digest: compression parameter may be 100000 at most"));
+    }
+    Ok(compression)
 }
 
 /// `TDIGEST.CREATE key [COMPRESSION compression]`

@@ -20,6 +20,7 @@ use dstore_storage::layout::head::Kind;
 
 use self::centroids::{Distribution, compress};
 use crate::eval::evaluation::Evaluation;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::sketch::StoredSketch;
 
@@ -139,7 +140,7 @@ impl<'a> TDigest<'a> {
                 self.header.unmerged_weight += weight;
                 (self.header.min, self.header.max) = (self.header.min.min(*mean), self.header.max.max(*mean));
                 if self.header.weight() > TDigestValue::WEIGHT_MAX {
-                    return Err(Stop::error("ERR T-Digest: overflow detected"));
+                    return Err(Stop::own(OwnError::SketchSize, "ERR T-Digest: overflow detected"));
                 }
             }
             self.replace_from(self.len(), part)?;

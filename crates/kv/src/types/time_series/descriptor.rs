@@ -10,8 +10,8 @@ use super::labels::Labels;
 use super::samples::ALL_TIMES;
 use super::transfer::name_of;
 use super::{Series, index};
-use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
+use crate::eval::own_error::OwnError;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -69,7 +69,7 @@ fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec
 
 pub(super) fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<TimeSeriesValue, Stop> {
     if !evaluation.context.state.features.has_arrays_and_time_series {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     let bytes_max = evaluation.context.limits.value_bytes_max;
     evaluation.context.meter.expect((dumped.unpacked_bytes_max(bytes_max) * PAYLOAD_BYTE_COST) as u64)?;

@@ -3,6 +3,7 @@
 use dstore_rdb::{Aggregator, CompactionRule, DuplicatePolicy, PartialAggregate, SeriesOptions};
 
 use super::codec::{put_double, put_numbers, put_string, take_double, take_numbers, take_string};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 const IS_COMPRESSED: u64 = 1;
@@ -40,7 +41,7 @@ impl Header {
     pub(super) fn check_size(&self) -> Result<(), Stop> {
         let rule_bytes: usize = self.rules.iter().map(|rule| rule.destination.len() + RULE_BYTES_MAX).sum();
         if rule_bytes + self.source.as_ref().map_or(0, Vec::len) > LINK_BYTES_MAX {
-            return Err(Stop::error("ERR TSDB: the rules of a series may have 256 KiB"));
+            return Err(Stop::own(OwnError::SeriesSize, "ERR TSDB: the rules of a series may have 256 KiB"));
         }
         Ok(())
     }

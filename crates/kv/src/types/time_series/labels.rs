@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::codec::{put_string, take_string};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 const LABEL_BYTES_MAX: usize = 1 << 20;
@@ -40,7 +41,7 @@ impl Labels {
 
     pub(super) fn encode(&self) -> Result<Bytes, Stop> {
         if self.bytes_len() > LABEL_BYTES_MAX {
-            return Err(Stop::error("ERR TSDB: the labels of a series may have 1 MiB"));
+            return Err(Stop::from(OwnError::SeriesSize));
         }
         let mut record = Vec::new();
         for (name, value) in &self.0 {

@@ -45,7 +45,7 @@ impl<'r> StoredChunk<'r> {
     }
 
     pub(super) fn samples(&self) -> ChunkReader<'r> {
-        ChunkReader::new(self.count, self.first, self.bits)
+        ChunkReader::trusted(self.count, self.first, self.bits)
     }
 
     fn extent(&self) -> Extent {

@@ -12,6 +12,7 @@ use super::{Embedding, Quantization, Settings, VectorSet, graph};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// A reply of KV.VDUMP ends when it has so many elements, or these have so many bytes.
@@ -104,7 +105,7 @@ pub(crate) fn restore(
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
     if !evaluation.context.state.features.has_vector_sets {
-        return Err(Stop::error(errors::NO_REDIS_8));
+        return Err(Stop::from(OwnError::FeatureLevel));
     }
     let reader = begin(evaluation, &mut payload)?;
     let version = evaluation.next_version();
@@ -159,5 +160,9 @@ fn load(
 }
 
 fn refuse(error: RdbError) -> Stop {
-    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { errors::BAD_FORMAT })
+    if matches!(error, RdbError::TooLong(_)) {
+        Stop::from(OwnError::ValueSize)
+    } else {
+        Stop::error(errors::BAD_FORMAT)
+    }
 }

@@ -8,7 +8,6 @@
 use std::ops::ControlFlow;
 
 use bytes::{Buf, BufMut, Bytes};
-use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
 
@@ -22,6 +21,7 @@ use super::{Embedding, Settings};
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::layer::Bounds;
+use crate::eval::own_error::OwnError;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -109,7 +109,7 @@ impl<'a> VectorSet<'a> {
         }
         if settings.dim * settings.input_dim.unwrap_or(0) > MATRIX_NUMBERS_MAX {
             let text = format!("ERR with REDUCE, the product of both dimensions is limited to {MATRIX_NUMBERS_MAX}");
-            return Err(Stop::Reply(Reply::error(text)));
+            return Err(Stop::own(OwnError::VectorSetSize, text));
         }
         let elements = Elements { records: Records::new(evaluation.view, slot.data_key(), version), settings };
         Ok(VectorSet {
@@ -209,9 +209,10 @@ impl<'a> VectorSet<'a> {
     /// Adds an element, or replaces its vector. Returns its id.
     pub(super) fn put(&mut self, name: &[u8], embedding: &Embedding<'_>) -> Result<u32, Stop> {
         if name.len() > NAME_BYTES_MAX {
-            return Err(Stop::Reply(Reply::error(format!(
-                "ERR the name of an element is limited to {NAME_BYTES_MAX} bytes"
-            ))));
+            return Err(Stop::own(
+                OwnError::VectorSetSize,
+                format!("ERR the name of an element is limited to {NAME_BYTES_MAX} bytes"),
+            ));
         }
         let id = self.id_of(name)?.unwrap_or(self.len());
         if id < self.len() {
@@ -220,7 +221,10 @@ impl<'a> VectorSet<'a> {
             self.set_len(id + 1);
             self.totals.text_bytes += 2 * name.len() as u64;
         } else {
-            return Err(Stop::Reply(Reply::error(format!("ERR a vector set is limited to {ELEMENTS_MAX} elements"))));
+            return Err(Stop::own(
+                OwnError::VectorSetSize,
+                format!("ERR a vector set is limited to {ELEMENTS_MAX} elements"),
+            ));
         }
         self.totals.additions += 1;
         self.elements.put_element(id, name, embedding);

@@ -376,7 +376,7 @@ pub(crate) fn sweep(
     });
     swept.map_err(|stop| match stop {
         Stop::View(error) => error,
-        Stop::Reply(_) | Stop::NeedsTime => ViewError::corrupt(data_key, CorruptReason::Collection),
+        Stop::Reply(_) | Stop::Own(..) | Stop::NeedsTime => ViewError::corrupt(data_key, CorruptReason::Collection),
     })
 }
 

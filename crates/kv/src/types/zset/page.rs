@@ -215,7 +215,17 @@ impl<'a> Large<'a> {
     }
 
     fn page(&self, place: &[u8]) -> Result<Bytes, Stop> {
-        self.table.records.get(Table::Order, place)?.ok_or_else(|| Record::corrupt(place))
+        self.find_page(place)?.ok_or_else(|| Record::corrupt(place))
+    }
+
+    /// Reads a page, and checks that no malformed entry ends its iteration early.
+    fn find_page(&self, place: &[u8]) -> Result<Option<Bytes>, Stop> {
+        match self.table.records.get(Table::Order, place)? {
+            Some(page) if entries(&page).last().map_or(0, |entry| entry.end) != page.len() => {
+                Err(Record::corrupt(place))
+            }
+            page => Ok(page),
+        }
     }
 
     fn put_page(&mut self, at: &[u8], parts: &[&[u8]]) {
@@ -398,7 +408,7 @@ impl<'a> Large<'a> {
         if self.detached.is_empty() {
             return Ok(());
         }
-        self.table.records.get(Table::Order, at)?.map_or(Ok(()), |page| self.delete_detached(at, &page))
+        self.find_page(at)?.map_or(Ok(()), |page| self.delete_detached(at, &page))
     }
 
     /// Deletes a detached page, and the records of its members that were not added again.
@@ -428,7 +438,7 @@ impl<'a> Large<'a> {
     pub(super) fn sweep(&mut self, key_bytes: usize, room: &mut SweepRoom) -> Result<bool, Stop> {
         while let Some(at) = self.detached.front(&self.table.records)? {
             let is_counted = self.counts.path(&self.table.records, &at)?.is_some_and(|path| path.place == at);
-            let page = if is_counted { None } else { self.table.records.get(Table::Order, &at)? };
+            let page = if is_counted { None } else { self.find_page(&at)? };
             let (members, bytes) = page.as_ref().map_or((0, 0), |page| (entries(page).count(), page.len()));
             if !room.take_member((members + 1) * (key_bytes + self.table.removal_bytes()) + at.len() + bytes) {
                 return Ok(false);

@@ -439,7 +439,8 @@ impl Cluster {
                 let machine = self.machine(id);
                 (machine.removed, machine.away) = (true, true);
             }
-            Output::Pause { .. } | Output::Resume { .. } | Output::Witnessed(_) | Output::Refuted { .. } => {}
+            Output::Pause { .. } | Output::Resume { .. } | Output::BufferInput { .. } => {}
+            Output::Witnessed(_) | Output::Refuted { .. } => {}
             other => self.work(id, other),
         }
     }

@@ -237,6 +237,7 @@ impl Driver {
                 Output::Shutdown => self.events.push("shutdown"),
                 Output::Pause { .. } => self.events.push("pause"),
                 Output::Resume { .. } => self.events.push("resume"),
+                Output::BufferInput { .. } => {}
                 Output::Read(reading) => self.readings.push_back(reading),
                 Output::WriteBack(write_back) => self.node.handle_written_back(self.now, write_back.run()).unwrap(),
                 other => panic!("a node without peers wants {other:?}"),

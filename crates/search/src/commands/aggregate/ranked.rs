@@ -12,7 +12,7 @@ use super::request::{Clause, Request};
 use super::row::{CowRow, MatchDetails, RowSink as _};
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::{Document, Documents};
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::expression::KEY_PROPERTY;
 use crate::schema::Schema;
 
@@ -70,7 +70,7 @@ impl<'s> HybridPlan<'s> {
         columns.scores.entry("vector_distance".into()).or_insert(3);
         let mut plan = Plan::with_columns(columns, request, budget)?;
         if plan.inputs.iter().any(|(_, input)| matches!(input, SlotSource::MatchedTerms)) {
-            return refuse("matched_terms is not supported on FT.HYBRID");
+            return unsupported("matched_terms is not supported on FT.HYBRID");
         }
         // Only FILTER and GROUPBY change the result count. Without them, reading can stop after the requested page.
         plan.counts_all = plan.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Group(_)));

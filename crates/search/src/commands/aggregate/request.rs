@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::sort::{Direction, LimitWindow, parse_order};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::query::QueryOptions;
 
 /// The maximum number of arguments of an aggregation. This limit bounds the time needed to split the arguments into clauses.
@@ -72,7 +72,7 @@ pub(super) fn unknown_argument<T>(word: &[u8], position: usize, clause: &str) ->
 
 pub(crate) fn check_argument_count(all: &[Bytes]) -> Result<(), Error> {
     if all.len() > AGGREGATION_ARGUMENTS_MAX {
-        return refuse(format!("An aggregation is limited to {AGGREGATION_ARGUMENTS_MAX} arguments"));
+        return unsupported(format!("An aggregation is limited to {AGGREGATION_ARGUMENTS_MAX} arguments"));
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ impl<'a> Request<'a> {
                     request.parse_sortby(args, true)?;
                 }
                 "NOSORT" => has_nosort = true,
-                "EXPLAINSCORE" => return refuse("EXPLAINSCORE is not supported"),
+                "EXPLAINSCORE" => return unsupported("EXPLAINSCORE is not supported"),
                 _ => request.parse_common_clause("FT.HYBRID", word, args, count)?,
             }
         }
@@ -161,7 +161,7 @@ impl<'a> Request<'a> {
             }
             "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
             "FORMAT" if args.accept("STRING") => {}
-            "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),
+            "FORMAT" => return unsupported(format!("{command} supports only FORMAT STRING")),
             _ => return unknown_argument(word, count - args.rest().len() - 1, "<main>"),
         }
         Ok(())
@@ -194,7 +194,7 @@ impl<'a> Request<'a> {
 
     fn parse_groupby(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
         if self.groupings == GROUPBY_CLAUSES_MAX {
-            return refuse(format!("An aggregation is limited to {GROUPBY_CLAUSES_MAX} GROUPBY steps"));
+            return unsupported(format!("An aggregation is limited to {GROUPBY_CLAUSES_MAX} GROUPBY steps"));
         }
         let properties = args.next_counted_list().map_err(|bad| bad.for_option("GROUPBY"))?;
         if let Some(name) = properties.iter().find(|name| !name.starts_with(b"@")) {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use crate::budget::Budget;
-use crate::error::{Error, refuse};
+use crate::error::{Error, unsupported};
 
 /// The CPU time that an aggregation may spend on one row: about a second. A GROUPBY over list values visits every combination of their
 /// items, so without this limit a short request could run for years and never reach the memory limit.
@@ -18,7 +18,7 @@ pub(super) struct RowBudget<'b> {
 impl Budget for RowBudget<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
         let Some(left) = self.work_left.get().checked_sub(work) else {
-            return refuse("The aggregation takes too much work for one row");
+            return unsupported("The aggregation takes too much work for one row");
         };
         self.work_left.set(left);
         self.budget.spend(work)

@@ -180,7 +180,7 @@ impl<'p> PageBuilder<'p> {
             Ok(Some(_)) => return self.list_key(key),
             Ok(None) => return Ok(()),
             // The coordinator meets the same error, unless a LIMIT stops it before. Either way it needs no later row.
-            Err(Error::Refused(_)) => {
+            Err(Error::Refused(_) | Error::Unsupported(_)) => {
                 self.rows_needed = 0;
                 return self.list_key(key);
             }

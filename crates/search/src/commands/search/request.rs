@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::highlight::HighlightOptions;
 use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
 
@@ -80,8 +80,8 @@ impl<'a> Request<'a> {
             "HIGHLIGHT" => self.markup.parse_highlight(args).or_else(|_| refuse("Bad arguments for HIGHLIGHT"))?,
             "SUMMARIZE" => self.markup.parse_summarize(args).or_else(|_| refuse("Bad arguments for SUMMARIZE"))?,
             "FORMAT" if args.accept("STRING") => {}
-            "FORMAT" => return refuse("Only FORMAT STRING is supported"),
-            "EXPLAINSCORE" => return refuse("EXPLAINSCORE is not supported"),
+            "FORMAT" => return unsupported("Only FORMAT STRING is supported"),
+            "EXPLAINSCORE" => return unsupported("EXPLAINSCORE is not supported"),
             _ => return Ok(false),
         }
         Ok(true)

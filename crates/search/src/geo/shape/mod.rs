@@ -111,7 +111,7 @@ impl ShapeClause {
     pub(crate) fn matches_valid_wkt(&self, text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
         let scope = ScopedBudget::new(budget);
         match Shape::parse(text, self.coordinates, &scope).and_then(|shape| self.holds_for(&shape, &scope)) {
-            Err(Error::Refused(_)) => Ok(false),
+            Err(Error::Refused(_) | Error::Unsupported(_)) => Ok(false),
             result => result,
         }
     }
@@ -124,7 +124,7 @@ impl ShapeClause {
     ) -> Result<bool, Error> {
         for text in texts {
             match self.matches_wkt(text, &ScopedBudget::new(budget)) {
-                Ok(false) | Err(Error::Refused(_)) => {}
+                Ok(false) | Err(Error::Refused(_) | Error::Unsupported(_)) => {}
                 result => return result,
             }
         }
@@ -164,7 +164,7 @@ pub(crate) fn indexed_box(
     match Shape::parse(text, coordinates, &scope).and_then(|shape| shape.validate_rings(&capped).map(|()| shape)) {
         _ if capped.is_exceeded() => Ok(Some(BoxCode::unbounded())),
         Ok(shape) => Ok(Some(BoxCode::new(shape.bounds()))),
-        Err(Error::Refused(_)) => Ok(None),
+        Err(Error::Refused(_) | Error::Unsupported(_)) => Ok(None),
         Err(Error::Stopped) => Err(Error::Stopped),
     }
 }

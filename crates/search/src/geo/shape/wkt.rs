@@ -3,7 +3,7 @@
 use super::{CoordinateSystem, Polygon, Ring, SHAPE_POINTS_MAX, Shape, Vertex, refuse_invalid_geometry};
 use crate::arguments::uppercase_keyword;
 use crate::budget::Budget;
-use crate::error::{Error, excerpt, refuse};
+use crate::error::{Error, excerpt, refuse, unsupported};
 use crate::numbers::parse_float;
 
 /// The cost of parsing one vertex. The budget is charged this many units of CPU work, and this many bytes of memory.
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
     fn parse_vertex(&mut self) -> Result<Vertex, Error> {
         self.points += 1;
         if self.points > SHAPE_POINTS_MAX {
-            return refuse(format!("A shape is limited to {SHAPE_POINTS_MAX} points"));
+            return unsupported(format!("A shape is limited to {SHAPE_POINTS_MAX} points"));
         }
         self.budget.spend(VERTEX_PARSE_COST)?;
         self.budget.hold(VERTEX_PARSE_COST)?;

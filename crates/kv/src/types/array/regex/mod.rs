@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use self::syntax::{Assertion, ByteSet, NESTING_MAX, Node, TOO_LARGE, is_word};
 use crate::eval::evaluation::Evaluation;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// The size of all expressions of a command, in nodes, with their repetitions written out.
@@ -120,6 +121,11 @@ fn holds(assertion: Assertion, follows_word: Option<bool>, next: Option<u8>) -> 
     }
 }
 
+/// The end of a command whose expression is refused with this text.
+fn refusal(text: &'static str) -> Stop {
+    if text == TOO_LARGE { Stop::own(OwnError::RegexSize, text) } else { Stop::error(text) }
+}
+
 impl Regex {
     /// Compiles an expression. `nodes` adds up the size of all expressions of the command.
     pub(super) fn new(
@@ -128,13 +134,13 @@ impl Regex {
         ignores_case: bool,
         nodes: &mut usize,
     ) -> Result<Regex, Stop> {
-        let node = syntax::parse(pattern, ignores_case).map_err(Stop::error)?;
+        let node = syntax::parse(pattern, ignores_case).map_err(refusal)?;
         let before = *nodes;
         let mut compiler = Compiler { states: vec![State::Match], nodes };
         let start = compiler.compile(&node, 0, 0);
         evaluation.spend((pattern.len() + *compiler.nodes - before) * STATE_WORK)?;
         let mut regex = Regex {
-            start: start.map_err(Stop::error)?,
+            start: start.map_err(refusal)?,
             reached: vec![0; compiler.states.len()],
             states: compiler.states,
             positions: Vec::new(),

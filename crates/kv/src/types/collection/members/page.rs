@@ -38,10 +38,10 @@ impl Prefix {
         Prefix { start: hash & !((HASHES >> depth) - 1) as u32, depth }
     }
 
-    /// The prefix of a stored page; none if it is invalid.
+    /// The prefix of a stored page; none if the page is invalid, or has a malformed entry.
     pub(super) fn decode(start: u32, record: &[u8]) -> Option<Prefix> {
         let depth = *record.first().filter(|depth| **depth <= Prefix::DEPTH_MAX)?;
-        Some(Prefix::of(start, depth)).filter(|prefix| prefix.start == start)
+        Some(Prefix::of(start, depth)).filter(|prefix| prefix.start == start && is_well_formed(&record[1..]))
     }
 
     pub(super) fn width(self) -> u64 {
@@ -101,7 +101,17 @@ pub(super) fn header(hash: u32, name_len: usize, data_len: usize) -> [u8; HEADER
     [a, b, c, d, name_len as u8, data_len as u8]
 }
 
-/// Decodes the entries of a page.
+/// Whether the last entry of a page ends where the page does.
+#[inline]
+fn is_well_formed(body: &[u8]) -> bool {
+    let mut at = 0;
+    while let Some(&[.., name_len, data_len]) = body.get(at..at + HEADER_BYTES) {
+        at += HEADER_BYTES + usize::from(name_len) + usize::from(data_len);
+    }
+    at == body.len()
+}
+
+/// Decodes the entries of a page that [`Prefix::decode`] has checked.
 #[inline]
 pub(super) fn entries(mut body: &[u8]) -> impl Iterator<Item = Entry<'_>> {
     std::iter::from_fn(move || {

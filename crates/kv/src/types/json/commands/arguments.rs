@@ -33,7 +33,7 @@ pub(super) fn path(text: &[u8], work: &Work<'_>) -> Result<Path, Stop> {
 pub(super) fn path_if_valid(text: &[u8], work: &Work<'_>) -> Result<Option<Path>, Stop> {
     work.spend(text.len().min(PATH_BYTES_MAX) * PATH_BYTE_WORK)?;
     match Path::parse(text) {
-        Err(Error::Invalid(error)) if !error.starts_with("ERR ") => Ok(None),
+        Err(Error::Invalid(_)) => Ok(None),
         parsed => parsed.map(Some).map_err(|error| work.stop(error)),
     }
 }

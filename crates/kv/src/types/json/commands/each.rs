@@ -4,6 +4,7 @@ use dstore_json::{Path, Type};
 use dstore_resp::Reply;
 
 use super::replies::REPLY_BYTES;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::json::document::{Document, Turn};
 use crate::types::json::stored::Found;
@@ -50,9 +51,9 @@ pub(super) fn write<'a, T>(
         if place.type_of != wanted {
             results.push(None);
         } else if is_unmoved || document.get(&place.turns)?.is_none_or(|found| found.item.type_of() == wanted) {
-            results.push(Some(change(document, &place.turns)?.ok_or_else(|| Stop::error(MOVED))?));
+            results.push(Some(change(document, &place.turns)?.ok_or_else(|| Stop::own(OwnError::Unsupported, MOVED))?));
         } else {
-            return Err(Stop::error(MOVED));
+            return Err(Stop::own(OwnError::Unsupported, MOVED));
         }
     }
     Ok(results)

@@ -90,7 +90,7 @@ impl<'a> Parts<'a> {
     /// Parses stored text.
     pub(crate) fn parse(&self, text: &[u8]) -> Result<Value, Stop> {
         Value::parse(text, self.work).map_err(|error| match error {
-            Error::Invalid(_) => self.corrupt(),
+            Error::Invalid(_) | Error::Limit(_) => self.corrupt(),
             Error::Stopped => self.work.stop(error),
         })
     }

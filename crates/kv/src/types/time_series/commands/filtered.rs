@@ -11,8 +11,8 @@ use super::arguments::{Keywords, OrError, arity_error, is};
 use super::query::RangeQuery;
 use super::read::{last_row, rows};
 use super::replies::{RowWriter, Rows};
-use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::time_series::aggregate::Accumulator;
 use crate::types::time_series::labels::{Filter, Labels};
@@ -196,7 +196,7 @@ impl<'r> Groups<'r> {
             });
             accumulator.add(Sample { time_ms, value: values[0] }, time_ms, None);
             if self.bytes > evaluation.context.limits.reply_bytes_max {
-                return Err(Stop::error(errors::REPLY_TOO_LONG));
+                return Err(Stop::from(OwnError::ReplySize));
             }
             Ok(evaluation.context.meter.hold(self.bytes)?)
         })

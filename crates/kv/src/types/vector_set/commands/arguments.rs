@@ -7,6 +7,7 @@ use dstore_resp::Reply;
 
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::types::vector_set::embedding::floats;
 use crate::types::vector_set::settings::DIM_MAX;
@@ -76,6 +77,7 @@ pub(super) fn embed(set: &VectorSet<'_>, numbers: &[f32]) -> Result<Embedding<'s
 
 /// Rounds a vector that has the stored dimension.
 pub(super) fn round(set: &VectorSet<'_>, numbers: &[f32]) -> Result<Embedding<'static>, Stop> {
-    Embedding::of(numbers, set.settings().quantization)
-        .ok_or_else(|| Stop::error("ERR invalid vector specification: it has NaN, infinity or too large values"))
+    Embedding::of(numbers, set.settings().quantization).ok_or_else(|| {
+        Stop::own(OwnError::Unsupported, "ERR invalid vector specification: it has NaN, infinity or too large values")
+    })
 }

@@ -18,11 +18,11 @@ pub(super) use self::terms::{Span, TERM_BYTES, Term};
 use self::tokens::{Operand, Operator, Token};
 use self::value::Value;
 use crate::eval::errors;
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// Maximum length of an expression. It bounds the depth too, and the memory of the steps to some MiB.
 const BYTES_MAX: usize = 256 << 10;
-const TOO_LONG: &str = "ERR the FILTER expression is longer than 256 KiB";
 /// What a byte of the expression costs on the meter, for each element.
 const COST_PER_BYTE: usize = 4;
 
@@ -42,7 +42,7 @@ enum Step {
 impl Filter {
     pub(crate) fn parse(text: &[u8]) -> Result<Filter, Stop> {
         if text.len() > BYTES_MAX {
-            return Err(Stop::error(TOO_LONG));
+            return Err(Stop::from(OwnError::VectorSetSize));
         }
         let tokens = tokens::split(value::before_nul(text));
         // For an error at the very end, Redis quotes the whole expression.
