@@ -129,7 +129,7 @@ enum Command {
         long_about = "Bring keys back into a running cluster, as they were at an earlier time.\n\n\
             By default it only adds the keys that are missing. --merge also completes the collections that are in use, and --into-db puts \
             old values beside newer ones. A write that arrives meanwhile always wins. After an interruption, run the same command again. `dstore backup events` finds the time of a mistake.",
-        after_help = "Exit codes:\n  0  it is complete; the counts say which keys were left alone\n  1  it is not: the last lines say why\n\n\
+        after_help = "Exit codes:\n  0  all is back, apart from what a flag accepts\n  1  it is not, or no such key existed: the last lines say why\n\n\
             Examples:\n  dstore undo /backup --connect 10.0.0.1:6379 --to '2026-12-23 16:29:04' --match 'tenant:42:*' --dry-run\n  \
             dstore undo --to '2026-12-23 16:29:04' --db 0 --merge --into-db 15\n  \
             dstore undo s3://company-backups/orders --to '2026-12-23 16:29:04.123#57' --db 0\n\n\

@@ -172,7 +172,8 @@ fn a_backup_by_hand_outlives_those_of_the_nodes_but_keeps_no_archive() {
 
         assert!(backup_tool(&cluster, "list").starts_with(&name));
         assert!(backup_tool(&cluster, "verify").starts_with("complete and undamaged"));
-        assert!(!backup_tool(&cluster, "events").contains("GAP"));
+        let events = ["backup", "events", &path(&cluster, "backups"), "--allow-unarchived"];
+        assert!(!run(&mut dstore(&events), b"").contains("GAP"));
         assert_eq!(query::<String>(restore(&cluster, &["--at", &name]).address(), &["GET", "a"]), "old");
         assert_eq!(query::<String>(restore(&cluster, &[]).address(), &["GET", "a"]), "new");
         run(&mut dstore(&["backup", "remove", &path(&cluster, "backups"), &name]), b"");

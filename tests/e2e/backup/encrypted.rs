@@ -73,11 +73,14 @@ fn every_command_works_with_the_key() {
 
     let listed = with_key(&["backup", "list", &place]);
     assert!(listed.lines().count() == 1 && listed.contains("restorable from"), "{listed}");
-    assert!(with_key(&["backup", "history", &place, "zip"]).contains("created: string \"in the log too\""));
+    assert!(
+        with_key(&["backup", "history", &place, "zip", "--allow-unarchived"])
+            .contains("created: string \"in the log too\"")
+    );
     assert!(with_key(&["restore", &place, "--nodes", "2"]).contains(" --key-file '"));
-    let events = with_key(&["backup", "events", &place, "--connect", &node.to_string()]);
+    let events = with_key(&["backup", "events", &place, "--connect", &node.to_string(), "--allow-unarchived"]);
     let undo = events.lines().find_map(|line| line.strip_prefix("  dstore ")).unwrap();
-    run(Command::new("bash").arg("-c").arg(format!("\"$0\" {undo}")).arg(dstore_program()), b"");
+    run(Command::new("bash").arg("-c").arg(format!("\"$0\" {undo} --allow-unarchived")).arg(dstore_program()), b"");
     assert_eq!(query::<[String; 2]>(node, &["MGET", "card", "address"]), ["in the backup", "in the log"]);
 
     let back_up = || with_key(&["backup", &place, "--connect", &node.to_string(), "--keep", "1"]);

@@ -72,7 +72,7 @@ fn the_history_shows_what_has_changed_in_each_type() {
     following.stop();
     for (db, size) in ["0", "1"].into_iter().zip(sizes) {
         for key in ["hash", "set", "zset", "list", "stream", "string", "json"] {
-            let listed = run(&mut dstore(&["backup", "history", &place, key, "--db", db]), b"");
+            let listed = run(&mut dstore(&["backup", "history", &place, key, "--db", db, "--allow-unarchived"]), b"");
             let expected = Vec::from_iter(CHANGES.iter().filter(|(command, _)| command.split(' ').any(|it| it == key)));
             let changes = Vec::from_iter(listed.split("(before it: ").skip(1));
             assert_eq!(changes.len(), expected.len(), "{listed}");

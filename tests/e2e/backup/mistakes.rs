@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was listed is printed
 
 use std::net::SocketAddr;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use dstore_e2e::{connect, exchange, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
@@ -32,9 +32,12 @@ fn mset(prefix: &str, count: usize) -> String {
     format!("MSET {} v", names(prefix, count).join(" v "))
 }
 
+/// The flags for an archive that is not written any more, and may have a gap.
+const LOSSES: [&str; 2] = ["--allow-gap", "--allow-unarchived"];
+
 fn list(cluster: &Cluster, what: &str, more: &[&str]) -> String {
     let (backups, node) = (path(cluster, "backups"), cluster.address(0).to_string());
-    let listed = run(dstore(&["backup", what, &backups, "--connect", &node]).args(more), b"");
+    let listed = run(dstore(&["backup", what, &backups, "--connect", &node]).args(LOSSES).args(more), b"");
     println!("{listed}");
     listed
 }
@@ -49,14 +52,19 @@ fn assert_listed(listed: &str, expected: &[&str]) {
     );
 }
 
-/// Runs the printed commands in a shell.
-fn undo(listed: &str) {
-    for arguments in listed.lines().filter_map(|line| line.strip_prefix("  dstore ")) {
-        println!(
-            "{}",
-            run(Command::new("bash").arg("-c").arg(format!("\"$0\" {arguments}")).arg(dstore_program()), b"")
-        );
-    }
+/// Runs the printed commands in a shell, with more flags.
+fn paste(listed: &str, flags: &[&str]) -> Vec<Output> {
+    let run_in_shell = |arguments| {
+        let line = format!("\"$0\" {arguments} {}", flags.join(" "));
+        let output = run_to_end(Command::new("bash").arg("-c").arg(line).arg(dstore_program()), b"");
+        println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        output
+    };
+    listed.lines().filter_map(|line| line.strip_prefix("  dstore ")).map(run_in_shell).collect()
+}
+
+fn exit_codes(outputs: &[Output]) -> Vec<Option<i32>> {
+    outputs.iter().map(|output| output.status.code()).collect()
 }
 
 fn start_archive(cluster: &Cluster) -> Following {
@@ -109,7 +117,11 @@ fn mistakes_are_listed(plan: Plan, splits: bool) {
         &run_to_end(&mut dstore(&["backup", "events", &path(&cluster, "backups"), "--since", "2200-01-01"]), b""),
         "not archived",
     );
-    undo(&listed);
+    let events = ["backup", "events", &path(&cluster, "backups"), "--allow-unarchived"];
+    refused(&run_to_end(&mut dstore(&events), b""), "has a gap");
+    paste(&listed, &["--allow-unarchived"]).iter().for_each(|output| refused(output, "has a gap"));
+    assert_eq!(query::<u64>(node, &["DBSIZE"]), 2, "an undo that cannot know the later deletions has written");
+    assert_eq!(exit_codes(&paste(&listed, &LOSSES)), [Some(0); 4]);
     assert_eq!(query::<String>(node, &["GET", "tenant:42:7"]), "last");
     assert_eq!(exchange(node, b"DBSIZE\r\nSELECT 1\r\nDBSIZE\r\nQUIT\r\n"), ":410\r\n+OK\r\n:71\r\n+OK\r\n");
 }
@@ -122,6 +134,91 @@ fn the_mistakes_in_one_range_are_listed_with_commands_that_undo_them() {
 #[test]
 fn a_mistake_across_ranges_is_one_event() {
     mistakes_are_listed(Plan::new("events-ranges").cuts("tenant:42:2,1/k3"), true);
+}
+
+/// What `dstore backup events` prints while the archive is written.
+fn events(cluster: &Cluster, more: &[&str]) -> String {
+    let (backups, node) = (path(cluster, "backups"), cluster.address(0).to_string());
+    run(dstore(&["backup", "events", &backups, "--connect", &node]).args(more), b"")
+}
+
+fn plans(name: &str) -> [Plan; 2] {
+    [Plan::new(name), Plan::new(name).cuts("app:2,k")].map(|plan| plan.nodes(1).flags(&FILES).flags(&PATIENT))
+}
+
+#[test]
+fn the_printed_undo_keeps_what_was_deleted_on_purpose_after_the_mistake() {
+    for cluster in plans("token").into_iter().map(Plan::start) {
+        let node = cluster.address(0);
+        send(node, &format!("{}; MSET app:token t app:visits 1; SADD app:0:set a", mset("app:", 300)));
+        let _following = start_archive(&cluster);
+        send(node, &format!("DEL app:0:set {}", names("app:", 300).join(" ")));
+        // Deletions that follow at once would count as a part of the burst.
+        let listed = events(&cluster, &[]);
+        send(node, "DEL app:token; INCR app:visits");
+        assert_eq!(exit_codes(&paste(&listed, &[])), [Some(0)]);
+        assert_eq!(query::<u64>(node, &["GET", "app:visits"]), 2);
+        assert_eq!([&["EXISTS", "app:token"][..], &["DBSIZE"]].map(|it| query::<u64>(node, it)), [0, 302]);
+    }
+}
+
+#[test]
+fn an_undo_that_leaves_old_values_out_or_finds_no_key_is_incomplete() {
+    for cluster in plans("jobs").into_iter().map(Plan::start) {
+        let node = cluster.address(0);
+        send(node, &format!("RPUSH jobs {}; MSET a 1 z 1", names("job", 1000).join(" ")));
+        let _following = start_archive(&cluster);
+        send(node, "FLUSHALL; RPUSH jobs new");
+        let listed = events(&cluster, &[]);
+        refused(&paste(&listed, &["--match 'nothing*'"])[0], "No such key existed");
+        let first = paste(&listed, &[]).remove(0);
+        refused(&first, "1 keys do NOT get their old values");
+        assert_eq!(exit_codes(&paste(&listed, &["--skip-changed"])), [Some(0)]);
+        assert_eq!(exit_codes(&paste(&String::from_utf8_lossy(&first.stdout), &[])), [Some(0)]);
+        assert_eq!(exchange(node, b"DBSIZE\r\nSELECT 15\r\nLLEN jobs\r\nQUIT\r\n"), ":3\r\n+OK\r\n:1000\r\n+OK\r\n");
+    }
+}
+
+#[test]
+fn a_search_of_an_archive_that_lacks_the_latest_writes_is_incomplete() {
+    let cluster = Plan::new("stalled").nodes(1).flags(&FILES).flags(&PATIENT).start();
+    let (node, place) = (cluster.address(0), path(&cluster, "backups"));
+    send(node, "SET key 1");
+    start_archive(&cluster).stop();
+    next_millisecond(&mut connect(node));
+    send(node, "FLUSHALL");
+    let connect = format!("--connect={node}");
+    let searches = [&["events", &place][..], &["events", &place, &connect], &["history", &place, "key"]];
+    // Each waits until the archive is stale, so they run side by side.
+    std::thread::scope(|threads| {
+        for words in searches {
+            threads.spawn(move || {
+                let output = run_to_end(dstore(&["backup"]).args(words), b"");
+                refused(&output, "NOT archived");
+                assert!(!String::from_utf8_lossy(&output.stdout).contains("no flush"));
+            });
+        }
+    });
+}
+
+#[test]
+fn the_history_takes_a_binary_name_as_it_is_printed() {
+    let cluster = Plan::new("binary").nodes(1).flags(&FILES).flags(&PATIENT).start();
+    let mut connection = connect(cluster.address(0));
+    let keys = [&b"\0\xff\n"[..], b"a\xff\n", br"App\name"];
+    let following = start_archive(&cluster);
+    for key in keys {
+        redis::cmd("SET").arg(key).arg("v").exec(&mut connection).unwrap();
+    }
+    redis::cmd("DEL").arg(&keys[..]).exec(&mut connection).unwrap();
+    following.stop();
+    for name in [r"App\name", r"App\\name", r#""\x00\xff\n""#, r"\x00\xff\n"] {
+        assert_listed(&list(&cluster, "history", &[name]), &["in the backup: no", "created", "deleted"]);
+    }
+    assert_eq!(exit_codes(&paste(&list(&cluster, "history", &[r"\x00\xff\n"]), &LOSSES)), [Some(0)]);
+    assert_eq!(query::<Vec<Vec<u8>>>(cluster.address(0), &["KEYS", "*"]), [keys[0]]);
+    let mut unknown = dstore(&["backup", "history", &path(&cluster, "backups"), "other"]);
+    refused(&run_to_end(unknown.args(LOSSES), b""), "has no key \"other\"");
 }
 
 #[test]
@@ -147,7 +244,8 @@ fn the_history_of_a_key_has_its_members_deadlines_and_transactions() {
     ];
     assert_listed(&listed, &expected);
     assert_listed(&list(&cluster, "history", &["x"]), &["in the backup: stream", "changed: stream"]);
-    undo(&listed);
+    // The lost hash cannot be merged into the string that has its name now.
+    assert_eq!(exit_codes(&paste(&listed, &LOSSES)), [Some(1), Some(0)]);
     assert_eq!(query::<Vec<String>>(node, &["MGET", "h", "z"]), ["one", "two"]);
 }
 

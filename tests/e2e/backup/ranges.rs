@@ -325,7 +325,7 @@ fn the_first_split_begins_a_new_backup_and_leaves_no_gap() {
     cluster.kill_all();
 
     assert!(run(&mut dstore(&["backup", "verify", &backups]), b"").starts_with("complete and undamaged"));
-    assert!(!run(&mut dstore(&["backup", "events", &backups]), b"").contains("GAP"));
+    assert!(!run(&mut dstore(&["backup", "events", &backups, "--allow-unarchived"]), b"").contains("GAP"));
     assert!(expected.contains(&audit(restore(&cluster, &["--to", &uncut]).address())));
     assert_eq!(audit(restore(&cluster, &[]).address()), all);
     let directory = std::fs::read_dir(Path::new(&backups).join("points")).unwrap().next().unwrap().unwrap().path();

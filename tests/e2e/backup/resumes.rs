@@ -83,7 +83,10 @@ fn a_flush_between_two_runs_is_undone() {
 
         assert_eq!(names(&cluster).len(), 2);
         assert!(tool(&cluster, "backup verify PLACE", &[]).starts_with("complete and undamaged"));
-        assert_eq!(tool(&cluster, "backup events PLACE", &[]).matches("FLUSHALL removed 200 keys").count(), 2);
+        assert_eq!(
+            tool(&cluster, "backup events PLACE", &["--allow-unarchived"]).matches("FLUSHALL removed 200 keys").count(),
+            2
+        );
         assert_eq!([&first, &second].map(|time| restored_keys(&cluster, time)), [200, 200]);
         tool(&cluster, "undo PLACE NODE --to", &[&first]);
         assert_eq!(query::<u64>(cluster.address(0), &["DBSIZE"]), 200);
@@ -130,7 +133,7 @@ fn the_writes_around_the_first_split_are_archived_after_it() {
     start_archive(&cluster).stop();
 
     assert!(tool(&cluster, "backup verify PLACE", &[]).starts_with("complete and undamaged"));
-    let events = tool(&cluster, "backup events PLACE", &[]);
+    let events = tool(&cluster, "backup events PLACE", &["--allow-unarchived"]);
     assert!(events.contains("FLUSHALL removed 201 keys") && !events.contains("GAP"));
     assert_eq!([&before, &after].map(|time| restored_keys(&cluster, time)), [200, 201]);
     tool(&cluster, "undo PLACE NODE --to", &[&after]);

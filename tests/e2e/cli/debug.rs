@@ -120,6 +120,10 @@ fn a_log_that_no_node_starts_on_is_printed_as_far_as_it_can_be_read() {
     assert!(refused.stderr.contains(reason), "{verdict} but the node said {}", refused.stderr);
     assert!(line(&text, "DAMAGE: ").contains("at offset 4096"), "{text}");
     assert!(text.contains("put db0 \"greeting\""), "{text}");
+    let (reader, closed_pipe) = std::io::pipe().unwrap();
+    drop(reader);
+    let unread = Command::new(dstore_program()).args(["debug", "log"]).arg(&data).stdout(closed_pipe).output().unwrap();
+    assert_eq!(unread.status.code(), Some(1), "a closed pipe hides the damage");
     assert_eq!(debug(&["recover", data.to_str().unwrap()]).status.code(), Some(1));
     assert!(contents(&data) == before, "looking changed something");
     for garbage in [&b""[..], b"garbage", &[0xA5; 100_000]] {
@@ -266,6 +270,7 @@ fn a_recovered_copy_is_a_cluster_of_its_own_beside_the_one_that_it_comes_from() 
     let text = String::from_utf8_lossy(&refused.stdout);
     assert_eq!((refused.status.code(), text.matches("STILL ANSWERS: node ").count()), (Some(1), 3), "{text}");
     assert!(text.contains("NOTHING WAS CHANGED") && text.contains(DIVERGE), "{text}");
+    assert!(!line(&text, "  dstore debug recover").contains(DIVERGE), "the command for pasting is not safe: {text}");
     assert!(contents(&copy) == before, "it changed something");
 
     printed("recover", &copy, &[LOSE, DIVERGE]);

@@ -148,7 +148,10 @@ fn a_removal_is_cancelled_while_its_node_drains() {
     refused(&run_to_end(&mut cancel(), b""), "is not being removed");
     administer(&cluster, 0, &["placement", "--move-bytes-per-second", "64KiB"]);
     let removal = tool(&["remove", &ids[3]]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    until("the node drains", || run(&mut tool(&["operations", "--json"]), b"").contains("removal").then_some(()));
+    until("the node drains", || {
+        let listed = run_to_end(&mut tool(&["operations", "--json"]), b"").stdout;
+        String::from_utf8_lossy(&listed).contains("removal").then_some(())
+    });
     assert!(run(&mut cancel(), b"").contains("is cancelled"));
     refused(&removal.wait_with_output().unwrap(), "was cancelled");
 

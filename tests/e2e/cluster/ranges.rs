@@ -127,6 +127,7 @@ fn a_check_compares_each_range_once_and_says_if_replicas_are_left_out() {
     cluster.kill(2);
     let printed = cluster.check();
     assert!(printed.ends_with("; others were left out\n"), "{printed}");
+    dstore_e2e::refused(&run_to_end(&mut cluster.check_command(), b""), "were not compared");
 }
 
 #[test]

@@ -90,14 +90,17 @@ fn a_stuck_split_is_listed_and_cancelled_and_its_range_is_recovered() {
     [3, 4].into_iter().for_each(|node| cluster.kill(node));
     spread::wait(&cluster, 0, "the range has no leader", |ranges| ranges[1].leader.is_empty());
     let split = tool(&cluster, &["split", "x\\x1b\""]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let listed = until("the split waits", || {
-        Some(run(&mut tool(&cluster, &["operations"]), b"")).filter(|text| text.contains("waits for range"))
-    });
+    let operations = |flags: &[&str]| {
+        let output = run_to_end(tool(&cluster, &["operations"]).args(flags), b"");
+        refused(&output, "some nodes did not report");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let listed = until("the split waits", || Some(operations(&[])).filter(|text| text.contains("waits for range")));
     assert!(listed.contains(r#""x\x1b\x22""#), "{listed}");
     run(&mut tool(&cluster, &["split", "c"]), b"");
     run(&mut tool(&cluster, &["cancel", &range]), b"");
     refused(&split.wait_with_output().unwrap(), "cancelled");
-    let listed: Value = serde_json::from_str(&run(&mut tool(&cluster, &["operations", "--json"]), b"")).unwrap();
+    let listed: Value = serde_json::from_str(&operations(&["--json"])).unwrap();
     assert_eq!(listed["operations"][0]["cancelled"], true);
 
     let preview = run_to_end(&mut tool(&cluster, &["recover", &ids[3], &ids[4]]), b"");

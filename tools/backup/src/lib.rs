@@ -124,6 +124,6 @@ pub use self::store::Store;
 pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster};
 pub use self::timeline::{
     ChangeReader, ClientChange, DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, EventsInPeriod,
-    KeyChange, KeyHistoryItem, KeyRecords, KeyState, Period, RemovalCause, TailItem,
+    KeyChange, KeyHistoryExtent, KeyHistoryItem, KeyRecords, KeyState, Period, RemovalCause, TailItem,
 };
 pub use self::transactions::{OpenTransaction, TransactionResolution};

@@ -99,6 +99,11 @@ impl ConnectArgs {
         self.flags_with_env(&env_var)
     }
 
+    /// Whether a flag or a variable names a node, so that the default address is not used.
+    pub fn has_address(&self) -> bool {
+        !self.connect.is_empty() || env_var("DSTORE_CONNECT").is_some()
+    }
+
     fn flags_with_env(&self, environment: EnvLookup<'_>) -> Vec<(&'static str, Vec<u8>)> {
         let addresses = if self.connect.is_empty() {
             // A flag would override the variable, and so drop the login in it.

@@ -11,6 +11,8 @@
 #[must_use = "an outcome that is dropped hides what is missing"]
 pub struct Outcome {
     missing: Vec<Missing>,
+    /// Whether a check has found a fault that its own output describes.
+    has_bad_verdict: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +26,7 @@ struct Missing {
 impl Outcome {
     /// The outcome of a tool that lacks nothing so far.
     pub fn complete() -> Outcome {
-        Outcome { missing: Vec::new() }
+        Outcome { missing: Vec::new(), has_bad_verdict: false }
     }
 
     /// The outcome of a tool that lacks `what`.
@@ -37,6 +39,11 @@ impl Outcome {
     /// Complete if `is_whole`, and otherwise incomplete with `what`.
     pub fn complete_if(is_whole: bool, what: impl Into<String>) -> Outcome {
         if is_whole { Outcome::complete() } else { Outcome::incomplete(what) }
+    }
+
+    /// The outcome of a check whose output ends with its verdict, so that nothing is left to report.
+    pub fn of_verdict(is_good: bool) -> Outcome {
+        Outcome { missing: Vec::new(), has_bad_verdict: !is_good }
     }
 
     /// Records that `what` is missing, which makes the outcome incomplete.
@@ -57,11 +64,12 @@ impl Outcome {
     /// Adds what another step of the same tool lacks.
     pub fn include(&mut self, step: Outcome) {
         self.missing.extend(step.missing);
+        self.has_bad_verdict |= step.has_bad_verdict;
     }
 
     /// Whether nothing is missing, apart from losses that the operator has accepted.
     pub fn is_complete(&self) -> bool {
-        self.missing.iter().all(|missing| missing.accepted_with.is_some())
+        !self.has_bad_verdict && self.missing.iter().all(|missing| missing.accepted_with.is_some())
     }
 
     /// One line for each thing that is missing, in the order in which they were recorded.

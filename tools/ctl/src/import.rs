@@ -1,11 +1,11 @@
 //! `dstore import`: parses the flags for [`dstore_import`], shows its progress, and passes on the operator's signals.
 //!
-//! The exit code is 0 only if no command was refused and no compared key differs.
+//! The exit code is 0 only if no command was refused, no compared key differs, and the operator has accepted each other loss.
 
 use std::io::BufRead;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -17,11 +17,13 @@ use dstore_client::tls::TlsArgs;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
 use dstore_import::{
-    CHECKPOINT_KEY, CappedListing, ExistingDataPolicy, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary,
-    Options, Source, SourceServer, import, restore_deadlines,
+    CHECKPOINT_KEY, CappedListing, Doubt, DoubtKind, ExistingDataPolicy, ImportEventObserver, ImportOperator,
+    ImportPhase, ImportSummary, Options, Source, SourceServer, import, restore_deadlines,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
+use signal_hook::consts::SIGUSR1;
+
+use crate::signals::StopSignals;
 
 /// The interval between progress lines when there is no terminal to show a progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -69,9 +71,32 @@ pub struct Import {
     #[arg(long)]
     no_compare: bool,
 
+    #[command(flatten)]
+    accepted: AcceptedLosses,
+
     /// Copy nothing: give up an import that was killed, and let the keys that it has copied expire
     #[arg(long, conflicts_with = "source")]
     restore_deadlines: bool,
+}
+
+/// The flags with which the operator accepts that the cluster may lack something.
+#[derive(Args)]
+struct AcceptedLosses {
+    /// Accept that some keys may be outdated, for example because the file may lack later writes
+    #[arg(long)]
+    allow_outdated: bool,
+
+    /// Accept that a cluster with an eviction policy may evict keys of a file or a snapshot, or others to make room
+    #[arg(long)]
+    allow_eviction: bool,
+
+    /// Take a source that becomes unreachable after `ready` for stopped. Give it if you stop the source before the import has ended
+    #[arg(long)]
+    allow_unreachable_source: bool,
+
+    /// Accept that the cluster lacks ACL users of the source
+    #[arg(long)]
+    skip_users: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -138,39 +163,53 @@ impl Import {
             connections: self.connections.into(),
             directory: self.work_dir.unwrap_or_else(std::env::temp_dir),
             compares: !self.no_compare,
+            accepts_eviction: self.accepted.allow_eviction,
+            accepts_unreachable_source: self.accepted.allow_unreachable_source,
         };
         let mut terminal = TerminalOperator::new(matches!(options.source, Source::Server(_)))?;
         let events = Arc::new(ImportObserver::new(&terminal)?);
         let summary = import(&options, &mut terminal, events.clone());
         terminal.bar.finish_and_clear();
-        if summary.is_err() && events.is_interrupted() {
-            signal_hook::low_level::emulate_default_handler(events.signal.load(Ordering::SeqCst).try_into()?)?;
+        if let Some(signal) = events.signals.received().filter(|_| summary.is_err()) {
+            signal_hook::low_level::emulate_default_handler(signal)?;
         }
-        Ok(print_summary(&summary?))
+        let summary = summary?;
+        print_summary(&summary);
+        Ok(self.accepted.judge(&summary))
     }
 }
 
-/// Prints the import's messages above the progress bar, and handles SIGINT and SIGTERM.
+impl AcceptedLosses {
+    fn judge(&self, summary: &ImportSummary) -> Outcome {
+        let mut outcome = Outcome::complete_if(summary.has_all_data(), "the cluster lacks some of the source's data");
+        for Doubt { kind, what } in &summary.doubts {
+            let (flag, is_given) = match kind {
+                DoubtKind::Outdated => ("--allow-outdated", self.allow_outdated),
+                DoubtKind::Eviction => ("--allow-eviction", self.allow_eviction),
+                DoubtKind::UnreachableSource => ("--allow-unreachable-source", self.allow_unreachable_source),
+                DoubtKind::Snapshot => ("--existing prefer", true),
+            };
+            outcome.lacks_unless_accepted(what, flag, is_given);
+        }
+        if summary.missing_users.as_ref().is_some_and(|users| users.is_certain) {
+            outcome.lacks_unless_accepted("the cluster lacks ACL users of the source", "--skip-users", self.skip_users);
+        }
+        outcome
+    }
+}
+
+/// Prints the import's messages above the progress bar, and handles the signals that end it.
 ///
-/// An import temporarily shifts its keys' expiry times into the far future. Meanwhile the first signal is deferred, so that the import can
+/// An import temporarily shifts its keys' expiry times into the far future. Meanwhile signals are deferred, so that the import can
 /// restore the real times before it exits.
 struct ImportObserver {
     bar: ProgressBar,
-    ends_at_once: Arc<AtomicBool>,
-    /// The number of the signal (SIGINT or SIGTERM) that has asked the import to stop, or 0 if none has arrived.
-    signal: Arc<AtomicUsize>,
+    signals: StopSignals,
 }
 
 impl ImportObserver {
     fn new(terminal: &TerminalOperator) -> anyhow::Result<ImportObserver> {
-        let events =
-            ImportObserver { bar: terminal.bar.clone(), ends_at_once: Arc::new(true.into()), signal: Arc::default() };
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register_conditional_default(signal, events.ends_at_once.clone())?;
-            signal_hook::flag::register(signal, events.ends_at_once.clone())?;
-            signal_hook::flag::register_usize(signal, events.signal.clone(), signal.try_into()?)?;
-        }
-        Ok(events)
+        Ok(ImportObserver { bar: terminal.bar.clone(), signals: StopSignals::register()? })
     }
 }
 
@@ -180,8 +219,8 @@ impl ImportEventObserver for ImportObserver {
     }
 
     fn set_postponing(&self, is_postponing: bool) {
-        let ended_at_once = self.ends_at_once.swap(!is_postponing || self.is_interrupted(), Ordering::SeqCst);
-        if is_postponing && ended_at_once {
+        let was_postponing = self.signals.set_deferring(is_postponing);
+        if is_postponing && !was_postponing {
             self.tell(
                 "deadlines are postponed in the cluster for now. If this program is killed, start it again, or run dstore import \
                  --restore-deadlines",
@@ -190,7 +229,7 @@ impl ImportEventObserver for ImportObserver {
     }
 
     fn is_interrupted(&self) -> bool {
-        self.signal.load(Ordering::SeqCst) != 0
+        self.signals.received().is_some()
     }
 }
 
@@ -311,8 +350,7 @@ fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) 
     }
 }
 
-/// Prints the import's summary, and returns what is missing.
-fn print_summary(summary: &ImportSummary) -> Outcome {
+fn print_summary(summary: &ImportSummary) {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
     let list = |what: &str, CappedListing { count, lines }: &CappedListing| {
         if *count > 0 {
@@ -333,7 +371,7 @@ fn print_summary(summary: &ImportSummary) -> Outcome {
     }
     list("commands were refused by the cluster", &summary.refused);
     list("keys differ", &summary.different);
-    let is_complete = summary.refused.count + summary.different.count == 0;
+    let is_complete = summary.has_all_data();
     if !summary.is_compared {
         say("the two sides were not compared\n");
     } else if is_complete {
@@ -342,8 +380,8 @@ fn print_summary(summary: &ImportSummary) -> Outcome {
             "every key was compared: {result}, apart from what applications have since written to the cluster\n"
         ));
     }
-    if let Some(line) = &summary.missing_users {
-        say(&format!("{line}\n"));
+    if let Some(users) = &summary.missing_users {
+        say(&format!("{}\n", users.message));
     }
     match (summary.source_goes_on, is_complete) {
         (true, true) => {
@@ -354,5 +392,4 @@ fn print_summary(summary: &ImportSummary) -> Outcome {
         }
         (false, _) => {}
     }
-    Outcome::complete_if(is_complete, "the cluster lacks some of the source's data")
 }

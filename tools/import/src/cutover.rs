@@ -10,9 +10,10 @@ use crate::client::CONNECTION_CLOSED_ERROR;
 use crate::connection::info_field;
 use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::layout::{ClusterNodesReply, SlotMap};
+use crate::options::Options;
 use crate::preflight;
 use crate::primaries::{Primaries, Primary};
-use crate::progress::{ImportOperator, ImportPhase, ImportSummary};
+use crate::progress::{DoubtKind, ImportOperator, ImportPhase, ImportSummary};
 use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes};
 
 /// The replication state of a source server that has confirmed that its writes are paused.
@@ -27,6 +28,7 @@ struct PausedServer {
 /// Keeps writes paused on the source Redis until the operator ends the import or shuts the source down. Returns whether the source is still
 /// reachable. The connections in `source` must give up quickly on errors, because the pause expires unless this function renews it in time.
 pub(crate) fn await_cutover(
+    options: &Options,
     source: &mut Primaries,
     follower: &mut ReplicationFollower<'_>,
     hold: &WritePause,
@@ -34,8 +36,7 @@ pub(crate) fn await_cutover(
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<bool> {
     let (mut confirmed_at, mut is_over) = (None::<Instant>, false);
-    let (report, is_complete) =
-        (follower.applier().report().clone(), summary.different.count + summary.refused.count == 0);
+    let (report, is_complete) = (follower.applier().report().clone(), summary.has_all_data());
     loop {
         let asked_at = Instant::now();
         let mut failures = check_source_took_no_writes(source, follower, is_over)?;
@@ -59,12 +60,18 @@ pub(crate) fn await_cutover(
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
             // The operator has probably stopped the source, but a broken network tunnel gives the same errors.
-            report.print_message(&format!(
-                "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not \
-                 reach the cluster{}",
+            let what = format!(
+                "the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not reach the \
+                 cluster{}",
                 PAUSE_DURATION.as_secs(),
                 if is_complete { ": stop the source now, unless you have" } else { "" }
-            ));
+            );
+            ensure!(
+                options.accepts_unreachable_source,
+                "{what}. If it had stopped, dstore import --restore-deadlines ends the import. Otherwise run this command again, to \
+                 compare both sides"
+            );
+            report.record_doubt(DoubtKind::UnreachableSource, &what);
             return Ok(false);
         } else {
             // Only some primaries are down: the operator is stopping them one by one, or one has failed and awaits failover.
@@ -119,7 +126,10 @@ fn pause_and_inspect_server(
     pause_server_writes(&mut primary.connection)?;
     if is_over {
         // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.
-        primary.connection.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?;
+        ensure!(
+            primary.connection.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_some(),
+            "the source refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it now"
+        );
     }
     if let Some(views) = views {
         views.push(primary.fetch_cluster_nodes()?);

@@ -78,7 +78,10 @@ mod value;
 mod verify;
 mod write_pause;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+
+use anyhow::anyhow;
 
 pub use self::applier::CHECKPOINT_KEY;
 pub use self::client::{Client, Dial, Login, Stream, dial, parse_unix_socket_path};
@@ -86,8 +89,8 @@ pub use self::endpoint::Endpoint;
 pub use self::missing::IMPORT_TEMPORARY_KEY_PREFIX;
 pub use self::options::{ExistingDataPolicy, Options, Source};
 pub use self::progress::{
-    CappedListing, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress,
-    ReplicationProgress,
+    CappedListing, Doubt, DoubtKind, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary, MissingUsers,
+    RdbLoadProgress, ReplicationProgress,
 };
 pub use self::source::SourceServer;
 pub use self::target::Target;
@@ -112,13 +115,15 @@ pub fn import(
     let report = ImportReport::new(observer);
     let mut applier = TransactionApplier::new(&options.target, &report)?;
     let deadlines = ExpiryPostponer::new(&report);
-    let result = match &options.source {
+    let run = || match &options.source {
         Source::File(path) => replay::import_files(options, path, &mut applier, &deadlines, operator),
         Source::Server(server) if options.existing == ExistingDataPolicy::Prefer => {
             live::copy_snapshot(options, server, &mut applier, &deadlines, operator)
         }
         Source::Server(server) => live::run_live_import(options, server, &mut applier, &deadlines, operator),
     };
+    // A panic must not leave expiry times postponed either.
+    let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(anyhow!("the import has crashed")));
     if result.is_ok() {
         return applier.finish_import().and(result).map(|summary| report.add_counters_to_summary(summary));
     }

@@ -35,7 +35,7 @@ use crate::indexes;
 use crate::key_set::SpillingKeySet;
 use crate::options::Options;
 use crate::preflight;
-use crate::progress::{CappedListing, ImportOperator, ImportPhase, ImportSummary};
+use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase, ImportSummary};
 use crate::report::ImportReport;
 use crate::source::SourceServer;
 use crate::target::RETRY_TIMEOUT;
@@ -86,6 +86,9 @@ pub(crate) fn run_live_import(
         let may_continue = applier.checkpoint_state().and_then(Checkpoint::parse).is_some();
         ensure!(!may_continue, "the source refuses {command}, which an interrupted import needs to continue");
     }
+    if denied_command.is_some() {
+        preflight::check_eviction_is_accepted(options, &mut sides.cluster, &report)?;
+    }
     report_preflight_findings(&mut sides, &report)?;
     let (follower, loaded_keys) = attach::start_replication(options, &mut sides.source, applier, deadlines, operator)?;
     let (extra, can_compare) = (SpillingKeySet::new(&options.directory)?, denied_command.is_none());
@@ -104,8 +107,8 @@ pub(crate) fn run_live_import(
     let compares_all = can_compare && (options.compares || has_doubts);
     let (hold, summary) = live.with_retries(|live| live.cut_over(compares_all))?;
     let source = &mut live.sides.source.clone_fail_fast();
-    let source_goes_on =
-        await_cutover(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
+    let source_goes_on = await_cutover(options, source, &mut live.follower, &hold, &summary, live.operator)
+        .inspect_err(|error| {
             live.report.print_message(&format!("not ready: {error:#}"));
         })?;
     Ok(ImportSummary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
@@ -126,11 +129,9 @@ pub(crate) fn copy_snapshot(
         "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
          of each primary, taken while no slots move"
     );
-    preflight::warn_of_eviction(&mut sides.cluster, &report)?;
+    preflight::check_eviction_is_accepted(options, &mut sides.cluster, &report)?;
     let keys = attach::load_rdb_without_replicating(options, &mut sides.source, applier, deadlines, operator)?;
-    report.print_message(
-        "not copied: what the source has accepted since the import began. --existing prefer copies one snapshot",
-    );
+    report.record_doubt(DoubtKind::Snapshot, "what the source has accepted since the import began is not copied");
     Ok(ImportSummary { keys, refused: report.refused_commands(), ..ImportSummary::default() })
 }
 
@@ -153,8 +154,8 @@ fn report_preflight_findings(
         report.print_message(&format!("warning: {obstacle}"));
     }
     preflight::warn_of_eviction(cluster, report)?;
-    if let Some(line) = source.find_map(|server| preflight::missing_users_warning(server, cluster))? {
-        report.print_message(&line);
+    if let Some(users) = source.find_map(|server| preflight::find_missing_users(server, cluster))? {
+        report.print_message(&users.message);
     }
     preflight::report_uncopied_scripts_and_config(&mut source.members()[0].connection, cluster, report)
 }
@@ -273,8 +274,9 @@ impl LiveImport<'_> {
         {
             self.load_missing_functions()?;
             if !self.missing_function_load_commands()?.is_empty() {
-                self.report.print_message_once(
-                    "warning: the cluster lacks a library of functions as one primary has it. The primaries may differ",
+                self.report.record_doubt(
+                    DoubtKind::Outdated,
+                    "the cluster lacks a library of functions as one primary has it. The primaries may differ",
                 );
             }
         }
@@ -371,7 +373,7 @@ impl LiveImport<'_> {
             let different = self.run_final_comparisons()?;
             self.merge_function_libraries()?;
             let KeyComparer { source, cluster, .. } = &mut self.sides;
-            let missing_users = source.find_map(|server| preflight::missing_users_warning(server, cluster))?;
+            let missing_users = source.find_map(|server| preflight::find_missing_users(server, cluster))?;
             let missing_indexes = source.find_map(|server| indexes::find_missing_indexes(server, cluster))?;
             source.members().iter_mut().try_for_each(|member| pause_server_writes(&mut member.connection))?;
             source.refresh_slot_map()?;
@@ -399,8 +401,9 @@ impl LiveImport<'_> {
     fn run_final_comparisons(&mut self) -> anyhow::Result<CappedListing> {
         if !self.can_compare {
             if self.report.has_vector_sets() {
-                self.report.print_message_once(
-                    "warning: without a comparison, vectors that VADD has replaced may be outdated",
+                self.report.record_doubt(
+                    DoubtKind::Outdated,
+                    "without a comparison, vectors that VADD has replaced may be outdated",
                 );
             }
             restore_postponed_expiries(

@@ -43,4 +43,8 @@ pub struct Options {
     pub directory: PathBuf,
     /// Whether the source and the cluster are compared before the cutover.
     pub compares: bool,
+    /// Whether keys that are never compared may be loaded into a cluster that evicts.
+    pub accepts_eviction: bool,
+    /// Whether a source that becomes unreachable after the cutover counts as stopped. Otherwise the import fails, and can be continued.
+    pub accepts_unreachable_source: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use dstore_resp::{DATABASES, DatabaseCount};
 use dstore_transfer::command::{Command, format_key_name, parse_number};
 use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
@@ -10,6 +10,8 @@ use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse
 use crate::applier::CHECKPOINT_KEY;
 use crate::client::Client;
 use crate::connection::{Connection, info_field};
+use crate::options::Options;
+use crate::progress::{DoubtKind, MissingUsers};
 use crate::report::ImportReport;
 
 /// Settings that change what the same commands do.
@@ -109,13 +111,14 @@ pub(crate) fn find_denied_compare_command(source: &mut Connection) -> anyhow::Re
     Ok(None)
 }
 
-/// A message if the source has, or may have, users that the cluster lacks.
-pub(crate) fn missing_users_warning(
+/// The users that the source has, or may have, and the cluster lacks.
+pub(crate) fn find_missing_users(
     source: &mut Connection,
     cluster: &mut Connection,
-) -> anyhow::Result<Option<String>> {
+) -> anyhow::Result<Option<MissingUsers>> {
     let Some(theirs) = source.call_if_supported(&["ACL", "USERS"])? else {
-        return Ok(Some("not copied: any ACL users of the source, which refuses to list them".to_owned()));
+        let message = "not copied: any ACL users of the source, which refuses to list them".to_owned();
+        return Ok(Some(MissingUsers { message, is_certain: false }));
     };
     let ours =
         cluster.call_if_supported(&["ACL", "USERS"])?.as_ref().map(parse_strings).transpose()?.unwrap_or_default();
@@ -124,10 +127,11 @@ pub(crate) fn missing_users_warning(
     let names = missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name)).collect::<Vec<_>>().join(", ");
     let count = missing.len();
     Ok((count > 0).then(|| {
-        format!(
+        let message = format!(
             "not copied: {count} ACL users of the source ({names}). Save its ACL LIST to a file, \
              and run: dstore convert --users FILE | redis-cli -h NODE -x KV.LOADUSERS"
-        )
+        );
+        MissingUsers { message, is_certain: true }
     }))
 }
 
@@ -196,6 +200,24 @@ pub(crate) fn report_uncopied_scripts_and_config(
     Ok(())
 }
 
+/// Fails if the cluster evicts, unless the operator accepts that. It is for imports without a comparison, which would not notice.
+pub(crate) fn check_eviction_is_accepted(
+    options: &Options,
+    cluster: &mut Connection,
+    report: &ImportReport,
+) -> anyhow::Result<()> {
+    if cluster.has_eviction_enabled()? {
+        let what = "the cluster evicts keys at its maxmemory, also imported ones";
+        ensure!(
+            options.accepts_eviction,
+            "{what}. Set maxmemory, and the sizes in maxmemory-db, to 0 until the import is over, or add --allow-eviction"
+        );
+        report.record_doubt(DoubtKind::Eviction, what);
+    }
+    Ok(())
+}
+
+/// For an import that compares all keys at its end, and so notices an eviction.
 pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &ImportReport) -> anyhow::Result<()> {
     if cluster.has_eviction_enabled()? {
         report.print_message("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0, and the sizes in maxmemory-db, until the import is over");

@@ -113,10 +113,50 @@ pub struct ImportSummary {
     pub is_compared: bool,
     /// Whether the cluster has kept keys from before the import.
     pub keeps_keys: bool,
-    /// A message for the operator about ACL users that the source has, or may have, and the cluster lacks.
-    pub missing_users: Option<String>,
+    /// The ACL users that the source has, or may have, and the cluster lacks.
+    pub missing_users: Option<MissingUsers>,
+    /// The reasons for which the cluster may lack something, although nothing was refused and no compared key differs.
+    pub doubts: Vec<Doubt>,
     /// Whether the source is still running when the import ends, and so will accept writes again after the write pause.
     pub source_goes_on: bool,
+}
+
+impl ImportSummary {
+    /// Whether no command was refused, and no compared key differs.
+    pub fn has_all_data(&self) -> bool {
+        self.refused.count + self.different.count == 0
+    }
+}
+
+/// The ACL users that an import or an export has not copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingUsers {
+    /// A line for the operator.
+    pub message: String,
+    /// False if the users cannot be listed, so that there may be none.
+    pub is_certain: bool,
+}
+
+/// A reason for which the cluster may lack something that the import cannot check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// What the operator must accept.
+    pub kind: DoubtKind,
+    /// A sentence for the operator.
+    pub what: String,
+}
+
+/// The kinds of [`Doubt`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DoubtKind {
+    /// Some keys or libraries may be older than those of the source.
+    Outdated,
+    /// The cluster may have evicted keys.
+    Eviction,
+    /// The source may still run, and accept writes.
+    UnreachableSource,
+    /// The import has copied one snapshot of a server that may have accepted writes since.
+    Snapshot,
 }
 
 /// Counts problems of one kind, such as refused commands or differing keys, and keeps descriptions of the first few.

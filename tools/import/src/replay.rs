@@ -14,8 +14,8 @@ use crate::expiry::restore_postponed_expiries;
 use crate::files::{InputFile, missing_aof_manifest_path, open_input_files};
 use crate::missing::AOF_UNSUPPORTED_ERROR;
 use crate::options::{ExistingDataPolicy, Options};
-use crate::preflight::warn_of_eviction;
-use crate::progress::{ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress};
+use crate::preflight::check_eviction_is_accepted;
+use crate::progress::{DoubtKind, ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress};
 use crate::snapshot::{READ_CHUNK_BYTES, load_rdb_snapshot};
 use crate::translate::translate_replicated_command;
 
@@ -34,18 +34,16 @@ pub(crate) fn import_files(
     let has_commands = parts.iter().any(|part| part.may_have_commands);
     for newer in ["appendonlydir", "appendonly.aof"].map(|name| path.with_file_name(name)) {
         if path.extension().is_some_and(|extension| extension == "rdb") && newer.exists() {
-            report
-                .print_message(&format!("not copied: {}, which may have later writes than this file", newer.display()));
+            let what = format!("{} may have later writes than this file, and is not copied", newer.display());
+            report.record_doubt(DoubtKind::Outdated, &what);
         }
     }
     if let Some(manifest) = missing_aof_manifest_path(path) {
         let lack = if parts.len() == 1 { "no increment is beside this base" } else { "there may be more increments" };
-        report.print_message(&format!(
-            "warning: {} is missing, and {lack}: later writes are not copied",
-            manifest.display()
-        ));
+        let what = format!("{} is missing, and {lack}: later writes are not copied", manifest.display());
+        report.record_doubt(DoubtKind::Outdated, &what);
     }
-    warn_of_eviction(&mut Connection::to_cluster(&options.target), &report)?;
+    check_eviction_is_accepted(options, &mut Connection::to_cluster(&options.target), &report)?;
     let was_interrupted = applier.checkpoint_state().is_some();
     check_not_cut_over(applier.checkpoint_state())?;
     applier.begin_import(options)?;

@@ -12,7 +12,7 @@ use dstore_transfer::command::{Command, Key, format_key_name};
 use crate::connection::Connection;
 use crate::counts::{ImportCounters, SkipReason};
 use crate::overwrites::{ExistenceByKey, OverwriteDetector};
-use crate::progress::{CappedListing, ImportEventObserver, ImportSummary};
+use crate::progress::{CappedListing, Doubt, DoubtKind, ImportEventObserver, ImportSummary};
 
 /// After this many messages of one kind, only one message per [`THROTTLED_LINE_INTERVAL`] is printed.
 const UNTHROTTLED_LINES_MAX: u64 = 1000;
@@ -38,6 +38,7 @@ struct ReportState {
     lost_libraries: u64,
     lost_replies: u64,
     told: Vec<&'static str>,
+    doubts: Vec<Doubt>,
     /// The search indexes that the cluster had before the import.
     earlier_indexes: Vec<Bytes>,
     has_vector_sets: bool,
@@ -91,6 +92,15 @@ impl ImportReport {
         if !state.told.contains(&line) {
             state.told.push(line);
             self.observer.tell(line);
+        }
+    }
+
+    /// Records for the summary that the cluster may lack something. Tells the operator at once too, since an import may take days.
+    pub(crate) fn record_doubt(&self, kind: DoubtKind, what: &str) {
+        let (doubt, mut state) = (Doubt { kind, what: what.to_owned() }, self.state());
+        if !state.doubts.contains(&doubt) {
+            state.doubts.push(doubt);
+            self.observer.tell(&format!("warning: {what}"));
         }
     }
 
@@ -275,13 +285,14 @@ impl ImportReport {
     /// Returns `summary` with this report's counters filled in. Reduces `summary.keys` from the keys read to the keys loaded, by
     /// subtracting those that were skipped or already existed in the cluster.
     pub(crate) fn add_counters_to_summary(&self, summary: ImportSummary) -> ImportSummary {
-        let ReportState { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
+        let ReportState { overwritten, kept, loaded_or_kept, counts, doubts, .. } = &*self.state();
         let summary = counts.apply_counts_to_summary(summary);
         let keys = summary.keys.saturating_sub(kept.count + loaded_or_kept);
         ImportSummary {
             keys,
             overwritten: overwritten.clone(),
             kept: kept.clone(),
+            doubts: doubts.clone(),
             loaded_or_kept: *loaded_or_kept,
             ..summary
         }

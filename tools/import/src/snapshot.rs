@@ -16,7 +16,7 @@ use crate::indexes::{self, UndecodableSearchIndexes};
 use crate::load::{ParallelKeyLoader, QUEUED_COMMAND_BYTES_MAX};
 use crate::missing;
 use crate::options::{Options, Source};
-use crate::progress::{ImportOperator, ImportPhase, RdbLoadProgress};
+use crate::progress::{DoubtKind, ImportOperator, ImportPhase, RdbLoadProgress};
 use crate::value::{PendingRdbValue, RdbFeeder};
 
 pub(crate) const READ_CHUNK_BYTES: usize = 256 << 10;
@@ -156,8 +156,9 @@ fn handle_aux_field(
         // Before Redis 7, the commands that follow may call these scripts by their hashes.
         applier.queue_command(Command::new(0, &[b"SCRIPT", b"LOAD", &value.text()]))?;
     } else if has_foreign_keys && matches!(options.source, Source::File(_)) {
-        applier.report().print_message(
-            "warning: slots were moving to this node when it saved the file. Their keys may be outdated or incomplete",
+        applier.report().record_doubt(
+            DoubtKind::Outdated,
+            "slots were moving to this node when it saved the file. Their keys may be outdated or incomplete",
         );
     }
     Ok(())

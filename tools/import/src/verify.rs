@@ -32,7 +32,7 @@ use crate::deadlines::ExpiryPostponer;
 use crate::follow::ReplicationFollower;
 use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use crate::moves::SlotMigrations;
-use crate::progress::{CappedListing, ImportOperator, ImportPhase};
+use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase};
 use crate::series_links::add_links;
 use crate::snapshot::READ_CHUNK_BYTES;
 use crate::value::PendingRdbValue;
@@ -94,9 +94,9 @@ impl KeyVerificationRound<'_, '_> {
             return Ok(());
         }
         if self.follower.applier().keeps_existing_keys() {
-            // Keys that the source deleted cannot be told apart from the cluster's own keys, so only warn.
-            self.follower.applier().report().print_message_once(
-                "warning: with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
+            // Keys that the source deleted cannot be told apart from the cluster's own keys.
+            self.follower.applier().report().record_doubt(
+                DoubtKind::Outdated, "with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
             );
             return Ok(());
         }

@@ -70,11 +70,19 @@ impl ArchiveAccess {
         place.parse().map_err(|why| anyhow!("the cluster's backup_to is invalid: {why}"))
     }
 
-    /// A time that no acknowledged write is later than. `None` if the cluster does not tell, as when a range is down.
-    pub(crate) fn fetch_last_write_ms(&self) -> Option<u64> {
+    /// Whether the user has named a node.
+    pub(crate) fn has_address(&self) -> bool {
+        self.connect.has_address()
+    }
+
+    /// A time that no acknowledged write of the cluster with this id is later than. `None` if the node is of another cluster, or does
+    /// not tell, as when a range is down.
+    pub(crate) fn fetch_last_write_ms(&self, cluster_id: &str) -> Option<u64> {
         let mut cluster = ClusterConnection::connect(self.target().ok()?).ok()?;
-        let stamp = cluster.ensure_connected().ok()?.call_text(&["KV.STAMP"]).ok()?;
-        Some(Stamp::from_u64(stamp.parse().ok()?).ms())
+        let node = cluster.ensure_connected().ok()?;
+        let info = node.call_text(&["INFO", "raft"]).ok()?;
+        info.lines().find(|line| line.trim().strip_prefix("raft_cluster:") == Some(cluster_id))?;
+        Some(Stamp::from_u64(node.call_text(&["KV.STAMP"]).ok()?.parse().ok()?).ms())
     }
 
     /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does.

@@ -4,6 +4,7 @@
 //! parses the arguments of a subcommand, and calls its `run`.
 
 mod archive_access;
+mod archive_losses;
 mod archive_wait;
 mod backup;
 mod cluster_id;

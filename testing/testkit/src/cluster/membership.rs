@@ -46,13 +46,13 @@ impl Cluster {
         self.members[node].is_gone = true;
     }
 
-    /// Lets all nodes compare their replicas while they run, and returns the result.
+    /// Lets the living nodes compare their replicas while they run, and returns the result.
     ///
     /// # Panics
     ///
-    /// If they differ, or a node does not answer.
+    /// If those that answer differ.
     pub fn check(&self) -> String {
-        run(&mut self.check_command(), b"")
+        run(self.check_command().arg("--allow-missing-replicas"), b"")
     }
 
     /// `dstore cluster check`, at the living nodes.

@@ -68,8 +68,14 @@ fn a_cluster_is_restored_from_a_bucket() {
     dstore_e2e::exchange(server.address(), b"SELECT 1\r\nFLUSHDB\r\nQUIT\r\n");
     follow().stop().unwrap();
 
-    assert!(run(&mut service.dstore(&["backup", "events", place]), b"").contains("FLUSHDB removed 1 keys"));
-    assert!(run(&mut service.dstore(&["backup", "history", place, "key:2000"]), b"").contains("; 1 changes"));
+    assert!(
+        run(&mut service.dstore(&["backup", "events", place, "--allow-unarchived"]), b"")
+            .contains("FLUSHDB removed 1 keys")
+    );
+    assert!(
+        run(&mut service.dstore(&["backup", "history", place, "key:2000", "--allow-unarchived"]), b"")
+            .contains("; 1 changes")
+    );
 
     // The first backup is removed. Nothing that the other one needs is.
     let list = || run(&mut service.dstore(&["backup", "list", place]), b"");

@@ -1,15 +1,16 @@
 //! Only the source decides what has expired, however far the import lags, and however it ends.
 
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, sleep};
 use std::time::Duration;
 
 use dstore_testkit::client::{Client, Reply};
-use dstore_testkit::process::{PATIENCE, Signal, until};
+use dstore_testkit::process::{PATIENCE, Signal, dstore_program, until};
 use dstore_testkit::requests::Random;
 use dstore_testkit::seed::{number, seed};
 
-use super::{Pair, assert_has};
+use super::{Import, Pair, assert_has};
 
 /// `#` becomes the number of a key, `?` a small number, `%` 1 to 5 s in milliseconds, and `@` a type.
 const WRITES: &[&str] = &[
@@ -169,10 +170,13 @@ fn deadlines_are_restored_however_an_import_ends() {
         assert_ne!(pair.node("PEXPIRETIME key"), pair.source("PEXPIRETIME key"));
         import
     };
-    let import = postponed();
-    import.signal(Signal::TERM);
-    assert_has(&import.ends_with(None), "restoring deadlines");
-    pair.compare();
+    // A terminal that closes sends SIGHUP twice.
+    for signals in [&[Signal::TERM][..], &[Signal::HUP, Signal::HUP], &[Signal::USR2]] {
+        let import = postponed();
+        signals.iter().for_each(|signal| import.signal(*signal));
+        assert_has(&import.ends_with(None), "restoring deadlines");
+        pair.compare();
+    }
 
     drop(postponed());
     pair.import(&["--restore-deadlines"]).ends_with(Some(0));
@@ -182,4 +186,17 @@ fn deadlines_are_restored_however_an_import_ends() {
     drop(postponed());
     assert_has(&pair.follow().switch(), "continuing");
     pair.compare();
+}
+
+#[test]
+fn an_import_under_nohup_outlives_its_terminal() {
+    let pair = Pair::new("nohup", &[], &[]);
+    pair.source("SET key v EX 3600");
+    let mut command = Command::new("nohup");
+    command.arg(dstore_program()).args(["import", &pair.url(), "--connect", &pair.cluster.address(0).to_string()]);
+    let mut import = Import::spawn(command, Stdio::null(), &pair.scratch);
+    import.wait_for("following");
+    import.signal(Signal::HUP);
+    pair.wait_applied();
+    import.switch();
 }

@@ -23,7 +23,7 @@ fn pair(name: &str) -> Pair {
 fn keep_names_each_overwritten_key_once() {
     let pair = pair("overwritten");
     for file in ["dump.rdb", "appendonlydir"] {
-        let output = pair.import(&[&pair.file(file), "--existing", "keep"]).ends_with(Some(0));
+        let output = pair.import(&[&pair.file(file), "--existing", "keep", "--allow-outdated"]).ends_with(Some(0));
         assert_has(&output, "overwritten: both in database 0");
         assert_has(&output, "\n2 keys of the cluster were overwritten");
         pair.node("DEL new new-list; SELECT 1; DEL own");
@@ -41,7 +41,8 @@ fn prefer_adds_only_what_the_cluster_lacks() {
         let library = format!("#!lua name=l\nredis.register_function('f', function() return {number} end)");
         query::<()>(address, &["FUNCTION", "LOAD", &library]);
     }
-    let import = |source: &str, code| pair.import(&[source, "--existing", "prefer"]).ends_with(Some(code));
+    let import =
+        |source: &str, code| pair.import(&[source, "--existing", "prefer", "--allow-outdated"]).ends_with(Some(code));
     assert_has(&import(&pair.file("appendonlydir"), 1), "cannot replay the commands");
     assert_eq!(pair.node("DBSIZE"), "4");
     for (source, loaded, kept) in [(pair.url(), 3, 2), (pair.file("dump.rdb"), 0, 5)] {

@@ -178,13 +178,15 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
         "SADD packed a b; XADD x 1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XNACK x g FAIL IDS 1 1",
     );
     let old = start_redis(scratch, &scratch.directory("old"), &[&SMALL_ARGUMENTS[..], &["--databases", "4"]].concat());
-    assert_has(&start_export(&cluster, old.address(), &[]).ends_with(Some(0)), "both sides were equal");
+    let output = start_export(&cluster, old.address(), &[]).ends_with(Some(1));
+    assert_has(&output, "both sides were equal");
+    assert_has(&output, "--skip-stream-extras accepts that");
     compare(source, old.address());
 
     call(source, "HSETEX fields EX 3600 FIELDS 1 f v; HEXPIRE large:hash 3600 FIELDS 1 1");
     let valkey =
         start_redis_like(&valkey_server(&requirements()), scratch, &scratch.directory("valkey"), &SMALL_ARGUMENTS);
-    start_export(&cluster, valkey.address(), &[]).ends_with(Some(0));
+    start_export(&cluster, valkey.address(), &["--skip-stream-extras"]).ends_with(Some(0));
     compare_exactly(source, valkey.address());
 
     call(source, "JSON.SET document $ [1]; VADD vectors VALUES 2 3 4 one; FT.SUGADD words apple 1; ACL SETUSER app on");
@@ -208,7 +210,7 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
     assert_eq!(call(old.address(), "KEYS dstore:*; EXISTS large:hash doc:1"), " 1");
 
     let other = Plan::new("export-targets-other").nodes(1).start();
-    start_export(&cluster, other.address(0), &[]).ends_with(Some(0));
+    start_export(&cluster, other.address(0), &["--skip-users"]).ends_with(Some(0));
     let read =
         "JSON.GET document; VEMB vectors one; FT.SUGGET words a; FT.SEARCH index word; HPEXPIRETIME fields FIELDS 1 f";
     assert_eq!(call(other.address(0), read), call(source, read));
@@ -235,6 +237,40 @@ fn a_time_series_beyond_a_reply_is_read_in_parts_and_keeps_its_rule() {
                   TS.RANGE long - + AGGREGATION sum 100000";
     assert_eq!(call(target, sequel), call(source, sequel));
     assert_eq!(call(target, "TS.GET sums; TS.RANGE long 1199999 1199999"), "2000000 7 1199999 1199");
+}
+
+/// A node behind a relay that makes it refuse the aggregator `countall`, as RedisTimeSeries 1.12 does, and hides that it is DSTORE.
+fn with_old_time_series(node: SocketAddr) -> SocketAddr {
+    relay(node, |bytes| {
+        for word in ["countall", "dstore_version"] {
+            if let Some(at) = find(bytes, word) {
+                bytes[at] = b'x';
+            }
+        }
+    })
+}
+
+#[test]
+fn series_that_need_redis_8_6_never_reach_an_older_module() {
+    let [cluster, other] = ["export-nan", "export-nan-other"].map(|name| Plan::new(name).nodes(1).start());
+    let (source, target) = (cluster.address(0), with_old_time_series(other.address(0)));
+    call(source, "TS.ADD load 1 1; TS.CREATE counts");
+    call(other.address(0), "SET theirs 1");
+    for (change, feature, way_back) in [
+        ("TS.CREATERULE load counts AGGREGATION countall 10", "a rule with countnan", "TS.DELETERULE load counts"),
+        ("TS.ADD load 2 nan", "samples that are NaN", "TS.DEL load 2 2"),
+    ] {
+        call(source, change);
+        assert_has(&start_export(&cluster, target, &["--existing", "delete"]).ends_with(Some(1)), feature);
+        assert_eq!(call(other.address(0), "KEYS *"), "theirs");
+        call(source, way_back);
+    }
+    let mut export = start_export(&cluster, target, &["--existing", "delete", "--follow"]);
+    export.wait_for("following");
+    assert_eq!(call(other.address(0), "EXISTS load"), "1");
+    call(source, "TS.ADD load 3 nan");
+    assert_has(&export.wait_for("not copied: load"), "samples that are NaN");
+    until("the outdated series is gone", || (call(other.address(0), "EXISTS load") == "0").then_some(()));
 }
 
 #[test]

@@ -62,10 +62,24 @@ fn a_lone_part_without_a_manifest_does_not_pass_for_the_whole() {
     let pair = Pair::new("lone", &[], &[]);
     pair.source("SET early 1; SAVE");
     fs::copy(pair.file("dump.rdb"), pair.file("one.aof.1.base.rdb")).unwrap();
-    assert_has(&import(&pair, "one.aof.1.base.rdb", 0), "is missing, and no increment is beside this base");
+    assert_has(&import(&pair, "one.aof.1.base.rdb", 1), "is missing, and no increment is beside this base");
     fs::write(pair.file("other.aof.1.incr.aof"), "*2\r\n$4\r\nINCR\r\n$4\r\nlate\r\n").unwrap();
     assert_has(&import(&pair, "other.aof.1.incr.aof", 1), "not one base with its increments");
     assert_eq!(pair.node("MGET early late"), "1 nil");
+}
+
+#[test]
+fn keys_that_may_be_outdated_or_evicted_need_their_flags() {
+    let pair = Pair::new("doubts", &[], &[]);
+    pair.source("SET key 1; SAVE");
+    fs::write(pair.file("appendonly.aof"), "").unwrap();
+    assert_has(&import(&pair, "dump.rdb", 1), "may have later writes");
+    pair.node("FLUSHALL; CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+    let flags = [&pair.file("dump.rdb"), "--allow-outdated", "--allow-eviction"];
+    assert_has(&pair.import(&flags[..2]).ends_with(Some(1)), "add --allow-eviction");
+    assert_eq!(pair.node("DBSIZE"), "0");
+    assert_has(&pair.import(&flags).ends_with(Some(0)), "accepted with --allow-outdated");
+    assert_eq!(pair.node("GET key"), "1");
 }
 
 #[test]
@@ -169,11 +183,11 @@ fn zeros_after_a_dump_are_padding() {
 }
 
 #[test]
-fn a_dump_of_a_valkey_that_was_getting_slots_is_loaded_with_a_warning() {
+fn a_dump_of_a_valkey_that_was_getting_slots_is_loaded_as_incomplete() {
     let pair = Pair::new("getting", &[], &SMALL);
     let rdb = [&b"VALKEY080\xF3\x28"[..], &[b'a'; 40], b"\x01\x05\x7F\xFF\xFE\0\0\x01k\x01v\xFF\0\0\0\0\0\0\0\0"];
     fs::write(pair.file("file"), rdb.concat()).unwrap();
-    assert_has(&import(&pair, "file", 0), "slots were moving to this node");
+    assert_has(&import(&pair, "file", 1), "slots were moving to this node");
     assert_eq!(pair.node("GET k"), "v");
 }
 

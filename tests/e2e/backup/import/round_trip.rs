@@ -42,7 +42,7 @@ fn what_the_commands_of_redis_8_write_comes_back_equal() {
     let again = "DBSIZE; SELECT 1; DBSIZE; XADD once IDMP producer first * f v; XADD once IDMPAUTO automatic * f w";
     assert_eq!(call(redis.address(), again), pair.source(again));
 
-    assert_has(&export(&pair, "valkey", &["--for", "valkey"], 0), "2 streams lose");
+    assert_has(&export(&pair, "valkey", &["--for", "valkey"], 1), "2 streams lose");
     compare_exactly(pair.redis.address(), load(valkey_server, &pair, "valkey").address());
 
     pair.import(&[&pair.file("appendonlydir"), "--existing", "delete"]).ends_with(Some(0));
@@ -67,6 +67,16 @@ fn a_file_has_the_oldest_version_that_holds_all_data() {
     send(pair.redis.address(), &[b"RESTORE", b"h", b"0", &payload]);
     let deadlines = "HPEXPIRETIME h FIELDS 3 f g kept";
     assert_eq!(pair.source(deadlines), pair.node(deadlines));
+}
+
+#[test]
+fn a_file_with_a_series_that_needs_redis_8_6_is_not_for_an_older_server() {
+    let pair = Pair::new("new-series", &[], &[]);
+    pair.node("TS.ADD plain 1 1");
+    assert_has(&export(&pair, "plain", &[], 0), "from 7.4 on");
+    pair.node("TS.ADD gaps 1 nan; TS.CREATE counts; TS.CREATERULE plain counts AGGREGATION countall 10");
+    assert_has(&export(&pair, "new", &[], 0), "from 8.8 on");
+    assert_has(&export(&pair, "old", &["--for", "redis-7.4"], 1), "2 keys are NOT in the file");
 }
 
 /// Loads a library that has this code, and a function of its name. Returns whether the server takes it.

@@ -66,9 +66,32 @@ fn a_write_after_ready_fails_the_import() {
 }
 
 #[test]
+fn a_source_that_is_cut_off_after_ready_fails_the_import_and_is_compared_again() {
+    let pair = Pair::new("cut-off", &["--unixsocket", "socket"], &[]);
+    let mut import = pair.follow();
+    import.go_on();
+    import.wait_for("ready");
+    let by_socket = |words: &str| {
+        run(Command::new("redis-cli").args(["-s", "socket"]).args(words.split(' ')).current_dir(pair.file("")), b"")
+    };
+    // The source goes on, but refuses connections as a broken tunnel does.
+    by_socket("CONFIG SET port 0");
+    by_socket("CLIENT KILL TYPE normal");
+    assert_has(&import.ends_with(Some(1)), "the source is unreachable");
+    for words in ["CLIENT UNPAUSE", "SET late 1", &format!("CONFIG SET port {}", pair.redis.port())] {
+        by_socket(words);
+    }
+    let mut import = pair.import(&[&pair.url()]);
+    import.wait_for("following");
+    import.switch();
+    assert_eq!(pair.node("GET late"), "1");
+}
+
+#[test]
 fn the_source_may_be_stopped_after_ready() {
     let mut pair = Pair::new("stopped", &[], &[]);
-    let mut import = pair.follow();
+    let mut import = pair.import(&[&pair.url(), "--allow-unreachable-source"]);
+    import.wait_for("following");
     import.go_on();
     import.wait_for("ready");
     pair.redis.kill();
@@ -183,7 +206,12 @@ fn kept_keys_are_no_difference_and_still_expire() {
 fn users_that_are_not_copied_are_named() {
     let pair = Pair::new("users", &[], &[]);
     pair.source("ACL SETUSER alice on >secret ~* +get");
-    let output = pair.follow().switch();
+    let mut import = pair.follow();
+    import.go_on();
+    import.wait_for("ready");
+    import.go_on();
+    let output = import.ends_with(Some(1));
+    assert_has(&output, "--skip-users accepts that");
     assert_has(&output, "not copied: 1 ACL users of the source (alice)");
     assert!(!output.contains("has everything"), "{output}");
 }

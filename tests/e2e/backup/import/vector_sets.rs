@@ -73,7 +73,7 @@ fn sets_larger_than_a_request_are_copied_followed_and_repaired() {
 
     pair.source("CLIENT UNPAUSE; SAVE");
     for file in ["appendonlydir", "dump.rdb"] {
-        pair.import(&[&pair.file(file), "--existing", "delete"]).ends_with(Some(0));
+        pair.import(&[&pair.file(file), "--existing", "delete", "--allow-outdated"]).ends_with(Some(0));
         pair.compare();
     }
     assert_eq!(pair.node(&format!("VSIM reduced {} COUNT 1", vector(311))), "311");

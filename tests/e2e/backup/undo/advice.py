@@ -39,7 +39,7 @@ def a_wrong_deadline_is_named_and_its_key_comes_back() -> None:
     do("SADD set a b", "SET other 1", f"PEXPIREAT other {FAR_MS}")
     to = now()
     do(f"PEXPIREAT set {FAR_MS}")
-    assert re.search(r'WILL EXPIRE.*: 1\n +db0 "set"', program.run("undo", "--to", to, "--merge"))
+    assert re.search(r'WILL EXPIRE.*: 1\n +db0 "set"', program.run("undo", "--to", to, "--merge", code=1))
 
     do("MULTI", "PEXPIRE set 100", "SADD set c", "EXEC")
     until("the key is removed", lambda: "expired" in advice("history", "set")[0])
@@ -64,7 +64,7 @@ def the_password_may_come_from_a_pipe() -> None:
     do("ACL SETUSER ann on >secret ~* +@all")
     to = now()
     do("SET key 2")
-    words = [program.path, "undo", "--to", to, "--user", "ann", "--password-file", "/dev/stdin"]
+    words = [program.path, "undo", "--to", to, "--overwrite", "--user", "ann", "--password-file", "/dev/stdin"]
     subprocess.run(words, input=b"secret", check=True)
 
 

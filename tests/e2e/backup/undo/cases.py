@@ -50,7 +50,7 @@ def every_type_and_database_comes_back_after_a_flush() -> None:
     listed = program.run(*words(to, "--dry-run"))
     assert counts(listed) == {"brought": total} and 'add db0 "\\x00\\xff"' in listed and not state(client), listed
     assert undo(to, "--db 3") == {"brought": 1}
-    assert 'index "index" is missing' in program.run(*words(to, "--match ren?med"))
+    assert 'index "index" is missing' in program.run(*words(to, "--match ren?med"), code=1)
     assert undo(to) == {"brought": total - 2, "already": 2}
     assert undo(to, "--overwrite --remove-newer") == {"already": total}
     for each, expected in zip(clients, before, strict=True):
@@ -70,7 +70,7 @@ def changed_and_newer_keys_need_their_flags() -> None:
     before = state(client, "a:*")
     to = mistake("DEL a:hash", "HSET a:hash g 3", f"PEXPIREAT a:deadline {FAR_MS}", "MSET a:new 1 a; 1")
     after = mistake("MSET a:late 2 a:later 2", "DEL a:deleted")
-    output = program.run(*words(to, "--match a:*"), "--keep-after", after)
+    output = program.run(*words(to, "--match a:*"), "--keep-after", after, code=1)
     assert counts(output) == {"already": 1, "another value": 2, "meanwhile": 2} and '"a:hash"' in output, output
     output = program.run(*words(to, "--match a:* --overwrite --remove-newer"), "--keep-after", after)
     assert counts(output) == {"already": 1, "set back": 2, "removed": 1, "meanwhile": 3}, output
@@ -117,7 +117,9 @@ def writes_meanwhile_win_and_lost_replies_are_counted_once() -> None:
     ]:
         do(wrong)
         address = proxy(trigger, lambda meanwhile=meanwhile: (now(), do(meanwhile)))
-        assert undo(to, flags + pattern, address) == {"meanwhile": 1, **others}, (wrong, trigger)
+        # A newer key that stays has no old value to lack.
+        code = 0 if "removed" in others else 1
+        assert undo(to, flags + pattern, address, code) == {"meanwhile": 1, **others}, (wrong, trigger)
         assert client.get(meanwhile.split()[1]) == (b"new" if "SET" in meanwhile else None)
     for pattern, wrong, address, expected in [
         ("c:[12]", "DEL c:1 c:2", proxy(b"RESTORE", None), {"brought": 2}),
@@ -141,7 +143,7 @@ def a_second_run_cleans_up_and_keeps_the_writes_since_the_first() -> None:
     assert child.wait() == -9 and not client.exists("d:large") and any(Path("work").glob("*/*/data"))
     assert client.ttl(*client.keys("dstore:undo:*")) > 0
     mistake("SET d:written new", "DEL d:deleted")
-    assert undo(to, flags) == {"brought": 1, "meanwhile": 2}
+    assert undo(to, flags, code=1) == {"brought": 1, "meanwhile": 2}
     assert_equal(state(client, "d:large"), before)
     assert not client.keys("dstore:*") and not any(Path("work").glob("*/*"))
 
@@ -163,7 +165,8 @@ def a_large_transaction_is_whole_at_any_time() -> None:
 def an_archived_deletion_wins_in_the_first_run() -> None:
     do("MSET f:1 old f:2 old")
     to = mistake("DEL f:1")
-    assert undo(to, "--match f:*", proxy(b"databases", lambda: mistake("DEL f:2"))) == {"brought": 1, "meanwhile": 1}
+    address = proxy(b"databases", lambda: mistake("DEL f:2"))
+    assert undo(to, "--match f:*", address, code=1) == {"brought": 1, "meanwhile": 1}
 
 
 def eviction_needs_consent() -> None:
@@ -188,7 +191,9 @@ def changes_without_a_version_are_kept_also_behind_a_gap() -> None:
         for manifest in hidden.iterdir():
             manifest.rename(Path("backup/backups", manifest.name))
         mistake("DEL deleted", "XGROUP CREATE stream new 0", "FT.DROPINDEX dropped")
-    output = program.run(*words(to, "--overwrite"), "--keep-after", after)
+    command = [*words(to, "--overwrite --allow-unarchived"), "--keep-after", after]
+    assert "has a gap" in program.run(*command, code=1) and not client.exists("lost")
+    output = program.run(*command, "--allow-gap", "--skip-changed")
     assert counts(output) == {"brought": 1, "meanwhile": 2} and "has a gap" in output and "index" not in output, output
 
 
@@ -206,7 +211,7 @@ def refusals_are_explained() -> None:
         assert text in (output := program.run(*line, code=1)), output
     do("ACL SETUSER tenant ~dstore:undo:*")
     assert undo(to, "--match e:* --remove-newer", address) == {"brought": 1, "already": 1, "removed": 1}
-    assert "No such key" in program.run(*words(to, "--match nothing"))
+    assert "No such key" in program.run(*words(to, "--match nothing"), code=1)
 
 
 run(client, every_type("old:", 5))

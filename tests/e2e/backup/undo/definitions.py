@@ -28,17 +28,17 @@ def libraries_and_users_are_listed_and_come_back() -> None:
     assert do("FCALL f 0") == 1 and do("ACL GETUSER ann") == user and not client.exists("key")
 
     do("FUNCTION FLUSH", "ACL DELUSER ann")
-    assert "--definition user:ann" in undo(to)
+    assert "--definition user:ann" in undo(to, code=1)
     assert do("FCALL f 0") == 1 and do("ACL GETUSER ann") is None and client.exists("key")
 
     load_library(2)
     do("ACL SETUSER ann off", "CONFIG SET acl-pubsub-default resetchannels notify-keyspace-events KEA")
     flags = "--definition user:ann --definition library:tools"
     flags += " --definition setting:acl-pubsub-default --definition setting:notify-keyspace-events"
-    assert undo(to, flags).count("NOT set back") == 2 and do("FCALL f 0") == 2
+    assert undo(to, flags, code=1).count("is NOT set back") == 2 and do("FCALL f 0") == 2
     assert do("CONFIG GET acl-pubsub-default")[1] == b"allchannels" and not do("CONFIG GET notify-keyspace-events")[1]
     after = mistake("ACL SETUSER ann resetpass")
-    assert "changed or deleted after" in undo(to, f"{flags} --overwrite --keep-after '{after}'")
+    assert "changed or deleted after" in undo(to, f"{flags} --overwrite --keep-after '{after}'", code=1)
     assert do("FCALL f 0") == 1 and do("ACL GETUSER ann")[1] == [b"off"]
     undo(to, "--definition user:ann --overwrite")
     assert do("ACL GETUSER ann") == [b"flags", [b"on", b"sanitize-payload"], *user[2:]]

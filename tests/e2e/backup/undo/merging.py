@@ -10,7 +10,12 @@ from data import FAR_MS, assert_equal, connect, every_type, now, run, state, unt
 from scenario import client, counts, do, events, kill_undo, mistake, paste, program, run_cases, undo, undo_counts
 
 
-def the_last_line_returns_what_an_application_has_written_over() -> None:
+def next_step(output: str) -> str:
+    [command] = re.findall(r"^  dstore undo .*", output, re.MULTILINE)
+    return command
+
+
+def the_next_step_returns_what_an_application_has_written_over() -> None:
     run(client, (each for n in range(1000) for each in [("XADD", "jobs", "*", "n", n), ("HSET", "hash", n, "old")]))
     do("XGROUP CREATE jobs workers 0", "XREADGROUP GROUP workers ann COUNT 3 STREAMS jobs >")
     do(f"HPEXPIREAT hash {FAR_MS} FIELDS 1 7", "ZADD zset 1 a 2 b", "SET counter 50", "RPUSH list a b", "SADD set a")
@@ -20,10 +25,10 @@ def the_last_line_returns_what_an_application_has_written_over() -> None:
         *("FLUSHALL", "XADD jobs * n new", "HSET hash new new 5 newer", "ZADD zset 9 a"),
         *("INCR counter", "RPUSH list c", "SET set of-another-type"),
     )
-    assert undo_counts(to, "--merge --dry-run") == {"merged": 3, "another value": 3} and do("HLEN hash") == 2
-    output = undo(to)
+    assert undo_counts(to, "--merge --dry-run", code=1) == {"merged": 3, "another value": 3} and do("HLEN hash") == 2
+    output = undo(to, code=1)
     assert counts(output) == {"another value": 6}
-    assert counts(paste(output.splitlines()[-1])) == {"merged": 3, "copied": 3}
+    assert counts(paste(next_step(output))) == {"merged": 3, "copied": 3}
 
     assert do("XLEN jobs") == 1001 and do("XRANGE jobs - + COUNT 1000") == entries
     groups[0][groups[0].index(b"lag") + 1] += 1
@@ -87,7 +92,7 @@ def what_the_application_has_removed_stays_away() -> None:
     client.xack("r:jobs", "g", pending[0][0])
     client.xdel("r:jobs", pending[1][0])
 
-    assert undo_counts(to, flags) == {"merged": 4, "another value": 1}
+    assert undo_counts(to, flags, code=1) == {"merged": 4, "another value": 1}
     assert do("SCARD r:large") == 3001 - len(removed) and not any(client.smismember("r:large", removed))
     assert [row[0] for row in do("XPENDING r:jobs g - + 9")] == [row[0] for row in pending[1:]]
     assert do("XLEN r:jobs") == 3 and sorted(do("SMEMBERS r:set")) == [b"b", b"c", b"x"]
@@ -102,9 +107,9 @@ def removed_members_come_back_until_the_mistake_has_ended() -> None:
     do("HDEL m:whole 2")
     do("HDEL m:hash 1 2", "XTRIM m:jobs MAXLEN 0", "XGROUP DESTROY m:jobs g", "DEL m:ids", "XADD m:ids 1 n new")
     after = mistake("HDEL m:hash 3", "HDEL m:whole 3", "DEL m:gone")
-    output = undo(to, f"--match m:* --merge --keep-after '{after}'")
+    output = undo(to, f"--match m:* --merge --keep-after '{after}'", code=1)
     assert counts(output) == {"merged": 3, "another value": 1, "meanwhile": 1}
-    assert re.search("left out.*: 2$", output, re.MULTILINE) and "--into-db" in output.splitlines()[-1]
+    assert re.search("left out.*: 2$", output, re.MULTILINE) and "--into-db" in next_step(output)
     assert do("HMGET m:hash 1 2 3") == [b"1", b"1", None] and not client.exists("m:gone")
     assert do("HMGET m:whole 2 3") == [b"v", None]
     assert do("XLEN m:jobs") == 2 and do("XREADGROUP GROUP g ann STREAMS m:jobs >")[0][1] == [[b"2-0", [b"n", b"2"]]]
@@ -186,7 +191,7 @@ def the_history_finds_deleted_samples_and_the_undo_corrects_later_buckets() -> N
         mistake(f"TS.MADD {load} 1500 0 {load} 2100 0 {load} 3100 0", f"TS.ALTER {load} RETENTION 9000")
     history = program.run("backup", "history", "backup", "g:load", "--since", since)
     assert "samples: from 2 to 0" in history and "both series" in history, history
-    output = paste(re.findall(r"largest loss.*\n(.*)", history)[0])
+    output = paste(re.findall(r"largest loss.*\n(.*)", history)[0], code=1)
     assert re.search(r"corrected: 3\n.*ANOTHER RETENTION.*: 1\n +db0 \"g:load\"", output), output
     assert samples("g:load:mean", "LATEST") == samples("twin:mean", "LATEST")
 
@@ -204,7 +209,7 @@ def another_database_gets_every_type_and_keeps_its_own_keys() -> None:
 
 
 run_cases(
-    the_last_line_returns_what_an_application_has_written_over,
+    the_next_step_returns_what_an_application_has_written_over,
     a_flush_under_a_writing_application_loses_nothing,
     what_the_application_has_removed_stays_away,
     removed_members_come_back_until_the_mistake_has_ended,

@@ -54,13 +54,13 @@ def kill_undo(to: str, flags: str, trigger: bytes, skipped: int) -> None:
     assert child.wait() == -9, child.communicate()[0]
 
 
-def paste(line: str) -> str:
+def paste(line: str, code: int = 0) -> str:
     """Runs a printed command in a shell."""
     assert line.startswith("  dstore undo "), line
     shell = ["bash", "-c", f'dstore() {{ "$0" "$@"; }}; {line}', program.path]
     result = subprocess.run(shell, check=False, capture_output=True, text=True, timeout=PATIENCE)
     print(line, result.stdout, result.stderr, sep="\n")
-    assert result.returncode == 0
+    assert result.returncode == code
     return result.stdout
 
 

@@ -103,6 +103,7 @@ def undo_command(mistake: Callable[[list[bytes]], object]) -> list[str]:
     for number, key in enumerate(chance.sample(strings, 20)):
         assert is_set(client, dict.fromkeys([key, b"a:last", b"z:last"][: 1 + number % 3], chance.randbytes(8)))
     mistake(keys)
+    ended = now()
     for key in chance.sample(strings, 5):
         assert is_set(client, {key: chance.randbytes(8)})
     program.wait_for_archive()
@@ -112,10 +113,12 @@ def undo_command(mistake: Callable[[list[bytes]], object]) -> list[str]:
     print(events)
     words = shlex.split(re.search(r"^ +dstore (undo .*)", events, re.MULTILINE)[1])
     # On a slow machine the deletions may be several events, each with a longer prefix.
+    if events.count("  dstore undo ") > 1 or "--match" in words and f" {len(keys):,} keys " not in events:
+        words[words.index("--keep-after") + 1] = ended
     if "--match" in words:
         assert words[words.index("--match") + 1].startswith(TENANT)
         words[words.index("--match") + 1] = f"{TENANT}*"
-    return [*words, "--work-dir", "work"]
+    return [*words, "--skip-changed", "--work-dir", "work"]
 
 
 def check(mistake: Callable[[list[bytes]], object]) -> str:
@@ -159,6 +162,6 @@ with program.following():
     for each in writers:
         each.start()
     told = check(delete_tenant)
-    assert counts(told) == {"brought": options.tenant_keys + len(typed) - 5, "another value": 5}
+    assert counts(told) == {"brought": options.tenant_keys + len(typed) - 5, "meanwhile": 5}
     assert float(re.search(r"\(([\d.]+) %\)", told)[1]) < options.percent_max
     check(lambda _: client.flushdb())

@@ -273,7 +273,7 @@ def check_undo(program) -> None:
     client, time = node.connect(), Path("time").read_text()
     line = f"undo backup --connect {node.address()} --work-dir ."
     assert "add --other-cluster" in program.attempt(line, "--to", time).stderr
-    program.run(line, "--other-cluster", "--to", time)
+    program.run(line, "--other-cluster", "--skip-changed", "--to", time)
     for words, expected in map(json.loads, Path("at-time.jsonl").read_text().splitlines()):
         if words[0] in ("AUTH", "ACL"):
             break

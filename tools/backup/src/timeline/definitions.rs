@@ -18,6 +18,8 @@ const PREFIX_BYTES_MAX: usize = 128;
 pub struct DefinitionRemoval {
     /// The timestamp of the removal.
     pub stamp: Stamp,
+    /// The effective timestamp of the last log entry that has removed a definition.
+    pub end: Stamp,
     /// The storage keys of the definitions.
     pub records: BTreeSet<Vec<u8>>,
     /// The keys of database 0 that were deleted together with an index, as by FT.DROPINDEX DD.
@@ -31,9 +33,16 @@ pub struct DeletedKeys {
     pub count: u64,
     /// What their names begin with.
     pub prefix: Vec<u8>,
+    /// The effective timestamp of the last log entry that has deleted one.
+    pub end: Stamp,
 }
 
 impl DefinitionRemoval {
+    /// The effective timestamp of the last log entry that has removed a definition or a document.
+    pub fn end_with_documents(&self) -> Stamp {
+        self.documents.as_ref().map_or(self.end, |keys| keys.end.max(self.end))
+    }
+
     /// Whether an index or an alias is among the definitions.
     pub fn has_index(&self) -> bool {
         self.records.iter().any(|key| catalog::name(key).is_some())
@@ -54,14 +63,16 @@ pub(super) struct DefinitionRemovals {
 }
 
 impl DefinitionRemovals {
-    /// Takes in a change of a metadata record. A record that is written again at the same timestamp was only replaced.
-    pub(super) fn add_change(&mut self, stamp: Stamp, key: &[u8], is_removed: bool) {
+    /// Takes in a change of a metadata record. A record that is written again at the same timestamp was only replaced. `end` is
+    /// the effective timestamp of the log entry.
+    pub(super) fn add_change(&mut self, stamp: Stamp, end: Stamp, key: &[u8], is_removed: bool) {
         let is_in = |table| key.starts_with(&library::span(table).start);
         if !is_removed {
             self.names -= usize::from(self.removals.get_mut(&stamp).is_some_and(|it| it.records.remove(key)));
         } else if is_of_search(key) || is_in(Table::Libraries) || is_in(Table::Users) {
             let removal =
                 self.removals.entry(stamp).or_insert_with(|| DefinitionRemoval { stamp, ..Default::default() });
+            removal.end = removal.end.max(end);
             self.names += usize::from(removal.records.insert(key.to_vec()));
         }
         while self.names.max(self.removals.len()) > NAMES_MAX
@@ -73,10 +84,11 @@ impl DefinitionRemovals {
     }
 
     /// Takes in the deletion of a key of database 0.
-    pub(super) fn add_deleted_key(&mut self, stamp: Stamp, name: &[u8]) {
-        let first = || DeletedKeys { count: 0, prefix: name[..name.len().min(PREFIX_BYTES_MAX)].to_vec() };
+    pub(super) fn add_deleted_key(&mut self, stamp: Stamp, end: Stamp, name: &[u8]) {
+        let first = || DeletedKeys { count: 0, prefix: name[..name.len().min(PREFIX_BYTES_MAX)].to_vec(), end };
         let keys = self.recent.entry(stamp).or_insert_with(first);
         keys.count += 1;
+        keys.end = keys.end.max(end);
         keys.prefix.truncate(keys.prefix.iter().zip(name).take_while(|(one, other)| one == other).count());
         self.keep_recent(RECENT_STAMPS_MAX);
     }

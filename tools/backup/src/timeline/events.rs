@@ -42,6 +42,8 @@ pub enum Event {
     Flush {
         /// The timestamp of the flush.
         stamp: Stamp,
+        /// The effective timestamp of the last log entry in which it has removed keys.
+        end: Stamp,
         /// The flushed database; none for FLUSHALL.
         db: Option<u8>,
         /// Number of keys removed from the databases that the filter selects.
@@ -73,9 +75,9 @@ pub struct EventsInPeriod {
 struct EventSearch {
     effects: KeyEffectDecoder,
     key_counts: KeyCounts,
-    /// The number of keys that each flush has removed, by timestamp and database. A flush has the same timestamp in all
-    /// ranges.
-    flushes: BTreeMap<(Stamp, Option<u8>), u64>,
+    /// The number of keys that each flush has removed, and its end, by timestamp and database. A flush has the same timestamp in
+    /// all ranges.
+    flushes: BTreeMap<(Stamp, Option<u8>), (u64, Stamp)>,
     bursts: Vec<DeletionBurst>,
     swaps: SwapFinder,
     definitions: DefinitionRemovals,
@@ -126,7 +128,8 @@ impl Store {
             burst.swapped_with = swaps.get(&(burst.stamp, burst.db)).copied();
         }
         let omitted = omitted + definitions.omitted;
-        let mut listed = Vec::from_iter(flushes.iter().map(|(&(stamp, db), &keys)| Event::Flush { stamp, db, keys }));
+        let mut listed =
+            Vec::from_iter(flushes.iter().map(|(&(stamp, db), &(keys, end))| Event::Flush { stamp, end, db, keys }));
         let flushes_of_indexes = flushes.into_keys().filter(|(_, db)| db.unwrap_or(0) == 0).map(|(stamp, _)| stamp);
         listed.extend(definitions.finish(flushes_of_indexes).map(Event::Removal));
         listed.extend(bursts.into_iter().map(Event::Burst).chain(gaps.into_iter().map(Event::Gap)));
@@ -149,7 +152,7 @@ impl EventSearch {
         detector: &mut BurstDetector,
     ) -> anyhow::Result<()> {
         let is_wanted = |db: u8| filter.db.is_none_or(|wanted| wanted == db);
-        let mut flushed = Vec::new();
+        let (mut flushed, end) = (Vec::new(), stamped.effective);
         for (stamp, effect) in self.effects.decode_stamped_effects(range, stamped)? {
             match effect {
                 KeyEffect::Removed { key, cause: RemovalCause::Deleted } => {
@@ -157,9 +160,9 @@ impl EventSearch {
                     self.swaps.add_key(stamp, name.db, true, filter.keys_min);
                     if is_wanted(name.db) && filter.pattern.as_ref().is_none_or(|it| glob_matches(it, &name.key)) {
                         self.deletions += u64::from(filter.period.contains(stamp.ms()));
-                        self.add_bursts(detector.add_deletion(stamp, name.db, &name.key), filter.period);
+                        self.add_bursts(detector.add_deletion(stamp, end, name.db, &name.key), filter.period);
                         if name.db == 0 {
-                            self.definitions.add_deleted_key(stamp, &name.key);
+                            self.definitions.add_deleted_key(stamp, end, &name.key);
                         }
                     }
                 }
@@ -171,7 +174,7 @@ impl EventSearch {
                         && filter.db.is_none_or(|db| db == 0 && is_of_search(key))
                         && filter.period.contains(stamp.ms()) =>
                 {
-                    self.definitions.add_change(stamp, key, is_removed)
+                    self.definitions.add_change(stamp, end, key, is_removed)
                 }
                 // Count only a database's first flush in this log entry: a second one would count the same keys again.
                 KeyEffect::Flushed { db, .. }
@@ -180,7 +183,7 @@ impl EventSearch {
                     flushed.push(db);
                     self.key_counts.apply_until_flush(range, &stamped.entry);
                     let keys = self.key_counts.load_key_count(store, range, db.or(filter.db))?;
-                    self.add_flush(stamp, db, keys);
+                    self.add_flush(stamp, end, db, keys);
                 }
                 KeyEffect::Removed { .. }
                 | KeyEffect::Flushed { .. }
@@ -192,9 +195,10 @@ impl EventSearch {
         Ok(())
     }
 
-    fn add_flush(&mut self, stamp: Stamp, db: Option<u8>, keys: u64) {
+    fn add_flush(&mut self, stamp: Stamp, end: Stamp, db: Option<u8>, keys: u64) {
         if keys > 0 {
-            let sum = self.flushes.entry((stamp, db)).or_default();
+            let (sum, latest) = self.flushes.entry((stamp, db)).or_default();
+            *latest = end.max(*latest);
             *sum = sum.saturating_add(keys);
         }
         if self.flushes.len() > LISTED_EVENTS_MAX {
@@ -218,9 +222,12 @@ mod tests {
     fn the_latest_flushes_are_kept_and_the_others_counted() {
         let mut search = EventSearch::default();
         for ms in 0..LISTED_EVENTS_MAX as u64 + 3 {
-            search.add_flush(Stamp::from_ms(ms), None, 2);
-            search.add_flush(Stamp::from_ms(ms), None, 5);
+            search.add_flush(Stamp::from_ms(ms), Stamp::from_ms(ms + 1), None, 2);
+            search.add_flush(Stamp::from_ms(ms), Stamp::from_ms(ms), None, 5);
         }
-        assert_eq!((search.omitted, search.flushes.pop_first()), (3, Some(((Stamp::from_ms(3), None), 7))));
+        assert_eq!(
+            (search.omitted, search.flushes.pop_first()),
+            (3, Some(((Stamp::from_ms(3), None), (7, Stamp::from_ms(4)))))
+        );
     }
 }

@@ -25,6 +25,8 @@ pub struct KeyState {
 pub struct KeyChange {
     /// The timestamp of the change.
     pub stamp: Stamp,
+    /// The effective timestamp of its log entry. For a cross-range transaction, it is later than `stamp`.
+    pub end: Stamp,
     /// The key's state before the change; none if it did not exist.
     pub before: Option<KeyState>,
     /// The key's state after the change; none if it was removed.
@@ -51,6 +53,15 @@ pub enum KeyHistoryItem<'a> {
     Progress(u64),
 }
 
+/// What a search for a key's history has covered.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyHistoryExtent {
+    /// The part of the requested period that the backups and their archived logs cover.
+    pub searched: Period,
+    /// Whether the key was seen at all, in that period or in the backup and the log around it.
+    pub has_existed: bool,
+}
+
 impl KeyState {
     fn decode(record: &[u8]) -> anyhow::Result<KeyState> {
         let head = Head::decode(record)?;
@@ -59,8 +70,7 @@ impl KeyState {
 }
 
 impl Store {
-    /// Calls `take` with each item of a key's history, oldest first. Returns the part of `period` that the backups and their archived logs
-    /// cover.
+    /// Calls `take` with each item of a key's history, oldest first.
     ///
     /// # Errors
     ///
@@ -71,15 +81,16 @@ impl Store {
         name: &[u8],
         period: Period,
         take: &mut dyn FnMut(KeyHistoryItem<'_>),
-    ) -> anyhow::Result<Period> {
+    ) -> anyhow::Result<KeyHistoryExtent> {
         let (data_key, mut effects, mut state) = (key::encode(db, name), KeyEffectDecoder::default(), None);
-        let mut records = KeyRecords::new(data_key.clone());
-        walk_archive(self, period, &mut |step| {
+        let (mut records, mut has_existed) = (KeyRecords::new(data_key.clone()), false);
+        let searched = walk_archive(self, period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
                     effects = KeyEffectDecoder::default();
                     records = self.key_records_in_backup(backup, &data_key)?;
                     state = records.current().get(&data_key).map(|head| KeyState::decode(head)).transpose()?;
+                    has_existed |= state.is_some();
                     if period.contains(backup.snapshot_time_ms()) {
                         take(KeyHistoryItem::Backup(backup.snapshot_time_ms(), state.clone()));
                     }
@@ -92,16 +103,21 @@ impl Store {
                         state.as_ref(),
                         &effects.decode_stamped_effects(range, &entry)?,
                     )? {
+                        has_existed = true;
                         state.clone_from(&change.after);
                         if period.contains(change.stamp.ms()) {
-                            take(KeyHistoryItem::Change(Box::new(change), &records));
+                            take(KeyHistoryItem::Change(
+                                Box::new(KeyChange { end: entry.effective, ..change }),
+                                &records,
+                            ));
                         }
                     }
                 }
                 ArchiveItem::Gap(gap) => take(KeyHistoryItem::Gap(gap)),
             }
             Ok(())
-        })
+        })?;
+        Ok(KeyHistoryExtent { searched, has_existed })
     }
 
     fn key_records_in_backup(&self, backup: &Manifest, data_key: &Bytes) -> anyhow::Result<KeyRecords> {

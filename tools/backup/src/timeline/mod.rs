@@ -24,7 +24,7 @@ pub use self::bursts::DeletionBurst;
 pub use self::definitions::{DefinitionRemoval, DeletedKeys};
 pub use self::effects::RemovalCause;
 pub use self::events::{Event, EventFilter, EventsInPeriod};
-pub use self::history::{KeyChange, KeyHistoryItem, KeyState};
+pub use self::history::{KeyChange, KeyHistoryExtent, KeyHistoryItem, KeyState};
 pub use self::key_records::KeyRecords;
 pub use self::tail::{ChangeReader, ClientChange, TailItem};
 pub use self::walk::Period;

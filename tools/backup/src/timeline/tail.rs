@@ -30,8 +30,8 @@ pub enum ClientChange<'a> {
 /// What a [`ChangeReader`] finds in the archive.
 #[derive(Debug)]
 pub enum TailItem<'a> {
-    /// A change of one key or span.
-    Change(ClientChange<'a>),
+    /// A change of one key or span, with its timestamp. That of a cross-range transaction may precede the reader's start.
+    Change(Stamp, ClientChange<'a>),
     /// A whole log entry, with its last timestamp. Each comes once, and those of one key come in order.
     Entry(Stamp, &'a [WriteOp]),
     /// The archive lacks the entries between the previous item and the next.
@@ -123,7 +123,11 @@ impl ChangeReader {
                 take(TailItem::Entry(entry.last_stamp, &entry.ops))?;
             }
             let effects = effects.decode_entry_effects(range, &entry)?;
-            emit_client_changes(&effects, changes_start, &mut |change| take(TailItem::Change(change)))
+            let is_wanted = |(stamp, _): &(Stamp, _)| entry.last_stamp.max(*stamp) >= changes_start;
+            let mut changes = effects.into_iter().filter(is_wanted);
+            changes.try_for_each(|(stamp, effect)| {
+                client_change(effect).map_or(Ok(()), |it| take(TailItem::Change(stamp, it)))
+            })
         };
         if position.uses_restore_points() {
             if position.snapshot_time_ms() < start.ms() {
@@ -152,23 +156,16 @@ impl ChangeReader {
     }
 }
 
-/// Calls `take` with each change that clients made in a log entry, if its timestamp is at least `start`. Skips expirations and evictions.
-fn emit_client_changes(
-    effects: &[(Stamp, KeyEffect<'_>)],
-    start: Stamp,
-    take: &mut dyn FnMut(ClientChange<'_>) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    for (_, effect) in effects.iter().filter(|(stamp, _)| *stamp >= start) {
-        match effect {
-            KeyEffect::Written { key, .. } | KeyEffect::SubRecord { key, is_removed: false, .. } => {
-                take(ClientChange::Written(key))?
-            }
-            KeyEffect::Removed { key, cause: RemovalCause::Deleted } => take(ClientChange::Deleted(key))?,
-            KeyEffect::Flushed { span, .. } => take(ClientChange::Flushed(span.clone()))?,
-            KeyEffect::Metadata { key, is_removed: true } => take(ClientChange::Deleted(key))?,
-            KeyEffect::Metadata { key, is_removed: false } => take(ClientChange::Written(key))?,
-            KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } => {}
+/// The change that a client has made with this effect. Expirations and evictions are none.
+fn client_change(effect: KeyEffect<'_>) -> Option<ClientChange<'_>> {
+    match effect {
+        KeyEffect::Written { key, .. }
+        | KeyEffect::SubRecord { key, is_removed: false, .. }
+        | KeyEffect::Metadata { key, is_removed: false } => Some(ClientChange::Written(key)),
+        KeyEffect::Removed { key, cause: RemovalCause::Deleted } | KeyEffect::Metadata { key, is_removed: true } => {
+            Some(ClientChange::Deleted(key))
         }
+        KeyEffect::Flushed { span, .. } => Some(ClientChange::Flushed(span)),
+        KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } => None,
     }
-    Ok(())
 }

@@ -74,6 +74,9 @@ impl Bench {
             flag::register_conditional_shutdown(signal, 130, stop_flag.clone())?;
             flag::register(signal, stop_flag.clone())?;
         }
+        for signal in crate::signals::unrequested_stop_signals() {
+            flag::register(signal, stop_flag.clone())?;
+        }
         let target = self.find_reachable_servers()?;
         let keys = BenchmarkKeys {
             prefix: format!("dstore-bench:{:08x}:", random::nonzero_u64()? >> 32),

@@ -383,12 +383,13 @@ impl AdminClient {
         success_message_or_error(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
 
-    /// Compares the replicas of each range and waits for the results. `report` is called with the progress.
+    /// Compares the replicas of each range and waits for the results. `report` is called with the progress. Also returns
+    /// whether some replicas were left out.
     ///
     /// # Errors
     ///
     /// No node answers, a range has no leader, replicas differ, or an index differs from its documents.
-    pub(crate) fn check_consistency(&mut self, report: impl FnMut(&str)) -> anyhow::Result<String> {
+    pub(crate) fn check_consistency(&mut self, report: impl FnMut(&str)) -> anyhow::Result<(String, bool)> {
         let (mut outcomes, mut lacks_some, mut report) = (Vec::new(), false, deduplicate_lines(report));
         // Ranges may split and merge during the check, so advance by key: each request starts where the previous one ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
@@ -411,7 +412,7 @@ impl AdminClient {
             if lacks_some { "the replicas that answered agree; others were left out" } else { "all replicas agree" }
                 .to_owned(),
         );
-        Ok(outcomes.join("\n"))
+        Ok((outcomes.join("\n"), lacks_some))
     }
 
     /// Runs the consistency check of one range's replicas, and waits for its result.

@@ -87,8 +87,8 @@ pub enum ClusterCommand {
         long_about = "Compare the copies of the data on all nodes, as they are at one entry of the log, while they serve.\n\n\
             Nodes do so by themselves once a day. Copies that differ are a bug, or a disk that lies: the nodes are named.\n\n\
             Indexes are also compared with their documents. A wrong index is named, and built again.",
-        after_help = "Exit codes:\n  0  those that answer are alike, even if a node is down: the last line says so\n  \
-            1  they differ, an index is wrong, nobody answers, or there is no majority for 15 seconds\n  2  wrong usage\n\nExample:\n  \
+        after_help = "Exit codes:\n  0  all replicas were compared, and are alike\n  \
+            1  they differ, some were left out, an index is wrong, nobody answers, or there is no majority for 15 seconds\n  2  wrong usage\n\nExample:\n  \
             dstore cluster check --connect 10.0.0.1:6379"
     )]
     Check(CheckReplicas),
@@ -427,6 +427,10 @@ pub struct RunChurn {
 /// `dstore cluster check`.
 #[derive(Args)]
 pub struct CheckReplicas {
+    /// Accept that the replicas of nodes which do not answer are left out
+    #[arg(long)]
+    allow_missing_replicas: bool,
+
     #[command(flatten)]
     access: AdminConnectArgs,
 }
@@ -470,7 +474,7 @@ impl ClusterCommand {
             ClusterCommand::TransferLeader(transfer) => {
                 transfer.access.connect_admin_client()?.transfer_leader(transfer.to.as_ref())?
             }
-            ClusterCommand::Check(check) => check.access.connect_admin_client()?.check_consistency(print_progress)?,
+            ClusterCommand::Check(check) => return check.run(),
             ClusterCommand::Ranges(list) => list.fetch_and_format()?,
             ClusterCommand::Split(at) => connect_sharding_client(&at.connect)?.split(&at.split_key())?,
             ClusterCommand::Merge(at) => connect_sharding_client(&at.connect)?.merge_with_retries(&at.split_key())?,
@@ -480,10 +484,7 @@ impl ClusterCommand {
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
                 access.connect_admin_client()?.move_replica(range, &from, &to, print_progress)?
             }
-            ClusterCommand::Operations(ShowOperations { access, json }) => {
-                let all = access.connect_admin_client()?.list_pending_operations()?;
-                if json { format!("{:#}", operations::to_json(&all)) } else { operations::format_tables(&all) }
-            }
+            ClusterCommand::Operations(show) => return show.run(),
             ClusterCommand::Cancel(CancelOperation { range, removal, access }) => match removal {
                 Some(node) => access.connect_admin_client()?.cancel_removal(&node)?,
                 None => access.connect_admin_client()?.cancel_range_operation(range.unwrap_or_default())?,
@@ -531,6 +532,31 @@ impl AdminConnectArgs {
 
 fn connect_sharding_client(connect: &ConnectArgs) -> anyhow::Result<ShardingClient> {
     ShardingClient::connect(connect.target_ignoring_loading_error()?)
+}
+
+impl CheckReplicas {
+    fn run(&self) -> anyhow::Result<Outcome> {
+        let (text, lacks_some) = self.access.connect_admin_client()?.check_consistency(print_progress)?;
+        say(&format!("{text}\n"));
+        let mut outcome = Outcome::complete();
+        if lacks_some {
+            let what = "some replicas did not answer, and were not compared";
+            outcome.lacks_unless_accepted(what, "--allow-missing-replicas", self.allow_missing_replicas);
+        }
+        Ok(outcome)
+    }
+}
+
+impl ShowOperations {
+    fn run(&self) -> anyhow::Result<Outcome> {
+        let all = self.access.connect_admin_client()?.list_pending_operations()?;
+        let text = if self.json { format!("{:#}", operations::to_json(&all)) } else { operations::format_tables(&all) };
+        say(&format!("{text}\n"));
+        Ok(Outcome::complete_if(
+            all.silent.is_empty(),
+            "some nodes did not report, so the list may lack their operations",
+        ))
+    }
 }
 
 impl RemoveNode {
@@ -656,7 +682,7 @@ impl Status {
             say(&status.format_report());
         }
         let healthy = status.verdict == HealthVerdict::Healthy;
-        Ok(Outcome::complete_if(healthy, "the cluster is not healthy"))
+        Ok(Outcome::of_verdict(healthy))
     }
 
     fn query_cluster_status(nodes: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {

@@ -78,7 +78,7 @@ impl Doctor {
         let results = run_all_checks(&settings.resolve()?, version);
         say(&format_report(&results));
         let is_wrong = results.iter().any(|result| result.verdict == Severity::Critical);
-        Ok(Outcome::complete_if(!is_wrong, "this machine is not fit to run a node"))
+        Ok(Outcome::of_verdict(!is_wrong))
     }
 }
 

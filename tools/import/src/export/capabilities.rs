@@ -2,6 +2,8 @@
 //!
 //! A version number does not tell: Valkey calls itself Redis 7.2, and modules vary. So the target is asked with sample payloads.
 
+use std::cell::Cell;
+
 use anyhow::{bail, ensure};
 use bytes::Bytes;
 use dstore_rdb::{
@@ -11,6 +13,7 @@ use dstore_rdb::{
 use dstore_transfer::command::{Command, parse_number};
 use dstore_transfer::pieces::CommandSink;
 
+use super::series::{newer_series_feature, probe_nan_support};
 use super::writes::try_write;
 use crate::connection::{Connection, info_field};
 
@@ -65,6 +68,10 @@ pub(super) struct TargetCapabilities {
     pub(super) has_search: bool,
     has_types_of_redis_7_2: bool,
     has_stream_extras: bool,
+    /// Whether a conversion has dropped the extras of a stream so far.
+    has_downgraded_streams: Cell<bool>,
+    /// Whether the target has time series, but those from before Redis 8.6.
+    pub(super) has_old_time_series: bool,
     /// The form in which the target takes a hash whose fields expire.
     field_expiry: Option<Dialect>,
     /// The rows of `MODULE_TYPES` that the target lacks, without the command.
@@ -99,6 +106,8 @@ impl TargetCapabilities {
                 missing_types.push((name, description));
             }
         }
+        let has_time_series = missing_types.iter().all(|(name, _)| *name != TIME_SERIES_TYPE);
+        let has_old_time_series = has_time_series && !probe_nan_support(target)?;
         let argument_bytes_max = target.config_get("proto-max-bulk-len")?.and_then(|text| parse_number(&text));
         Ok(TargetCapabilities {
             is_dstore,
@@ -107,6 +116,8 @@ impl TargetCapabilities {
             has_search: target.call_if_supported(&["FT._LIST"])?.is_some(),
             has_types_of_redis_7_2,
             has_stream_extras,
+            has_downgraded_streams: Cell::new(false),
+            has_old_time_series,
             field_expiry: takes_valkey.then_some(Dialect::Valkey).or(takes_redis.then_some(Dialect::Redis)),
             missing_types,
         })
@@ -121,6 +132,10 @@ impl TargetCapabilities {
     /// Whether streams keep the ids of idempotent XADDs, and the marks of XNACK.
     pub(super) fn has_stream_extras(&self) -> bool {
         self.has_stream_extras
+    }
+
+    pub(super) fn has_downgraded_streams(&self) -> bool {
+        self.has_downgraded_streams.get()
     }
 
     /// Fails if the target cannot hold a key of this database for which TYPE replies `type_name`.
@@ -147,12 +162,18 @@ impl TargetCapabilities {
 
     /// Converts a DUMP payload of the cluster for the target's RESTORE. The error may be [`Unsupported`].
     pub(super) fn convert_payload(&self, mut payload: Bytes) -> anyhow::Result<Bytes> {
+        if self.has_old_time_series
+            && let Some(feature) = newer_series_feature(&payload)?
+        {
+            return Err(Unsupported(format!("the target cannot hold time series with {feature}")).into());
+        }
         if has_field_deadlines(&payload) && !self.is_dstore {
             let storable = |ms: u64| self.storable_field_deadline()(ms.cast_signed()).cast_unsigned();
             payload = rewrite_hash(&payload, self.field_expiry_dialect()?, usize::MAX, &storable)?.into();
         }
         if payload.first() == Some(&RDB_TYPE_STREAM_WITH_EXTRAS) && !self.has_stream_extras {
             payload = without_stream_extras(&payload)?.into();
+            self.has_downgraded_streams.set(true);
         }
         if !self.has_types_of_redis_7_2 {
             payload = downgrade_for_redis_7_0(&payload)?.map_or(payload, Bytes::from);

@@ -31,7 +31,7 @@ pub(super) fn switch(options: &ExportOptions, mirror: &mut Mirror<'_>) -> anyhow
         let pause = verify_and_pause(options, mirror, &mut cluster)?;
         mirror.set_paused(true);
         let error = match verify_during_pause(mirror, &pause) {
-            Ok(summary) => return await_operator(mirror, &mut cluster, &pause, &summary).map(|()| summary),
+            Ok(summary) => return await_operator(mirror, &mut cluster, &pause, summary),
             Err(error) => error,
         };
         // Applications must not wait while a side is away, or all keys are copied.
@@ -95,15 +95,16 @@ fn await_operator(
     mirror: &mut Mirror<'_>,
     cluster: &mut Connection,
     pause: &WritePause,
-    summary: &LiveExportSummary,
-) -> anyhow::Result<()> {
+    mut summary: LiveExportSummary,
+) -> anyhow::Result<LiveExportSummary> {
     let (mut confirmed_at, mut is_over) = (Instant::now(), false);
     loop {
-        let has_target_restarted = renew_pause(mirror, cluster, is_over).and_then(|()| mirror.has_target_restarted());
+        let has_target_restarted =
+            renew_pause(mirror, cluster, is_over, &mut summary).and_then(|()| mirror.has_target_restarted());
         check_no_writes(mirror.changes.take()?)?;
         match has_target_restarted {
             Ok(true) => bail!("the target has restarted after the last comparison, and may have lost keys"),
-            Ok(false) if is_over => return Ok(()),
+            Ok(false) if is_over => return Ok(summary),
             Ok(false) => {
                 confirmed_at = Instant::now();
                 mirror.operator.show(&match summary.different.count {
@@ -122,17 +123,18 @@ fn await_operator(
 }
 
 /// Renews the pause, and reads the log to its end.
-fn renew_pause(mirror: &mut Mirror<'_>, cluster: &mut Connection, is_over: bool) -> anyhow::Result<()> {
+fn renew_pause(
+    mirror: &mut Mirror<'_>,
+    cluster: &mut Connection,
+    is_over: bool,
+    summary: &mut LiveExportSummary,
+) -> anyhow::Result<()> {
     pause_server_writes(cluster)?;
     if !is_over {
         return mirror.changes.catch_up_within(Duration::ZERO);
     }
     // The writes that are held back would run when the pause ends, and their clients would take them for stored.
-    if cluster.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_none() {
-        mirror
-            .operator
-            .tell("warning: the cluster refuses CLIENT KILL, so it executes the waiting writes when the pause ends");
-    }
+    summary.keeps_waiting_writes = cluster.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_none();
     // This needs several attempts, because the log's connection was closed too.
     mirror.changes.catch_up_within(PAUSE_DURATION)
 }

@@ -15,6 +15,7 @@
 //! | `changes` | collects the changes that the logs name, on a thread of its own |
 //! | `copier`, `writes` | copy and compare keys; send writes to the target |
 //! | `libraries`, `search` | function libraries; search indexes, aliases and dictionaries |
+//! | `series` | the time series that an old module must not get |
 //! | `costly` | large keys, which are copied less often and lengthen the pause |
 //! | `mirror` | keeps the target up to date, and finds the keys that differ |
 //! | `cutover` | pauses the cluster's writes for the switch |
@@ -32,6 +33,7 @@ mod options;
 mod preflight;
 mod progress;
 mod search;
+mod series;
 mod writes;
 
 use self::capabilities::TargetCapabilities;
@@ -41,6 +43,7 @@ use self::copier::KeyCopier;
 use self::mirror::Mirror;
 pub use self::options::ExportOptions;
 pub use self::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
+pub use self::series::newer_series_feature;
 use crate::connection::Connection;
 pub use crate::connection::Messenger;
 
@@ -70,12 +73,13 @@ pub fn export(
     if options.follows {
         mirror.follow_until_next_step()?;
     }
-    let missing_users = preflight::describe_missing_users(&mut mirror.sides.cluster, &mut mirror.sides.target)?;
+    let missing_users = preflight::find_missing_users(&mut mirror.sides.cluster, &mut mirror.sides.target)?;
     let summary = if options.follows {
         cutover::switch(options, &mut mirror)?
     } else {
         mirror.verify_everything()?;
         mirror.verify_without_pause()?
     };
-    Ok(LiveExportSummary { missing_users, ..summary })
+    let has_downgraded_streams = mirror.sides.capabilities.has_downgraded_streams();
+    Ok(LiveExportSummary { missing_users, has_downgraded_streams, ..summary })
 }

@@ -3,12 +3,14 @@
 mod compare;
 mod differences;
 mod loss;
+mod name;
 mod value;
 
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
-use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, RemovalCause};
+use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, Period, RemovalCause, Store};
+use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_import::undo::is_mergeable;
 use dstore_kv::{member_count, sample_count};
@@ -43,13 +45,17 @@ pub(super) struct ListKeyHistory {
 }
 
 impl ListKeyHistory {
-    pub(super) fn run(mut self) -> anyhow::Result<()> {
+    pub(super) fn run(mut self) -> anyhow::Result<Outcome> {
         let ((store, period), mut line) = (self.archive.open(self.names.place()?.as_ref())?, ProgressLine::new());
-        let (name, mut changes, mut last) = (self.names.key().as_bytes(), 0, None);
+        let name = &self.choose_name(&store, period)?[..];
+        let (mut changes, mut last, mut gaps) = (0, None, Vec::new());
         let (mut comparer, mut losses) = (ValueComparer::new(self.db, name), LossFinder::default());
-        let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
+        let extent = store.read_key_history(self.db, name, period, &mut |item| match item {
             KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
-            KeyHistoryItem::Gap(gap) => line.print_message(&describe_gap(gap)),
+            KeyHistoryItem::Gap(gap) => {
+                line.print_message(&describe_gap(gap));
+                gaps.push(gap);
+            }
             KeyHistoryItem::Backup(ms, state) => {
                 let state = state.map(|state| describe_value(&state) + &describe_expiry_changes(None, &state));
                 line.print_message(&format!(
@@ -76,19 +82,36 @@ impl ListKeyHistory {
         drop(line);
         say(&format!(
             "{}; {} changes in database {}\n",
-            describe_searched_period(searched),
+            describe_searched_period(extent.searched),
             HumanCount(changes),
             self.db
         ));
-        self.archive.note_unsearched_writes(period, searched);
-        self.print_undo_commands(losses.largest, last.as_deref());
-        Ok(())
+        self.print_undo_commands(name, losses.largest, last.as_deref());
+        let mut outcome = self.archive.judge_search(extent.searched, &gaps);
+        if !extent.has_existed {
+            let name = quote_truncated(name, usize::MAX);
+            outcome.lacks(format!(
+                "the archive has no key {name} in database {}: check the name, --db and --since",
+                self.db
+            ));
+        }
+        Ok(outcome)
     }
 
-    fn print_undo_commands(&self, loss: Option<Loss>, last: Option<&KeyChange>) {
-        let pattern = escape_glob(self.names.key().as_bytes());
-        let undo = |stamp| self.archive.undo_command_line(stamp, Some(self.db), Some(&pattern));
-        if let Some(Loss { stamp, is_expiry, .. }) = loss {
+    /// The key that the argument stands for: the key of exactly that name if the archive has one, and otherwise the key that the tools
+    /// print in this way.
+    fn choose_name(&self, store: &Store, period: Period) -> anyhow::Result<Vec<u8>> {
+        let given = self.names.key().as_bytes();
+        Ok(match name::unquote(given).filter(|unquoted| unquoted != given) {
+            Some(unquoted) if !store.read_key_history(self.db, given, period, &mut |_| ())?.has_existed => unquoted,
+            _ => given.to_vec(),
+        })
+    }
+
+    fn print_undo_commands(&self, name: &[u8], loss: Option<Loss>, last: Option<&KeyChange>) {
+        let pattern = escape_glob(name);
+        let undo = |mistake| self.archive.undo_command_line(mistake, Some(self.db), Some(&pattern));
+        if let Some(Loss { stamp, end, is_expiry, .. }) = loss {
             let (what, flag) = match is_expiry {
                 true => ("what has expired at", " --persist-expired"),
                 false => ("the largest loss, which began at", ""),
@@ -106,13 +129,13 @@ impl ListKeyHistory {
                     "if this time series has a rule or gets its samples from one, let --match include both series of that rule\n",
                 );
             }
-            say(&format!("to get back {what} {}:\n  {} --merge{flag}\n", time(stamp.ms()), undo(stamp)));
+            say(&format!("to get back {what} {}:\n  {} --merge{flag}\n", time(stamp.ms()), undo(stamp..=end)));
         }
-        let Some(last) = last.filter(|last| loss.is_none_or(|loss| loss.last_stamp != last.stamp)) else { return };
+        let Some(last) = last.filter(|last| loss.is_none_or(|loss| loss.end != last.end)) else { return };
         let has_expired = last.removal == Some(RemovalCause::Expired) || expiry_stamp(last).is_some();
         if last.before.is_some() && !has_expired {
             let flag = if last.after.is_some() { " --overwrite" } else { "" };
-            say(&format!("to undo the last one:\n  {}{flag}\n", undo(last.stamp)));
+            say(&format!("to undo the last one:\n  {}{flag}\n", undo(last.stamp..=last.end)));
         }
     }
 }

@@ -136,8 +136,8 @@ impl Backup {
     pub fn run(self) -> anyhow::Result<Outcome> {
         match self.command {
             Some(BackupSubcommand::List(place)) => print_backups(&place.open()?, place.allow_gap),
-            Some(BackupSubcommand::Events(events)) => events.run().map(|()| Outcome::complete()),
-            Some(BackupSubcommand::History(history)) => history.run().map(|()| Outcome::complete()),
+            Some(BackupSubcommand::Events(events)) => events.run(),
+            Some(BackupSubcommand::History(history)) => history.run(),
             Some(BackupSubcommand::Verify(place)) => verify_backups_and_logs(&place.open()?, place.allow_gap),
             Some(BackupSubcommand::Remove { place, key, name }) => remove_backup(&key.attach_to(&place)?, &name),
             None => self.take_args.run(),

@@ -1,12 +1,14 @@
 //! `dstore backup events`: searches the log archive for mass deletions and removed definitions, and prints the `dstore undo` commands that revert them. It asks the
-//! cluster only if the user names no place.
+//! cluster only if the user names a node, or no place.
 
 use std::ffi::{OsStr, OsString};
+use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use dstore_backup::{DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
+use dstore_client::outcome::Outcome;
 use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
@@ -14,7 +16,8 @@ use dstore_storage::layout::Stamp;
 use indicatif::HumanCount;
 
 use crate::archive_access::ArchiveAccess;
-use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time, wait_for_writes};
+use crate::archive_losses::ArchiveLosses;
+use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time};
 use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
@@ -26,6 +29,8 @@ const NAMES_SHOWN_MAX: usize = 5;
 const INDEX_DROP_DELAY_MS_MAX: u64 = 1000;
 /// Other keys may match the pattern of a burst. Merging them would bring back the elements that applications have removed since.
 const MERGE_RECREATED: &str = " --merge=recreated";
+/// A pattern for exactly the zero byte, which a command-line argument cannot hold.
+const ZERO_BYTE_PATTERN: &[u8] = b"[^\x01-\x7f\x80-\xff]";
 
 /// Which part of which archive to read.
 #[derive(Args)]
@@ -41,12 +46,15 @@ pub(super) struct ArchiveSelection {
     #[command(flatten)]
     access: ArchiveAccess,
 
+    #[command(flatten)]
+    losses: ArchiveLosses,
+
     /// The start of each printed command. It is set when the archive is opened.
     #[arg(skip)]
     undo_command: String,
-    /// The time up to which the cluster may have writes, if it was asked. It is set when the archive is opened.
+    /// The time up to which the requested period may have writes. It is set when the archive is opened.
     #[arg(skip)]
-    written_ms: Option<u64>,
+    needed_ms: u64,
 }
 
 // The arguments `[PLACE] KEY`. If clap knew that the first is optional, it would take it for the key when a flag follows it.
@@ -56,7 +64,7 @@ pub(super) struct PlaceAndKey {
     #[arg(value_name = "PLACE")]
     first: OsString,
 
-    /// The name of the key
+    /// The name of the key, as it is, or with the escapes that the tools print, such as \x00
     #[arg(value_name = "KEY")]
     second: Option<OsString>,
 }
@@ -109,49 +117,55 @@ impl ArchiveSelection {
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
         let store = self.access.open(place)?;
         self.undo_command = self.access.undo_command(&store);
-        if place.is_none() {
-            self.written_ms = self.wait_for_archive(&store, period)?;
+        let now_ms = local_time_ms();
+        self.needed_ms = now_ms.min(period.to_ms);
+        let Some(name) = store.list_backup_names()?.pop() else { return Ok((store, period)) };
+        let backup = store.read_manifest(&name)?;
+        if place.is_none() || self.access.has_address() {
+            // Without this answer, only the archive's next heartbeat shows that the cluster is idle.
+            self.needed_ms = self.access.fetch_last_write_ms(backup.cluster_id()).unwrap_or(now_ms).min(period.to_ms);
+        }
+        let awaited_ms = self.needed_ms.max(period.from_ms);
+        if !self.losses.allow_unarchived && awaited_ms <= now_ms + STALE_ARCHIVE_MS {
+            // A backup that is later than the end of the archive would be listed as a gap.
+            wait_for_time(&store, &backup, awaited_ms.max(backup.snapshot_time_ms().min(period.to_ms)), now_ms)?;
         }
         Ok((store, period))
     }
 
-    /// Waits until the archive has the cluster's latest writes within `period`, and reaches its beginning. Returns the time of
-    /// these writes, if the cluster tells it. A slow archive may still lack them.
-    fn wait_for_archive(&self, store: &Store, period: Period) -> anyhow::Result<Option<u64>> {
-        let Some(name) = store.list_backup_names()?.pop() else { return Ok(None) };
-        let (backup, now_ms) = (store.read_manifest(&name)?, local_time_ms());
-        // A backup that is later than the end of the archive would be listed as a gap.
-        let needed_ms = period.from_ms.max(backup.snapshot_time_ms()).min(period.to_ms);
-        if needed_ms <= now_ms + STALE_ARCHIVE_MS {
-            wait_for_time(store, &backup, needed_ms, now_ms)?;
-        }
-        let written_ms = self.access.fetch_last_write_ms();
-        wait_for_writes(store, &backup, written_ms.unwrap_or(now_ms).min(period.to_ms), local_time_ms())?;
-        Ok(written_ms)
+    /// The outcome of a search that has covered `searched`, apart from `gaps`.
+    pub(super) fn judge_search(&self, searched: Period, gaps: &[Period]) -> Outcome {
+        self.losses.judge("writes", gaps, searched.to_ms, self.needed_ms)
     }
 
-    /// Warns if the search has ended before the `wanted` period does, so that it may have missed writes.
-    pub(super) fn note_unsearched_writes(&self, wanted: Period, searched: Period) {
-        describe_unsearched_writes(wanted, searched, self.written_ms, local_time_ms()).into_iter().for_each(say);
-    }
-
-    /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
-    pub(super) fn undo_command_line(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
+    /// The `dstore undo` command line that reverts a mistake from its first timestamp to its last, and keeps what was written or
+    /// deleted afterwards.
+    pub(super) fn undo_command_line(
+        &self,
+        mistake: RangeInclusive<Stamp>,
+        db: Option<u8>,
+        pattern: Option<&[u8]>,
+    ) -> String {
         let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
         let pattern = pattern.map(|pattern| format!(" --match {}", shell::quote(pattern))).unwrap_or_default();
-        format!("{} --to '{}'{db}{pattern}", self.undo_command, TimestampCutoff::before(stamp))
+        let after = Stamp::from_u64(mistake.end().as_u64().saturating_add(1));
+        let [to, keep_after] = [*mistake.start(), after].map(TimestampCutoff::before);
+        format!("{} --to '{to}' --keep-after '{keep_after}'{db}{pattern}", self.undo_command)
     }
 }
 
 impl ListEvents {
-    pub(super) fn run(mut self) -> anyhow::Result<()> {
+    pub(super) fn run(mut self) -> anyhow::Result<Outcome> {
         let ((store, period), mut line) = (self.archive.open(self.place.as_ref())?, ProgressLine::new());
         let pattern = self.pattern.map(OsString::into_vec);
         let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
         let events = store.find_timeline_events(&filter, &mut |ms| show_archive_read_progress(&mut line, ms))?;
         drop(line);
+        let gaps = events.listed.iter().filter_map(|event| if let Event::Gap(gap) = event { Some(*gap) } else { None });
+        let mut outcome = self.archive.judge_search(events.searched, &Vec::from_iter(gaps));
         if events.omitted > 0 {
-            say(&format!("{} earlier events are left out: list them with --until\n", HumanCount(events.omitted)));
+            outcome
+                .lacks(format!("{} earlier events are left out: list them with --until", HumanCount(events.omitted)));
         }
         let removals = events.listed.iter().filter_map(|event| match event {
             Event::Removal(removal) => Some(removal),
@@ -161,7 +175,9 @@ impl ListEvents {
         for event in &events.listed {
             say(&format!("{}\n", describe_event(event, &removals, &filter, &self.archive)));
         }
-        if events.listed.iter().all(|event| matches!(event, Event::Gap(_))) {
+        if events.listed.iter().any(|event| !matches!(event, Event::Gap(_))) {
+            say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
+        } else if outcome.is_complete() {
             say(&format!(
                 "no flush, no removed definition, and no burst of {} or more deletions (--min-keys)\n",
                 self.min_keys
@@ -169,16 +185,13 @@ impl ListEvents {
             say(
                 "for a single key, removed elements, overwritten values or a wrong deadline, run `dstore backup history KEY`\n",
             );
-        } else {
-            say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
         }
         say(&format!(
             "{}; {} deletions in all\n",
             describe_searched_period(events.searched),
             HumanCount(events.deletions)
         ));
-        self.archive.note_unsearched_writes(period, events.searched);
-        Ok(())
+        Ok(outcome)
     }
 }
 
@@ -188,23 +201,6 @@ pub(super) fn show_archive_read_progress(line: &mut ProgressLine, ms: u64) {
 
 pub(super) fn describe_searched_period(Period { from_ms, to_ms }: Period) -> String {
     format!("searched from {} to {} UTC", time(from_ms), time(to_ms))
-}
-
-fn describe_unsearched_writes(
-    wanted: Period,
-    searched: Period,
-    written_ms: Option<u64>,
-    now_ms: u64,
-) -> Option<&'static str> {
-    if searched.to_ms + STALE_ARCHIVE_MS < wanted.to_ms.min(now_ms) {
-        Some(
-            "later writes are NOT archived: see `dstore cluster status`, or start `dstore backup --follow` to catch up\n",
-        )
-    } else if written_ms.is_some_and(|written_ms| searched.to_ms < wanted.to_ms.min(written_ms)) {
-        Some("later writes are not archived yet: if the mistake was that recent, run this again\n")
-    } else {
-        None
-    }
 }
 
 pub(super) fn describe_gap(Period { from_ms, to_ms }: Period) -> String {
@@ -220,29 +216,32 @@ fn describe_event(
 ) -> String {
     let (stamp, what, undo) = match event {
         Event::Gap(gap) => return describe_gap(*gap),
-        Event::Flush { stamp, db, keys } => {
+        Event::Flush { stamp, end, db, keys } => {
             let (command, db) = (if db.is_some() { "FLUSHDB" } else { "FLUSHALL" }, db.or(filter.db));
             let place = db.map_or("all databases".to_owned(), |db| format!("database {db}"));
             let what = format!("{command} removed {} keys from {place}", HumanCount(*keys));
-            (stamp, what, archive.undo_command_line(*stamp, db, filter.pattern.as_deref()) + " --merge")
+            (stamp, what, archive.undo_command_line(*stamp..=*end, db, filter.pattern.as_deref()) + " --merge")
         }
         Event::Burst(burst @ DeletionBurst { stamp, db, prefix, .. }) => {
             let pattern = build_undo_key_glob(prefix, filter.pattern.as_deref());
-            let mut undo = archive.undo_command_line(*stamp, Some(*db), Some(&pattern)) + MERGE_RECREATED;
             let is_of_burst = |removal: &&&DefinitionRemoval| {
                 *db == 0 && *stamp <= removal.stamp && removal.stamp.ms() <= burst.last_ms + INDEX_DROP_DELAY_MS_MAX
             };
-            let indexes = removals.iter().filter(is_of_burst).flat_map(|removal| removed_definitions(removal));
+            let drops = removals.iter().filter(is_of_burst).filter(|removal| removal.has_index());
+            let end = drops.clone().map(|removal| removal.end_with_documents()).fold(burst.end, Stamp::max);
+            let mut undo = archive.undo_command_line(*stamp..=end, Some(*db), Some(&pattern)) + MERGE_RECREATED;
+            let indexes = drops.flat_map(|removal| removed_definitions(removal));
             undo.extend(indexes.filter(|it| it.kind == DefinitionKind::Index).map(|it| format!(" {}", it.flag())));
             (stamp, describe_burst(burst), undo)
         }
         Event::Removal(removal @ DefinitionRemoval { stamp, documents, .. }) => {
+            let mistake = *stamp..=removal.end_with_documents();
             let mut undo = match documents {
                 Some(keys) => {
                     let pattern = build_undo_key_glob(&keys.prefix, None);
-                    archive.undo_command_line(*stamp, Some(0), Some(&pattern)) + MERGE_RECREATED
+                    archive.undo_command_line(mistake, Some(0), Some(&pattern)) + MERGE_RECREATED
                 }
-                None => archive.undo_command_line(*stamp, None, None),
+                None => archive.undo_command_line(mistake, None, None),
             };
             undo.extend(removed_definitions(removal).map(|it| format!(" {}", it.flag())));
             (stamp, describe_removal(removal), undo)
@@ -259,7 +258,7 @@ fn describe_prefix(prefix: &[u8]) -> String {
 }
 
 fn describe_burst(
-    DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on, swapped_with }: &DeletionBurst,
+    DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on, swapped_with, .. }: &DeletionBurst,
 ) -> String {
     let (keys, names, seconds) = (HumanCount(*keys), describe_prefix(prefix), (last_ms - stamp.ms()) as f64 / 1000.0);
     let more = if *may_go_on { ", and perhaps more later" } else { "" };
@@ -278,7 +277,7 @@ fn describe_removal(removal: &DefinitionRemoval) -> String {
     if removal.records.len() > NAMES_SHOWN_MAX {
         parts.push(format!("{} more", HumanCount((removal.records.len() - NAMES_SHOWN_MAX) as u64)));
     }
-    if let Some(DeletedKeys { count, prefix }) = &removal.documents {
+    if let Some(DeletedKeys { count, prefix, .. }) = &removal.documents {
         parts.push(format!("{} keys {}", HumanCount(*count), describe_prefix(prefix)));
     }
     format!("removed: {}", parts.join(", "))
@@ -292,7 +291,7 @@ fn build_undo_key_glob(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
     given.filter(|given| !is_wider(given)).map_or_else(|| [&literal[..], b"*"].concat(), <[u8]>::to_vec)
 }
 
-/// Escapes a key name as a glob pattern. A zero byte becomes `?`, because a command-line argument cannot hold it.
+/// Escapes a key name as a glob pattern.
 pub(super) fn escape_glob(name: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     for &byte in name {
@@ -300,7 +299,7 @@ pub(super) fn escape_glob(name: &[u8]) -> Vec<u8> {
         if b"*?[]\\".contains(&byte) || byte == b'-' && pattern.is_empty() {
             pattern.push(b'\\');
         }
-        pattern.push(if byte == 0 { b'?' } else { byte });
+        if byte == 0 { pattern.extend(ZERO_BYTE_PATTERN) } else { pattern.push(byte) }
     }
     pattern
 }
@@ -310,13 +309,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_that_ends_before_the_last_write_says_so() {
-        let period = |to_ms| Period { from_ms: 0, to_ms };
-        let note = |wanted_ms, written_ms, now_ms| {
-            describe_unsearched_writes(period(wanted_ms), period(1_000), written_ms, now_ms).unwrap_or_default()
-        };
-        assert!(note(u64::MAX, Some(1_001), 5_000).contains("not archived yet"));
-        assert!(note(u64::MAX, None, 40_000).contains("NOT archived"));
-        assert_eq!([note(u64::MAX, Some(1_000), 5_000), note(1_000, Some(4_000), 40_000)], [""; 2]);
+    fn the_pattern_of_a_name_matches_no_other_name() {
+        for byte in 0..=u8::MAX {
+            let pattern = escape_glob(&[byte]);
+            let matches = (0..=u8::MAX).filter(|other| dstore_resp::glob_matches(&pattern, &[*other]));
+            assert_eq!((Vec::from_iter(matches), pattern.contains(&0)), (vec![byte], false));
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::io::Write;
 use clap::Args;
 use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::Look;
-use dstore_config::identity::{Membership, format_for, node_text};
+use dstore_config::identity::{Identity, Membership, format_for, node_text};
 use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
 use dstore_node::{USER_RANGE, ranges_in, spans_of};
 use dstore_storage::layout::{Generation, key, local, receipt};
@@ -57,9 +57,16 @@ pub(crate) fn open_stopped_node_data(look: &Look) -> anyhow::Result<RocksView> {
 }
 
 impl DataOptions {
-    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<Outcome> {
+    pub(super) fn print(&self, page: &mut BufferedStdout, outcome: &mut Outcome) -> anyhow::Result<()> {
         let look = self.directory.open_read_only()?;
-        let is_whole = print_identity(page, &look)?;
+        if !print_identity(page, &look)? {
+            outcome.lacks("the identity of the node cannot be read");
+        }
+        if let Ok(Some(Identity { membership: Membership::Restoring | Membership::Recovering(_), .. })) =
+            look.identity()
+        {
+            outcome.lacks("the directory has only a part of its data, because a restore or a recovery was interrupted");
+        }
         let view = open_stopped_node_data(&look)?;
         let (files, bytes) = view.files();
         writeln!(page, "data         {files} table files, {bytes} bytes")?;
@@ -93,7 +100,7 @@ impl DataOptions {
                 self.print_keys(page, &view, db, prefix.as_bytes())?;
             }
         }
-        Ok(Outcome::complete_if(is_whole, "the identity of the node cannot be read"))
+        Ok(())
     }
 
     fn print_keys(&self, page: &mut BufferedStdout, view: &RocksView, db: u8, prefix: &[u8]) -> anyhow::Result<()> {

@@ -40,10 +40,12 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<Outcome> {
+    pub(super) fn print(&self, page: &mut BufferedStdout, outcome: &mut Outcome) -> anyhow::Result<()> {
         let look = self.directory.open_read_only()?;
         let path = look.log_dir();
         let log = inspect(&path).with_context(|| format!("there is no log in {}", look.path().display()))?;
+        let is_undamaged = log.refusal.is_none() && log.findings.iter().all(|finding| finding.is_expected);
+        outcome.include(Outcome::of_verdict(is_undamaged));
         print_files(page, &log, &path.display().to_string())?;
         let wanted = |range: &RangeId| self.range.is_none_or(|wanted| wanted == range.0);
         let ranges: Vec<_> = log.ranges.iter().filter(|(range, _)| wanted(range)).collect();
@@ -61,7 +63,7 @@ impl LogOptions {
         for (range, report) in &ranges {
             self.print_entries(page, &log, **range, report)?;
         }
-        Ok(Outcome::complete_if(log.refusal.is_none(), "a node refuses to start on this log"))
+        Ok(())
     }
 
     fn print_entries(

@@ -42,7 +42,7 @@ pub enum DebugCommand {
             First the files, each range with its term, vote, first and last entry, and everything that is not as it \
             should be; then the entries, one a line. Nothing on disk is changed. A log that a node refuses to start on is \
             printed as far as it can be read.",
-        after_help = "Exit codes:\n  0  a node starts on this log\n  1  it does not, or there is no log to look at\n  \
+        after_help = "Exit codes:\n  0  the log is undamaged, and a node starts on it\n  1  it is not so, or there is no log to look at\n  \
             2  wrong usage\n\nExamples:\n  dstore debug log data --entries 0\n  \
             dstore debug log data --range 1 --from 1000 --to 1010 --ops"
     )]
@@ -83,8 +83,12 @@ impl DebugCommand {
     /// The directory cannot be read.
     pub fn run(self) -> anyhow::Result<Outcome> {
         match self {
-            DebugCommand::Log(options) => stdout::print_ignoring_broken_pipe(|page| options.print(page)),
-            DebugCommand::Data(options) => stdout::print_ignoring_broken_pipe(|page| options.print(page)),
+            DebugCommand::Log(options) => {
+                stdout::print_ignoring_broken_pipe(|page, outcome| options.print(page, outcome))
+            }
+            DebugCommand::Data(options) => {
+                stdout::print_ignoring_broken_pipe(|page, outcome| options.print(page, outcome))
+            }
             DebugCommand::Recover(options) => options.run(),
         }
     }

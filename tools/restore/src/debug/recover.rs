@@ -178,7 +178,6 @@ impl RecoverOptions {
             return Ok(true);
         }
         let flags = [
-            (living, " --i-know-that-two-clusters-will-diverge"),
             (self.i_know_that_ranges_are_lost, " --i-know-that-ranges-are-lost"),
             (self.i_know_that_transactions_are_torn, " --i-know-that-transactions-are-torn"),
         ];
@@ -187,7 +186,11 @@ impl RecoverOptions {
         let with = String::from_iter(self.with.iter().map(|path| format!(" --with {}", word(path))));
         let again =
             format!("dstore debug recover {}{with} --i-know-that-writes-may-be-lost{more}", word(survivor.look.path()));
-        say(&format!("\nNOTHING WAS CHANGED. To do it{}:\n  {again}\n", if living { " all the same" } else { "" }));
+        let first = if living { ", stop the nodes that answer for good, and run" } else { "" };
+        say(&format!("\nNOTHING WAS CHANGED. To do it{first}:\n  {again}\n"));
+        if living {
+            say("For a second cluster beside the old one, add --i-know-that-two-clusters-will-diverge instead.\n");
+        }
         Ok(false)
     }
 

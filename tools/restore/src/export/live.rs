@@ -30,6 +30,7 @@ use dstore_storage::date::time;
 use indicatif::HumanCount;
 use signal_hook::consts::SIGUSR1;
 
+use super::StreamExtrasArg;
 use crate::progress::ProgressLine;
 
 /// The server that a live export writes to.
@@ -82,6 +83,10 @@ pub(super) struct LiveExportArgs {
     #[arg(long, value_name = "FILE", requires = "target_tls_cert_file")]
     target_tls_key_file: Option<PathBuf>,
 
+    /// Accept that the target lacks ACL users of the cluster
+    #[arg(long)]
+    skip_users: bool,
+
     /// Directory for large values and the names of changed keys [default: the one for temporary files]
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
@@ -97,7 +102,13 @@ enum ExistingData {
 
 impl LiveExportArgs {
     /// Copies the cluster into a server.
-    pub(super) fn run(&self, mut cluster: Target, url: &ServerUrl, rate: ByteSize) -> anyhow::Result<Outcome> {
+    pub(super) fn run(
+        &self,
+        mut cluster: Target,
+        url: &ServerUrl,
+        rate: ByteSize,
+        streams: StreamExtrasArg,
+    ) -> anyhow::Result<Outcome> {
         let target = self.target(url)?;
         // Fail fast on a wrong address; `connect` would keep retrying for minutes.
         ClusterConnection::connect(cluster.clone())?.call_with_retries(&[b"PING"], false)?;
@@ -117,7 +128,17 @@ impl LiveExportArgs {
             has_other_strings_in_redis,
         };
         let summary = export(&options, log, &mut Terminal::new(self.follow)?)?;
-        Ok(print_summary(&summary, self.follow))
+        let mut outcome = print_summary(&summary, self.follow);
+        outcome.include(streams.judge(summary.has_downgraded_streams));
+        if summary.missing_users.is_some_and(|users| users.is_certain) {
+            outcome.lacks_unless_accepted("the target lacks ACL users of the cluster", "--skip-users", self.skip_users);
+        }
+        if summary.keeps_waiting_writes {
+            outcome.lacks(
+                "the cluster refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it now",
+            );
+        }
+        Ok(outcome)
     }
 
     fn target(&self, url: &ServerUrl) -> anyhow::Result<Target> {
@@ -254,7 +275,7 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
 
 /// Prints the summary, and returns what is missing.
 fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> Outcome {
-    let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, missing_users } = summary;
+    let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, missing_users, .. } = summary;
     say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
     print_listing(different, "keys, libraries or indexes differ");
     print_listing(written_meanwhile, "changed in the cluster during the last comparison");
@@ -262,7 +283,7 @@ fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> Outcome {
     if let Some(time_ms) = equal_at_ms {
         say(&format!("every key was compared: both sides were equal at {} UTC\n", time(time_ms)));
     }
-    missing_users.iter().for_each(|line| say(&format!("{line}\n")));
+    missing_users.iter().for_each(|users| say(&format!("{}\n", users.message)));
     say(match (has_switched, equal_at_ms) {
         (true, Some(_)) => {
             "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"

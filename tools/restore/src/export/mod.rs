@@ -62,6 +62,9 @@ pub struct Export {
     no_search: bool,
 
     #[command(flatten)]
+    streams: StreamExtrasArg,
+
+    #[command(flatten)]
     connect: ConnectArgs,
 
     /// Bytes of data to read from the cluster per second; 0 for no limit
@@ -76,6 +79,24 @@ pub struct Export {
 
     #[command(flatten)]
     live: LiveExportArgs,
+}
+
+#[derive(Args, Clone, Copy)]
+struct StreamExtrasArg {
+    /// Accept that streams lose the ids of idempotent XADDs and the marks of XNACK, unless they go to Redis 8.8 or DSTORE
+    #[arg(long)]
+    skip_stream_extras: bool,
+}
+
+impl StreamExtrasArg {
+    fn judge(self, has_downgraded_streams: bool) -> Outcome {
+        let mut outcome = Outcome::complete();
+        if has_downgraded_streams {
+            let what = "streams have lost the ids of idempotent XADDs, or the marks of XNACK";
+            outcome.lacks_unless_accepted(what, "--skip-stream-extras", self.skip_stream_extras);
+        }
+        outcome
+    }
 }
 
 #[derive(Clone)]
@@ -125,7 +146,7 @@ impl Export {
                 let is_for_file = self.live == LiveExportArgs::default();
                 ensure!(
                     is_for_file,
-                    "--follow, --existing, --work-dir and --target-... need a server: dstore export redis://HOST:PORT"
+                    "--follow, --existing, --skip-users, --work-dir and --target-... need a server: dstore export redis://HOST:PORT"
                 );
                 self.export_file(first)
             }
@@ -136,7 +157,7 @@ impl Export {
                 );
                 let is_for_server = matches!(self.loader, TargetServer::Redis) && !self.no_search;
                 ensure!(is_for_server, "--for and --no-search are for a file: a server is asked what it can hold");
-                self.live.run(self.connect.target()?, url, self.rate)
+                self.live.run(self.connect.target()?, url, self.rate, self.streams)
             }
         }
     }
@@ -195,7 +216,10 @@ impl Export {
             HumanCount(written.keys),
             time(state_ms)
         ));
-        Ok(print_export_summary(&written))
+        let mut outcome = print_export_summary(&written);
+        outcome.include(choice.accepted);
+        outcome.include(self.streams.judge(written.downgraded_streams.count > 0));
+        Ok(outcome)
     }
 }
 

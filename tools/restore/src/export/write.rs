@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use dstore_import::CappedListing;
+use dstore_import::export::newer_series_feature;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
 use dstore_rdb::{
     Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, SketchValue, TimeSeriesValue,
@@ -406,6 +407,17 @@ impl RdbExporter {
                 return Ok(None);
             }
             self.require_search_module()?;
+        }
+        if self.written.format != RdbFormat::Redis88
+            && let Some(feature) = newer_series_feature(&payload)?
+        {
+            // An older server must refuse the whole file by its version, because its module would accept the series.
+            if self.may_upgrade {
+                return Err(FormatTooOldError(RdbFormat::Redis88).into());
+            }
+            let line = format!("{}, with {feature}", describe_key(db, name));
+            add_to_listing(&mut self.written.time_series_left_out, line);
+            return Ok(None);
         }
         let hash =
             |dialect, ms_max: u64| Ok(Some(rewrite_hash(&payload, dialect, usize::MAX, &|ms| ms.min(ms_max))?.into()));

@@ -212,6 +212,11 @@ impl UndoWritePhase<'_> {
             }
         })?;
         for (name, old) in left.iter().filter(|_| self.relocation.is_none()) {
+            if old.as_ref().map_or(Ok(false), |old| self.state.is_unharmed(db, name, old))? {
+                lock(self.tally).unharmed_keys += 1;
+                continue;
+            }
+            lock(self.tally).unrestored_keys += 1;
             let later = self.state.later_changes(&Key { database: db.into(), name: name.clone() })?;
             let may_merge =
                 self.rules.merges.is_none() && !later.is_deleted && old.is_some_and(|old| is_mergeable(old.kind));

@@ -39,6 +39,10 @@ pub(super) struct DefinitionReport {
     pub(super) has_failure: bool,
     /// Whether `--merge` would add synonyms or terms.
     pub(super) needs_merge: bool,
+    /// Whether any was restored, or would be without `--dry-run`.
+    pub(super) has_written: bool,
+    /// The number of those that are not as they were, or could not be checked.
+    pub(super) unrestored: u64,
 }
 
 fn name_of(definition: &Definition) -> DefinitionName {
@@ -154,14 +158,17 @@ impl DefinitionPlan {
                 || found != DefinitionState::Incomplete && state.has_change_to_preserve(&name.storage_key())?;
             let step = match choose_step(definition, *interest, &found, rules) {
                 _ if is_deleted && *interest != Interest::Named => Step::Nothing,
-                Step::Write(_) if is_protected => {
-                    Step::Tell("is NOT set back: it was changed or deleted after the time in the first line".to_owned())
-                }
+                Step::Write(_) if is_protected => Step::Leave(
+                    "is NOT set back: it was changed or deleted after the time in the first line".to_owned(),
+                ),
                 step => step,
             };
+            report.has_written |= matches!(step, Step::Write(_));
+            report.unrestored += u64::from(matches!(step, Step::Leave(_) | Step::NeedsMerge));
             let outcome = match step {
                 Step::Nothing => continue,
-                Step::Tell(text) => text,
+                Step::Exists => "exists already".to_owned(),
+                Step::Leave(text) => text,
                 Step::NeedsMerge => {
                     report.needs_merge = true;
                     "lacks some of its old terms (--merge adds them)".to_owned()
@@ -194,8 +201,10 @@ impl DefinitionReport {
 /// What an undo does about one definition.
 enum Step {
     Nothing,
-    /// It prints this text after the name.
-    Tell(String),
+    /// It says that the definition is as it was.
+    Exists,
+    /// It leaves the definition unrestored, and prints this text after the name.
+    Leave(String),
     NeedsMerge,
     /// It restores the definition, which this participle describes.
     Write(&'static str),
@@ -207,26 +216,26 @@ fn choose_step(definition: &Definition, interest: Interest, found: &DefinitionSt
     let sets_back = is_named && (rules.overwrites || name.kind == DefinitionKind::Setting);
     match found {
         DefinitionState::Missing if interest == Interest::Reported => {
-            Step::Tell(format!("is missing too. It comes back with {}", name.flag()))
+            Step::Leave(format!("is missing too. It comes back with {}", name.flag()))
         }
         _ if interest == Interest::Reported => Step::Nothing,
         DefinitionState::Missing => Step::Write("created again"),
         // The rights that an undo of keys needs do not include FUNCTION.
         DefinitionState::Denied(why) if !is_named && name.kind == DefinitionKind::Library => {
-            Step::Tell(format!("is NOT checked: {why}"))
+            Step::Leave(format!("is NOT checked: {why}"))
         }
         DefinitionState::Denied(why) => Step::Fail(why.clone()),
         // The fields of an index are not compared, and cannot be removed in another way.
         DefinitionState::Same if sets_back && matches!(definition.content, DefinitionContent::Index(_)) => {
             Step::Write("dropped and created again")
         }
-        DefinitionState::Same if is_named => Step::Tell("exists already".to_owned()),
+        DefinitionState::Same if is_named => Step::Exists,
         DefinitionState::Same => Step::Nothing,
         DefinitionState::Incomplete if is_named || rules.merges.is_some() => Step::Write("given its old terms"),
         DefinitionState::Incomplete => Step::NeedsMerge,
         DefinitionState::Differs if sets_back => Step::Write("set back"),
         DefinitionState::Differs => {
-            Step::Tell(format!("is NOT set back: it has changed ({} --overwrite sets it back)", name.flag()))
+            Step::Leave(format!("is NOT set back: it has changed ({} --overwrite sets it back)", name.flag()))
         }
     }
 }

@@ -12,6 +12,12 @@ pub(super) enum Mark {
     Deleted,
     /// The stream or definition was written after `--keep-after`.
     Written,
+    /// The key was written between the target time and `--keep-after`, which is the time of the mistake.
+    WrittenInMistake,
+    /// The key or definition was deleted in that time.
+    DeletedInMistake,
+    /// The key or definition was written, and not deleted again before `--keep-after`.
+    Present,
     /// The key's old value was deleted or replaced as a whole.
     Replaced,
     /// An application has removed the element whose id follows. Without an id: it has removed some element.

@@ -39,7 +39,8 @@ use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_import::Target;
 use dstore_import::undo::{
-    MergeScope, UndoOptions, has_eviction_enabled, is_mergeable, read_cluster_id_and_time, read_database_count,
+    MergeScope, UndoOptions, UndoSource as _, has_eviction_enabled, is_mergeable, read_cluster_id_and_time,
+    read_database_count,
 };
 use dstore_resp::DatabaseCount;
 use dstore_storage::date::time;
@@ -49,7 +50,7 @@ use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::apply::{Relocation, UndoWritePhase};
-use self::definitions::DefinitionPlan;
+use self::definitions::{DefinitionPlan, DefinitionReport};
 use self::later::ArchiveWatcher;
 use self::load::OldStateLoader;
 use self::next_step::UndoCommand;
@@ -59,9 +60,15 @@ use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
+use crate::archive_losses::ArchiveLosses;
 use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
 use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
+
+/// The flag that accepts keys and definitions which are not set back.
+const SKIP_CHANGED: &str = "--skip-changed";
+/// With several ranges, the log is read from this long before the target time, because a range's clock may be behind the others.
+const CLOCK_MARGIN_MS: u64 = 1000;
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
@@ -114,6 +121,13 @@ pub struct Undo {
     /// Leave every key alone that was written or deleted after this time [default: when the undo began]
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS")]
     keep_after: Option<TimestampCutoff>,
+
+    /// Accept that keys and definitions which have changed since do not get their old values
+    #[arg(long)]
+    skip_changed: bool,
+
+    #[command(flatten)]
+    losses: ArchiveLosses,
 
     /// Change nothing, and list what would happen
     #[arg(long)]
@@ -230,23 +244,20 @@ impl Undo {
         // The backup's cluster may have had more databases.
         let loaded = self.key_filter(DatabaseCount::MAX);
         let loader = OldStateLoader::new(&origin.store, &loaded, needs_all_definitions, &rules.is_stopped);
-        self.load_keyspace_at_cutoff(&origin, loader, &state)?;
+        let mut outcome = self.load_keyspace_at_cutoff(&origin, loader, &state)?;
         Undo::check_old_databases(&state, loaded, count)?;
         if self.persist_expired {
             state.remove_passed_deadlines(&scope)?;
         }
         let later = self.watch_archive(&origin, &cluster, &state, keep_after)?;
-        self.revert_cluster(&target, &scope, later, (&rules, &self.next_command(&origin, keep_after))).inspect_err(
-            |_| {
-                say(&format!(
-                    "If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"
-                ));
-            },
-        )?;
+        let reverted = self.revert_cluster(&target, &scope, later, (&rules, &self.next_command(&origin, keep_after)));
+        outcome.include(reverted.inspect_err(|_| {
+            say(&format!("If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"));
+        })?);
         if !self.dry_run {
             work.remove_undo_start_time();
         }
-        Ok(Outcome::complete())
+        Ok(outcome)
     }
 
     /// The selected keys of a cluster with `count` databases.
@@ -279,13 +290,21 @@ impl Undo {
         keep_after: TimestampCutoff,
     ) -> anyhow::Result<ArchiveWatcher<'a>> {
         let mut removals = self.merge.map(|_| RemovalTracker::new(state, keep_after.end));
-        let own = ChangeReader::new(cluster, keep_after.end);
+        let (mistake, margin_ms) =
+            (origin.moment.end, if origin.backup.uses_restore_points() { CLOCK_MARGIN_MS } else { 0 });
+        let first_ms = mistake.ms().saturating_sub(margin_ms).max(origin.backup.snapshot_time_ms() + 1);
+        let before_mistake = if margin_ms == 0 { mistake } else { mistake.with_ms(first_ms).min(mistake) };
+        let has_end_of_mistake = self.keep_after.is_some();
+        let own = ChangeReader::new(cluster, if has_end_of_mistake { before_mistake } else { keep_after.end });
         let mut tails = vec![if removals.is_some() { own.with_entries_from(origin.moment.end) } else { own }];
         if origin.backup.cluster_id() != cluster {
             tails.push(ChangeReader::new(origin.backup.cluster_id(), keep_after.end));
             removals.as_mut().map_or(Ok(()), RemovalTracker::forget_records)?;
         }
-        Ok(ArchiveWatcher { store: &origin.store, state, tails, removals })
+        let asked_ms = (has_end_of_mistake || removals.is_some()).then(|| self.access.fetch_last_write_ms(cluster));
+        let written_ms = asked_ms.flatten().unwrap_or(u64::MAX).min(state.now_ms());
+        let (store, losses) = (&origin.store, self.losses);
+        Ok(ArchiveWatcher { store, state, tails, removals, keep_after, has_end_of_mistake, written_ms, losses })
     }
 
     /// Returns the time after which the undo must keep all client writes: `--keep-after`, or else the time when this undo was first
@@ -333,14 +352,19 @@ impl Undo {
         origin: &UndoBackupAndCutoff,
         mut loader: OldStateLoader<'_>,
         state: &KeyspaceAtCutoff,
-    ) -> anyhow::Result<()> {
-        let UndoBackupAndCutoff { name, backup, moment, .. } = origin;
+    ) -> anyhow::Result<Outcome> {
+        let (UndoBackupAndCutoff { name, backup, moment, .. }, mut outcome) = (origin, Outcome::complete());
         let (read_bytes, mut notes) = (loader.load_keys_from_backup(backup, &state.engine)?, String::new());
         if self.to.is_some()
             && let Some(settlement) = loader.replay(backup, *moment, &state.engine)?.settlement
         {
             partial::check_torn_transactions(&settlement, self.i_know_that_transactions_are_torn)?;
             notes += &format!("{}\n", partial::describe_restore_inconsistency(&settlement, |_| None));
+            outcome.lacks_unless_accepted(
+                "some ranges end earlier in the archive, so their keys may lack writes from before --to",
+                "--i-know-that-transactions-are-torn",
+                self.i_know_that_transactions_are_torn,
+            );
         }
         let entries = loader.entries;
         drop(loader);
@@ -351,7 +375,7 @@ impl Undo {
             read_bytes as f64 * 100.0 / backup.uncompressed_bytes().max(1) as f64,
             HumanCount(entries)
         ));
-        Ok(())
+        Ok(outcome)
     }
 
     /// Counts the old keys of each database that has any. Also returns whether any has a type that can be merged.
@@ -378,14 +402,14 @@ impl Undo {
         Ok(Some(Relocation { from_db, into_db }))
     }
 
-    fn check_eviction(&self, target: &Target, db: u8) -> anyhow::Result<()> {
+    fn check_eviction(&self, target: &Target, db: u8, outcome: &mut Outcome) -> anyhow::Result<()> {
         if has_eviction_enabled(target, db)? {
             let danger = format!("database {db} evicts keys when it is full, so the old keys may push newer ones out");
             ensure!(
                 self.allow_eviction || self.dry_run,
                 "{danger}. Check its room in INFO databases, and add --allow-eviction"
             );
-            say(&format!("Warning: {danger}. INFO databases counts the evictions.\n"));
+            outcome.lacks_unless_accepted(danger, "--allow-eviction", self.allow_eviction);
         }
         Ok(())
     }
@@ -397,27 +421,26 @@ impl Undo {
         scope: &UndoKeyFilter,
         mut later: ArchiveWatcher<'_>,
         (rules, command): (&UndoOptions, &UndoCommand),
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Outcome> {
         let (state, only_copies) = (later.state, self.into_db.is_some() && self.merge.is_none());
         let definitions = DefinitionPlan::new(state, &self.definitions, Some(scope).filter(|_| !only_copies))?;
         let (counts, has_mergeable) = Undo::count_old_keys(state, scope)?;
         later.removals = later.removals.filter(|_| has_mergeable);
         let (used, old_keys) = (BTreeSet::from_iter(counts.keys().copied()), counts.values().sum());
-        let relocation = self.choose_relocation(&used)?;
+        let (relocation, mut outcome) = (self.choose_relocation(&used)?, Outcome::complete());
         for db in used.iter().copied().filter(|_| !only_copies).chain(relocation.map(|it| it.into_db)) {
-            self.check_eviction(target, db)?;
+            self.check_eviction(target, db, &mut outcome)?;
         }
-        match old_keys {
-            _ if scope.databases.is_empty() => {}
-            0 => say(&format!("No such key existed at {} UTC: check the time, --db and --match.\n", state.moment)),
-            _ => say(&format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys))),
+        if !scope.databases.is_empty() {
+            say(&format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys)));
         }
+        later.catch_up(&rules.is_stopped, self.dry_run)?;
         let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
         let connections = self.connections.into();
         let written_series = Mutex::default();
         let apply =
             UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally, written_series };
-        let result = later.poll_archive_while_running(&rules.is_stopped, || {
+        let result = later.poll_archive_while_running(&rules.is_stopped, &mut outcome, || {
             apply.run(self.remove_newer)?;
             definitions.run(target, state, rules)
         });
@@ -429,19 +452,38 @@ impl Undo {
             Ok(report)
         });
         if scope.databases.is_empty() {
-            return result.map(drop);
+            outcome.include(self.judge_definitions(&result?));
+            return Ok(outcome);
+        }
+        if let Ok(report) = &result {
+            outcome.include(tally.judge(self.skip_changed));
+            outcome.include(self.judge_definitions(report));
+            if old_keys == 0 && !tally.has_removed_keys() && (scope.pattern.is_some() || !report.has_written) {
+                outcome.lacks(format!("No such key existed at {} UTC: check the time, --db and --match", state.moment));
+            }
         }
         let mut leftovers = tally.print(match result {
             Err(_) if self.dry_run => {
                 "Nothing was changed, and the dry run is NOT complete. So far, these keys would be:"
             }
             Ok(_) if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
-            Ok(_) => "Done:",
+            Ok(_) if outcome.is_complete() => "Done:",
+            Ok(_) => "Done, but NOT all is back:",
             Err(_) => "NOT complete; the same command goes on. Confirmed so far:",
         });
         leftovers.mergeable.extend(result?.needs_merge.then_some(0));
         say(&leftovers.describe_next_step(command, target, &used)?);
-        Ok(())
+        Ok(outcome)
+    }
+
+    fn judge_definitions(&self, report: &DefinitionReport) -> Outcome {
+        let mut outcome = Outcome::complete();
+        if report.unrestored > 0 {
+            let what =
+                format!("{} definitions stay different or missing, as named above", HumanCount(report.unrestored));
+            outcome.lacks_unless_accepted(what, SKIP_CHANGED, self.skip_changed);
+        }
+        outcome
     }
 
     /// The command line of an undo that goes on where this one stops, and keeps the same writes.
@@ -459,6 +501,8 @@ impl Undo {
         let switches = [
             (self.persist_expired, "--persist-expired"),
             (self.allow_eviction, "--allow-eviction"),
+            (self.losses.allow_gap, "--allow-gap"),
+            (self.losses.allow_unarchived, "--allow-unarchived"),
             (self.other_cluster, "--other-cluster"),
             (self.i_know_that_transactions_are_torn, "--i-know-that-transactions-are-torn"),
         ];

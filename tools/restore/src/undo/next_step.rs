@@ -51,13 +51,19 @@ impl Leftovers {
         if !self.mergeable.is_empty() {
             purposes.push("to merge the old values into the newer ones".to_owned());
         }
-        if self.mergeable.iter().any(|db| moves.iter().all(|(from, _)| *from != db)) {
+        if self.unmergeable.is_empty() && !self.mergeable.is_empty() {
             commands.push(format!("{shared}{} {merge_flag}", db.map(|db| format!(" --db {db}")).unwrap_or_default()));
+        } else {
+            // A merge of all databases would be incomplete, and the shell would skip the commands after it.
+            let alone = self.mergeable.difference(&self.unmergeable);
+            commands.extend(alone.map(|db| format!("{shared} --db {db} {merge_flag}")));
         }
         for (from, into) in moves {
             purposes.push(format!("to put old values of database {from} that cannot be merged into database {into}"));
             commands.push(format!("{shared} --db {from} {merge_flag} --into-db {into}"));
         }
+        let unplaced = self.unmergeable.iter().skip(empty.len()).filter(|db| self.mergeable.contains(db));
+        commands.extend(unplaced.map(|db| format!("{shared} --db {db} {merge_flag}")));
         if !commands.is_empty() {
             text += &format!("Run this {}:\n  {}\n", purposes.join(", and "), commands.join(" && "));
         }
@@ -80,7 +86,7 @@ mod tests {
                 &[1],
                 &[0, 2],
                 &[15, 9],
-                "  undo --merge && undo --db 0 --merge --into-db 15 && undo --db 2 --merge --into-db 9",
+                "  undo --db 1 --merge && undo --db 0 --merge --into-db 15 && undo --db 2 --merge --into-db 9",
             ),
             (
                 &[],

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, bail};
@@ -47,9 +48,14 @@ pub(super) struct KeyspaceAtCutoff {
     now: Stamp,
     /// Whether the backup is of the running cluster, so that key versions can be compared.
     is_same_cluster: bool,
-    /// The key spans that FLUSHDB or FLUSHALL has emptied after the `--keep-after` time, which defaults to the undo's start. The undo must
-    /// not restore keys in these spans.
+    /// The key spans that FLUSHDB or FLUSHALL has emptied since the undo's start. The undo must not restore keys in these spans.
     flushed: SpanSet,
+    /// Those that were emptied between the target time and `--keep-after`.
+    flushed_in_mistake: SpanSet,
+    /// Those that were emptied between `--keep-after` and the undo's start. Such a flush has deleted only the keys that existed then.
+    flushed_after_mistake: SpanSet,
+    /// Whether all changes between the target time and `--keep-after` are recorded.
+    is_mistake_known: AtomicBool,
     /// Those that were emptied at any time after the target time. Only a merge records them.
     flushed_since_cutoff: SpanSet,
 }
@@ -67,6 +73,9 @@ impl KeyspaceAtCutoff {
             now,
             is_same_cluster,
             flushed: SpanSet::default(),
+            flushed_in_mistake: SpanSet::default(),
+            flushed_after_mistake: SpanSet::default(),
+            is_mistake_known: AtomicBool::new(false),
             flushed_since_cutoff: SpanSet::default(),
         }
     }
@@ -79,23 +88,72 @@ impl KeyspaceAtCutoff {
         Ok(self.engine.get(&mark.key(parts))?.is_some())
     }
 
-    /// Protects a client's recent change from being reverted by the undo. Only deletions, flushes, and writes to streams and definitions need to be
-    /// recorded, because the undo detects other writes by the key's higher version.
-    pub(super) fn record_change_to_preserve(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
+    /// Protects a client's change after `--keep-after` from being reverted by the undo. Only deletions, flushes, and writes to streams and
+    /// definitions need protection, because the undo detects other writes by the key's higher version.
+    pub(super) fn record_change_to_preserve(&self, stamp: Stamp, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         match change {
             ClientChange::Deleted(key) => self.set_mark(Mark::Deleted, &[key])?,
-            ClientChange::Written(key) if !key::is_users(key) || self.engine.get(key)?.is_some_and(is_stream) => {
-                self.set_mark(Mark::Written, &[key])?
+            ClientChange::Written(key) => {
+                if !key::is_users(key) || self.engine.get(key)?.is_some_and(is_stream) {
+                    self.set_mark(Mark::Written, &[key])?;
+                }
+                if self.was_deleted_in_mistake(key)? {
+                    self.set_mark(Mark::Present, &[key])?;
+                }
             }
-            ClientChange::Written(_) => {}
+            ClientChange::Flushed(span) if stamp.ms() < self.now.ms() => {
+                self.flushed_after_mistake.insert(span.start, span.end)
+            }
             ClientChange::Flushed(span) => self.flushed.insert(span.start, span.end),
         }
         Ok(())
     }
 
+    /// Takes in a change before `--keep-after`. It may slightly precede the target time, because the ranges' clocks differ.
+    pub(super) fn record_change_in_mistake(&self, stamp: Stamp, change: ClientChange<'_>) -> anyhow::Result<()> {
+        let put = |mark: Mark, key: &[u8]| WriteOp::Put { key: mark.key(&[key]), value: Bytes::new() };
+        let ops = match change {
+            ClientChange::Written(key) | ClientChange::Deleted(key) if self.engine.get(key)?.is_none() => return Ok(()),
+            ClientChange::Written(key) if stamp < self.moment.end => vec![put(Mark::Present, key)],
+            ClientChange::Written(key) => vec![put(Mark::Present, key), put(Mark::WrittenInMistake, key)],
+            ClientChange::Deleted(key) => {
+                vec![put(Mark::DeletedInMistake, key), WriteOp::Delete { key: Mark::Present.key(&[key]) }]
+            }
+            ClientChange::Flushed(span) => {
+                self.flushed_in_mistake.insert(span.start, span.end);
+                vec![WriteOp::DeleteRange {
+                    start: Mark::Present.key(&[span.start]),
+                    end: Mark::Present.key(&[span.end]),
+                }]
+            }
+        };
+        Ok(write_batch_with_retries(&self.engine, &ops)?)
+    }
+
+    /// Notes that the archive has delivered all changes between the target time and `--keep-after`.
+    pub(super) fn set_mistake_known(&self) {
+        self.is_mistake_known.store(true, Ordering::Relaxed);
+    }
+
+    fn was_deleted_in_mistake(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+        Ok(self.flushed_in_mistake.contains(data_key) || self.has_mark(Mark::DeletedInMistake, &[data_key])?)
+    }
+
+    /// Whether a key is known to have had its old value until `--keep-after`, so that the mistake has taken nothing from it.
+    pub(super) fn is_unharmed(&self, db: u8, name: &[u8], old: &BackedUpKeyMetadata) -> anyhow::Result<bool> {
+        let data_key = key::encode(db, name);
+        // A stream can lose a group without a write to its key.
+        Ok(self.is_mistake_known.load(Ordering::Relaxed)
+            && old.kind != Kind::Stream
+            && !self.was_deleted_in_mistake(&data_key)?
+            && !self.has_mark(Mark::WrittenInMistake, &[&data_key])?)
+    }
+
     pub(super) fn has_deletion_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
-        Ok(self.flushed.contains(data_key) || self.has_mark(Mark::Deleted, &[data_key])?)
+        let is_flushed_later = self.flushed_after_mistake.contains(data_key)
+            && (!self.was_deleted_in_mistake(data_key)? || self.has_mark(Mark::Present, &[data_key])?);
+        Ok(is_flushed_later || self.flushed.contains(data_key) || self.has_mark(Mark::Deleted, &[data_key])?)
     }
 
     /// Whether the undo must not overwrite this key or definition, because the archived log shows that a client has recently changed it.

@@ -1,11 +1,13 @@
 //! [`OutcomeCounts`]: counts the outcome of an undo for each key, and prints the progress and the summary. It keeps only a few key names,
 //! so its memory is bounded.
 
+use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_import::CappedListing;
 use dstore_import::undo::{KeyOutcome, MergeCounts};
 use indicatif::HumanCount;
 
+use super::SKIP_CHANGED;
 use super::next_step::Leftovers;
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
@@ -55,6 +57,10 @@ pub(super) struct OutcomeCounts {
     line: ProgressLine,
     pub(super) merges: MergeSummary,
     pub(super) leftovers: Leftovers,
+    /// The keys that are not set back, and may lack something that the mistake has taken.
+    pub(super) unrestored_keys: u64,
+    /// The keys that are not set back, because they have changed only after `--keep-after`.
+    pub(super) unharmed_keys: u64,
 }
 
 impl OutcomeCounts {
@@ -66,6 +72,8 @@ impl OutcomeCounts {
             line: ProgressLine::new(),
             merges: MergeSummary::default(),
             leftovers: Leftovers::default(),
+            unrestored_keys: 0,
+            unharmed_keys: 0,
         }
     }
 
@@ -99,6 +107,30 @@ impl OutcomeCounts {
 
     pub(super) fn failed_key_count(&self) -> u64 {
         self.rows[outcome_index(&KeyOutcome::Failed(String::new()))].count
+    }
+
+    pub(super) fn has_removed_keys(&self) -> bool {
+        self.rows[outcome_index(&KeyOutcome::Removed)].count > 0
+    }
+
+    /// What the keys still lack of their old state. `skips_changed` is the flag that accepts it.
+    pub(super) fn judge(&self, skips_changed: bool) -> Outcome {
+        let mut outcome = Outcome::complete();
+        if self.unharmed_keys > 0 {
+            let count = HumanCount(self.unharmed_keys);
+            let what = format!("{count} keys were written or deleted only after that time, and stay as they are");
+            outcome.lacks_unless_accepted(what, "--keep-after", true);
+        }
+        for (count, what) in [
+            (self.unrestored_keys, "keys do NOT get their old values, because they have changed since"),
+            (self.merges.counts.new_deadlines, "merged keys will expire, but had no deadline before"),
+            (self.merges.counts.new_options, "merged time series lack their old retention or duplicate policy"),
+        ] {
+            if count > 0 {
+                outcome.lacks_unless_accepted(format!("{} {what}", HumanCount(count)), SKIP_CHANGED, skips_changed);
+            }
+        }
+        outcome
     }
 
     /// Prints the summary, and returns what is left to do.

@@ -36,6 +36,8 @@ pub struct DeletionBurst {
     pub stamp: Stamp,
     /// The time of the last deletion, in milliseconds since the Unix epoch.
     pub last_ms: u64,
+    /// The effective timestamp of the last log entry with one of the deletions, also of those that `may_go_on` stands for.
+    pub end: Stamp,
     /// The number of the Redis database.
     pub db: u8,
     /// The common prefix of the deleted keys' names. If the prefix contains a separator, it is cut after the last one.
@@ -50,6 +52,8 @@ pub struct DeletionBurst {
 
 struct Deletion {
     stamp: Stamp,
+    /// The effective timestamp of the deletion's log entry. For a cross-range transaction, it is later than `stamp`.
+    end: Stamp,
     db: u8,
     name: Box<[u8]>,
     /// The deletion's position in the order in which the archive was read. With several ranges, this order can differ from timestamp order.
@@ -70,6 +74,8 @@ pub(super) struct BurstDetector {
     start_ms: u64,
     /// Prevents duplicate reports: a burst was already reported if its first deletion has a sequence number below this one.
     reported: usize,
+    /// The bursts that reach beyond the window in which they were found. They are held back until their end is known.
+    unfinished: Vec<DeletionBurst>,
 }
 
 impl BurstDetector {
@@ -81,15 +87,22 @@ impl BurstDetector {
             window_max: DELETIONS_PER_WINDOW,
             start_ms,
             reported: 0,
+            unfinished: Vec::new(),
         }
     }
 
     /// Adds a key deletion to the sliding window of recent deletions. Once the window is full, searches it, drops its older half, and
-    /// returns the newly found bursts.
-    pub(super) fn add_deletion(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<DeletionBurst> {
+    /// returns the newly found bursts. `end` is the effective timestamp of the deletion's log entry.
+    pub(super) fn add_deletion(&mut self, stamp: Stamp, end: Stamp, db: u8, name: &[u8]) -> Vec<DeletionBurst> {
+        let may_continue = |burst: &DeletionBurst| stamp.ms() <= burst.end.ms() + DELETION_GAP_MS_MAX;
+        for burst in &mut self.unfinished {
+            if burst.db == db && name.starts_with(&burst.prefix) && may_continue(burst) {
+                burst.end = burst.end.max(end);
+            }
+        }
         let number = self.window.last().map_or(0, |last| last.number + 1);
         let name = name[..name.len().min(KEY_NAME_BYTES_MAX)].into();
-        self.window.push(Deletion { stamp, db, name, number, is_taken: Cell::new(false) });
+        self.window.push(Deletion { stamp, end, db, name, number, is_taken: Cell::new(false) });
         if self.window.len() < self.window_max {
             return Vec::new();
         }
@@ -97,12 +110,14 @@ impl BurstDetector {
         // later.
         let found = self.find_unreported_bursts(number - self.window_max / 4, stamp.ms());
         self.start_ms = self.window.drain(..self.window_max / 2).next_back().map_or(0, |last| last.stamp.ms());
-        found
+        self.unfinished.extend(found);
+        self.unfinished.extract_if(.., |burst| !burst.may_go_on || !may_continue(burst)).collect()
     }
 
     /// Looks for bursts among the deletions still in the sliding window, and returns those not reported yet.
     pub(super) fn finish(mut self) -> Vec<DeletionBurst> {
-        self.find_unreported_bursts(usize::MAX, u64::MAX)
+        let found = self.find_unreported_bursts(usize::MAX, u64::MAX);
+        [self.unfinished, found].concat()
     }
 
     /// Returns the bursts among the buffered deletions that start before deletion number `below` and have not been reported yet. `end_ms`
@@ -138,7 +153,8 @@ impl BurstDetector {
                 Some(trim_to_last_separator(common)).filter(|prefix| !prefix.is_empty()).unwrap_or(common).to_vec();
             let (Deletion { stamp, db, .. }, keys) = (series[0], series.len() as u64);
             let may_go_on = last_ms + SECOND_MS >= end_ms;
-            DeletionBurst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on, swapped_with: None }
+            let end = series.iter().map(|deletion| deletion.end).fold(*stamp, Stamp::max);
+            DeletionBurst { stamp: *stamp, last_ms, end, db: *db, prefix, keys, may_go_on, swapped_with: None }
         };
         tree.found.iter().map(burst).collect()
     }

@@ -29,7 +29,7 @@ fn find_in(window_max: usize, parts: &[Deletions]) -> Vec<DeletionBurst> {
     let mut bursts = BurstDetector { window_max, ..BurstDetector::new(100, 0) };
     all.sort();
     for (ms, name) in all {
-        found.extend(bursts.add_deletion(Stamp::from_ms(ms), 0, name.as_bytes()));
+        found.extend(bursts.add_deletion(Stamp::from_ms(ms), Stamp::from_ms(ms), 0, name.as_bytes()));
         assert!(bursts.window.len() < window_max);
     }
     [found, bursts.finish()].concat()
@@ -90,4 +90,5 @@ fn a_burst_beyond_its_window_says_so_and_long_names_are_cut() {
     assert!(
         matches!(&found[..], [DeletionBurst { keys: 1000, may_go_on: true, prefix, .. }] if prefix.len() == KEY_NAME_BYTES_MAX)
     );
+    assert_eq!(found[0].end.ms(), 5000 + 2999, "an undo must not keep the deletions beyond the window");
 }

@@ -12,8 +12,8 @@ use super::value::KeyValue;
 pub(super) struct Loss {
     /// When it began.
     pub(super) stamp: Stamp,
-    /// The timestamp of the change that ended it.
-    pub(super) last_stamp: Stamp,
+    /// The effective timestamp of the log entry that ended it.
+    pub(super) end: Stamp,
     /// The number of lost elements and groups. A value without elements counts as one.
     pub(super) elements: u64,
     /// Whether the whole key expired at `stamp`.
@@ -62,14 +62,14 @@ impl LossFinder {
         let new = after.map_or(0, |after| size_of_value(after, &KeyValue::after(db, name, after.head, records)));
         // A value that goes as a whole is a loss of its own: an earlier time would lack its latest elements.
         self.decline = self.decline.filter(|_| after.is_some());
-        self.add_sizes(expiry.unwrap_or(change.stamp), change.stamp, [old, new], expiry.is_some());
+        self.add_sizes(expiry.unwrap_or(change.stamp), change.end, [old, new], expiry.is_some());
         self.decline = self.decline.filter(|_| after.is_some());
     }
 
-    fn add_sizes(&mut self, stamp: Stamp, last_stamp: Stamp, [old, new]: [u64; 2], is_expiry: bool) {
-        let first = Loss { stamp, last_stamp, elements: 0, is_expiry };
+    fn add_sizes(&mut self, stamp: Stamp, end: Stamp, [old, new]: [u64; 2], is_expiry: bool) {
+        let first = Loss { stamp, end, elements: 0, is_expiry };
         let (peak, loss) = self.decline.filter(|(peak, _)| *peak > old).unwrap_or((old, first));
-        let loss = Loss { last_stamp, elements: peak.saturating_sub(new), ..loss };
+        let loss = Loss { end, elements: peak.saturating_sub(new), ..loss };
         self.decline = Some((peak, loss));
         if new < old && self.largest.is_none_or(|largest| largest.elements <= loss.elements) {
             self.largest = Some(loss);
