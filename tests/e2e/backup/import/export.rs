@@ -274,6 +274,15 @@ fn series_that_need_redis_8_6_never_reach_an_older_module() {
 }
 
 #[test]
+fn a_vector_set_whose_size_may_not_be_read_is_not_dumped() {
+    let cluster = Plan::new("export-vcard").nodes(1).start();
+    call(cluster.address(0), "VADD vectors VALUES 2 3 4 one; ACL SETUSER default -vcard");
+    let redis = start_redis8(cluster.scratch(), "target", &[]);
+    assert_has(&start_export(&cluster, redis.address(), &[]).ends_with(Some(1)), "NOPERM");
+    assert_eq!(call(redis.address(), "EXISTS vectors"), "0");
+}
+
+#[test]
 fn an_unfit_target_is_refused_and_stays_as_it_is() {
     let cluster = Plan::new("export-refusals").nodes(1).start();
     let (source, scratch) = (cluster.address(0), cluster.scratch());

@@ -158,8 +158,11 @@ impl KeyCopier {
         if self.capabilities.is_dstore {
             return Ok(Route::Pages);
         }
-        // The reply is an error if the key has got another type meanwhile.
-        let count = parse_integer(&self.cluster.call_unchecked(&key.build_command("VCARD", &[]))?).unwrap_or(0);
+        let count = match self.cluster.call_unchecked(&key.build_command("VCARD", &[]))? {
+            // The key has got another type meanwhile.
+            Reply::Error(text) if text.starts_with(b"WRONGTYPE") => 0,
+            reply => parse_integer(&reply)?,
+        };
         if count > DUMPED_VECTOR_SET_LEN_MAX {
             return Ok(Route::Refuse(format!("it has more than {DUMPED_VECTOR_SET_LEN_MAX} vectors: export a file")));
         }
