@@ -131,6 +131,8 @@ fn a_damaged_end_record_is_a_loss_that_can_be_accepted_and_hinders_no_removal() 
     assert!(run(&mut dstore(&["backup", "verify", &place, "--allow-gap"]), b"").starts_with("incomplete"));
     let restored = run(&mut dstore(&["restore", &place, "--data-dir", &data, "--allow-gap"]), b"");
     assert!(restored.contains("restored: 1 keys"), "{restored}");
+    let exported = tool(&["export", &place, &path(&cluster, "export.rdb"), "--allow-gap"]);
+    assert!(exported.status.success() && String::from_utf8_lossy(&exported.stderr).contains(&why), "{exported:?}");
 }
 
 #[test]
