@@ -11,6 +11,7 @@
 //! DIR/OUTDATED      only if the directory went back in time or was declared lost, until its node has joined again
 //! DIR/outdated-ID/  the data directory of that former node, after it has joined again
 //! DIR/SECRET        the cluster's secret, if the node was invited and no other file was named for it
+//! DIR/PASSWORD      the digest of the password for clients that the node saw last; see the server's password_file.rs
 //! DIR/ZONE          in a pod: its zone at the last start
 //! DIR/LOCK          locked while a process uses the directory
 //! DIR/log/          segment files of the log

@@ -98,6 +98,8 @@ pub(crate) enum EvaluationStatus {
     Unavailable,
     /// The leader of this range has not answered a fetch, or has refused it.
     Unreachable(RangeId),
+    /// The request was admitted by older users than the current ones, so its gateway must admit it again.
+    Readmit,
     /// The requests of a batch cannot be evaluated together.
     Regroup(Regroup),
 }

@@ -51,6 +51,9 @@ pub trait Platform: Sized + 'static {
     /// Carries out [`Output::Witnessed`], without blocking. A failure of the disk is posted to `mailbox`.
     fn store_witnessed(&mut self, witnessed: Witnessed, mailbox: Mailbox<Mail>);
 
+    /// Carries out [`Output::PasswordStored`].
+    fn note_password(&mut self, _digest: &str) {}
+
     /// Parses a peer's address, as nodes exchange them.
     ///
     /// # Errors

@@ -293,9 +293,11 @@ pub struct ServerInfo {
     pub is_behind_proxy: bool,
     /// The memory of the machine, or of the node's control group if that is less.
     pub system_memory_bytes: u64,
-    /// The password of the user `default`, until the cluster stores that user.
+    /// The password for the user `default` in the node's settings.
     pub password: Option<Bytes>,
-    /// Whether clients of other machines are kept out if CONFIG SET removes the password.
+    /// Whether that password has changed since the node last saw it. It then replaces the stored ones.
+    pub is_password_new: bool,
+    /// Whether clients of other machines are kept out while `default` has no password.
     pub protected_mode: bool,
     /// The first values of the settings that CONFIG SET changes for one node, by name. They have passed [`crate::check_setting`].
     pub config_set: Vec<(String, String)>,

@@ -46,7 +46,7 @@ pub mod shares;
 mod stats;
 mod tracking;
 
-pub use auth::{Attempt, LogIn, TurnedAway, USERS_QUESTION, Viewer, Visitor};
+pub use auth::{Attempt, LogIn, TurnedAway, USERS_QUESTION, Viewer, Visitor, password_digest};
 pub use commands::connection::REDIS_VERSION;
 pub use env::{
     ClientCounts, ClientStats, ClusterNode, Env, LocalNode, MetadataContact, Replication, ServerInfo, Traffic, Witness,

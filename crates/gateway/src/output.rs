@@ -39,6 +39,8 @@ pub enum Output {
         /// The session to close.
         session: SessionId,
     },
+    /// The cluster has stored the node's new password, which has this [digest](crate::password_digest).
+    PasswordStored(String),
     /// Stop reading requests of this session: too many wait.
     Pause {
         /// The session to pause.

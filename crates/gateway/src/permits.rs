@@ -21,6 +21,7 @@ use crate::stats::{ReadCounts, Stats};
 pub struct Permit {
     session: SessionId,
     epoch: u64,
+    users_version: u64,
     /// None if it may do everything.
     user: Option<Arc<User>>,
     db: u8,
@@ -38,6 +39,11 @@ impl Permit {
     /// The protocol version of replies.
     pub fn version(&self) -> ProtocolVersion {
         self.version
+    }
+
+    /// The version of the users that it was issued by.
+    pub fn users_version(&self) -> u64 {
+        self.users_version
     }
 
     /// Whether the user may run a command.
@@ -122,9 +128,11 @@ impl Permits {
 
     pub(crate) fn issue(&self, session: &Session) -> Option<Permit> {
         let owes_nothing = session.replies_owed() == 0 || planted!(self, ThreadOvertakes);
-        (self.users.is_some() && owes_nothing && session.is_ordinary()).then(|| Permit {
+        let users_version = self.users?;
+        (owes_nothing && session.is_ordinary()).then(|| Permit {
             session: session.id(),
             epoch: self.epoch.load(SeqCst),
+            users_version,
             user: (!session.user().is_unrestricted()).then(|| session.user().clone()),
             db: session.client.db,
             version: session.client.resp,

@@ -201,7 +201,7 @@ fn a_leader_learns_that_a_client_is_gone_that_only_reads_and_was_blocked_there()
     let client = gateway.connect(NOW, ClientAddress::default());
     gateway.handle_request(env, client, words("XREAD BLOCK 0 STREAMS s 0"));
     gateway.begin_turn(env);
-    assert!(gateway.poll_request(NOW).is_none(), "it is sent to the other node");
+    assert!(gateway.poll_request(env).is_none(), "it is sent to the other node");
     gateway.disconnect(client);
     gateway.begin_turn(env);
     assert!(tells_leader_to_forget(&mut gateway));
@@ -250,7 +250,7 @@ fn a_killed_client_no_longer_waits_at_another_node() {
         (gateway.connect(NOW, ClientAddress::default()), gateway.connect(NOW, ClientAddress::default()));
     gateway.handle_request(env, waiting, words("BLPOP queue 0"));
     gateway.begin_turn(env);
-    assert!(gateway.poll_request(NOW).is_none(), "it is sent to the other node");
+    assert!(gateway.poll_request(env).is_none(), "it is sent to the other node");
     gateway.handle_request(env, other, words("CLIENT KILL TYPE normal"));
     gateway.begin_turn(env);
     assert!(tells_leader_to_forget(&mut gateway), "before its connection is closed");

@@ -82,7 +82,7 @@ pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{
     Attempt, ClientAddress, LogIn, Permit, PlainCommand, RdbClientState, RdbRequest, RdbStep, ReplyRun, ServerInfo,
-    Traffic, TurnedAway, Viewer, Visitor, check_setting, shares,
+    Traffic, TurnedAway, Viewer, Visitor, check_setting, password_digest, shares,
 };
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{

@@ -175,6 +175,8 @@ pub enum Output {
     Removed,
     /// Store this for [`History::witnessed`](crate::History::witnessed), off the loop. It replaces the previous table, and needs no sync.
     Witnessed(Witnessed),
+    /// The cluster has stored the node's new password. Keep this [digest](crate::password_digest) of it for the next start.
+    PasswordStored(String),
     /// This start of a peer runs on a disk that went back in time. It must not keep the original from connecting.
     Refuted {
         /// The peer's id.

@@ -325,7 +325,7 @@ mod tests {
     fn park(scheduler: &mut Scheduler, connection: u64, reason: WaitReason, resume: ResumeAction) -> Token {
         let (reply_to, batch) = (
             ReplyTo::Session(dstore_wire::SessionId::new(0, connection).first_lane()),
-            Batch { first: 0, items: Vec::new(), stopwatch: Default::default() }.into(),
+            Batch { first: 0, items: Vec::new(), stopwatch: Default::default(), users_version: 0 }.into(),
         );
         let request =
             Request { reply_to, origin: origin(connection), is_remembered: false, routing: Default::default(), batch };

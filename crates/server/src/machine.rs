@@ -1,5 +1,7 @@
 //! [`Machine`]: the platform of a node's driver in production: the machine's clocks, RocksDB, and threads.
 
+use std::path::PathBuf;
+
 use dstore_config::{PeerAddress, clock};
 use dstore_driver::{Job, Mail, Platform};
 use dstore_net::{Mailbox, Target};
@@ -8,6 +10,7 @@ use dstore_rpc::service::{Incoming, Origin, Outcome};
 
 use crate::bootstrap::Founders;
 use crate::history::WitnessFile;
+use crate::password_file;
 use crate::rdb_transfers::RdbTransfers;
 use crate::workers::{SharedEngine, Workers};
 
@@ -19,6 +22,8 @@ pub struct Machine {
     pub workers: Workers,
     /// Stores what the node has seen of its peers' disks.
     pub witness_file: WitnessFile,
+    /// The node's data directory.
+    pub data_dir: PathBuf,
     /// Serves `redis-cli --rdb`.
     pub rdb_transfers: RdbTransfers,
 }
@@ -36,6 +41,10 @@ impl Platform for Machine {
 
     fn store_witnessed(&mut self, witnessed: Witnessed, mailbox: Mailbox<Mail>) {
         self.witness_file.store(witnessed, mailbox);
+    }
+
+    fn note_password(&mut self, digest: &str) {
+        password_file::note_stored(&self.data_dir, digest);
     }
 
     fn start_rdb_transfer(&mut self, request: RdbRequest, mailbox: Mailbox<Mail>) -> Result<(), String> {

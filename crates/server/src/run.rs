@@ -88,6 +88,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
             founders: bootstrapped.tells.clone(),
             workers: Workers::new(config.node.memory_bytes_max),
             witness_file: WitnessFile::open(&dir, bootstrapped.identity)?,
+            data_dir: dir.path().to_owned(),
             rdb_transfers: RdbTransfers::new(config),
         },
         node,
@@ -370,10 +371,12 @@ fn open_node(
     certificates: Option<Certificates>,
 ) -> anyhow::Result<Node<SharedEngine>> {
     let (disk_bytes, _) = space::measure(&config.data_dir).context("cannot tell how much room there is")?;
+    let history = history::begin_start(dir, bootstrapped.identity, &*log)?;
+    let founds_cluster = bootstrapped.founders.len() == 1 && history.starts.len() == 1;
     let parts = NodeParts {
         engine,
         identity: bootstrapped.identity,
-        history: history::begin_start(dir, bootstrapped.identity, &*log)?,
+        history,
         key: bootstrapped.key.public(),
         founders: bootstrapped.founders.clone(),
         cuts: Vec::new(),
@@ -385,7 +388,7 @@ fn open_node(
             policy: config.cluster.policy_for(bootstrapped.founders.len()),
             ..node_limits(config, &*log)
         },
-        facts: facts(config, dir, bootstrapped)?,
+        facts: facts(config, dir, bootstrapped, founds_cluster)?,
         host: Box::new(Process::new(
             dir.path().to_owned(),
             log.clone(),
@@ -510,7 +513,13 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
     }
 }
 
-fn facts(config: &Config, dir: &DataDir, bootstrapped: &Bootstrapped) -> anyhow::Result<ServerInfo> {
+fn facts(
+    config: &Config,
+    dir: &DataDir,
+    bootstrapped: &Bootstrapped,
+    founds_cluster: bool,
+) -> anyhow::Result<ServerInfo> {
+    let password = config.requirepass.as_ref().map(|password| password.reveal());
     let mut settings = config.redis_settings();
     // CONFIG GET also shows values that no single setting decides.
     settings.extend([
@@ -536,7 +545,8 @@ fn facts(config: &Config, dir: &DataDir, bootstrapped: &Bootstrapped) -> anyhow:
         tls_beside_plain: None,
         is_behind_proxy: config.node.behind_proxy,
         system_memory_bytes: dstore_config::memory::available().map_or(0, |available| available.bytes),
-        password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
+        password: password.map(|password| Bytes::from(password.to_owned())),
+        is_password_new: password_file::is_new(dir.path(), password, founds_cluster)?,
         protected_mode: config.node.protected_mode,
         config_set: config.config_set.clone(),
         secret: random::bytes()?,

@@ -105,6 +105,8 @@ pub struct Batch {
     pub items: Vec<Item>,
     /// What it has waited for.
     pub stopwatch: Stopwatch,
+    /// The version of the users by which its gateway has admitted the items, or [`Batch::ANY_USERS`].
+    pub users_version: u64,
 }
 
 /// The result of one piece of work.
@@ -292,9 +294,17 @@ impl Work {
 }
 
 impl Batch {
+    /// The [`Batch::users_version`] of work that is never sent back to be admitted again.
+    pub const ANY_USERS: u64 = u64::MAX;
+
     /// A batch that takes the place of this one, with other items.
     pub fn with_items(&self, items: Vec<Item>) -> Arc<Batch> {
-        Arc::new(Batch { first: self.first, items, stopwatch: self.stopwatch.share() })
+        Arc::new(Batch {
+            first: self.first,
+            items,
+            stopwatch: self.stopwatch.share(),
+            users_version: self.users_version,
+        })
     }
 
     /// Its first command, if that is a blocking one. Only this command can wait: a later one that finds nothing ends the batch, and comes

@@ -112,6 +112,9 @@ pub struct Published {
     /// Whether the sender stops, and has sent the messages of all its writes.
     #[prost(bool, tag = "9")]
     pub is_last: bool,
+    /// The version of the sender's users. The receiver delivers the messages only by users that are at least as new.
+    #[prost(uint64, tag = "15")]
+    pub users_version: u64,
 }
 
 /// A message to the subscribers of a channel.

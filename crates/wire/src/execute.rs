@@ -57,6 +57,9 @@ pub struct Execute {
     /// If the leader takes so many microseconds, it tells what the batch has waited for.
     #[prost(uint64, optional, tag = "13")]
     pub late_in_us: Option<u64>,
+    /// See [`Batch::users_version`].
+    #[prost(uint64, tag = "15")]
+    pub users_version: u64,
     /// For reads: the term of the gateway's own replica of the range, taken after the last of them had arrived. It may spare the
     /// leader a round of heartbeats. `term` cannot: it comes from the route, which may be older than the replica's last vote.
     #[prost(uint64, optional, tag = "20")]
@@ -199,6 +202,7 @@ impl Execute {
         self.waited_us = now.since(came).as_micros() as u64;
         self.late_in_us = Some(batch.stopwatch.late_in_us(now));
         self.first = batch.first;
+        self.users_version = batch.users_version;
         self.items = batch.items.iter().map(to_wire).collect();
     }
 
@@ -210,7 +214,8 @@ impl Execute {
         let items: Option<Vec<Item>> = self.items.into_iter().map(|item| from_wire(item, came, subscribers)).collect();
         let late_in_ns = self.late_in_us.map_or(u64::MAX, |us| us.saturating_mul(1000));
         let stopwatch = Stopwatch::new(now, Time::from_nanos(now.as_nanos().saturating_add(late_in_ns)));
-        items.filter(|items| !items.is_empty()).map(|items| Batch { first: self.first, items, stopwatch })
+        let (first, users_version) = (self.first, self.users_version);
+        items.filter(|items| !items.is_empty()).map(|items| Batch { first, items, stopwatch, users_version })
     }
 }
 
@@ -498,7 +503,8 @@ mod tests {
                 arrived: Time::from_millis(7),
             })
             .collect();
-        let batch = Batch { first: 42, items, stopwatch: Stopwatch::new(Time::from_millis(7), Time::from_millis(9)) };
+        let stopwatch = Stopwatch::new(Time::from_millis(7), Time::from_millis(9));
+        let batch = Batch { first: 42, items, stopwatch, users_version: 5 };
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };
         request.set_batch(Time::from_millis(7), &batch);
         let read = Execute::decode(&request.encode_to_vec()[..]).unwrap();

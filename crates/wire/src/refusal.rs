@@ -9,7 +9,7 @@ pub enum Refused {
     Dismissed,
     /// The receiver is overloaded.
     Busy,
-    /// The range waits for a merge, or for the latest users and settings.
+    /// The range waits for a merge, or for the latest users and settings; or the batch was admitted by older users than the range has.
     NotReady,
     /// A newer request of the same node has overtaken this one.
     Stale,

@@ -256,6 +256,7 @@ impl Platform for SimPlatform {
             | Output::BufferInput { .. }
             | Output::WriteBack(_)
             | Output::Witnessed(_)
+            | Output::PasswordStored(_)
             | Output::BackUp(_)
             | Output::Rdb(_)
             | Output::Read(_) => return,

@@ -124,11 +124,32 @@ fn a_node_takes_a_new_password_from_its_file() {
     write_secret(&scratch, "password", "two\n");
     wait_for_line(&server, "the password for clients has changed");
     assert!(log_in(address, "two").is_some() && log_in(address, "one").is_none());
-    // The first stored version of `default` begins with the new password.
     assert_eq!(call(&mut before, &["ACL", "SETUSER", "default", "-flushall"]), ok);
     write_secret(&scratch, "password", "three");
-    wait_for_line(&server, "has no effect");
-    assert!(log_in(address, "two").is_some() && log_in(address, "one").is_none() && log_in(address, "three").is_none());
+    until("the stored user has the new password", || log_in(address, "three"));
+    assert!(log_in(address, "one").is_none() && log_in(address, "two").is_none());
+}
+
+#[test]
+fn a_start_applies_a_password_that_has_changed_or_is_lacking() {
+    let scratch = Scratch::new("rotate-start");
+    let (file, ok) = (scratch.path().join("password"), Reply::Simple("OK".to_owned()));
+    let node = || Dstore::on(&scratch.path().join("data")).flags(&SMALL);
+    let server = node().start(&scratch).unwrap();
+    let mut client = Client::connect(server.address(), PATIENCE).unwrap();
+    assert_eq!(call(&mut client, &["ACL", "SETUSER", "default", "-flushall"]), ok);
+    assert!(matches!(call(&mut client, &["ACL", "LOAD"]), Reply::Error(why) if why.contains("KV.LOADUSERS")));
+    drop(server);
+    // The file's password, the one that counts, and the one that CONFIG SET leaves behind.
+    for (in_file, valid, next) in [("one", "one", "two"), ("one", "two", "two"), ("three", "three", "one")] {
+        write_secret(&scratch, "password", in_file);
+        let server = node().flags(&["--requirepass-file", file.to_str().unwrap()]).start(&scratch).unwrap();
+        let mut client = until("the node knows its users", || log_in(server.address(), valid));
+        for other in ["one", "two", "three"].into_iter().filter(|other| *other != valid) {
+            assert!(log_in(server.address(), other).is_none(), "{other} with {in_file} in the file");
+        }
+        assert_eq!(call(&mut client, &["CONFIG", "SET", "requirepass", next]), ok);
+    }
 }
 
 #[test]

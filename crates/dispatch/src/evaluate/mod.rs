@@ -15,6 +15,7 @@ mod metadata;
 mod misses;
 mod point;
 mod remote;
+mod revocations;
 mod shared_snapshots;
 mod source;
 mod sources;

@@ -31,6 +31,7 @@ use super::metadata::{
 };
 use super::point;
 use super::remote::fetches::Fetches;
+use super::revocations;
 use super::source::{RangeSource, fix_span_gaps_and_overlaps};
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
@@ -211,6 +212,10 @@ impl EvaluationInputs {
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<PassOutcome, ViewError> {
+        let users_version = self.settings.state.shared.user_changes;
+        if let Some(status) = revocations::send_back_outdated(batch, self.members.as_deref(), users_version) {
+            return Ok(PassOutcome::Evaluated(status));
+        }
         let evaluated = match &self.members {
             Some(members) => self.evaluate_batch(members, data, cursors, meter),
             None if is_restore_point_request(batch) => Ok(point::evaluate_restore_point(self, data)),
@@ -284,24 +289,34 @@ impl EvaluationInputs {
             .then(|| self.stage_large_values(staged, all_data.memory_budget(), &mut shares))
             .transpose()?;
         if changes_metadata {
-            self.add_metadata_participants(&removed, &assumptions, &mut shares);
+            let skipped = self.add_metadata_participants(&removed, &assumptions, &mut shares);
+            revocations::report_skipped(&first.work, &mut evaluation.done[0], &self.settings.state.shared, &skipped);
         }
         Ok(self.with_participants(evaluation, shares, &assumptions, all.lock_scope(), all_data))
     }
 
     /// Adds every range as a participant of a transaction that changes cluster metadata. Skips unavailable ranges if they can safely learn
-    /// of the change later.
-    fn add_metadata_participants(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
-        let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
+    /// of the change later, and returns those.
+    fn add_metadata_participants(
+        &self,
+        removed: &KeySet,
+        assumptions: &Assumptions,
+        shares: &mut [(Locks, Part)],
+    ) -> Vec<RangeId> {
+        let down = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
+        let mut skipped = Vec::new();
         for (source, share) in self.all.iter().zip(shares) {
             let is_unused = share.0 == Locks::default() && share.1.changes.is_empty();
-            if !is_unused || source.range().is_none_or(|range| !skipped.contains(&range)) {
-                add_metadata_change_locks(share, removed);
-                if planted!(self, HoldAllKeysForLibrary) {
-                    share.1.held = None;
-                }
+            if let Some(range) = source.range().filter(|range| is_unused && down.contains(range)) {
+                skipped.push(range);
+                continue;
+            }
+            add_metadata_change_locks(share, removed);
+            if planted!(self, HoldAllKeysForLibrary) {
+                share.1.held = None;
             }
         }
+        skipped
     }
 
     /// Adds each range that the commands read or wrote as a participant of the transaction. `shares` holds each range's locks and writes,

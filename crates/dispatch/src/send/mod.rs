@@ -23,6 +23,7 @@ mod lanes;
 mod large_answers;
 mod output;
 mod queue;
+mod readmission;
 mod retries;
 mod router;
 mod waits;
@@ -212,6 +213,9 @@ impl Sender {
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
         let sub_batch = queue.sub_batch_mut().filter(|sub_batch| sub_batch.place == SubBatchLocation::Held)?;
+        if sub_batch.batch.users_version != self.router.users_version {
+            sub_batch.set_users_version(self.router.users_version);
+        }
         let Target::Range(range) = sub_batch.target else { return Some(begin_local_request(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
         if sub_batch.routing == Routing::ToHome {

@@ -254,7 +254,8 @@ impl Queue {
         if joined > 0 {
             self.joined_until = self.by_runs_until;
         }
-        let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch: Stopwatch::new(start, late_at) });
+        let (stopwatch, users_version) = (Stopwatch::new(start, late_at), router.users_version);
+        let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch, users_version });
         let home = if target == Target::Coordinator { router.initial_forward_target(&batch) } else { None };
         self.sub_batch = Some(SubBatch {
             target: home.map_or(target, Target::Range),
@@ -379,8 +380,13 @@ impl Queue {
     /// Ends the sub-batch before its first blocking command, or behind it if that is its first command. The others, which must not have
     /// run, return to the queue.
     pub(super) fn cut_sub_batch_at_blocking_command(&mut self) {
+        self.cut_sub_batch(self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items_before_waiting().len()));
+    }
+
+    /// Keeps the first `count` items of the sub-batch, but at least one. The others, which must not have run, return to the queue.
+    pub(super) fn cut_sub_batch(&mut self, count: usize) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
-        let (items, rest) = sub_batch.batch.items.split_at(sub_batch.batch.items_before_waiting().len().max(1));
+        let (items, rest) = sub_batch.batch.items.split_at(count.max(1));
         if !rest.is_empty() {
             rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
             sub_batch.bytes -= rest.iter().map(|item| item.work.bytes()).sum::<usize>();

@@ -125,7 +125,7 @@ impl Sender {
         if self.large_answers.has_waiting_downloads() { retry.min(now + CLAIM_INTERVAL) } else { retry }
     }
 
-    fn retry_held_sub_batches(&mut self, now: Time) {
+    pub(super) fn retry_held_sub_batches(&mut self, now: Time) {
         self.retries.next_at = now + RETRY_INTERVAL;
         let mut held = std::mem::take(&mut self.retries.held);
         held.sort_unstable();

@@ -4,7 +4,8 @@
 //! users in time. It may only ask for the node's status, so that operators and Sentinel clients can see a cluster without a quorum.
 //! For that it needs the credentials of the newest users that this node has, in its data or its log.
 //!
-//! Clients that were admitted earlier go on, unless a leader has told of a change that this node lacks.
+//! Clients that were admitted earlier wait too. They go on only in a cluster without a password and without users, unless a leader has told
+//! of a change that this node lacks.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::settings::Settings;
 /// The answer to a password. Client libraries take `LOADING` as a reason to try again, or to try another node.
 pub(crate) const CANNOT_LOG_IN: &str =
     "LOADING this node cannot check passwords until a quorum has confirmed its users; try again, or another node";
-const NOT_CONFIRMED: &str = "NOQUORUM not executed: this node does not know the cluster's users yet";
+pub(super) const NOT_CONFIRMED: &str = "NOQUORUM not executed: this node does not know the cluster's users yet";
 const DATABASES_NOT_CONFIRMED: &str = "NOQUORUM not executed: this node does not know the number of databases yet";
 
 /// How long after its start a node delays requests for its status. With a quorum, its users are confirmed by then.
@@ -44,15 +45,6 @@ pub(crate) enum Gate {
     Refuse(&'static str),
     /// It gets this error, and the connection is closed.
     Close(&'static str),
-}
-
-/// The sessions that must end when the users are confirmed.
-#[derive(Debug, Default)]
-pub(crate) struct Unwelcome {
-    /// Protected mode keeps them out.
-    pub(crate) denied: Vec<SessionId>,
-    /// They came in by rights that were revoked already, or may have been.
-    pub(crate) stale: Vec<SessionId>,
 }
 
 impl Auth {
@@ -155,7 +147,7 @@ impl Auth {
             // After an error, the requests behind it would run in the wrong database.
             return wait_until(deadline, Gate::Close(DATABASES_NOT_CONFIRMED));
         }
-        if spec.id == CommandId::Quit || !(*is_provisional || self.is_outdated()) {
+        if spec.id == CommandId::Quit || !(*is_provisional || self.is_guarded || self.is_outdated()) {
             return Gate::Open;
         }
         if credentials.is_some() && !session.is_authenticated() {
@@ -195,35 +187,27 @@ impl Auth {
         sessions.iter_mut().for_each(|session| self.judge_again(env.now.mono, session));
     }
 
-    /// The users are current. Admits the provisional sessions by them, and checks those that came in since `suspect_since`.
-    pub(super) fn settle(
-        &mut self,
-        env: Env<'_>,
-        settings: &Settings,
-        sessions: &mut Sessions,
-        suspect_since: Option<Time>,
-    ) -> Unwelcome {
-        let (now, mut unwelcome) = (env.now.mono, Unwelcome::default());
+    /// The users are current. Admits the provisional sessions by them, and returns those that protected mode keeps out.
+    pub(super) fn settle(&mut self, env: Env<'_>, settings: &Settings, sessions: &mut Sessions) -> Vec<SessionId> {
+        let (now, mut denied) = (env.now.mono, Vec::new());
         if self.logged_version.take().is_some() {
             // The end of the log may never have been committed.
             self.take_users(&env.node.shared(), settings);
         }
-        for session in sessions.iter_mut() {
-            let is_denied = self.denies(&session.client.address, settings);
-            if session.login.is_provisional {
-                self.judge_again(now, session);
-                (session.login.at, session.login.is_provisional) = (now, false);
-                unwelcome.denied.extend(is_denied.then_some(session.id()));
-            } else if suspect_since.is_some_and(|since| session.login.at >= since)
-                && session.is_authenticated()
-                && !session.changes_users()
-                && (is_denied || !would_get_in(&self.users, session))
-            {
-                unwelcome.stale.push(session.id());
-            }
+        for session in sessions.iter_mut().filter(|session| session.login.is_provisional) {
+            self.judge_again(now, session);
+            session.login.is_provisional = false;
+            denied.extend(self.denies(&session.client.address, settings).then_some(session.id()));
         }
         self.has_provisional = false;
-        unwelcome
+        denied
+    }
+
+    /// Whether a session may have come in after the change of users that has just arrived, and would not get in now.
+    pub(super) fn has_slipped_in(&self, session: &Session, settings: &Settings) -> bool {
+        session.is_authenticated()
+            && session.login.at > self.currency.certain_at()
+            && (self.denies(&session.client.address, settings) || !would_get_in(&self.users, session))
     }
 
     /// The sessions whose requests have waited for the users, if these are current.
@@ -253,18 +237,23 @@ fn would_get_in(users: &Users, session: &Session) -> bool {
     }
     let password = session.login.credentials.as_ref().map(|(_, password)| *password);
     let user = users.get(session.user().name());
-    user.is_some_and(|user| password.map_or(user.is_open(), |password| user.accepts_hash(password)))
+    user.is_some_and(|user| match password {
+        // The console has checked the password itself.
+        _ if session.client.is_console => user == session.user(),
+        Some(password) => user.accepts_hash(password),
+        None => user.is_open(),
+    })
 }
 
 /// Whether a command only prepares others. A refusal would make those run in another database, or outside of their transaction.
 /// EXEC checks the rights of queued commands.
-fn only_prepares(session: &Session, spec: &CommandSpec) -> bool {
+pub(super) fn only_prepares(session: &Session, spec: &CommandSpec) -> bool {
     matches!(spec.id, CommandId::Multi | CommandId::Select | CommandId::Unwatch)
         || (session.transaction.is_open() && spec.id != CommandId::Exec)
 }
 
 /// Whether a command shows how the node and its cluster are, or is one that client libraries send on connecting.
-fn shows_status(spec: &CommandSpec, args: &[Bytes]) -> bool {
+pub(super) fn shows_status(spec: &CommandSpec, args: &[Bytes]) -> bool {
     use CommandId as Id;
     match spec.parent.unwrap_or(spec.id) {
         Id::Info | Id::Ping | Id::Echo | Id::Time | Id::Role | Id::Cluster | Id::Sentinel => true,

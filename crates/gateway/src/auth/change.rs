@@ -31,9 +31,9 @@ pub(crate) fn user_change(initial: Option<PasswordHash>, spec: &CommandSpec, arg
     })
 }
 
-/// The command that gives the user `default` this password alone, for CONFIG SET requirepass.
-pub(crate) fn password_change(initial: Option<PasswordHash>, new: &[u8]) -> Command {
-    kv_user([Bytes::from("SET"), hash_text(initial), Bytes::from("default"), Bytes::from("resetpass"), hash_rule(new)])
+/// The command that gives the user `default` this password alone.
+pub(crate) fn password_change(new: PasswordHash) -> Command {
+    kv_user(["SET".into(), Bytes::new(), "default".into(), "resetpass".into(), format!("#{}", new.text()).into()])
 }
 
 /// The command that stores settings of CONFIG SET, perhaps with `requirepass` among them.

@@ -9,6 +9,8 @@
 //!
 //! An answer holds for [`ANSWER_HOLDS`]. While the contact with the metadata range's leader is unbroken, it holds for [`TIMEOUTS_HELD`]
 //! election timeouts, and the node asks again after each. Heartbeats alone prove nothing: a slow link may deliver them minutes late.
+//!
+//! That bounds the time for which a node is wrong. A request that must be certain [wants the answer](Currency::want_answer) to a later question.
 
 use std::time::Duration;
 
@@ -42,11 +44,21 @@ enum Need {
     Entry(LogIndex),
 }
 
+impl Need {
+    fn is_met(self, env: Env<'_>, version: u64) -> bool {
+        match self {
+            Need::Changes(changes) => version >= changes,
+            Need::Entry(index) => env.node.has_metadata_entry(index),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Question {
     node: NodeId,
     is_metadata: bool,
     asked_at: Time,
+    number: u64,
 }
 
 /// See the [module](self).
@@ -64,10 +76,12 @@ pub(super) struct Currency {
     rumored: u64,
     /// The users count as current before this time, and are in doubt since then.
     current_until: Time,
-    /// Clients that were admitted from this time on may have come in just after a change that this node has missed.
-    certain_until: Time,
-    /// Whether an answer has run out although heartbeats kept coming.
-    has_lagged: bool,
+    /// The numbers of the last question, of the last that a request waits for, and of the last whose answer this node has caught up with.
+    asked: u64,
+    wanted: u64,
+    answered: u64,
+    /// This node has every change that was acknowledged before this time.
+    certain_at: Time,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -98,29 +112,47 @@ impl Currency {
         version < self.vouched.max(self.rumored)
     }
 
-    /// Judges the users of this version, and asks a leader if they are in doubt. If they are current again after a break of
-    /// contact, returns the time from which clients may have been admitted by stale ones.
-    pub(super) fn review(&mut self, env: Env<'_>, version: u64, out: &mut Outbox) -> Option<Time> {
+    /// The time before which no acknowledged change is missing.
+    pub(super) fn certain_at(&self) -> Time {
+        self.certain_at
+    }
+
+    /// Makes the next [review](Currency::review) ask a leader, and returns the number of that question.
+    pub(super) fn want_answer(&mut self) -> u64 {
+        self.wanted = self.asked + 1;
+        self.wanted
+    }
+
+    /// Whether this node has all changes that were acknowledged before this question was asked.
+    pub(super) fn has_answer_to(&self, question: u64) -> bool {
+        self.answered >= question
+    }
+
+    /// Judges the users of this version, and asks a leader if they are in doubt or a request waits.
+    pub(super) fn review(&mut self, env: Env<'_>, version: u64, out: &mut Outbox) {
         let (now, contact) = (env.now.mono, env.node.metadata_contact(env.now));
-        let mut proof = self.proof(env, contact, version);
-        let age = self.age_in_timeouts(now, contact);
-        if let Some((question, _)) = self.answer.filter(|_| age >= TIMEOUTS_HELD) {
-            self.certain_until = self.certain_until.min(question.asked_at);
-            self.has_lagged = true;
-        }
-        if proof.is_none() || age > 0 {
+        let mut proof = self.note_proof(env, contact, version);
+        if proof.is_none() || self.age_in_timeouts(now, contact) > 0 || self.answered < self.wanted {
             self.ask(env, contact, out);
-            proof = self.proof(env, contact, version);
+            proof = self.note_proof(env, contact, version);
         }
-        let Some((certain_until, current_until)) = proof else {
-            self.current_until = self.current_until.min(now);
-            return None;
-        };
-        let is_unbroken = !std::mem::take(&mut self.has_lagged)
-            && matches!(contact, Some(MetadataContact::Follows { since, .. }) if since <= self.certain_until);
-        let suspect_since = (!self.is_current(now) && !is_unbroken).then_some(self.certain_until);
-        (self.certain_until, self.current_until, self.rumored) = (certain_until, current_until, 0);
-        suspect_since
+        match proof {
+            Some(current_until) => (self.current_until, self.rumored) = (current_until, 0),
+            None => self.current_until = self.current_until.min(now),
+        }
+    }
+
+    /// Notes which questions are answered. If the users are current, returns until when that is assumed.
+    fn note_proof(&mut self, env: Env<'_>, contact: Option<MetadataContact>, version: u64) -> Option<Time> {
+        let (certain_until, current_until) = self.proof(env, contact, version)?;
+        if env.now.mono < certain_until {
+            self.asked = self.asked.max(self.wanted);
+            (self.answered, self.certain_at) = (self.asked, env.now.mono);
+        } else if let Some((question, _)) = self.answer.filter(|(_, need)| need.is_met(env, version)) {
+            self.answered = self.answered.max(question.number);
+            self.certain_at = self.certain_at.max(question.asked_at);
+        }
+        Some(current_until)
     }
 
     /// How many election timeouts ago the answer was asked for; 0 unless this node hears from the metadata range's leader.
@@ -142,26 +174,26 @@ impl Currency {
             return (!self.has_outdated(version)).then_some((certain_until, until));
         }
         let (Question { asked_at, .. }, need) = self.answer?;
-        let is_met = match need {
-            Need::Changes(changes) => version >= changes,
-            Need::Entry(index) => env.node.has_metadata_entry(index),
-        };
         let (certain_until, until) = match contact {
             Some(MetadataContact::Follows { since, heard_at, until }) if since <= asked_at => {
                 (heard_at, until.min(asked_at + TIMEOUTS_HELD * until.since(heard_at)))
             }
             _ => (asked_at, asked_at + ANSWER_HOLDS),
         };
-        (is_met && env.now.mono < until).then_some((certain_until, until))
+        (need.is_met(env, version) && env.now.mono < until).then_some((certain_until, until))
     }
 
     fn ask(&mut self, env: Env<'_>, contact: Option<MetadataContact>, out: &mut Outbox) {
         let now = env.now.mono;
         // An answer that this node has yet to catch up with is not replaced at once: under load, the next would be ahead too.
-        let catches_up = self.answer.is_some_and(|(question, _)| now < question.asked_at + ANSWER_HOLDS);
+        let is_awaited = self.answered < self.wanted;
+        let catches_up = self.answer.is_some_and(|(question, _)| {
+            now < question.asked_at + ANSWER_HOLDS && !(is_awaited && self.has_answer_to(question.number))
+        });
+        let is_urgent = is_awaited && self.answered == self.asked;
         // A leader that has just appeared is asked at once.
         let is_new = matches!(contact, Some(MetadataContact::Follows { since, .. }) if since > self.tried_at);
-        if !is_new && (catches_up || now < self.next_question) {
+        if !is_new && !is_urgent && (catches_up || now < self.next_question) {
             return;
         }
         match env.node.users_witness(env.now, self.attempts) {
@@ -177,10 +209,13 @@ impl Currency {
                     ..ClientsAsked::default()
                 };
                 let token = out.call(NodeId(node), CLIENTS.number, &asked, ANSWER_WITHIN);
-                self.question = Some((token, Question { node: NodeId(node), is_metadata, asked_at: now }));
+                self.asked += 1;
+                self.question =
+                    Some((token, Question { node: NodeId(node), is_metadata, asked_at: now, number: self.asked }));
             }
             Some(Witness::Here { user_changes }) => {
-                let question = Question { node: NodeId(0), is_metadata: false, asked_at: now };
+                self.asked += 1;
+                let question = Question { node: NodeId(0), is_metadata: false, asked_at: now, number: self.asked };
                 self.take_answer(question, Need::Changes(user_changes));
             }
             None => {}

@@ -4,10 +4,12 @@
 //!  ACL SETUSER at A ──KV.USER──> the range ──> every node applies it ──HEARD──> A: the client gets its OK
 //! ```
 //!
-//! The range stores the users, so all nodes have them. A change is confirmed when it is in force on every connected node, or after a second if
-//! one is stalled. Until then the client's later requests wait, since its own rights may have changed.
+//! The range stores the users, so all nodes have them. The number of their changes is their *version*. A change is answered when it is in
+//! force on every connected node, or after a second if one is stalled. Until then the client's later requests wait, since its own rights may
+//! have changed.
 //!
-//! A node admits clients only by users that are known to be the latest: `currency` finds that out, and `admission` has the rules until then.
+//! A stalled node cannot undermine the change. Its commands carry the version by which they were admitted, and ranges refuse an older one.
+//! Its other requests wait for a `confirmation` of the users. `currency` asks for that, and `admission` has the rules while no leader answers.
 
 mod acl_log;
 mod admission;
@@ -15,14 +17,16 @@ mod audit;
 mod backoff;
 mod certificate;
 mod change;
+mod confirmation;
 mod console;
 mod currency;
+mod password;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
+use dstore_acl::{PasswordHash, User, Users, categories, dry_run};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, DatabaseCount, Group, Reply, help, wrong_subcommand};
@@ -32,15 +36,17 @@ use dstore_wire::{Now, SessionId};
 
 use self::acl_log::AclLog;
 pub(crate) use self::acl_log::Refusal;
-pub(crate) use self::admission::{CANNOT_LOG_IN, Gate, Unwelcome};
+pub(crate) use self::admission::{CANNOT_LOG_IN, Gate};
 pub(crate) use self::audit::{audit, redacted, text_of};
 use self::backoff::Backoff;
 pub(crate) use self::change::{password_change, settings_change, unpack_change, user_change};
 pub use self::console::{Attempt, LogIn, TurnedAway, Viewer, Visitor};
 use self::currency::Currency;
 pub use self::currency::USERS_QUESTION;
+use self::password::NodePassword;
+pub use self::password::password_digest;
 use crate::env::{Env, ServerInfo};
-use crate::output::Outbox;
+use crate::output::{Outbox, Output};
 use crate::pubsub::{PubSub, TopicKind};
 use crate::reply::{NO_AUTH, OrError, fail};
 use crate::session::{ClientAddress, Login, Session, Sessions};
@@ -50,13 +56,16 @@ use crate::settings::{Config, Settings};
 pub(crate) const DENIED: &str = "DENIED this node is in protected mode: the user `default` has no password, so only clients on the \
     node's machine may connect. From there, send CONFIG SET requirepass PASSWORD, or let everybody in with CONFIG SET protected-mode no";
 
+const NO_ACL_FILE: &str = "ERR nodes read no ACL file, so nothing was loaded: send the file's text with KV.LOADUSERS";
+
 /// See the [module](self).
 pub(crate) struct Auth {
     /// `default` is always among them.
     users: Users,
     default: Arc<User>,
-    /// This node's own password, which counts for `default` until the cluster stores that user.
-    initial_password: Option<PasswordHash>,
+    password: NodePassword,
+    /// Whether there is a password, a restriction, or a user besides `default`.
+    is_guarded: bool,
     /// How often users were changed, as of the applied state. It never falls. None until a node that joins has users.
     version: Option<u64>,
     /// Set while `users` are those at the end of the log instead, before the first confirmation.
@@ -68,6 +77,10 @@ pub(crate) struct Auth {
     has_provisional: bool,
     /// Since when the requests of sessions have waited for the users to be confirmed.
     waiting: BTreeMap<SessionId, Time>,
+    /// The question about the users that each session waits for.
+    confirming: BTreeMap<SessionId, u64>,
+    /// Sessions whose user has changed since their unanswered commands were admitted.
+    outdated: BTreeSet<SessionId>,
     /// Sessions that seemed to need no password but do, and by when they must give it.
     strangers: BTreeMap<SessionId, Time>,
     /// The version on each connected node.
@@ -86,19 +99,22 @@ pub(crate) struct Auth {
 
 impl Auth {
     pub(crate) fn new(info: &ServerInfo, now: Time) -> Auth {
-        let initial_password = info.password.as_deref().map(PasswordHash::of);
-        let (mut users, default) = (Users::default(), Arc::new(User::default_user(initial_password)));
+        let password = NodePassword::new(info);
+        let (mut users, default) = (Users::default(), Arc::new(User::default_user(password.hash())));
         users.insert(default.clone());
         Auth {
             users,
             default,
-            initial_password,
+            is_guarded: password.hash().is_some(),
+            password,
             version: None,
             logged_version: None,
             confirmed_version: None,
             currency: Currency::new(now),
             has_provisional: false,
             waiting: BTreeMap::new(),
+            confirming: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             strangers: BTreeMap::new(),
             peer_versions: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
@@ -119,6 +135,11 @@ impl Auth {
         self.version.filter(|_| self.confirmed_version.is_some() && !self.is_outdated())
     }
 
+    /// The same for reads on I/O threads, which wait during a doubt as other commands do.
+    pub(crate) fn version_for_threads(&self, now: Time) -> Option<u64> {
+        self.usable_version().filter(|_| !self.is_guarded || self.currency.is_current(now))
+    }
+
     pub(crate) fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.users.get(name)
     }
@@ -134,24 +155,40 @@ impl Auth {
         self.default.database_count()
     }
 
+    /// The password in this node's settings.
     pub(crate) fn initial_password(&self) -> Option<PasswordHash> {
-        self.initial_password
+        self.password.hash()
     }
 
-    /// Replaces this node's own password. False if it has no effect, because the cluster stores `default`. Clients that are logged in stay.
-    pub(crate) fn set_initial_password(&mut self, env: Env<'_>, password: &[u8]) -> bool {
-        let before = self.initial_password.replace(PasswordHash::of(password));
-        let default = |password| User::default_user(password).with_database_count(self.databases());
-        if env.node.shared().users.get(b"default").is_some() || *self.default != default(before) {
-            return self.default.accepts(password);
-        }
-        self.default = Arc::new(default(self.initial_password));
+    /// The node's file has a new password, which counts here at once. Clients that are logged in stay.
+    pub(crate) fn set_password(&mut self, password: &[u8]) {
+        self.default = self.password.replace(password, self.databases());
         self.users.insert(self.default.clone());
-        true
+    }
+
+    /// This node's password, if the latest users lack it and must get it.
+    pub(crate) fn password_to_store(&self, now: Time) -> Option<PasswordHash> {
+        self.password.due().filter(|_| !self.is_in_doubt(now))
+    }
+
+    /// Whether a session's unanswered commands must be admitted again before they are sent.
+    #[inline]
+    pub(crate) fn must_readmit(&self, id: SessionId) -> bool {
+        !self.outdated.is_empty() && self.outdated.contains(&id)
+    }
+
+    /// A session has no unanswered commands left that were admitted by older users.
+    pub(crate) fn end_readmission(&mut self, id: SessionId) {
+        self.outdated.remove(&id);
+    }
+
+    /// The same for all sessions that are owed no reply.
+    pub(crate) fn end_readmissions(&mut self, sessions: &Sessions) {
+        self.outdated.retain(|id| sessions.get(*id).is_some_and(|session| session.replies_owed() > 0));
     }
 
     /// Puts the node's users in force. Returns the sessions to close at once: their user is gone, or has lost the right to
-    /// their subscriptions.
+    /// their subscriptions, or they have come in by a password that was already replaced.
     pub(crate) fn load(
         &mut self,
         env: Env<'_>,
@@ -170,7 +207,8 @@ impl Auth {
                 self.judge_again(env.now.mono, session);
                 continue;
             }
-            if !session.is_authenticated() && self.denies(&session.client.address, settings) {
+            let is_denied = !session.is_authenticated() && self.denies(&session.client.address, settings);
+            if is_denied || self.has_slipped_in(session, settings) {
                 expelled.push(session.id());
                 continue;
             }
@@ -178,6 +216,9 @@ impl Auth {
             let may_stay = self.users.get(session.user().name()).is_some_and(|user| {
                 if Arc::ptr_eq(user, session.user()) {
                     return true;
+                }
+                if session.replies_owed() > 0 && !user.is_unrestricted() {
+                    self.outdated.insert(session.id());
                 }
                 session.set_user(user, session.is_authenticated() || Arc::ptr_eq(user, default) && default.is_open());
                 pubsub
@@ -196,39 +237,35 @@ impl Auth {
 
     fn take_users(&mut self, shared: &Shared, settings: &Settings) {
         self.users = Users::clone(&shared.users);
-        let stored = self.users.get(b"default").cloned();
-        self.default = stored.unwrap_or_else(|| {
-            Arc::new(User::default_user(self.initial_password).with_database_count(shared.databases))
-        });
+        self.default = self.password.apply_to(self.users.get(b"default").cloned(), shared.databases);
         self.users.insert(self.default.clone());
-        // ACL SETUSER with `nopass` alone is an operator's decision to let everybody in.
-        self.is_protected = self.default.is_open()
-            && shared.protected_mode.unwrap_or(settings.info().protected_mode && shared.has_removed_password);
+        self.is_guarded =
+            !self.default.is_open() || !self.default.is_unrestricted() || self.users.iter().nth(1).is_some();
+        self.is_protected = self.default.is_open() && shared.protected_mode.unwrap_or(settings.info().protected_mode);
     }
 
-    /// Finds out whether the users are the latest. When a doubt ends, returns the sessions that must end with it.
+    /// Finds out whether the users are the latest. When a doubt ends, returns the sessions that protected mode keeps out.
     pub(crate) fn review(
         &mut self,
         env: Env<'_>,
         settings: &Settings,
         sessions: &mut Sessions,
         out: &mut Outbox,
-    ) -> Option<Unwelcome> {
-        let suspect_since = self.currency.review(env, self.version?, out);
+    ) -> Option<Vec<SessionId>> {
+        self.currency.review(env, self.version?, out);
         if !self.currency.is_current(env.now.mono) {
             return None;
         }
-        let before = std::mem::replace(&mut self.confirmed_version, self.version);
-        let suspect_since = suspect_since.filter(|_| before != self.version);
-        let must_settle = self.has_provisional || suspect_since.is_some() || self.logged_version.is_some();
-        let unwelcome = must_settle.then(|| self.settle(env, settings, sessions, suspect_since));
-        let own_password = settings.info().password.as_ref().filter(|_| before.is_none());
-        if own_password.is_some_and(|password| !self.default.accepts(password)) {
-            tracing::warn!(
-                "the cluster has its own user `default`: the password in this node's settings has no effect"
-            );
+        let is_first = std::mem::replace(&mut self.confirmed_version, self.version).is_none();
+        let must_settle = self.has_provisional || self.logged_version.is_some();
+        let denied = must_settle.then(|| self.settle(env, settings, sessions));
+        if let Some(digest) = self.password.take_stored() {
+            out.push(Output::PasswordStored(digest));
         }
-        unwelcome
+        if is_first && self.default.is_on() && self.password.hash().is_some_and(|own| !self.default.accepts_hash(own)) {
+            tracing::warn!("the password in this node's settings has no effect: the cluster has replaced it");
+        }
+        denied
     }
 
     /// Whether protected mode keeps a client out.
@@ -270,7 +307,8 @@ impl Auth {
         let Some(user) = self.verify(now, &session.client.address.remote, name, password) else { return Ok(false) };
         session.set_user(&user, true);
         let credentials = Some((user.name().clone(), PasswordHash::of(password)));
-        session.login = Login { at: now, credentials, is_provisional: false };
+        // The request has waited for a confirmation of the users.
+        session.login = Login { at: self.currency.certain_at(), credentials, is_provisional: false };
         Ok(true)
     }
 
@@ -322,10 +360,11 @@ impl Auth {
                 dry_run(&args[2], users.get(&args[2]).map(|user| &**user), &args[3..], session.client.db)
             }
             CommandId::AclGenPass if args.len() > 3 => wrong_subcommand(args),
-            CommandId::AclGenPass => password(args.get(2), || self.secrets.nonce()),
+            CommandId::AclGenPass => dstore_acl::password(args.get(2), || self.secrets.nonce()),
             CommandId::AclLog => self.log.answer(now.wall_ms(), args),
             // The cluster keeps its users, and every node has them.
-            CommandId::AclSave | CommandId::AclLoad => Reply::OK,
+            CommandId::AclSave => Reply::OK,
+            CommandId::AclLoad => Reply::error(NO_ACL_FILE),
             _ => help(CommandId::Acl),
         }
     }
@@ -394,6 +433,8 @@ impl Auth {
         self.unconfirmed.remove(&id);
         self.delayed.remove(&id);
         self.waiting.remove(&id);
+        self.confirming.remove(&id);
+        self.outdated.remove(&id);
         self.strangers.remove(&id);
     }
 }

@@ -3,6 +3,7 @@
 //! `default`. All other settings are fixed at the node's start; setting one to its current value is not an error.
 
 use bytes::Bytes;
+use dstore_acl::PasswordHash;
 use dstore_kv::{Features, NO_REDIS_8, Shared};
 use dstore_resp::{CommandId, CommandSpec, Reply, glob_matches_nocase};
 use dstore_wire::Command;
@@ -19,6 +20,7 @@ const ALONE: &str = "it cannot be set together with other settings of the whole 
 const NOT_IN_BLOCK: &str = "it holds for the whole cluster, and cannot be set inside a transaction";
 
 const IMMUTABLE: &str = "can't set immutable config";
+const HAS_OWN_PASSWORD: &str = "this node's settings have a password; remove it from the settings of all nodes first";
 
 fn failed(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
@@ -83,6 +85,8 @@ pub(crate) fn set(
             stored.push((name, pair[1].clone()));
         } else if let Some(checked) = config.set(&name, &pair[1]) {
             checked.map_err(|why| failed(&name, &why))?;
+        } else if name == "requirepass" && pair[1].is_empty() && auth.initial_password().is_some() {
+            return Err(failed(&name, HAS_OWN_PASSWORD));
         } else if name == "requirepass" && (has_password || !pair[1].is_empty()) {
             stored.push((name, pair[1].clone()));
         } else if !current.as_bytes().eq_ignore_ascii_case(&pair[1]) {
@@ -93,17 +97,17 @@ pub(crate) fn set(
         None => None,
         Some(_) if !env.node.lacks_redis_8() => Some(settings_change(auth.initial_password(), stored)),
         Some((name, _)) if in_block => return Err(failed(name, NOT_IN_BLOCK)),
-        Some(_) => Some(for_older_nodes(auth, stored)?),
+        Some(_) => Some(for_older_nodes(stored)?),
     };
     Ok((config, command))
 }
 
 /// The command that stores settings while some node runs an older release.
-fn for_older_nodes(auth: &Auth, stored: Vec<(String, Bytes)>) -> OrError<Command> {
+fn for_older_nodes(stored: Vec<(String, Bytes)>) -> OrError<Command> {
     match stored.iter().find(|(name, _)| name == "requirepass") {
         Some((name, password)) if password.is_empty() => Err(failed(name, NO_EMPTY_PASSWORD)),
         Some((name, _)) if stored.len() > 1 => Err(failed(name, ALONE)),
-        Some((_, password)) => Ok(password_change(auth.initial_password(), password)),
+        Some((_, password)) => Ok(password_change(PasswordHash::of(password))),
         None => {
             let spec = CommandSpec::of(CommandId::KvSetting);
             let pairs = stored.into_iter().flat_map(|(name, value)| [name.into(), value]);

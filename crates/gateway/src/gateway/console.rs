@@ -41,6 +41,7 @@ impl Gateway {
         let id = self.sessions.open(env.now, address, user, &mut self.out);
         let session = self.sessions.get_mut(id).expect("it was just opened");
         session.set_user(user, true);
+        session.login.at = env.now.mono;
         session.client.db = visitor.db;
         session.client.name = Bytes::from_static(b"web-console");
         session.client.no_touch = true;

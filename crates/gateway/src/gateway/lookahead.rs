@@ -11,6 +11,7 @@ use dstore_resp::resolve;
 use dstore_wire::{Command, Item, SessionId, Tracks, Work, bytes_of, is_blocking_pop};
 
 use super::Gateway;
+use super::admission::check_command;
 use crate::run::{CHANGED_KEYS_MAX, is_plain};
 use crate::session::{Expects, Session};
 
@@ -34,7 +35,7 @@ impl Gateway {
         for _ in 0..COMMANDS_MAX {
             let may_go = |args: &[Bytes]| {
                 let spec = resolve(args).ok().filter(|_| args.len() <= CHANGED_KEYS_MAX)?;
-                let is_admitted = spec.needed_level(args) <= level && user.allows(spec, args, db);
+                let is_admitted = check_command(Some(&*user), (spec, args, db), |needed| needed > level).is_ok();
                 let is_simple = is_plain(spec) || is_blocking_pop(spec);
                 (is_simple && is_admitted && bytes_of(args) <= bytes_left).then_some(spec)
             };

@@ -3,6 +3,7 @@
 //! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `local` to
 //! the function that answers it here, and `outcome` takes outcomes back to their session. `runs` does both for many commands at once.
 
+mod admission;
 mod backups;
 mod certificate;
 mod console;
@@ -20,6 +21,7 @@ mod request;
 mod runs;
 mod scripts;
 mod threads;
+mod users;
 
 use std::time::Duration;
 
@@ -37,7 +39,8 @@ use dstore_wire::spool::{SPOOL_BLOCK, SPOOL_REQUEST, SpoolBlock, SpoolRequest};
 use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched};
 use prost::Message as _;
 
-use crate::auth::{Attempt, Auth, DENIED, LogIn, Unwelcome, Viewer};
+use self::users::{EarlyMessages, PasswordWriter};
+use crate::auth::{Attempt, Auth, DENIED, LogIn, Viewer};
 use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
 use crate::commands::contact::Contact;
@@ -87,6 +90,8 @@ pub struct Gateway {
     pubsub: PubSub,
     tracking: Tracking,
     auth: Auth,
+    password_writer: PasswordWriter,
+    early_messages: EarlyMessages,
     erasures: Erasures,
     permits: Permits,
     stats: Stats,
@@ -120,6 +125,8 @@ impl Gateway {
             pubsub: PubSub::new(identity),
             tracking: Tracking::of_node(identity.node),
             auth: Auth::new(&facts, now.mono),
+            password_writer: PasswordWriter::default(),
+            early_messages: EarlyMessages::default(),
             erasures: Erasures::default(),
             permits: Permits::default(),
             stats: Stats::new(identity.node),
@@ -279,7 +286,8 @@ impl Gateway {
     pub fn end_turn(&mut self, env: Env<'_>) -> bool {
         let now = env.now.mono;
         self.load_users(env);
-        for id in self.auth.take_waiting(now) {
+        self.store_password(env);
+        for id in self.auth.take_waiting(now).into_iter().chain(self.auth.take_confirmed()) {
             if self.sessions.is_blocked_by(id, &Blocked::UsersUnknown) {
                 self.wake(env, id);
             }
@@ -341,6 +349,7 @@ impl Gateway {
         self.abort(self.client_view().idle(now, self.settings.config()));
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
         self.abort(strangers);
+        self.auth.end_readmissions(&self.sessions);
         self.pubsub.tick(now.mono, &mut self.out);
         self.abort_exposed_subscribers(env);
         self.dispatcher.sender.report_closed_connections();
@@ -417,7 +426,7 @@ impl Gateway {
                 self.auth.handle_version(now, node, heard.user_changes);
             })
         } else if method == PUBLISHED.number {
-            Published::decode(body).map(|messages| self.pubsub.handle_published(node, &messages, &self.sessions, out))
+            Published::decode(body).map(|messages| self.receive_messages(node, messages))
         } else if method == APPOINTMENT.number {
             Appointment::decode(body).map(|told| self.primary.handle_appointment(node, told, out))
         } else if method == SPOOL_REQUEST.number {
@@ -457,24 +466,6 @@ impl Gateway {
             | Told::Hint(ReplyTo::Peer { .. }, _)
             | Told::Proposed(..)
             | Told::Applied(_) => {}
-        }
-    }
-
-    /// Takes in the users if they have changed, tells the other nodes, and finds out whether they are the latest.
-    fn load_users(&mut self, env: Env<'_>) {
-        if env.node.user_changes() > self.auth.version() {
-            let expelled = self.auth.load(env, &self.settings, &mut self.sessions, &self.pubsub);
-            self.abort(expelled);
-            self.cursors.retain_users(|user| self.auth.user(user.name()) == Some(user));
-            self.pubsub.linked_nodes().for_each(|node| self.auth.send_version(node, &mut self.out));
-        }
-        let unwelcome = self.auth.review(env, &self.settings, &mut self.sessions, &mut self.out);
-        let Some(Unwelcome { denied, stale }) = unwelcome else { return };
-        self.abort(stale);
-        for id in denied {
-            self.sessions.unblock(id);
-            self.sessions.get_mut(id).into_iter().for_each(Session::drop_backlog);
-            self.refuse(id, Reply::error(DENIED));
         }
     }
 
@@ -584,18 +575,6 @@ impl Gateway {
     /// Whether new clients are kept out, because no leader has confirmed the users.
     pub fn are_users_unconfirmed(&self, now: Now) -> bool {
         self.auth.is_unconfirmed(now.mono)
-    }
-
-    /// The node's password file has a new password.
-    pub fn set_password(&mut self, env: Env<'_>, password: &[u8]) {
-        if self.auth.set_initial_password(env, password) {
-            tracing::info!("the password for clients has changed");
-            tracing::info!(target: "audit", event = "changed", what = "requirepass_file");
-        } else {
-            tracing::warn!(
-                "the new password in this node's file has no effect: the cluster has its own user `default`; use CONFIG SET requirepass"
-            );
-        }
     }
 
     /// Checks a password for the web console. Wrong ones count as those of clients do.

@@ -1,6 +1,6 @@
 //! The way of a request: it is admitted, may have to wait, and goes to the dispatcher or to `local`.
 //!
-//! Most plain commands take the shorter way in `runs`. A new check that can concern them must be added there too.
+//! Most plain commands take the shorter way in `runs`. Both ways admit them by the functions of `admission`.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use dstore_wire::channels::ACK_TIMEOUT;
 use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, bytes_of};
 
 use super::Gateway;
+use super::admission::{Objection, check_command};
 use super::console::needs_no_right;
 use super::once::check_fits_receipt;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
@@ -21,7 +22,7 @@ use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::run::{CHANGED_KEYS_MAX, PlainCommand, many_items};
+use crate::run::{CHANGED_KEYS_MAX, PlainCommand, is_plain, many_items};
 use crate::session::{Addition, Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
 
 /// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
@@ -44,6 +45,7 @@ impl Gateway {
     pub(super) fn start_or_hold(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
         let Some(session) = self.sessions.get_mut(id).filter(|session| !session.is_closing()) else { return };
         session.client.active_us = env.now.wall_us;
+        session.confirmation.later_requests += 1;
         if self.settings.config().request_bytes_max.is_some_and(|bytes_max| bytes_of(&args) > bytes_max) {
             return self.refuse(id, Reply::error("ERR Protocol error: the request exceeds client-query-buffer-limit"));
         }
@@ -64,17 +66,9 @@ impl Gateway {
     /// Starts a request of a session that is not blocked.
     pub(super) fn start(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
         if self.auth.is_in_doubt(env.now.mono) {
-            match self.gate(env, id, &args) {
-                None => return,
-                Some(Gate::Open) => {}
-                Some(Gate::Wait(until)) => {
-                    return self.sessions.defer(id, args, Blocked::UsersUnknown, until, &mut self.out);
-                }
-                Some(Gate::Refuse(error)) => return self.reject(id, &args[0], Reply::error(error)),
-                Some(Gate::Close(error)) => {
-                    self.sessions.get_mut(id).into_iter().for_each(Session::drop_backlog);
-                    return self.refuse(id, Reply::error(error));
-                }
+            let Some(gate) = self.gate(env, id, &args) else { return };
+            if gate != Gate::Open {
+                return self.stop_at_gate(id, args, gate);
             }
         }
         let spec = match self.admit(env, id, &args) {
@@ -82,6 +76,12 @@ impl Gateway {
             Ok(spec) => spec,
             Err(refusal) => return self.reject_or_await_level(env, id, args, refusal),
         };
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        let gate =
+            self.auth.confirm(env, self.settings.limits().request_timeout, session, (spec, &args), &mut self.out);
+        if gate != Gate::Open {
+            return self.stop_at_gate(id, args, gate);
+        }
         if let Some((reason, until)) = self.must_wait(env, id, spec, &args) {
             return self.sessions.defer(id, args, reason, until, &mut self.out);
         }
@@ -153,6 +153,19 @@ impl Gateway {
         self.submit(env, id, Work::One(request.next_command()), None, Expects::Chunk(request));
     }
 
+    /// Holds a request back or refuses it, because the users are not confirmed.
+    fn stop_at_gate(&mut self, id: SessionId, args: Vec<Bytes>, gate: Gate) {
+        match gate {
+            Gate::Open => unreachable!("an open gate stops nothing"),
+            Gate::Wait(until) => self.sessions.defer(id, args, Blocked::UsersUnknown, until, &mut self.out),
+            Gate::Refuse(error) => self.reject(id, &args[0], Reply::error(error)),
+            Gate::Close(error) => {
+                self.sessions.get_mut(id).into_iter().for_each(Session::drop_backlog);
+                self.refuse(id, Reply::error(error));
+            }
+        }
+    }
+
     /// Decides on a request while the users may be stale. None if the latest users have just ended its session.
     #[cold]
     fn gate(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes]) -> Option<Gate> {
@@ -184,14 +197,16 @@ impl Gateway {
             None => Err(unknown),
         })?;
         let in_multi = session.transaction.is_open();
-        if self.auth.admit(session, spec)? && !needs_no_right(session, spec) {
-            if let Err(denied) = session.user().check(spec, args, session.next_db()) {
-                let reply = denied.reply(session.user().name(), spec);
-                let refusal = Refusal::new(denied, (spec, args), session.user().name(), in_multi);
-                self.note_denied(env.now, id, spec, refusal);
+        let (user, needs_rights) = (session.user(), self.auth.admit(session, spec)? && !needs_no_right(session, spec));
+        let lacks_level = |level| env.node.lacks_level(level);
+        match check_command(needs_rights.then_some(&**user), (spec, args, session.next_db()), lacks_level) {
+            Ok(()) => {}
+            Err(Objection::Error(reply)) => return Err(reply),
+            Err(Objection::Denied(denied)) => {
+                let reply = denied.reply(user.name(), spec);
+                self.note_denied(env.now, id, spec, Refusal::new(denied, (spec, args), user.name(), in_multi));
                 return Err(reply);
             }
-            session.user().refuses_options(spec, args, session.next_db()).map_or(Ok(()), Err)?;
         }
         let subscribes = || spec.flags.has(CommandFlags::PUBSUB.with(CommandFlags::NOSCRIPT));
         let is_for_subscribers =
@@ -204,11 +219,6 @@ impl Gateway {
         }
         if in_multi {
             check_allowed_in_multi(spec)?;
-        }
-        // An older leader would refuse the whole batch, with the connection's other commands.
-        let level = spec.needed_level(args);
-        if level > 0 && env.node.lacks_level(level) {
-            return fail(dstore_kv::NO_REDIS_8);
         }
         // KEYS and SCAN check their patterns themselves.
         let is_long = |arg: &Bytes| arg.len() > self.settings.limits().commands.pattern_bytes_max;
@@ -275,6 +285,9 @@ impl Gateway {
         spec: &CommandSpec,
         args: &[Bytes],
     ) -> Option<(Blocked, Time)> {
+        if is_plain(spec) && self.lets_plain_commands_pass(env.now.mono, self.sessions.get(id)?) {
+            return None;
+        }
         if matches!(spec.id, CommandId::ClientTracking | CommandId::PSubscribe)
             && let Some(until) = self.inquire(env.now.mono, id, spec, args)
         {
@@ -332,6 +345,9 @@ impl Gateway {
         expects: Expects,
     ) {
         let Some(session) = self.sessions.get_mut(id) else { return };
+        if session.replies_owed() == 0 {
+            self.auth.end_readmission(id);
+        }
         let (bytes, version) = (work.bytes(), session.client.resp);
         session.paths.note_work(&work);
         session.expect(expects, bytes, &mut self.out);
@@ -351,12 +367,15 @@ impl Gateway {
     }
 
     /// Forms batches from queued work and sends them. Returns the next one for a range on this node.
-    pub fn poll_request(&mut self, now: Now) -> Option<(RangeId, Request)> {
+    pub fn poll_request(&mut self, env @ Env { now, .. }: Env<'_>) -> Option<(RangeId, Request)> {
         loop {
             let id = match self.dispatcher.sender.pop_lane_to_retry() {
                 Some(id) => id,
                 None => self.form_next(now.mono)?,
             };
+            if self.auth.must_readmit(id.session()) && !self.readmit(env, id) {
+                continue;
+            }
             if let Some(request) = self.dispatcher.send_sub_batch(now.mono, id) {
                 return Some(request);
             }

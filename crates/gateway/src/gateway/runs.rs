@@ -10,6 +10,7 @@ use dstore_resp::{ProtocolVersion, Reply};
 use dstore_wire::{Batch, Command, Done, Item, SessionId, Tracks, Work, planted};
 
 use super::Gateway;
+use super::admission::check_command;
 use crate::env::Env;
 use crate::erasures::Erasures;
 use crate::run::{PlainCommand, ReplyRun};
@@ -43,12 +44,8 @@ impl Gateway {
     /// Whether nothing on this node holds a session's plain commands back, or shows them.
     #[inline]
     pub(super) fn may_skip_checks(&self, now: Time, session: &Session) -> bool {
-        let may_wait = self.auth.is_in_doubt(now)
-            || self.handover.is_some()
-            || self.sessions.are_writes_paused(now)
-            || (session.paths.published && !self.pubsub.is_unused());
         let listens = self.tracking.is_on(session.id()) || self.pubsub.is_subscriber(session.id());
-        !may_wait && !listens && self.monitors.is_empty()
+        self.lets_plain_commands_pass(now, session) && !listens && self.monitors.is_empty()
     }
 
     /// Queues commands for their ranges. Stops at the first that is not admitted, and returns it.
@@ -67,12 +64,11 @@ impl Gateway {
         let (db, version, is_restricted) = (session.client.db, session.client.resp, !session.user().is_unrestricted());
         let (mut count, mut refused) = (0, None);
         let items = commands.map_while(|command| {
-            let level = command.spec.needed_level(&command.args);
             let keeps_verdict = planted!(self.permits, RunKeepsRights)
                 && session.client.last_command.is_some_and(|last| last.id == command.spec.id);
-            if command.bytes > bytes_max
-                || (level > 0 && env.node.lacks_level(level))
-                || (is_restricted && !keeps_verdict && !session.user().allows(command.spec, &command.args, db))
+            let user = (is_restricted && !keeps_verdict).then(|| &**session.user());
+            let lacks_level = |level| env.node.lacks_level(level);
+            if command.bytes > bytes_max || check_command(user, (command.spec, &command.args, db), lacks_level).is_err()
             {
                 refused = Some(command);
                 return None;

@@ -20,7 +20,7 @@ impl Gateway {
         let logs_all = (0..THREAD_READ_US_MAX).contains(&self.settings.config().slow_log_slower_us);
         let is_watched = !self.monitors.is_empty() || self.hot_keys.is_active();
         let sees_all = logs_all || is_watched || self.sessions.are_reads_paused(now.mono);
-        self.permits.set_users(self.auth.usable_version().filter(|_| !sees_all));
+        self.permits.set_users(self.auth.version_for_threads(now.mono).filter(|_| !sees_all));
     }
 
     /// A permit for the simple reads that follow a session's requests so far.

@@ -109,6 +109,8 @@ pub(crate) struct PubSub {
     topics: BTreeMap<Topic, BTreeMap<SessionId, bool>>,
     /// Incremented with every change of `topics`.
     version: u64,
+    /// The version of this node's users, which its messages carry.
+    users_version: u64,
     /// Topics with changes that were not sent to other nodes yet.
     changed: BTreeSet<Topic>,
     /// Whether other nodes must get changes or messages at the end of the turn.
@@ -243,6 +245,10 @@ impl PubSub {
         self.peers.get(&node).into_iter().flat_map(|peer| peer.topics().keys().cloned()).collect()
     }
 
+    pub(crate) fn set_users_version(&mut self, version: u64) {
+        self.users_version = version;
+    }
+
     pub(crate) fn totals(&self) -> &Subscribers {
         &self.totals
     }
@@ -313,7 +319,10 @@ impl PubSub {
     /// This node stops: sends its last messages, and says so if there are no others.
     pub(crate) fn finish(&mut self, out: &mut Outbox) {
         if !self.has_deferred() {
-            self.peers.values_mut().filter(|peer| peer.is_linked()).for_each(|peer| peer.finish(out));
+            self.peers
+                .values_mut()
+                .filter(|peer| peer.is_linked())
+                .for_each(|peer| peer.finish(self.users_version, out));
         }
     }
 
@@ -424,7 +433,7 @@ impl PubSub {
             if !changes.is_empty() {
                 peer.send_topics(now, self.version, false, &changes, out);
             }
-            peer.flush(out);
+            peer.flush(self.users_version, out);
         }
         let known = self.unconfirmed.iter().filter(|(_, new)| self.linked().all(|peer| peer.knows(new.version)));
         known.map(|(id, _)| *id).collect()

@@ -196,7 +196,7 @@ impl Peer {
     }
 
     /// Sends the queued messages.
-    pub(super) fn flush(&mut self, out: &mut Outbox) {
+    pub(super) fn flush(&mut self, users_version: u64, out: &mut Outbox) {
         let (to, mut messages, mut bytes) = (self.node, Vec::new(), 0);
         if self.flying_bytes == 0 {
             self.send_losses(out);
@@ -218,7 +218,7 @@ impl Peer {
             self.is_finished = false;
             self.flying_bytes += bytes;
             self.sent_bytes += bytes;
-            out.send(to, PUBLISHED.number, &Published { messages, ..Published::default() });
+            out.send(to, PUBLISHED.number, &Published { messages, users_version, ..Published::default() });
         }
     }
 
@@ -232,8 +232,8 @@ impl Peer {
     }
 
     /// Sends the queued messages and the losses. Then says that nothing follows, if it has subscribers.
-    pub(super) fn finish(&mut self, out: &mut Outbox) {
-        self.flush(out);
+    pub(super) fn finish(&mut self, users_version: u64, out: &mut Outbox) {
+        self.flush(users_version, out);
         self.send_losses(out);
         if !self.topics.is_empty() && !std::mem::replace(&mut self.is_finished, true) {
             out.send(self.node, PUBLISHED.number, &Published { is_last: true, ..Published::default() });

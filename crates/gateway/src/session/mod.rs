@@ -114,12 +114,21 @@ enum Phase {
 /// How a session came to be its user.
 #[derive(Debug, Default)]
 pub(crate) struct Login {
-    /// When it connected or last logged in.
+    /// The time as of which it was judged: when it connected, or when the users that accepted its password were confirmed.
     pub(crate) at: Time,
     /// The name and the password that it gave, if any.
     pub(crate) credentials: Option<(Bytes, PasswordHash)>,
     /// Whether it was judged by users that no leader has confirmed. It may then only ask for the node's status.
     pub(crate) is_provisional: bool,
+}
+
+/// The question about the users that a session's requests last waited for.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmation {
+    pub(crate) question: u64,
+    pub(crate) wanted_at: Time,
+    /// The number of requests that have arrived since. The answer proves nothing for them.
+    pub(crate) later_requests: usize,
 }
 
 /// A reply that is still owed.
@@ -222,6 +231,7 @@ pub(crate) struct Session {
     pub(crate) transaction: MultiState,
     pub(crate) paths: MessagePaths,
     pub(crate) login: Login,
+    pub(crate) confirmation: Confirmation,
     /// The number of its last item that was answered, apart from those in lanes.
     pub(crate) last_answered: u64,
     user: Arc<User>,
@@ -258,6 +268,7 @@ impl Session {
             transaction: MultiState::default(),
             paths: MessagePaths::default(),
             login: Login::default(),
+            confirmation: Confirmation::default(),
             last_answered: 0,
             user: user.clone(),
             is_authenticated: user.is_open(),
@@ -350,6 +361,10 @@ impl Session {
 
     pub(crate) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
+    }
+
+    pub(crate) fn backlog_len(&self) -> usize {
+        self.backlog.len()
     }
 
     pub(crate) fn replies_owed(&self) -> usize {

@@ -222,7 +222,7 @@ impl<E: Engine> Node<E> {
         }
         loop {
             dstore_range::warm_cpu_caches(self.ranges.engine(), self.gateway.single_commands());
-            while let Some((range, request)) = self.gateway.poll_request(now) {
+            while let Some((range, request)) = self.gateway.poll_request(at!(self, now)) {
                 self.submit(now, range, request)?;
             }
             self.drain_transactions(now)?;
@@ -428,6 +428,7 @@ impl<E: Engine> Node<E> {
                 FromGateway::Pause { session } => Output::Pause { session },
                 FromGateway::Resume { session } => Output::Resume { session },
                 FromGateway::BufferInput { session, is_on } => Output::BufferInput { session, is_on },
+                FromGateway::PasswordStored(digest) => Output::PasswordStored(digest),
                 FromGateway::Shutdown => Output::Shutdown,
                 FromGateway::Rdb(request) => Output::Rdb(request),
                 FromGateway::Send { to, method, body } => Output::Send { to, method, body },

@@ -277,9 +277,9 @@ impl<E: Engine> Node<E> {
         if holders.is_empty() { "a long read".to_owned() } else { holders.join(" and ") }
     }
 
-    /// Replaces the password that `default` has at this node until the cluster stores that user.
-    pub fn set_password(&mut self, now: Now, password: &[u8]) {
-        self.gateway.set_password(at!(self, now), password);
+    /// Replaces the passwords of `default`: at this node at once, and then in the cluster.
+    pub fn set_password(&mut self, password: &[u8]) {
+        self.gateway.set_password(password);
     }
 
     /// Checks a password for the web console.

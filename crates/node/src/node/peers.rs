@@ -22,17 +22,17 @@ use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, 
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
 use dstore_wire::upgrade::FENCED;
-use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Routing};
+use dstore_wire::{Batch, Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Routing};
 use prost::Message as _;
 
 use super::Node;
 use super::rounds::Asker;
-use crate::NodeError;
 use crate::backup_pieces::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
 use crate::cluster::store::Store;
 use crate::output::{Caller, Output};
 use crate::ranges::snapshots::IncomingSnapshot;
+use crate::{NodeError, users};
 
 impl<E: Engine> Node<E> {
     fn admits(&self, peer: NodeId) -> bool {
@@ -266,7 +266,16 @@ impl<E: Engine> Node<E> {
     }
 
     /// Executes a batch for another node's gateway.
-    fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
+    fn execute_for(
+        &mut self,
+        now: Now,
+        from: Identity,
+        request: RequestId,
+        mut execute: Execute,
+    ) -> Result<(), NodeError> {
+        if execute.users_version == 0 && !users::names_version(self.cluster.registry().get(from.node)) {
+            execute.users_version = Batch::ANY_USERS;
+        }
         let range = RangeId(execute.range);
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
         let replica_term = execute.replica_term.map(Term);

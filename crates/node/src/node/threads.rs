@@ -65,6 +65,7 @@ impl<E: Engine> ThreadReader<E> {
             }
             _ => return Err(args),
         };
+        self.data.set_users_version(permit.users_version());
         let command = Command::new(spec, args, permit.db());
         match self.data.read(now, &command, confirmed) {
             Some((reply, sampled_by)) if self.gate.confirm(now, permit, &command, &reply) => {

@@ -40,6 +40,7 @@ mod range_operations;
 mod read_index;
 mod recovery;
 mod removals;
+mod revocations;
 mod rights;
 mod runs;
 mod scripts;

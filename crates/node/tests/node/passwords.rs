@@ -1,7 +1,9 @@
-//! Clients that guess the password are made to wait, and those with the right one from elsewhere are not.
+//! A node's password holds in the whole cluster. Clients that guess it are made to wait, and those with the right one from elsewhere are not.
+
+use dstore_node::{ClientAddress, SessionId};
 
 use crate::driver::Driver;
-use dstore_node::SessionId;
+use crate::driver::cluster::Cluster;
 
 const WRONG: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -74,24 +76,87 @@ fn the_right_password_waits_only_where_wrong_ones_came_from() {
     assert_eq!(driver.settle(beside, "PING"), "+PONG");
 }
 
+/// The reply to the request of a new client from this address.
+fn ask(cluster: &mut Cluster, node: u64, remote: &str, line: &str) -> String {
+    let (now, address) = (cluster.now, ClientAddress { remote: remote.to_owned(), local: String::new() });
+    let client = cluster.machine(node).node.connect(now, address);
+    cluster.request(node, client, line)
+}
+
+/// The passwords among `one`, `two` and `three` that each node accepts. All nodes must agree, and need a password.
+fn accepted(cluster: &mut Cluster) -> Vec<&'static str> {
+    let mut by_node = Vec::new();
+    for node in cluster.machines.keys().copied().collect::<Vec<_>>() {
+        assert!(ask(cluster, node, "127.0.0.1:1", "GET k").starts_with("-NOAUTH"), "node {node} is open");
+        let accepts = |password: &&str| ask(cluster, node, "127.0.0.1:1", &format!("AUTH {password}")) == "+OK";
+        by_node.push(Vec::from_iter(["one", "two", "three"].into_iter().filter(accepts)));
+    }
+    by_node.dedup();
+    assert_eq!(by_node.len(), 1, "{by_node:?}");
+    by_node.remove(0)
+}
+
+/// Restarts node 3 with a password.
+fn restart_with(cluster: &mut Cluster, password: &'static str, is_new: bool) {
+    (cluster.facts.password, cluster.facts.is_password_new) = (Some(password.into()), is_new);
+    cluster.restart(3, "three:1", false);
+    cluster.back(3);
+    cluster.pass(200);
+}
+
 #[test]
-fn a_node_whose_password_is_removed_admits_only_local_clients() {
-    let mut driver = Driver::new();
-    let client = driver.connect();
-    let empty = || ["CONFIG", "SET", "requirepass", ""].map(|word| bytes::Bytes::from_static(word.as_bytes())).to_vec();
-    driver.request_args(client, empty());
-    assert_eq!(driver.replies(client), "+OK", "there is none, and none is wanted");
-    assert_eq!(driver.settle(client, "CONFIG SET requirepass secret"), "+OK");
-    let early = driver.connect_from("10.0.0.1:1");
-    assert_eq!(driver.settle(client, "CONFIG SET requirepass "), "+OK");
-    assert_eq!(driver.closed, [early], "it has never given the password");
-    assert_eq!(driver.settle(client, "GET k"), "$-1");
-    let mut driver = driver.lose_power(1);
-    let local = driver.connect_from("[::ffff:127.0.0.1]:1");
-    assert_eq!(driver.settle(local, "GET k"), "$-1");
-    let remote = driver.connect_from("10.0.0.1:2");
-    assert!(driver.settle(remote, "GET k").starts_with("-DENIED") && driver.closed == [remote]);
-    assert_eq!(driver.settle(local, "CONFIG SET protected-mode no"), "+OK");
-    let remote = driver.connect_from("10.0.0.1:3");
-    assert_eq!(driver.settle(remote, "GET k"), "$-1");
+fn the_password_of_one_node_holds_at_all_nodes_whatever_was_stored() {
+    for earlier in ["PING", "ACL SETUSER default -flushall"] {
+        let mut cluster = Cluster::of_three();
+        assert!(ask(&mut cluster, 1, "127.0.0.1:1", earlier).starts_with('+'));
+        restart_with(&mut cluster, "one", false);
+        assert_eq!(accepted(&mut cluster), ["one"], "after {earlier}");
+        let chief = cluster.connect(2);
+        for line in ["AUTH one", "ACL SETUSER default -keys", "ACL SETUSER default nopass"] {
+            assert_eq!(cluster.request(2, chief, line), "+OK");
+            cluster.pass(20);
+            assert_eq!(accepted(&mut cluster), ["one"], "after {line}");
+        }
+    }
+}
+
+#[test]
+fn the_password_that_was_set_last_counts() {
+    let mut cluster = Cluster::of_three();
+    restart_with(&mut cluster, "one", true);
+    let chief = cluster.connect(3);
+    assert_eq!(cluster.request(3, chief, "AUTH one"), "+OK");
+    assert!(cluster.request(3, chief, "CONFIG SET requirepass ").contains("settings have a password"));
+    assert_eq!(cluster.request(3, chief, "CONFIG SET requirepass two"), "+OK");
+    restart_with(&mut cluster, "one", false);
+    assert_eq!(accepted(&mut cluster), ["two"]);
+    restart_with(&mut cluster, "three", true);
+    assert_eq!(accepted(&mut cluster), ["three"]);
+    cluster.machine(2).node.set_password(b"one");
+    cluster.pass(20);
+    assert_eq!(accepted(&mut cluster), ["one"]);
+}
+
+#[test]
+fn protected_mode_admits_only_local_clients_while_no_password_is_needed() {
+    let mut cluster = Cluster::of_one();
+    cluster.facts.protected_mode = true;
+    cluster.restart(1, "one:1", true);
+    let (now, local) = (cluster.now, ClientAddress { remote: "[::ffff:127.0.0.1]:1".to_owned(), local: String::new() });
+    let chief = cluster.machine(1).node.connect(now, local);
+    for (line, remote_reply) in [
+        ("CONFIG SET requirepass ", "-DENIED"),
+        ("CONFIG SET requirepass secret", "-NOAUTH"),
+        ("ACL SETUSER default nopass", "-DENIED"),
+        ("CONFIG SET requirepass secret", "-NOAUTH"),
+        ("CONFIG SET requirepass ", "-DENIED"),
+        ("CONFIG SET protected-mode no", "$-1"),
+    ] {
+        let early = cluster.connect(1);
+        cluster.settle();
+        cluster.take_replies(1);
+        assert_eq!(cluster.request(1, chief, line), "+OK");
+        assert!(ask(&mut cluster, 1, "10.0.0.1:2", "GET k").starts_with(remote_reply), "after {line}");
+        assert!(cluster.machine(1).closed.contains(&early), "it has never given the password");
+    }
 }

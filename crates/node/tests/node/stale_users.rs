@@ -141,17 +141,20 @@ fn protected_mode_counts_for_clients_that_connect_during_a_start() {
 #[test]
 fn a_node_that_is_cut_off_admits_nobody_and_drops_those_that_slipped_in() {
     let (mut cluster, chief, _) = with_users(&["ACL SETUSER ann on >old +@all ~* &*"]);
-    let [early, late] = [(); 2].map(|()| cluster.connect(3));
+    let early = cluster.connect(3);
     assert_eq!(cluster.request(3, early, "AUTH ann old"), "+OK");
     cluster.pass(50);
     cluster.machine(3).away = true;
     // The node has not noticed yet.
-    assert_eq!(cluster.request(3, late, "AUTH ann old"), "+OK");
+    let late = cluster.connect(3);
+    assert_eq!(cluster.request(3, late, "PING"), "+PONG");
     change(&mut cluster, chief, &["ACL SETUSER ann resetpass >new", "ACL SETUSER default >secret"]);
     assert!(is_unchecked(&visit(&mut cluster, 3, &["AUTH ann old"])[0]));
     let anonymous = cluster.connect(3);
-    assert_eq!(cluster.request(3, anonymous, "PUBLISH c m"), NOT_CONFIRMED);
-    assert_eq!(cluster.request(3, early, "PUBLISH c m"), ":0");
+    for client in [anonymous, early] {
+        assert_eq!(cluster.request(3, client, "PUBLISH c m"), NOT_CONFIRMED);
+    }
+    assert_eq!(cluster.request(3, early, "PING"), "+PONG");
     reconnect(&mut cluster);
     cluster.pass(300);
     assert_eq!(cluster.machine(3).closed, [late]);

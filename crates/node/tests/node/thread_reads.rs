@@ -219,3 +219,12 @@ fn reads_go_to_the_loop_while_hot_keys_are_tracked() {
     assert_eq!(driver.settle(other, "HOTKEYS STOP"), "+OK");
     assert!(permit_of(&mut driver, session).is_some());
 }
+
+#[test]
+fn a_range_with_newer_users_serves_no_read_before_the_permits_are_reviewed() {
+    let (mut driver, mut reader, session) = node();
+    let (mut permit, chief) = (permit_of(&mut driver, session).unwrap(), driver.connect());
+    assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a").as_deref(), Some("$1 1"));
+    assert_eq!(driver.settle(chief, "ACL SETUSER default -get"), "+OK");
+    assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a"), None);
+}

@@ -101,7 +101,7 @@ fn mistakes_are_reported_and_change_nothing() {
         ("ACL DELUSER ann default", "-ERR The 'default' user cannot be removed"),
         ("ACL USERS", "*2 $3 ann $7 default"),
         ("ACL SAVE", "+OK"),
-        ("ACL LOAD", "+OK"),
+        ("ACL LOAD", "-ERR nodes read no ACL file, so nothing was loaded: send the file's text with KV.LOADUSERS"),
         ("ACL CAT a b", "-ERR unknown subcommand or wrong number of arguments for 'CAT'. Try ACL HELP."),
     ] {
         assert_eq!(driver.settle(chief, line), reply, "{line}");

@@ -37,6 +37,8 @@ pub struct LeaseReader<E> {
     cursors: Cursors,
     /// Chooses which reads to sample for the load and hot-key statistics. The range that owns the key keeps the counts.
     sampler: HotKeySampler,
+    /// The version of the users by which the next read was admitted.
+    users_version: u64,
 }
 
 /// Whether a [`LeaseReader`] may serve the command: its first argument is a key, and its reply depends only on its
@@ -52,7 +54,20 @@ pub fn is_lease_readable(spec: &CommandSpec) -> bool {
 impl<E: Engine> LeaseReader<E> {
     /// Creates the lease reader of one I/O thread.
     pub fn new(engine: Cached<E>, pool: NodeResources, leases: Arc<Leases>) -> LeaseReader<E> {
-        LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
+        LeaseReader {
+            engine,
+            leases,
+            pool,
+            cursors: Cursors::new(0),
+            sampler: HotKeySampler::default(),
+            users_version: 0,
+        }
+    }
+
+    /// Names the version of the users that have admitted the following reads. A range with newer users serves none of them.
+    #[inline]
+    pub fn set_users_version(&mut self, version: u64) {
+        self.users_version = version;
     }
 
     /// Serves a [simple read](is_lease_readable), or returns `None` if the event loop must serve it. The command must have arrived before
@@ -76,6 +91,9 @@ impl<E: Engine> LeaseReader<E> {
                 return None;
             }
             let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;
+            if self.users_version < lease.settings.state.shared.user_changes && !planted!(lease, ThreadKeepsRights) {
+                return None;
+            }
             if let Some(uses) = &lease.settings.state.uses {
                 uses.note_command(
                     lease.verdict.corrected_wall_clock_ms(now, lease.last_stamp),

@@ -145,7 +145,7 @@ mod tests {
             has_waited: false,
             arrived: Time::default(),
         };
-        Batch { first, items: vec![item; len], stopwatch: Default::default() }
+        Batch { first, items: vec![item; len], stopwatch: Default::default(), users_version: 0 }
     }
 
     #[test]

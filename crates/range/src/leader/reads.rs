@@ -159,7 +159,7 @@ impl ForwardedReader<'_> {
     ) -> Result<Replies, ViewError> {
         let (items, elements): (Vec<_>, Vec<_>) =
             commands.into_iter().map_while(|read| parse_forwarded_read(context.now, read)).unzip();
-        let batch = Batch { first: 0, items, stopwatch: Default::default() };
+        let batch = Batch { first: 0, items, stopwatch: Default::default(), users_version: Batch::ANY_USERS };
         context.executor.record_batch_accesses(context.now, &batch, context.replica);
         context.executor.begin_batch(&batch, context.replica);
         let (mut replies, mut data) = (Replies::default(), Vec::new());

@@ -147,6 +147,16 @@ impl<E: Engine> Range<E> {
         Ok(!applied.descriptor().is_frozen_for_merge() && self.executor.load_metadata(version, &self.replica)?)
     }
 
+    /// Whether commands may run, and the batch was admitted by this range's users or newer ones. Otherwise its gateway admits it again.
+    #[inline]
+    fn may_run_batch(&mut self, batch: &Batch) -> Result<bool, NodeError> {
+        // A follower's read may have waited for the very entry that changes the users.
+        if self.replica.state().has_new_settings() {
+            self.executor.refresh_settings(&mut self.replica)?;
+        }
+        Ok(self.may_run_commands()? && batch.users_version >= self.executor.settings().state.shared.user_changes)
+    }
+
     fn admit_remote_request(&mut self, term: Term, node: NodeId, life: GatewayEpoch) -> Result<(), Refused> {
         self.leader.as_mut().ok_or(Refused::NotLeader)?.admit_remote_request(term, node, life, &self.replica)
     }
@@ -184,7 +194,7 @@ impl<E: Engine> Range<E> {
     /// Runs a batch of read-only commands on this replica's data. After the batch arrived, the leader lease or ReadIndex must have
     /// confirmed that the data is up to date.
     fn read(&mut self, now: Now, task: Task, waited: Option<WaitReason>) -> Result<(), NodeError> {
-        if !self.may_run_commands()? {
+        if !self.may_run_batch(task.batch())? {
             self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
         }
@@ -278,7 +288,7 @@ impl<E: Engine> Range<E> {
     /// Executes a client's commands on the leader, after all earlier writes. The client gets the result once the log entry for these
     /// commands is applied.
     fn write(&mut self, now: Now, task: Task, waited: Option<WaitReason>) -> Result<(), NodeError> {
-        if !self.may_run_commands()? {
+        if !self.may_run_batch(task.batch())? {
             self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
         }

@@ -267,6 +267,12 @@ impl<E: Engine> StateMachine<E> {
         std::mem::take(&mut self.has_new_settings)
     }
 
+    /// The same without clearing the flag.
+    #[inline]
+    pub(crate) fn has_new_settings(&self) -> bool {
+        self.has_new_settings
+    }
+
     pub(super) fn take_pending_checksum(&mut self) -> Option<PendingChecksum> {
         self.pending_checksum.take()
     }

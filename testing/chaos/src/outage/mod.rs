@@ -34,8 +34,6 @@ const GRACE: Moment = 10 * SECOND;
 const SUCCEEDED_PERCENT_MIN: f64 = 99.9;
 const P99_RATIO_MAX: f64 = 3.0;
 
-/// After so long, no node may accept a revoked password.
-const REVOKED_WITHIN: Duration = Duration::from_millis(2500);
 const POLL: Duration = Duration::from_millis(100);
 const VIOLATIONS_SHOWN_MAX: usize = 5;
 
@@ -155,14 +153,16 @@ fn revoke(cluster: &Cluster, loss: &Loss) -> Result<String> {
     let survivors = loss.survivors();
     call(cluster, survivors[0], "AUTH leaked secret").context("the login before it")?;
     let begun = Instant::now();
-    call(cluster, survivors[0], "ACL SETUSER leaked resetpass >another")?;
+    // While a range is down, the change is stored and answered with an error.
+    if let Err(error) = call(cluster, survivors[0], "ACL SETUSER leaked resetpass >another") {
+        ensure!(format!("{error:#}").contains("the change is stored"), "{error:#}");
+    }
     let took = begun.elapsed();
-    std::thread::sleep(REVOKED_WITHIN);
     for node in survivors {
         call(cluster, node, "AUTH leaked another").with_context(|| format!("the new password at node {node}"))?;
         ensure!(call(cluster, node, "AUTH leaked secret").is_err(), "node {node} accepts the old password");
     }
-    Ok(format!("confirmed after {} ms; every surviving node refuses the old password", took.as_millis()))
+    Ok(format!("stored after {} ms; every surviving node refuses the old password", took.as_millis()))
 }
 
 /// Runs `dstore cluster recover`, and waits until every survivor can write to all ranges, the library included.

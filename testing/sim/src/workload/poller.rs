@@ -1,8 +1,7 @@
 //! [`Poller`]: clients that check the reads of I/O threads. Other clients soon write, and then wait for the loop.
 //!
 //! A writer increments two counters in one MULTI. Readers must find them equal, and not below what anybody has seen before. In seeds
-//! without faults, an administrator also takes a guest's right to read and gives it back. A change of rights waits only a second for a
-//! node that lags, so a later reply confirms nothing.
+//! without faults, an administrator also takes a guest's right to read and gives it back.
 
 use dstore_resp::Reply;
 
@@ -47,7 +46,6 @@ pub struct Poll {
     /// What was known when it sent its requests, and how many replies are due.
     before: Polls,
     owed: usize,
-    asked_at: Moment,
     is_selecting: bool,
     has_selected: bool,
     is_guest: bool,
@@ -64,7 +62,6 @@ impl Poll {
             role,
             before: Polls::default(),
             owed: 0,
-            asked_at: 0,
             is_selecting: false,
             has_selected: false,
             is_guest: false,
@@ -126,11 +123,11 @@ impl Errand for Poll {
             }
             _ => &[&["MGET", "left", "right"]],
         };
-        (self.owed, self.asked_at) = (requests.len(), now);
+        self.owed = requests.len();
         (requests.iter().flat_map(|request| encode(request)).collect(), 0)
     }
 
-    fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
+    fn answered(&mut self, _: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
         let polls = &mut recorder.polls;
         match (reply, self.role) {
@@ -140,7 +137,7 @@ impl Errand for Poll {
             (Reply::Status(_), _) if self.is_selecting => self.has_selected = true,
             (Reply::Status(_), Role::Writer) => {}
             (Reply::Status(_), Role::Guest) => self.is_guest = true,
-            (Reply::Status(_), Role::Admin) => polls.changes_confirmed += u64::from(now - self.asked_at < SECOND),
+            (Reply::Status(_), Role::Admin) => polls.changes_confirmed += 1,
             _ => return Err(format!("a poller was answered with {reply:?}")),
         }
         Ok(())

@@ -134,7 +134,10 @@ impl Errand for Probe {
         if let Some(number) = self.owed.pop_front().flatten() {
             let request = &mut recorder.availability.pipelines[self.pipeline].requests[number];
             request.answered = Some(now);
-            if let Reply::Error(text) = reply {
+            // A revocation that skips a range is served, and says so.
+            if let Reply::Error(text) = reply
+                && !text.starts_with(b"ERR the change is stored")
+            {
                 request.error = Some(String::from_utf8_lossy(text).into_owned());
             }
         }

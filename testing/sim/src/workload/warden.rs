@@ -1,7 +1,8 @@
 //! [`Warden`]: clients that revoke rights during faults, and try to get in by the revoked ones.
 //!
 //! One warden creates a user, and later deletes it, disables it or changes its password. No name is used twice, so a change whose outcome
-//! was unknown cannot bring a user back. The other wardens log in as users that were revoked some time ago. No node may accept them.
+//! was unknown cannot bring a user back. The other wardens log in as users that were revoked. No node may accept them, from
+//! the moment at which the revocation is answered.
 
 use dstore_resp::Reply;
 
@@ -9,10 +10,8 @@ use super::caller::{Caller, Errand};
 use super::recorder::Recorder;
 use super::request::encode;
 use crate::random::Random;
-use crate::time::{MILLI, Moment};
+use crate::time::Moment;
 
-/// A node that is cut off admits clients for an election timeout, and its leader may lead for two more without a quorum.
-const REVOKED_WITHIN: Moment = 2500 * MILLI;
 /// Intruders try so many of the latest revoked users.
 const TRIED_MAX: usize = 8;
 /// Users that exist side by side. So the data of a node that restarts has some that are revoked soon afterwards.
@@ -21,8 +20,8 @@ const LIVING_MAX: usize = 4;
 /// What all wardens know.
 #[derive(Debug, Default)]
 pub(super) struct Revocations {
-    /// The revoked users, each with the time of the confirmation, oldest first.
-    confirmed: Vec<(u64, Moment)>,
+    /// The revoked users, oldest first.
+    confirmed: Vec<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,10 +52,9 @@ impl Ward {
         Ward { changes_users, last_user: 0, living: Vec::new(), asked: Asked::Nothing, is_done: false }
     }
 
-    fn choose(&mut self, now: Moment, random: &mut Random, known: &Revocations) -> Asked {
+    fn choose(&mut self, random: &mut Random, known: &Revocations) -> Asked {
         if !self.changes_users {
-            let settled = known.confirmed.iter().rev().filter(|(_, at)| at + REVOKED_WITHIN <= now);
-            let users = Vec::from_iter(settled.take(TRIED_MAX).map(|(user, _)| *user));
+            let users = Vec::from_iter(known.confirmed.iter().rev().take(TRIED_MAX).copied());
             return if users.is_empty() { Asked::Nothing } else { Asked::Login(*random.pick(&users)) };
         }
         // In a cluster with cuts, each change locks all ranges for a moment.
@@ -76,8 +74,8 @@ fn name(user: u64) -> String {
 }
 
 impl Errand for Ward {
-    fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
-        self.asked = self.choose(now, random, &recorder.revocations);
+    fn ask(&mut self, _: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
+        self.asked = self.choose(random, &recorder.revocations);
         let request = match self.asked {
             Asked::Nothing => encode(&["PING"]),
             Asked::Creation(user) => encode(&["ACL", "SETUSER", &name(user), "on", ">first", "+@all", "~*"]),
@@ -91,13 +89,13 @@ impl Errand for Ward {
         (request, 0)
     }
 
-    fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
+    fn answered(&mut self, _: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         match (self.asked, reply) {
             (Asked::Nothing, _) | (_, Reply::Error(_)) => {}
             (Asked::Creation(user), _) => self.living.push(user),
             (Asked::Revocation(user), _) => {
                 self.living.remove(0);
-                recorder.revocations.confirmed.push((user, now));
+                recorder.revocations.confirmed.push(user);
             }
             (Asked::Login(user), _) => return Err(format!("a client has got in by revoked rights\nas {}", name(user))),
         }

@@ -150,7 +150,7 @@ impl BatchClient {
             Event::Obstructed(obstacle) if dstore_wire::planted!(context.commits, BatchPastLeaderless) => {
                 transaction.back_off(obstacle, context)
             }
-            Event::Obstructed(_) | Event::Lagged | Event::Failed(_) => {
+            Event::Obstructed(_) | Event::Lagged | Event::Failed(_) | Event::Readmit => {
                 self.abort_attempt(BatchFailure::RunUnbatched, transaction, context)
             }
             Event::Reshaped { is_void: true } => self.abort_attempt(outdated, transaction, context),

@@ -77,6 +77,7 @@ impl SnapshotClient {
             | Event::Obstructed(_)
             | Event::Lagged
             | Event::Regroup(_)
+            | Event::Readmit
             | Event::Lost
             | Event::Reshaped { is_void: true } => self.finish(SnapshotOutcome::Refused, transaction, context),
             Event::Reshaped { is_void: false } | Event::Reserved(..) | Event::Applied => {}

@@ -35,6 +35,7 @@ impl UnbatchedClient {
                 transaction.begin_attempt(context);
             }
             Event::Failed(done) => self.answer(Ok(vec![done]), transaction, context),
+            Event::Readmit => self.answer(Err(Refused::NotReady), transaction, context),
             Event::Lost => self.answer(Err(Refused::Lost), transaction, context),
             Event::Reshaped { is_void: false } => {}
             // Only batches and transactions in the `Idle` phase get these events, and this transaction is neither.

@@ -77,6 +77,8 @@ pub(super) enum Event {
     Evaluated(Box<Evaluation>),
     /// The batched requests cannot run in one transaction, and must be grouped into new batches.
     Regroup(Regroup),
+    /// The users have changed since the request was admitted. Its gateway must admit it again.
+    Readmit,
     /// No conflict is known, and all participants have a leader. Next: [`Transaction::send_prepare_or_validate`].
     Checked(Box<Evaluation>, Vec<Participant>),
     /// All leaders have voted Yes. Next: [`Transaction::finish_and_take_evaluation`].
@@ -300,6 +302,7 @@ impl Transaction {
         match evaluated {
             _ if !self.awaits_evaluation() => {}
             EvaluationStatus::Refused(error) => self.emit(Event::Failed(error)),
+            EvaluationStatus::Readmit => self.emit(Event::Readmit),
             EvaluationStatus::Regroup(how) => self.emit(Event::Regroup(how)),
             EvaluationStatus::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
             EvaluationStatus::Unreachable(range) => {

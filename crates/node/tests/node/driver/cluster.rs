@@ -89,6 +89,8 @@ pub(crate) struct Cluster {
     pub(crate) messages: u64,
     /// Those of the nodes that start from now on.
     pub(crate) limits: NodeLimits,
+    /// The same for their password and their protected mode.
+    pub(crate) facts: ServerInfo,
     cuts: Vec<Bytes>,
 }
 
@@ -125,6 +127,7 @@ impl Cluster {
             babble: Babble::new(1),
             messages: 0,
             limits,
+            facts: ServerInfo::default(),
             cuts: cuts
                 .iter()
                 .map(|name| dstore_storage::layout::key::encode_prefix(0, name.as_bytes()).into())
@@ -178,7 +181,7 @@ impl Cluster {
             pass: self.pass.clone(),
             cuts: self.cuts.clone(),
             limits: NodeLimits { write_buffer_records_max: 5, moved_records_max: 3, ..self.limits.clone() },
-            facts: ServerInfo { client_address: format!("client{id}:1"), ..ServerInfo::default() },
+            facts: ServerInfo { client_address: format!("client{id}:1"), ..self.facts.clone() },
             host: Box::new(LogHost(log.clone())),
             seed: 100 * id + incarnation,
             cache_seed: 1,
@@ -418,6 +421,7 @@ impl Cluster {
                 machine.node.handle_snapshot_sent(now, transfer, result).unwrap();
             }
             Output::RoundEnded { is_confirmed, .. } => self.machine(id).rounds.push(is_confirmed),
+            Output::PasswordStored(_) => {}
             Output::Invitations(secrets) => self.machine(id).invitations = secrets,
             Output::Key { node, key } => drop(self.machine(id).keys.insert(node.0, key)),
             Output::Peer { node, address: None } => {

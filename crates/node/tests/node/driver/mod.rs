@@ -105,7 +105,7 @@ impl Driver {
             pass: Bytes::from_static(b"sixteen or more random bytes"),
             // Tests make the engine cold.
             limits: NodeLimits { warm_up_records: 0, ..limits },
-            facts: ServerInfo { protected_mode: true, ..ServerInfo::default() },
+            facts: ServerInfo::default(),
             host: Box::new(Nowhere),
             seed: 7 + starts,
             cache_seed: 1,

@@ -149,7 +149,11 @@ fn users_settings_and_new_functions_need_no_range_that_is_down() {
     run(cluster, 1, "ACL SETUSER leaked on >secret +@all ~*; ACL SETUSER tenant on nopass +@all ~*");
     silence_range_4(cluster);
     cluster.pass(TEN_SECONDS);
-    assert_eq!(run(cluster, 2, "ACL SETUSER tenant -incr; ACL DELUSER leaked"), ":1");
+    assert_eq!(run(cluster, 2, "ACL SETUSER new on >secret -@all; ACL SETUSER new >other +get &*"), "+OK");
+    for revocation in ["ACL SETUSER tenant -incr", "ACL DELUSER leaked", "MULTI; ACL DELUSER leaked; EXEC"] {
+        let reply = run(cluster, 2, revocation);
+        assert!(reply.contains("-ERR the change is stored") && reply.contains("range 4"), "{revocation}: {reply}");
+    }
     (1..=3).for_each(|node| assert!(run(cluster, node, "AUTH leaked secret").starts_with("-WRONGPASS")));
     assert_eq!(run(cluster, 3, "CONFIG SET stream-node-max-entries 1"), "+OK");
     assert_eq!(run(cluster, 3, &format!("FUNCTION LOAD {LOAD}; FCALL f 1 a")), ":1");
@@ -159,6 +163,7 @@ fn users_settings_and_new_functions_need_no_range_that_is_down() {
     assert_eq!(kinds(cluster, 3, "FT.CREATE new SKIPINITIALSCAN SCHEMA t TAG"), "-NOQUORUM");
     heal(cluster);
     cluster.until("it has a leader", |cluster| cluster.leader(RangeId(4)).is_some());
+    assert_eq!(run(cluster, 2, "ACL DELUSER leaked"), ":0");
     assert!(run(cluster, 2, "AUTH tenant any; EVAL redis.call('incr','z') 1 z").contains("ACL failure"));
     assert_eq!(run(cluster, 2, "FCALL f 1 z"), ":1");
     assert_eq!(run(cluster, 2, "XADD z 1 f v; XADD z 2 f v; XTRIM z MAXLEN ~ 1"), ":1");
@@ -236,7 +241,8 @@ fn a_transaction_in_doubt_does_not_keep_a_user_from_being_deleted() {
     cluster.machine(3).away = true;
     cluster.pass(TEN_SECONDS);
     assert!(run(cluster, 2, "GET a").contains("has locked a key"));
-    assert_eq!(run(cluster, 2, "ACL DELUSER leaked"), ":1");
+    assert!(run(cluster, 2, "ACL DELUSER leaked").starts_with("-ERR the change is stored"));
+    assert!(run(cluster, 2, "AUTH leaked secret").starts_with("-WRONGPASS"));
     heal(cluster);
     cluster.pass(TEN_SECONDS);
     assert_eq!(run(cluster, 2, "GET a"), run(cluster, 2, "GET z"));
