@@ -421,7 +421,6 @@ impl Cluster {
                 machine.node.handle_snapshot_sent(now, transfer, result).unwrap();
             }
             Output::RoundEnded { is_confirmed, .. } => self.machine(id).rounds.push(is_confirmed),
-            Output::PasswordStored(_) => {}
             Output::Invitations(secrets) => self.machine(id).invitations = secrets,
             Output::Key { node, key } => drop(self.machine(id).keys.insert(node.0, key)),
             Output::Peer { node, address: None } => {
@@ -483,6 +482,7 @@ impl Cluster {
                 self.machine(id).node.handle_checksum(range, Ok(sum)).unwrap();
             }
             Output::BackUp(read) => self.machine(id).node.handle_backed_up(now, read.run()).unwrap(),
+            Output::PasswordStored(_) => {}
             other => panic!("node {id} wants {other:?}"),
         }
     }
