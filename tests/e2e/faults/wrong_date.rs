@@ -35,7 +35,9 @@ fn is_put_right(cuts: Option<&str>) {
     let (scratch, ok) = (Scratch::new("wrong-date"), Reply::Simple("OK".to_owned()));
     let dstore = Dstore::on(&scratch.directory("data")).flags(&SMALL);
     let mut server = dstore.start(&scratch).unwrap();
-    cuts.inspect(|cuts| _ = split(server.address(), cuts));
+    if let Some(cuts) = cuts {
+        split(server.address(), cuts);
+    }
     let now_s = UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
     let (in_an_hour, in_ten_years) = (now_s + 3600, now_s + 10 * 365 * 24 * 3600);
     assert_eq!(ask(&server, &format!("SET lost 1 EXAT {in_an_hour}")), ok);

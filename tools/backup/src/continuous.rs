@@ -11,10 +11,10 @@ use anyhow::bail;
 use dstore_storage::date::time;
 
 use crate::archive_reporter::BackupTask;
-use crate::error::StoreError;
+use crate::error::{StoreError, TimeWasReset};
 use crate::files::{AccessMode, now_ms};
 use crate::first_split::FirstSplit;
-use crate::follow::{ArchiveResumePosition, ArchiverOutcome, TimeWasReset, run_log_archiver};
+use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;

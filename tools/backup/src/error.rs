@@ -1,4 +1,4 @@
-//! [`StoreError`]: the errors of a backup store. Each names the file, directory or bucket concerned.
+//! The errors of backups. Each [`StoreError`] names the file, directory or bucket concerned.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -148,3 +148,9 @@ pub(crate) fn io_error_context(verb: &'static str, path: &Path) -> impl FnOnce(i
     let path = path.to_owned();
     move |error| StoreError::Io { verb, path, error }
 }
+
+/// The cluster has begun a later era of timestamps than the backup's. The times of an archive never fall, so it would label all further
+/// writes with the wrong date. A new backup in the same place would sort before those with that date.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster's time was reset, and this archive cannot go back in time: give the backups a new place")]
+pub(crate) struct TimeWasReset;

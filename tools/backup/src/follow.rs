@@ -27,7 +27,7 @@ use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code};
-use crate::error::StoreError;
+use crate::error::{StoreError, TimeWasReset};
 use crate::files::lock;
 use crate::first_split::FirstSplit;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -80,12 +80,6 @@ pub(crate) enum ArchiverOutcome {
 #[derive(Debug, thiserror::Error)]
 #[error("the log cannot be stored")]
 struct UploadStalled;
-
-/// The cluster has begun a later era of timestamps than the backup's. The times of an archive never fall, so it would label all further
-/// writes with the wrong date. A new backup in the same place would sort before those with that date.
-#[derive(Debug, thiserror::Error)]
-#[error("the cluster's time was reset, and this archive cannot go back in time: give the backups a new place")]
-pub(crate) struct TimeWasReset;
 
 /// The node belongs to a different cluster than the backup.
 #[derive(Debug, thiserror::Error)]

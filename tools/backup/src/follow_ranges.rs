@@ -16,7 +16,7 @@ use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::connection::has_error_code;
-use crate::follow::TimeWasReset;
+use crate::error::TimeWasReset;
 use crate::log_source::{ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
 use crate::point::{LastLogEntryTerm, LastLogIndexByRange, RestorePoint, advance_log_indexes, range_absorbed_by};

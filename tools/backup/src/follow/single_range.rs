@@ -11,9 +11,10 @@ use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, TimeWasReset};
+use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
 use crate::connection::{has_error_code, node_time_ms};
+use crate::error::TimeWasReset;
 use crate::files::StorageBackend;
 use crate::first_split::FirstSplit;
 use crate::log_source::{
