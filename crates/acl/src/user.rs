@@ -29,7 +29,7 @@ impl PasswordHash {
     }
 
     /// Reads 64 lowercase hexadecimal digits.
-    fn parse(text: &[u8]) -> Option<PasswordHash> {
+    pub fn parse(text: &[u8]) -> Option<PasswordHash> {
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
             b'a'..=b'f' => Some(byte - b'a' + 10),
@@ -107,6 +107,11 @@ impl User {
     /// Its name.
     pub fn name(&self) -> &Bytes {
         &self.name
+    }
+
+    /// The hashes of the user's passwords.
+    pub fn passwords(&self) -> &[PasswordHash] {
+        &self.passwords
     }
 
     /// Whether the user is switched on.

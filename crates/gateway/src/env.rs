@@ -295,8 +295,8 @@ pub struct ServerInfo {
     pub system_memory_bytes: u64,
     /// The password for the user `default` in the node's settings.
     pub password: Option<Bytes>,
-    /// Whether that password has changed since the node last saw it. It then replaces the stored ones.
-    pub is_password_new: bool,
+    /// Set if that password has changed since the node last saw it: the [digest](crate::password_digest) of the one before, or an empty text.
+    pub previous_password: Option<String>,
     /// Whether clients of other machines are kept out while `default` has no password.
     pub protected_mode: bool,
     /// The first values of the settings that CONFIG SET changes for one node, by name. They have passed [`crate::check_setting`].

@@ -79,6 +79,7 @@ pub use eval::receipt_totals::{ClusterReceipts, ReceiptTotals};
 pub use eval::remote::{RemoteRanges, ShardRequest, ShardResponse};
 pub use eval::settings::policy::Policy;
 pub use eval::settings::quota::{DatabaseQuotas, Quota};
+pub use eval::settings::replaced_passwords::ReplacedPasswords;
 pub use eval::settings::shared::Shared;
 pub use eval::settings::time_series::TimeSeriesDefaults;
 pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};

@@ -20,7 +20,7 @@ const READ_AGAIN: Duration = Duration::from_secs(2);
 /// The file of the data directory with the digest of the password that the node saw last. It is empty if the node never had one.
 const SEEN: &str = "PASSWORD";
 
-/// Whether `password` has changed since the node with the data directory `dir` last saw it.
+/// The digest of the password that the node with the data directory `dir` saw last, if `password` is another one.
 ///
 /// A directory without that knowledge takes the password as seen, because the cluster may have replaced it. The exception is a node that
 /// `founds_cluster` alone, perhaps from a backup with another password.
@@ -28,7 +28,7 @@ const SEEN: &str = "PASSWORD";
 /// # Errors
 ///
 /// The directory's file cannot be read or written.
-pub fn is_new(dir: &Path, password: Option<&str>, founds_cluster: bool) -> anyhow::Result<bool> {
+pub fn previous(dir: &Path, password: Option<&str>, founds_cluster: bool) -> anyhow::Result<Option<String>> {
     let (path, digest) = (dir.join(SEEN), password.map(|password| password_digest(password.as_bytes())));
     let seen = match std::fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -38,7 +38,7 @@ pub fn is_new(dir: &Path, password: Option<&str>, founds_cluster: bool) -> anyho
         }
         read => read.with_context(|| format!("cannot read {}", path.display()))?,
     };
-    Ok(digest.is_some_and(|digest| digest != seen))
+    Ok(digest.is_some_and(|digest| digest != seen).then_some(seen))
 }
 
 /// Notes that the cluster has stored the node's new password. This blocks, so that no later change is answered before it is durable.

@@ -546,7 +546,7 @@ fn facts(
         is_behind_proxy: config.node.behind_proxy,
         system_memory_bytes: dstore_config::memory::available().map_or(0, |available| available.bytes),
         password: password.map(|password| Bytes::from(password.to_owned())),
-        is_password_new: password_file::is_new(dir.path(), password, founds_cluster)?,
+        previous_password: password_file::previous(dir.path(), password, founds_cluster)?,
         protected_mode: config.node.protected_mode,
         config_set: config.config_set.clone(),
         secret: random::bytes()?,

@@ -88,7 +88,7 @@ fn runs_any(
 fn changes_access(spec: &CommandSpec, args: &[Bytes]) -> bool {
     let is_of_access =
         |name: &Bytes| name.eq_ignore_ascii_case(b"requirepass") || name.eq_ignore_ascii_case(b"protected-mode");
-    matches!(spec.id, CommandId::AclSetUser | CommandId::AclDelUser | CommandId::KvLoadUsers)
+    matches!(spec.id, CommandId::AclSetUser | CommandId::AclDelUser | CommandId::KvLoadUsers | CommandId::KvUser)
         || (spec.id == CommandId::ConfigSet && args.iter().skip(2).step_by(2).any(is_of_access))
 }
 

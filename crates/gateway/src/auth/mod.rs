@@ -237,7 +237,7 @@ impl Auth {
 
     fn take_users(&mut self, shared: &Shared, settings: &Settings) {
         self.users = Users::clone(&shared.users);
-        self.default = self.password.apply_to(self.users.get(b"default").cloned(), shared.databases);
+        self.default = self.password.apply_to(self.users.get(b"default").cloned(), shared);
         self.users.insert(self.default.clone());
         self.is_guarded =
             !self.default.is_open() || !self.default.is_unrestricted() || self.users.iter().nth(1).is_some();

@@ -57,6 +57,8 @@ own_errors! {
         SELECT the other database instead",
     /// The number of prefixes that KV.WATCH follows.
     FeedCount => "ERR too many prefixes are watched",
+    /// The number of users, or the size of a user's rules.
+    UsersSize => "ERR too many users",
     /// A command, option or payload of Redis that is not implemented.
     Unsupported => "ERR this command is not supported",
     /// The pages of sketches that one request changes.

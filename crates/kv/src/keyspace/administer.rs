@@ -11,6 +11,7 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::events::Events;
 use crate::eval::own_error::OwnError;
+use crate::eval::settings::replaced_passwords::ReplacedPasswords;
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SearchSetting};
 use crate::eval::settings::shared::Shared;
 use crate::eval::settings::tuning::Tuning;
@@ -164,12 +165,22 @@ fn put(evaluation: &mut Evaluation<'_>, user: &User) -> Result<(), Stop> {
     let text = String::from_utf8_lossy(&record);
     let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
     if let Some(rule) = words.find(|word| is_new_rule(word, &evaluation.context.state.features)) {
-        return Err(refuse(format!(
-            "the rule '{rule}' cannot be used until every node is upgraded: see `dstore cluster upgrade`"
-        )));
+        let why =
+            format!("ERR the rule '{rule}' cannot be used until every node is upgraded: see `dstore cluster upgrade`");
+        return Err(Stop::own(OwnError::FeatureLevel, why));
     }
     if record.len() > RECORD_BYTES_MAX {
-        return Err(refuse(format!("the rules of a user may have {RECORD_BYTES_MAX} bytes")));
+        return Err(Stop::own(
+            OwnError::UsersSize,
+            format!("ERR the rules of a user may have {RECORD_BYTES_MAX} bytes"),
+        ));
+    }
+    if user.name() == "default"
+        && let Some(old) = evaluation.view.get(&key(Table::Users, user.name()))?
+        && let Some(change) =
+            ReplacedPasswords::note(evaluation.view, &User::from_record(user.name().clone(), &old), user)?
+    {
+        evaluation.changes.push(change);
     }
     evaluation.changes.push(Change::Sub { key: key(Table::Users, user.name()), record: Some(record) });
     Ok(())
@@ -192,7 +203,7 @@ fn set(evaluation: &mut Evaluation<'_>, password: &Bytes, name: &Bytes, rules: &
         None if read(&Users::default(), evaluation.context.state.shared.databases, evaluation.view)?.iter().count()
             >= USERS_MAX =>
         {
-            return Err(refuse(format!("there may be {USERS_MAX} users")));
+            return Err(Stop::own(OwnError::UsersSize, format!("ERR there may be {USERS_MAX} users")));
         }
         None => {
             let mut user = User::new(name.clone());

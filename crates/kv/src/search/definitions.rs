@@ -301,7 +301,7 @@ pub(super) fn set_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
     )?;
     match resolve(evaluation, alias)? {
         Some(before) if before.name() == alias => {
-            return Err(Stop::own(OwnError::Unsupported, "Alias conflicts with an existing index name"));
+            return Err(Stop::error("Alias conflicts with an existing index name"));
         }
         Some(_) if command.spec.id == CommandId::FtAliasAdd => return Err(Stop::error("Alias already exists")),
         Some(before) => rights.check_prefixes(&before)?,

@@ -90,6 +90,7 @@ fn case_of(error: OwnError) -> Case {
         OwnError::SwapSize => fails("SWAPDB 0 1").after(&format!("SET k {}", long(33 << 20))),
         OwnError::FeedCount => (1..=16)
             .fold(fails(&format!("KV.WATCH {}", long(17))), |case, len| case.after(&format!("KV.WATCH {}", long(len)))),
+        OwnError::UsersSize => fails(&format!("KV.USER SET  u ~{}", long(65 << 10))),
         OwnError::Unsupported => fails("lua redis.pcall('MIGRATE', 'localhost', 1, 'keep', 0, 1)"),
         OwnError::SketchPages => {
             let items: String = (0..3900).map(|item| format!(" {item} 1")).collect();

@@ -1,6 +1,6 @@
 //! A node's password holds in the whole cluster. Clients that guess it are made to wait, and those with the right one from elsewhere are not.
 
-use dstore_node::{ClientAddress, SessionId};
+use dstore_node::{ClientAddress, SessionId, password_digest};
 
 use crate::driver::Driver;
 use crate::driver::cluster::Cluster;
@@ -96,9 +96,10 @@ fn accepted(cluster: &mut Cluster) -> Vec<&'static str> {
     by_node.remove(0)
 }
 
-/// Restarts node 3 with a password.
-fn restart_with(cluster: &mut Cluster, password: &'static str, is_new: bool) {
-    (cluster.facts.password, cluster.facts.is_password_new) = (Some(password.into()), is_new);
+/// Restarts node 3 with a password. `previous` is the one that it saw last.
+fn restart_with(cluster: &mut Cluster, password: &'static str, previous: &str) {
+    cluster.facts.password = Some(password.into());
+    cluster.facts.previous_password = (previous != password).then(|| password_digest(previous.as_bytes()));
     cluster.restart(3, "three:1", false);
     cluster.back(3);
     cluster.pass(200);
@@ -109,7 +110,7 @@ fn the_password_of_one_node_holds_at_all_nodes_whatever_was_stored() {
     for earlier in ["PING", "ACL SETUSER default -flushall"] {
         let mut cluster = Cluster::of_three();
         assert!(ask(&mut cluster, 1, "127.0.0.1:1", earlier).starts_with('+'));
-        restart_with(&mut cluster, "one", false);
+        restart_with(&mut cluster, "one", "one");
         assert_eq!(accepted(&mut cluster), ["one"], "after {earlier}");
         let chief = cluster.connect(2);
         for line in ["AUTH one", "ACL SETUSER default -keys", "ACL SETUSER default nopass"] {
@@ -123,18 +124,34 @@ fn the_password_of_one_node_holds_at_all_nodes_whatever_was_stored() {
 #[test]
 fn the_password_that_was_set_last_counts() {
     let mut cluster = Cluster::of_three();
-    restart_with(&mut cluster, "one", true);
+    restart_with(&mut cluster, "one", "");
     let chief = cluster.connect(3);
     assert_eq!(cluster.request(3, chief, "AUTH one"), "+OK");
     assert!(cluster.request(3, chief, "CONFIG SET requirepass ").contains("settings have a password"));
     assert_eq!(cluster.request(3, chief, "CONFIG SET requirepass two"), "+OK");
-    restart_with(&mut cluster, "one", false);
+    restart_with(&mut cluster, "one", "one");
     assert_eq!(accepted(&mut cluster), ["two"]);
-    restart_with(&mut cluster, "three", true);
+    restart_with(&mut cluster, "three", "one");
     assert_eq!(accepted(&mut cluster), ["three"]);
-    cluster.machine(2).node.set_password(b"one");
+    cluster.machine(3).node.set_password(b"one");
     cluster.pass(20);
-    assert_eq!(accepted(&mut cluster), ["one"]);
+    assert_eq!(accepted(&mut cluster), ["one"], "the file has gone back to an earlier password");
+}
+
+#[test]
+fn a_file_that_comes_late_brings_no_replaced_password_back() {
+    let mut cluster = Cluster::of_three();
+    restart_with(&mut cluster, "one", "");
+    for password in ["two", "three"] {
+        cluster.machine(1).node.set_password(password.as_bytes());
+        cluster.pass(20);
+        assert_eq!(accepted(&mut cluster), [password]);
+    }
+    restart_with(&mut cluster, "two", "one");
+    assert_eq!(accepted(&mut cluster), ["three"]);
+    cluster.machine(2).node.set_password(b"two");
+    cluster.pass(20);
+    assert_eq!(accepted(&mut cluster), ["three"]);
 }
 
 #[test]

@@ -118,7 +118,7 @@ impl ListKeyHistory {
             };
             if last.and_then(|last| last.after.as_ref()).is_some_and(|now| !is_mergeable(now.head.kind)) {
                 say(
-                    "this type cannot be merged: add --into-db N for a copy of the old value, or --overwrite to replace the key\n",
+                    "this type cannot be merged: add --into-db N for a copy of the old value, or put --overwrite in place of --keep-after to replace the key\n",
                 );
             }
             if last

@@ -2,6 +2,7 @@
 
 pub(crate) mod policy;
 pub(crate) mod quota;
+pub(crate) mod replaced_passwords;
 pub(crate) mod search;
 pub(crate) mod shared;
 pub(crate) mod time_series;

@@ -11,6 +11,7 @@ use crate::eval::error::ViewError;
 use crate::eval::events::Events;
 use crate::eval::settings::policy::Policy;
 use crate::eval::settings::quota::{DatabaseQuotas, Quota};
+use crate::eval::settings::replaced_passwords::ReplacedPasswords;
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SEARCH_SETTINGS, SearchSetting};
 use crate::eval::settings::time_series::TimeSeriesDefaults;
 use crate::eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
@@ -47,8 +48,8 @@ pub struct Shared {
     pub time_series: TimeSeriesDefaults,
     /// Whether there may be an index for search.
     pub has_indexes: bool,
-    /// Whether CONFIG SET has ever removed the password of `default`.
-    pub has_removed_password: bool,
+    /// The passwords that `default` has lost.
+    pub replaced_passwords: ReplacedPasswords,
     /// The users, except `default` as long as nobody has changed it.
     pub users: Arc<Users>,
     /// How often users were changed.
@@ -63,7 +64,7 @@ impl Shared {
     /// The name of [`Shared::databases`].
     pub const DATABASES: &str = "databases";
 
-    /// The record of [`Shared::has_removed_password`].
+    /// The record that CONFIG SET has removed the password of `default`. Only nodes of 0.2.0 read it.
     pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
 
     /// Reads the stored settings. `before` are those of the last time.
@@ -85,7 +86,7 @@ impl Shared {
                 let _ = shared.set(name, &value);
             }
         }
-        shared.has_removed_password = view.get(&key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes()))?.is_some();
+        shared.replaced_passwords = ReplacedPasswords::read(view)?;
         shared.has_indexes = view.get(&catalog::COUNT_KEY)?.is_some();
         shared.user_changes = users::changes(view)?;
         shared.users = match (shared.user_changes, shared.databases) == (before.user_changes, before.databases) {
