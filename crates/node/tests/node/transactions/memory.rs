@@ -54,7 +54,7 @@ fn spilled_values_equal_those_that_are_built_in_memory() {
         "MULTI; COPY ah z; HDEL z f1; HSET z f2 new; COPY kt y; APPEND y !; GETRANGE y -9 -1; DEL y; EXEC",
         &format!("HMGET z {fields}"),
         &format!("MULTI; {}; SREM z m2; SORT z ALPHA; EXEC", script(&format!("{copy} redis.call('srem','z','m1')"))),
-        // The next command gets the generation of a script whose changes are dropped.
+        // The script's changes are too large, so what has spilled is discarded with the MULTI.
         &format!(
             "MULTI; {}; SUNIONSTORE z zs; EXEC",
             script(&format!("{copy} local m=('x'):rep(2^20) for i=1,80 do redis.call('publish','c',m) end"))
@@ -73,7 +73,11 @@ fn spilled_values_equal_those_that_are_built_in_memory() {
         fill(cluster);
         for (lines, expected) in requests.iter().zip(&expected) {
             let reply = run(cluster, 3, lines);
-            assert!(reply == *expected && !reply.starts_with('-'), "{lines:.99}: {reply:.200}, not {expected:.200}");
+            let error = reply.starts_with('-').then(|| &reply[..10]);
+            assert!(
+                reply == *expected && error == lines.contains("publish").then_some("-EXECABORT"),
+                "{lines:.99}: {reply:.200}, not {expected:.200}"
+            );
         }
         run(cluster, 3, "DEL z; SELECT 1; DEL k");
         cluster.until("no record is left", |cluster| user_records(cluster) == 0);
