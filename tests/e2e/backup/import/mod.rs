@@ -56,7 +56,9 @@ impl Import {
 
     fn start_with(args: &[&str], input: Stdio, cluster: &Cluster, scratch: &Scratch) -> Import {
         let nodes: Vec<String> = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
-        let mut command = Command::new(dstore_program());
+        // A signal that the tests ignore, as under `nohup`, would be ignored by the import too.
+        let mut command = Command::new("env");
+        command.arg("--default-signal").arg(dstore_program());
         command.arg("import").args(args).args(["--to", &nodes.join(",")]).arg("--work-dir").arg(scratch.path());
         Import::spawn(command, input, scratch)
     }
