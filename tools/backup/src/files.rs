@@ -135,7 +135,11 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     fn upload_once(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
         let is_stored = || self.read(name, bytes.len() as u64).is_ok_and(|stored| stored.as_deref() == Some(bytes));
         match self.append(name, bytes, warn) {
-            Err(StoreError::Io { .. }) if is_stored() => Ok(()),
+            Err(error @ StoreError::Io { .. }) => {
+                // The read may be refused too, and is repeated for a long time without a word.
+                warn(error.to_string());
+                if is_stored() { Ok(()) } else { Err(error) }
+            }
             result => result,
         }
     }
