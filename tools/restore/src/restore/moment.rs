@@ -57,7 +57,7 @@ impl FromStr for TimestampCutoff {
         let ms = Some(parse_datetime_ms(text)?)
             .filter(|ms| *ms < Stamp::MS_MAX && counter <= whole)
             .ok_or(TIME_SYNTAX_ERROR)?;
-        Ok(TimestampCutoff::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
+        Ok(TimestampCutoff::before(Stamp::from_u64(Stamp::ZERO.with_ms(ms).as_u64() + counter)))
     }
 }
 
