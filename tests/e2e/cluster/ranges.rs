@@ -134,7 +134,7 @@ fn a_check_compares_each_range_once_and_says_if_replicas_are_left_out() {
 fn a_check_prints_checksums_once_and_gives_up_without_a_majority() {
     let mut cluster = Plan::new("ranges-check-minority").start();
     cluster.kill(2);
-    let output = run_to_end(&mut cluster.check_command(), b"");
+    let output = run_to_end(cluster.check_command().arg("--allow-missing-replicas"), b"");
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success() && printed.matches("range 0 at entry").count() == 1, "{printed}");
     cluster.kill(1);

@@ -9,6 +9,7 @@ ADMIN = f"{HOST}:13425"
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 # Flags and names of other programs that pages mention without the program.
 FOREIGN = {"--cacert", "--cert", "--force-conflicts", "--functions-rdb", "--key", "--network", "--ulimit"}
+FOREIGN |= {"--set", "socket_timeout"}
 FOREIGN |= {"idle_timeout", "reconnect_attempts", "redis_exporter", "s_down", "slave_for", "total_system_memory"}
 # Keys of ~/.aws/config.
 FOREIGN |= {"ca_bundle", "credential_process", "credential_source", "endpoint_url", "role_arn", "source_profile"}

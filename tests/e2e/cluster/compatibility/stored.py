@@ -295,7 +295,8 @@ def check_backup(program, release, archive="backup.tar.xz"):
     [name] = [manifest.name for manifest in Path("backup/backups").iterdir()]
     assert name in program.run("backup list backup")
     # Valkey has no vector sets.
-    program.run("export backup dump.rdb --for", "redis" if "vectorset" in Path("all.jsonl").read_text() else "valkey")
+    target = "redis" if "vectorset" in Path("all.jsonl").read_text() else "valkey"
+    program.run(f"export backup dump.rdb --skip-stream-extras --for {target}")
     check_undo(program)
     restore("at-time", "until-a-time", "--to", Path("time").read_text()).kill()
     node = restore("all", "everything")
