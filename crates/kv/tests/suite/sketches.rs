@@ -177,7 +177,8 @@ fn sizes_beyond_the_limits_are_refused_before_anything_is_stored() {
         DUMP k => ERR reply exceeds
         BF.RESERVE steep 0.01 1 EXPANSION 32768 => OK
         CF.RESERVE full 4 BUCKETSIZE 1 EXPANSION 32768 => OK
-        CF.INSERT full ITEMS a a a a a a a a a => 1 1 1 1 1 -1",
+        CF.INSERT full ITEMS a a a a a a a a a => Filter is full
+        CF.COUNT full a => 0",
     );
 }
 
