@@ -155,7 +155,8 @@ class Program:
 
         def is_archived() -> bool:
             run(client, [("SET", "tick", 1, "PX", 1)])
-            return max(re.findall(r" to (\S+ \S+) UTC", self.run("backup", "list", "backup")), default="") > wanted
+            listed = self.run("backup", "list", "backup", "--allow-gap")
+            return max(re.findall(r" to (\S+ \S+) UTC", listed), default="") > wanted
 
         until("the archive is current", is_archived)
 
