@@ -230,8 +230,14 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
     let mut load = Load::new(4, 3);
     let server = node.start().unwrap();
     wait_for_spare_segment(&node.scratch.path().join("data"));
-    node.power.inject(Fault::WriteFails { nth: 60, errno: libc::ENOSPC }).unwrap();
-    load.write(server.address(), usize::MAX, || ()).unwrap();
+    // The disk stays full. A single failure might meet only the log's marker, which the node can do without.
+    let fail_writes = || {
+        while std::net::TcpStream::connect(server.address()).is_ok() {
+            node.power.inject(Fault::WriteFails { nth: 1, errno: libc::ENOSPC }).unwrap();
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    };
+    load.write(server.address(), 60, fail_writes).unwrap();
     let status = server.wait();
     assert_eq!(status.code(), Some(3));
     node.power.clear_faults().unwrap();
