@@ -117,7 +117,7 @@ fmt:
 	cargo fmt --all
 	scripts/lint --fix
 
-# The format comes first: it needs nothing installed. Clippy also compiles `tests/releases`, which guards the libraries' public items.
+# The format comes first: it needs nothing installed.
 # The server is checked alone too, as `make run` builds it: the rest of the workspace turns on more features of its dependencies.
 lint:
 	cargo fmt --all --check
