@@ -257,7 +257,7 @@ test-redis-suite: test-packages build
 	@scripts/redis-source $(SUITE_SOURCE)
 	cargo run $(CARGO_FLAGS) -p dstore-e2e --bin redis-suite -- $(SUITE_SOURCE) $(UNITS)
 
-# BullMQ, Sidekiq, Django and others; docs/manual/applications.md lists them.
+# BullMQ, Sidekiq, Django and others; docs/manual/clients.md lists them.
 test-applications: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq

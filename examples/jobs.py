@@ -2,7 +2,7 @@
 
     python3 examples/jobs.py 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 
-needs rq. It runs for about 12 seconds; kill a node meanwhile. docs/manual/applications.md explains it.
+needs rq. It runs for about 12 seconds; kill a node meanwhile. docs/manual/clients.md explains it.
 """
 
 import multiprocessing

@@ -2,7 +2,7 @@
 
     python3 examples/sessions.py 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 
-needs Flask-Session. It runs for about 12 seconds; kill a node meanwhile. docs/manual/applications.md explains it.
+needs Flask-Session. It runs for about 12 seconds; kill a node meanwhile. docs/manual/clients.md explains it.
 """
 
 import os

@@ -424,7 +424,7 @@ fn a_rule_that_names_the_command_of_a_tool_is_enough() {
 fn the_users_that_the_manual_gives_to_tools_may_run_their_commands() {
     for (page, start, requests) in [
         (include_str!("../../../docs/manual/backup.md"), "+ping +info", "KV.STAMP;KV.BACKUP NEXT"),
-        (include_str!("../../../docs/manual/browse.md"), "+@read +info", "KV.SIZES a b;FT._LIST;VCARD k;FT.SUGLEN k"),
+        (include_str!("../../../docs/manual/console.md"), "+@read +info", "KV.SIZES a b;FT._LIST;VCARD k;FT.SUGLEN k"),
         (
             include_str!("../../../docs/manual/export.md"),
             "+@read +@connection",

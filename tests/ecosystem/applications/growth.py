@@ -4,7 +4,7 @@
 
 The nodes have little memory, and otherwise the default settings. The applications check their own results. The exit
 code is 0 only if they lost nothing and the planner spread the data. The closing lines compare the nodes' processor
-time for a job with that on three nodes. docs/manual/applications.md explains the method.
+time for a job with that on three nodes. benches/scaling.md explains the method.
 """
 
 # The module `run` has no type annotations.

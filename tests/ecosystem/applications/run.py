@@ -3,7 +3,7 @@
     python3 tests/ecosystem/applications/run.py --dstore target/release/dstore --cache target/applications
 
 For each application, the leader is killed with SIGKILL in the middle and started again. The applications check their own results. The output is a
-table in Markdown; the exit code is 0 only if every application passed. docs/manual/applications.md explains the results.
+table in Markdown; the exit code is 0 only if every application passed. docs/manual/clients.md explains the results.
 """
 
 import argparse

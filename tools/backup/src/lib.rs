@@ -51,7 +51,7 @@
 //!
 //! A backup consists of *chunks*, files of about 1 MiB of records, and a *manifest* that lists them. A chunk is stored once, under the hash
 //! of its content. So a backup writes only the changed chunks, yet can be restored without any earlier backup. The manifest is written
-//! last, which makes the backup atomic. `docs/manual/backup.md` describes the files.
+//! last, which makes the backup atomic. `docs/reference/backups.md` describes the files.
 
 mod archive;
 mod archive_reporter;

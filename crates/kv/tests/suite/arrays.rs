@@ -208,5 +208,5 @@ fn arrays_wait_for_their_feature_level() {
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    run_examples(include_str!("../../../../docs/manual/arrays.md"));
+    run_examples("Arrays");
 }

@@ -354,12 +354,15 @@ fn a_command_ends_wherever_its_meter_runs_out() {
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    run_examples(include_str!("../../../../docs/manual/json.md"));
+    run_examples("JSON");
 }
 
-pub(crate) fn run_examples(page: &str) {
+/// Runs the examples below one heading of the manual's page on data types.
+pub(crate) fn run_examples(heading: &str) {
+    let mut sections = include_str!("../../../../docs/manual/data-types.md").split("\n## ");
+    let section = sections.find(|section| section.lines().next() == Some(heading)).unwrap();
     let store = &mut Store::new(1_000);
-    let examples: Vec<_> = page.split("\n> ").skip(1).map(|text| text.split("\n```").next().unwrap()).collect();
+    let examples: Vec<_> = section.split("\n> ").skip(1).map(|text| text.split("\n```").next().unwrap()).collect();
     assert!(examples.len() > 5);
     for (line, expected) in examples.iter().map(|example| example.split_once('\n').unwrap()) {
         let quoted = line.split('\'').zip([false, true].into_iter().cycle());

@@ -377,5 +377,5 @@ fn sketches_wait_for_their_feature_level() {
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    run_examples(include_str!("../../../../docs/manual/sketches.md"));
+    run_examples("Sketches");
 }

@@ -430,5 +430,5 @@ fn time_series_wait_for_their_feature_level() {
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    run_examples(include_str!("../../../../docs/manual/time-series.md"));
+    run_examples("Time series");
 }

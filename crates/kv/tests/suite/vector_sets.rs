@@ -331,5 +331,5 @@ fn vector_sets_wait_for_their_feature_level() {
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    run_examples(include_str!("../../../../docs/manual/vector-sets.md"));
+    run_examples("Vector sets");
 }

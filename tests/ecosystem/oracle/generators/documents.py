@@ -1,6 +1,6 @@
 """JSON documents, paths of both dialects, and all JSON commands. Some documents grow large enough for sub-records.
 
-It avoids the differences in docs/manual/json.md that would leave the two servers with different documents.
+It avoids the differences in docs/reference/data-types.md that would leave the two servers with different documents.
 """
 
 import json

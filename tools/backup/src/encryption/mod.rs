@@ -1,4 +1,4 @@
-//! Encryption of a backup store. `docs/manual/encrypted-backups.md` describes the format.
+//! Encryption of a backup store. `docs/reference/backups.md` describes the format.
 //!
 //! ```text
 //!  key file ──key──> BackupKey ──HKDF──┬──> Cipher ──> block ──> EncryptedBackend: every file but FORMAT
