@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use dstore_e2e::{connect, exchange};
-use dstore_testkit::cluster::write_secret;
+use dstore_e2e::{ask, connect, exchange};
+use dstore_testkit::cluster::{Plan, write_secret};
 use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run_to_end, wait_for_spare_segment};
 use dstore_testkit::scratch::Scratch;
@@ -120,6 +120,17 @@ fn a_node_listens_on_host_names() {
     let server = Dstore::on(&scratch.path().join("data")).flags(&SMALL).flags(&flags).start(&scratch).unwrap();
     assert!(server.address().ip().is_loopback());
     assert_eq!(exchange(server.address(), b"PING\r\nQUIT\r\n"), "+PONG\r\n+OK\r\n");
+}
+
+#[test]
+fn the_status_is_shown_to_a_user_right_after_the_quorum_is_lost() {
+    let mut cluster = Plan::new("status").in_memory().start();
+    let leader = cluster.leader();
+    ask(&cluster, leader, &["ACL", "SETUSER", "ann", "on", ">pw", "+@all"]);
+    cluster.others(leader).into_iter().for_each(|node| cluster.pause(node));
+    let url = format!("redis://ann:pw@{}", cluster.address(leader));
+    let output = run_to_end(Command::new(dstore_program()).args(["cluster", "status", "--connect", &url]), b"");
+    assert!(!output.status.success() && said(&output).contains("no quorum"), "{}", said(&output));
 }
 
 fn said(output: &Output) -> String {

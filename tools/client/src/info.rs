@@ -13,6 +13,9 @@ use crate::access::{Credentials, ignore_loading_error};
 use crate::backups::BackupSummary;
 use crate::gaps::ArchiveGaps;
 
+/// A node that has just lost its quorum answers AUTH after its request timeout, which is 5 seconds by default.
+const LOG_IN_WAIT: Duration = Duration::from_secs(8);
+
 /// One node's parsed reply to INFO.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct NodeInfo {
@@ -142,6 +145,11 @@ impl NodeInfo {
     /// The server times out, rejects the password, or is not a dstore node.
     pub fn fetch(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
         let mut client = credentials.connect(address, timeout)?;
+        if credentials.login.password.is_some() {
+            // RESET needs no password, and shows that the node runs. Then its answer to AUTH is worth a longer wait.
+            client.call(&["RESET"])?;
+            client.set_reply_timeout(timeout + LOG_IN_WAIT)?;
+        }
         credentials.log_in(&mut client).or_else(ignore_loading_error)?;
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
             let raft = client.call_text(&["INFO", "raft", "placement"])?;

@@ -153,6 +153,15 @@ impl Client {
         Client { stream: Box::new(RetryOnInterrupt(stream)), decoder, input: BytesMut::new(), output: Vec::new() }
     }
 
+    /// Sets how long each further reply may take.
+    ///
+    /// # Errors
+    ///
+    /// The operating system rejects the timeout.
+    pub fn set_reply_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.stream.set_read_timeout(timeout)
+    }
+
     /// Authenticates, if there is a password.
     ///
     /// # Errors

@@ -20,6 +20,8 @@ pub struct RecoveryAdvice {
     pub silent_nodes: Vec<String>,
     /// The addresses of the nodes that answer, and have a copy of a range without a quorum.
     pub survivors: Vec<String>,
+    /// The addresses of the nodes that do not vote, because their data directory is a copy that not all nodes have vouched for.
+    pub copied_nodes: Vec<String>,
     /// The ranges of which no node that answers has a copy.
     pub ranges_without_copy: Vec<u64>,
     /// The number of the second site's nodes that are down.
@@ -61,9 +63,11 @@ impl RecoveryAdvice {
         );
         let mut survivors = Vec::from_iter(survivors.map(|node| node.address.clone()));
         survivors.sort();
+        let copied = answering.iter().filter(|node| node.info.as_ref().is_some_and(|info| info.is_unconfirmed_copy));
         Some(RecoveryAdvice {
             silent_nodes,
             survivors,
+            copied_nodes: copied.map(|node| node.address.clone()).collect(),
             ranges_without_copy: without_copy.copied().collect(),
             far_nodes_down: site.map_or(0, |site| site.nodes_down),
             complete_before_ms: lag_s
@@ -92,6 +96,14 @@ impl RecoveryAdvice {
                 writeln!(text, "the second site has all writes from before {} UTC; it may lack later ones", time(ms));
         }
         text += "if you can bring the other nodes back, nothing is lost; if they are only cut off from here, they may still serve\n";
+        if !self.copied_nodes.is_empty() {
+            let _ = writeln!(
+                text,
+                "the data directory of {} is a copy, so it does not vote without them; if that copy was made after the node had last \
+                 stopped, delete the file COPIED in it: that may give a quorum, and loses nothing",
+                self.copied_nodes.join(", ")
+            );
+        }
         text + "if they are lost for good, " + &self.format_command()
     }
 

@@ -251,6 +251,9 @@ fn an_outage_leads_to_the_surviving_copy_and_to_a_command_that_can_be_pasted() {
     );
     assert_eq!((advice.survivors, advice.ranges_without_copy), (vec!["h3:7001".to_owned()], vec![3]));
     assert_eq!(advice.complete_before_ms, Some(96_000));
+    assert!(!advise(&asked).format_report().contains("COPIED"));
+    asked[2].answer.as_mut().unwrap().is_unconfirmed_copy = true;
+    assert!(advise(&asked).format_report().contains("the data directory of h3:7001 is a copy"));
 
     let overview = asked[2].answer.as_mut().unwrap().placement.as_mut().unwrap();
     overview.far_lag.as_mut().unwrap().is_lower_bound = true;
