@@ -12,7 +12,7 @@ use crate::commands::{config, connection, server};
 use crate::env::Env;
 use crate::pubsub::Topic;
 use crate::reply::{OrError, error_text, fail};
-use crate::tracking::check_prefixes;
+use crate::tracking::{check_prefix_count, check_prefixes};
 
 /// Maximum size of the [reports](is_report) of one transaction. Also bounds the time for them.
 pub(super) const REPORT_BYTES_MAX: usize = 8 << 20;
@@ -45,6 +45,11 @@ impl Gateway {
             self.check_command(env, spec, args)?;
             reports.extend(is_report(spec).then(|| Command::new(spec, args.clone(), session.client.db)));
         }
+        let tracking = multi.commands().iter().filter(|(spec, _)| spec.id == CommandId::ClientTracking);
+        let added = tracking.flat_map(|(_, args)| args).filter(|arg| arg.eq_ignore_ascii_case(b"PREFIX")).count();
+        if added > 0 {
+            check_prefix_count(self.tracking.prefix_count(id) + added)?;
+        }
         if self.cursors.lacks_queued_rows(session) { fail(LARGE_CURSOR) } else { Ok(reports) }
     }
 
@@ -60,6 +65,10 @@ impl Gateway {
             CommandId::ClientTracking => check_prefixes(&args[2..], limits),
             CommandId::ClientSetName | CommandId::ClientSetInfo => {
                 args[2..].iter().try_for_each(|name| connection::check_name_size(name, "a client's name"))
+            }
+            CommandId::Hello => {
+                let mut names = args.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"SETNAME"));
+                names.try_for_each(|pair| connection::check_name_size(&pair[1], "a client's name"))
             }
             CommandId::ConfigSet => match config::set(env, &self.settings, &self.auth, &args[2..], true) {
                 Err(error) if config::is_unsupported(&error) => Err(error),

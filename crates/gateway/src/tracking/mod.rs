@@ -31,7 +31,7 @@ use dstore_wire::{Command, Done, Item, Origin, PerSession, SessionId, Touched, T
 use self::keys::TrackedKeys;
 use self::moves::BlockedMoves;
 use self::options::Options;
-pub(crate) use self::options::redirect_of;
+pub(crate) use self::options::{check_prefix_count, redirect_of};
 use self::redirects::{Delivery, Redirects};
 use self::scripts::{Reads, RunningScripts};
 use crate::output::{Outbox, Output};
@@ -375,6 +375,10 @@ impl Tracking {
     /// A session is gone that other nodes may redirect to.
     pub(crate) fn remove_listener(&mut self, id: SessionId) {
         self.redirects.remove_listener(id);
+    }
+
+    pub(crate) fn prefix_count(&self, id: SessionId) -> usize {
+        self.clients.get(id).and_then(|options| options.prefixes.as_ref()).map_or(0, Vec::len)
     }
 
     pub(crate) fn is_on(&self, id: SessionId) -> bool {

@@ -37,6 +37,14 @@ pub(crate) fn redirect_of(args: &[Bytes]) -> Option<i64> {
     Options::parse(options, None, |_| true).ok()?.redirect
 }
 
+/// Refuses more prefixes than one client may have.
+pub(crate) fn check_prefix_count(count: usize) -> OrError<()> {
+    if count > PREFIXES_MAX {
+        return fail(format!("ERR too many prefixes: a client may have {PREFIXES_MAX}"));
+    }
+    Ok(())
+}
+
 impl Options {
     /// Parses the options after `CLIENT TRACKING ON`.
     pub(super) fn parse(args: &[Bytes], before: Option<&Options>, exists: impl Fn(i64) -> bool) -> OrError<Options> {
@@ -94,9 +102,7 @@ impl Options {
                 prefixes.push(Bytes::new());
             }
             let known = before.and_then(|before| before.prefixes.clone()).unwrap_or_default();
-            if known.len() + prefixes.len() > PREFIXES_MAX {
-                return fail(format!("ERR too many prefixes: a client may have {PREFIXES_MAX}"));
-            }
+            check_prefix_count(known.len() + prefixes.len())?;
             tracking.prefixes = Some(joined(known, prefixes)?);
         }
         Ok(tracking)

@@ -46,6 +46,8 @@ own_errors! {
     KeySize => "ERR key exceeds maximum allowed size (key-bytes-max)",
     /// The size of a value, where Redis allows more: see `Stop::value_too_long`.
     ValueSize => STRING_TOO_LONG,
+    /// The size of all fields of a stream's entry.
+    EntrySize => "ERR Elements are too large to be stored",
     /// The size of a reply.
     ReplySize => "ERR reply exceeds maximum allowed size (reply-bytes-max)",
     /// The size of a pattern, or of the name of a channel.

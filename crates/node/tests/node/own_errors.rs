@@ -82,6 +82,9 @@ fn case_of(error: OwnError) -> Case {
         OwnError::TimeAhead => fails("SET k v EX 10").with(|it| it.limits.commands.time_ahead_ms_max = 0),
         OwnError::KeySize => fails(&format!("SET {} v", long(65 << 10))),
         OwnError::ValueSize => fails("SETBIT k 4000000000 1"),
+        OwnError::EntrySize => {
+            fails(&format!("XADD k * a {0} b {0}", long(600))).with(|it| it.limits.commands.value_bytes_max = 1000)
+        }
         OwnError::ReplySize => {
             fails("LRANGE k 0 -1").after(&format!("RPUSH k{}", " a".repeat(100))).with(small_replies)
         }
@@ -267,9 +270,10 @@ fn a_limit_of_a_command_that_the_node_answers_discards_its_multi() {
     driver.settle(client, "SET keep 1");
     let long = "x".repeat(2000);
     let with_long_names = ["PUBLISH @ message", "SUBSCRIBE @", "CLIENT SETNAME @", "CLIENT TRACKING ON BCAST PREFIX @"];
-    for line in
-        with_long_names.into_iter().chain(["DEBUG SLEEP 0", "REPLICAOF localhost 1", "CONFIG SET activedefrag yes"])
-    {
+    let prefixes = String::from_iter((1000..=2000).map(|number| format!(" PREFIX {number}")));
+    let many_prefixes = format!("CLIENT TRACKING ON BCAST{prefixes}");
+    let unsupported = ["DEBUG SLEEP 0", "REPLICAOF localhost 1", "CONFIG SET activedefrag yes"];
+    for line in with_long_names.into_iter().chain(["HELLO 2 SETNAME @", &many_prefixes]).chain(unsupported) {
         for request in ["MULTI", &line.replace('@', &long), "DEL keep"] {
             driver.settle(client, request);
         }

@@ -13,6 +13,7 @@ use super::{Stream, count_of, id_of};
 use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 
 /// Default limit of removed entries for a trim with `~`.
@@ -172,9 +173,7 @@ pub(crate) fn xadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     } else {
         id?
     };
-    if fields.iter().map(Bytes::len).sum::<usize>() > evaluation.context.limits.value_bytes_max {
-        return Err(Stop::error("ERR Elements are too large to be stored"));
-    }
+    check_entry_size(&evaluation.context.limits, &fields)?;
     stream.add(evaluation, id, fields)?;
     if options.trim(&mut stream)? > 0 {
         ["xadd", "xtrim"].into_iter().for_each(|event| evaluation.tell(&stream.slot, b't', event, []));
@@ -212,4 +211,13 @@ pub(crate) fn xtrim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         stream.store_unchanged(evaluation)?;
     }
     Ok(count_of(removed))
+}
+
+/// Refuses an entry whose fields together exceed the limit for a value.
+pub(super) fn check_entry_size(limits: &Limits, fields: &[Bytes]) -> Result<(), Stop> {
+    let bytes: usize = fields.iter().map(Bytes::len).sum();
+    if bytes > limits.value_bytes_max {
+        return Err(Stop::own(OwnError::EntrySize, OwnError::EntrySize.text()));
+    }
+    Ok(())
 }

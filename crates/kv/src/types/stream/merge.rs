@@ -9,6 +9,7 @@ use dstore_call::ArgumentReader;
 use dstore_rdb::StreamId;
 use dstore_resp::Reply;
 
+use super::add::check_entry_size;
 use super::groups::Group;
 use super::ids::{MAX, MIN, next, parse};
 use super::insert::fields_of;
@@ -148,9 +149,7 @@ fn merge_entry<'a>(
     entry: &OlderEntry<'_>,
 ) -> Result<Reply, Stop> {
     let reply = |added, pending| Reply::Array(vec![count_of(added), count_of(pending)]);
-    if entry.fields.iter().map(Bytes::len).sum::<usize>() > evaluation.context.limits.value_bytes_max {
-        return Err(Stop::error("ERR Elements are too large to be stored"));
-    }
+    check_entry_size(&evaluation.context.limits, &entry.fields)?;
     let Some(id) = entry.free_id(&stream)? else { return Ok(reply(0, 0)) };
     stream.set_up(evaluation)?;
     stream.insert(evaluation, id, entry.fields)?;
