@@ -92,6 +92,9 @@ pub struct Heard {
     /// How often users were changed, as of the users that the sender obeys; 0 if this is not about users.
     #[prost(uint64, tag = "3")]
     pub user_changes: u64,
+    /// Whether the sender's settings have a password; false if this is not about users.
+    #[prost(bool, tag = "4")]
+    pub has_password: bool,
 }
 
 /// Messages for clients, in order.

@@ -1,11 +1,11 @@
-//! A client that pauses gets its replies, over real sockets.
+//! A client that pauses gets its replies, and one that waits delays no other, over real sockets.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
 use std::time::Duration;
 
 use dstore_e2e::ask;
-use dstore_testkit::client::{Client, Reply};
+use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::process::{PATIENCE, STEADY};
 
@@ -38,5 +38,25 @@ fn a_pipeline_at_a_follower_survives_a_pause_beyond_the_request_timeout() {
         client.send(b"rge\r\nEXEC\r\n").unwrap();
         let [_, _, exec] = [(); 3].map(|()| client.receive().unwrap());
         assert_eq!(exec, Reply::Array(vec![Reply::Integer(100_000)]));
+    }
+}
+
+#[test]
+fn large_requests_that_wait_hold_back_no_other_client() {
+    for threads in ["0", "2"] {
+        let flags = ["--inflight-bytes-max", "1MiB", "--io-threads", threads];
+        let cluster = Plan::new("greedy").nodes(1).in_memory().flags(&flags).start();
+        let [mut greedy, mut other] = [(); 2].map(|()| Client::connect(cluster.address(0), PATIENCE).unwrap());
+        let keys = Vec::from_iter((0..2000).map(|number| format!("{number:01000}")));
+        let words = ["BLPOP"].into_iter().chain(keys.iter().map(String::as_str)).chain(["0"]);
+        let mut request = Vec::new();
+        pack(&mut request, &Vec::from_iter(words.map(str::as_bytes)));
+        greedy.send(&request).unwrap();
+        cluster.wait("the wait", |cluster| (cluster.info(0, "clients", "blocked_clients")? == "1").then_some(()));
+        for count in 1..=3 {
+            assert_eq!(other.call(&[b"INCR", b"n"]).unwrap(), Reply::Integer(count));
+        }
+        assert_eq!(other.call(&[b"RPUSH", keys[7].as_bytes(), b"job"]).unwrap(), Reply::Integer(1));
+        assert!(matches!(greedy.receive().unwrap(), Reply::Array(_)));
     }
 }

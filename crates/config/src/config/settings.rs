@@ -103,7 +103,7 @@ settings! {
     #[arg(long, value_name = "SIZE")]
     output_bytes_high_water: ByteSize => usize, default mib(1), within ByteSize(16 << 10)..=mib(1024);
 
-    /// No further requests are read while more writes than this, of all clients together, are in flight. [default: 64MiB]
+    /// While the unanswered requests of all clients exceed this, each client can have only one. [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     inflight_bytes_max: ByteSize => usize, default mib(64), within mib(1)..=tib(1);
 

@@ -14,8 +14,9 @@ use dstore_net::{
     Address, Application, ConnectionConfig, ConnectionId, ListenOptions, ListenerConfig, ListenerId, Net, Protocol,
     TlsServer,
 };
-use dstore_node::{ReplyBudget, SessionId, Traffic};
+use dstore_node::{Node, ReplyBudget, SessionId, Traffic};
 use dstore_resp::{LINE_BYTES_MAX, ProtocolVersion, Reply};
+use dstore_storage::Engine;
 
 use self::budget::Budget;
 pub(crate) use self::budget::{Census, STEP, STUCK_AFTER, Share};
@@ -211,9 +212,10 @@ impl Clients {
         !self.throttled.is_empty()
     }
 
-    /// Resumes the throttled clients, except those that the core has paused too.
-    pub(crate) fn unthrottle(&mut self, net: &mut Net<impl Application>, is_paused: impl Fn(SessionId) -> bool) {
-        self.throttled.drain(..).filter(|(_, session)| !is_paused(*session)).for_each(|(id, _)| net.resume(id));
+    /// Resumes the clients that `node` no longer throttles, except those that it has paused too.
+    pub(crate) fn unthrottle(&mut self, net: &mut Net<impl Application>, node: &Node<impl Engine>) {
+        let released = self.throttled.extract_if(.., |(_, session)| !node.throttles(*session));
+        released.filter(|(_, session)| !node.is_paused(*session)).for_each(|(id, _)| net.resume(id));
     }
 
     /// Whether the memory of clients must be counted. Called after each turn with the number of its requests.

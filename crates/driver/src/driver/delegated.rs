@@ -135,7 +135,7 @@ impl<P: Platform> Driver<P> {
                 }
                 Input::End => self.drive(net, |node| node.end_of_input(session)),
             }
-            if self.node.is_congested() {
+            if self.node.throttles(session) {
                 self.io.throttle(key);
             }
         }
@@ -149,9 +149,7 @@ impl<P: Platform> Driver<P> {
             self.io.remove(key).into_iter().for_each(|session| self.close_session(net, session));
             self.limit_sockets(net);
         }
-        if !self.node.is_congested() {
-            self.io.unthrottle();
-        }
+        self.io.unthrottle(|session| self.node.throttles(session));
     }
 }
 

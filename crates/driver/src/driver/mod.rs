@@ -625,8 +625,8 @@ impl<P: Platform> Application for Driver<P> {
         if self.io.are_used() {
             self.end_turn_of_threads(net);
         }
-        if self.clients.has_throttled() && !self.node.is_congested() {
-            self.clients.unthrottle(net, |session| self.node.is_paused(session));
+        if self.clients.has_throttled() {
+            self.clients.unthrottle(net, &self.node);
             #[cfg(feature = "planted")]
             for (session, request) in self.planted.take_requests() {
                 if self.clients.connection(session).is_some() {

@@ -136,7 +136,7 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         {
             lift_limits(cx.net, cx.id(), limits);
         }
-        if driver.node.is_congested() {
+        if driver.node.throttles(session) {
             driver.clients.throttle(cx.net, cx.id(), session);
             #[cfg(feature = "planted")]
             driver.planted.keep_request(session, copy);

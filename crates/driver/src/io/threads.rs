@@ -219,9 +219,13 @@ impl IoThreads {
         self.throttled.push(key);
     }
 
-    pub(crate) fn unthrottle(&mut self) {
+    /// Lets the throttled clients go on, except those that `stays` names.
+    pub(crate) fn unthrottle(&mut self, stays: impl Fn(SessionId) -> bool) {
         for key in std::mem::take(&mut self.throttled) {
-            if let Some(proxy) = self.proxies.get_mut(key) {
+            let Some(proxy) = self.proxies.get_mut(key) else { continue };
+            if proxy.session.is_some_and(&stays) {
+                self.throttled.push(key);
+            } else {
                 proxy.is_throttled = false;
                 self.enqueue(key);
             }

@@ -16,6 +16,7 @@ use dstore_resp::{CommandId, CommandSpec, DatabaseCount};
 use dstore_wire::SessionId;
 
 use super::certificate::certified_user;
+use super::confirmation::reaches_no_leader;
 use super::{Auth, brings_password};
 use crate::env::Env;
 use crate::session::{Login, Session, Sessions};
@@ -147,7 +148,8 @@ impl Auth {
             // After an error, the requests behind it would run in the wrong database.
             return wait_until(deadline, Gate::Close(DATABASES_NOT_CONFIRMED));
         }
-        if spec.id == CommandId::Quit || !(*is_provisional || self.is_guarded || self.is_outdated()) {
+        let is_new = *is_provisional || (self.may_have_slipped_in(session) && reaches_no_leader(spec, args));
+        if spec.id == CommandId::Quit || !(is_new || self.is_guarded || self.is_outdated()) {
             return Gate::Open;
         }
         if credentials.is_some() && !session.is_authenticated() {
@@ -203,10 +205,15 @@ impl Auth {
         denied
     }
 
+    /// Whether a session has come in after the users were last confirmed.
+    pub(super) fn may_have_slipped_in(&self, session: &Session) -> bool {
+        session.login.at > self.currency.certain_at()
+    }
+
     /// Whether a session may have come in after the change of users that has just arrived, and would not get in now.
     pub(super) fn has_slipped_in(&self, session: &Session, settings: &Settings) -> bool {
         session.is_authenticated()
-            && session.login.at > self.currency.certain_at()
+            && self.may_have_slipped_in(session)
             && (self.denies(&session.client.address, settings) || !would_get_in(&self.users, session))
     }
 

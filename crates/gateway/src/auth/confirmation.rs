@@ -3,7 +3,7 @@
 //! A range refuses commands that were admitted by older users. Nobody does that for AUTH, PUBLISH, CLIENT KILL and the other commands that
 //! a node answers alone. So the node first asks a leader, after the request has arrived. All waiting requests share one question.
 //!
-//! While the cluster has no password and no users, only logins and changes of users wait.
+//! While the cluster has no password and no users, only logins, changes of users, and clients that have just connected wait.
 
 use std::time::Duration;
 
@@ -30,10 +30,11 @@ impl Auth {
         (spec, args): (&CommandSpec, &[Bytes]),
         out: &mut Outbox,
     ) -> Gate {
+        let is_checked = self.is_guarded || self.may_have_slipped_in(session);
         let must_wait = |spec: &CommandSpec, args: &[Bytes]| {
             brings_password(spec.id, args)
                 || changes_access(spec, args)
-                || (self.is_guarded && reaches_no_leader(spec, args))
+                || (is_checked && reaches_no_leader(spec, args))
         };
         let now = env.now.mono;
         if session.client.is_internal || !runs_any(session, spec, args, must_wait) || self.is_in_doubt(now) {
@@ -59,6 +60,21 @@ impl Auth {
         } else {
             Gate::Refuse(if brings_password(spec.id, args) { CANNOT_LOG_IN } else { NOT_CONFIRMED })
         }
+    }
+
+    /// Asks for a confirmation of the users, on behalf of output that nobody has requested. Returns the number for [`Auth::has_confirmed`].
+    pub(crate) fn want_confirmation(&mut self) -> u64 {
+        if self.is_guarded { self.currency.want_answer() } else { 0 }
+    }
+
+    /// Whether every change of users that was acknowledged before this question is in force here.
+    pub(crate) fn has_confirmed(&self, question: u64) -> bool {
+        self.currency.has_answer_to(question)
+    }
+
+    /// Whether another node has told of a change of users that is not in force here.
+    pub(crate) fn has_heard_of_newer_users(&self) -> bool {
+        self.currency.has_heard_of_more(self.version.unwrap_or(0))
     }
 
     /// The sessions whose question has been answered.
@@ -93,7 +109,7 @@ fn changes_access(spec: &CommandSpec, args: &[Bytes]) -> bool {
 }
 
 /// Whether no leader checks the users for a command, although it shows or changes more than the status or its own connection.
-fn reaches_no_leader(spec: &CommandSpec, args: &[Bytes]) -> bool {
+pub(super) fn reaches_no_leader(spec: &CommandSpec, args: &[Bytes]) -> bool {
     use CommandId as Id;
     match spec.id {
         // Feeds are read without validation.

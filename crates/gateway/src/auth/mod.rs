@@ -85,6 +85,8 @@ pub(crate) struct Auth {
     strangers: BTreeMap<SessionId, Time>,
     /// The version on each connected node.
     peer_versions: BTreeMap<NodeId, u64>,
+    /// The connected nodes whose settings have a password.
+    peers_with_password: BTreeSet<NodeId>,
     /// Replies to changes of users, each with the version that must be in force first.
     unconfirmed: BTreeMap<SessionId, (Reply, u64)>,
     /// Whether protected mode is in force: only trusted clients may connect.
@@ -117,6 +119,7 @@ impl Auth {
             outdated: BTreeSet::new(),
             strangers: BTreeMap::new(),
             peer_versions: BTreeMap::new(),
+            peers_with_password: BTreeSet::new(),
             unconfirmed: BTreeMap::new(),
             is_protected: false,
             backoff: Backoff::default(),
@@ -158,6 +161,11 @@ impl Auth {
     /// The password in this node's settings.
     pub(crate) fn initial_password(&self) -> Option<PasswordHash> {
         self.password.hash()
+    }
+
+    /// Whether this node or a connected one has a password in its settings, and would store it again if `default` were open.
+    pub(crate) fn is_password_configured(&self) -> bool {
+        self.password.hash().is_some() || !self.peers_with_password.is_empty()
     }
 
     /// The node's file has a new password, which counts here at once. Clients that are logged in stay.
@@ -394,6 +402,7 @@ impl Auth {
     /// The connection to a node is up or down.
     pub(crate) fn handle_link(&mut self, now: Time, node: NodeId, is_up: bool, out: &mut Outbox) {
         self.peer_versions.remove(&node);
+        self.peers_with_password.remove(&node);
         if is_up {
             self.peer_versions.insert(node, 0);
             self.send_version(node, out);
@@ -403,10 +412,13 @@ impl Auth {
     }
 
     pub(crate) fn send_version(&self, node: NodeId, out: &mut Outbox) {
-        out.send(node, HEARD.number, &Heard { user_changes: self.version.unwrap_or(0), ..Heard::default() });
+        let (user_changes, has_password) = (self.version.unwrap_or(0), self.password.hash().is_some());
+        out.send(node, HEARD.number, &Heard { user_changes, has_password, ..Heard::default() });
     }
 
-    pub(crate) fn handle_version(&mut self, now: Time, node: NodeId, version: u64) {
+    pub(crate) fn handle_heard(&mut self, now: Time, node: NodeId, heard: &Heard) {
+        let version = heard.user_changes;
+        self.peers_with_password.extend(heard.has_password.then_some(node));
         self.peer_versions.entry(node).and_modify(|known| *known = version.max(*known));
         if self.version.is_some_and(|own| own < version) {
             self.currency.handle_rumor(now, version);

@@ -20,7 +20,7 @@ const ALONE: &str = "it cannot be set together with other settings of the whole 
 const NOT_IN_BLOCK: &str = "it holds for the whole cluster, and cannot be set inside a transaction";
 
 const IMMUTABLE: &str = "can't set immutable config";
-const HAS_OWN_PASSWORD: &str = "this node's settings have a password; remove it from the settings of all nodes first";
+const HAS_PASSWORD: &str = "a node's settings have a password; remove it from the settings of all nodes first";
 
 fn failed(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
@@ -85,8 +85,8 @@ pub(crate) fn set(
             stored.push((name, pair[1].clone()));
         } else if let Some(checked) = config.set(&name, &pair[1]) {
             checked.map_err(|why| failed(&name, &why))?;
-        } else if name == "requirepass" && pair[1].is_empty() && auth.initial_password().is_some() {
-            return Err(failed(&name, HAS_OWN_PASSWORD));
+        } else if name == "requirepass" && pair[1].is_empty() && auth.is_password_configured() {
+            return Err(failed(&name, HAS_PASSWORD));
         } else if name == "requirepass" && (has_password || !pair[1].is_empty()) {
             stored.push((name, pair[1].clone()));
         } else if !current.as_bytes().eq_ignore_ascii_case(&pair[1]) {

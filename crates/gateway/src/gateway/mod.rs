@@ -287,6 +287,7 @@ impl Gateway {
         let now = env.now.mono;
         self.load_users(env);
         self.store_password(env);
+        self.release_monitor_lines();
         for id in self.auth.take_waiting(now).into_iter().chain(self.auth.take_confirmed()) {
             if self.sessions.is_blocked_by(id, &Blocked::UsersUnknown) {
                 self.wake(env, id);
@@ -423,7 +424,7 @@ impl Gateway {
         } else if method == HEARD.number {
             Heard::decode(body).map(|heard| {
                 self.pubsub.handle_heard(now, node, &heard);
-                self.auth.handle_version(now, node, heard.user_changes);
+                self.auth.handle_heard(now, node, &heard);
             })
         } else if method == PUBLISHED.number {
             Published::decode(body).map(|messages| self.receive_messages(node, messages))
@@ -496,9 +497,16 @@ impl Gateway {
         self.abort(subscribing);
     }
 
-    fn tell_monitors(&mut self, line: &Bytes) {
-        let slow = self.monitors.send(line, &self.sessions, &mut self.out);
-        self.abort(slow);
+    fn tell_monitors(&mut self, line: Bytes) {
+        if !self.monitors.is_empty() {
+            self.monitors.hold(self.auth.want_confirmation(), line);
+            self.release_monitor_lines();
+        }
+    }
+
+    fn release_monitor_lines(&mut self) {
+        let behind = self.monitors.release(&self.auth, &self.sessions, &mut self.out);
+        self.abort(behind);
     }
 
     fn client_view(&self) -> Clients<'_> {
@@ -514,6 +522,11 @@ impl Gateway {
     /// Whether nothing more is read from the client for now: too many of its requests wait.
     pub fn is_paused(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|session| !session.is_reading())
+    }
+
+    /// Whether a request of the client is unanswered.
+    pub fn owes_replies(&self, id: SessionId) -> bool {
+        self.sessions.get(id).is_some_and(|session| session.replies_owed() > 0 || session.has_backlog())
     }
 
     /// Whether CLIENT PAUSE is in force, which promises that the data does not change.

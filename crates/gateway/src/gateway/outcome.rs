@@ -19,7 +19,7 @@ use crate::commands::config;
 use crate::env::Env;
 use crate::erasures::Erasures;
 use crate::reply::{WRONG_OUTCOME, error_text};
-use crate::session::{Blocked, Expects, Pending, Ready, Session, Wait};
+use crate::session::{Blocked, Expects, Invalidation, Pending, Ready, Session, Wait};
 use crate::tracking::Invalidations;
 
 const SETTING_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -307,7 +307,11 @@ impl Gateway {
     /// Sends invalidations behind the replies still owed. A client that waits for data gets them at once; and again
     /// behind its reply, if that may bring a copy of a key that is no longer tracked.
     pub(super) fn invalidate(&mut self, invalidations: Invalidations) {
-        for (id, keys) in invalidations {
+        for (id, mut keys) in invalidations {
+            // Newer users may no longer let the client see these names.
+            if matches!(keys, Invalidation::Prefixed(..)) && self.auth.has_heard_of_newer_users() {
+                keys = Invalidation::All;
+            }
             let Some(session) = self.sessions.get_mut(id) else { continue };
             let (is_owed, blocking) = (session.replies_owed() > 0, self.dispatcher.sender.blocking_command(id));
             if is_owed && blocking.is_none_or(|command| !command.spec.writes()) {

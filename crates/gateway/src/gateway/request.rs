@@ -416,7 +416,7 @@ impl Gateway {
             let shown = redacted(spec.id, args);
             let socket = client.address.socket().map(|path| format!("unix:{path}"));
             let from = socket.as_ref().unwrap_or(&client.address.remote);
-            self.tell_monitors(&monitor::line(now, *db, from, shown.as_deref().unwrap_or(args)));
+            self.tell_monitors(monitor::line(now, *db, from, shown.as_deref().unwrap_or(args)));
         }
     }
 

@@ -44,7 +44,7 @@ impl Gateway {
         }
         for (db, args) in &called.shown {
             let shown = CommandSpec::find(args).and_then(|spec| redacted(spec.id, args));
-            self.tell_monitors(&monitor::line(now, *db, "lua", shown.as_deref().unwrap_or(args)));
+            self.tell_monitors(monitor::line(now, *db, "lua", shown.as_deref().unwrap_or(args)));
         }
         for (level, line) in &called.logged {
             match level {

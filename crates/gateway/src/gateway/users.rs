@@ -40,6 +40,7 @@ impl Gateway {
         if env.node.user_changes() > self.auth.version() {
             let expelled = self.auth.load(env, &self.settings, &mut self.sessions, &self.pubsub);
             self.abort(expelled);
+            self.abort(self.monitors.without_right(&self.sessions));
             self.cancel_password_change();
             let version = self.auth.version().unwrap_or(0);
             self.dispatcher.sender.set_users_version(env.now.mono, version);

@@ -152,15 +152,23 @@ impl<E: Engine> Node<E> {
         requests >= crate::group_commit::TURN_REQUESTS_MAX
     }
 
-    /// Whether so many bytes are in flight that no further requests should be read for now.
-    pub fn is_congested(&self) -> bool {
-        self.ranges.is_congested() || self.gateway.waiting_bytes() > self.ranges.resources().limits.inflight_bytes_max
+    /// Whether the driver should read no further request of this client for now.
+    ///
+    /// A log or engine that lags holds back everybody, and soon catches up. Unanswered requests may wait for long, so they hold back only
+    /// the clients that have some. Each other client can add one request, as it could at the end of the congestion.
+    #[inline]
+    pub fn throttles(&self, id: SessionId) -> bool {
+        self.ranges.is_congested() || (self.has_too_many_unanswered() && self.gateway.owes_replies(id))
+    }
+
+    fn has_too_many_unanswered(&self) -> bool {
+        self.gateway.waiting_bytes() > self.ranges.resources().limits.inflight_bytes_max
     }
 
     /// Whether the leaders on this node take no further work. With cuts, the gateway's requests do not count: they may wait for another
     /// leader, whose own wait for this one.
     pub(super) fn are_leaders_congested(&self) -> bool {
-        if self.ranges.key_space().has_split() { self.ranges.is_congested() } else { self.is_congested() }
+        self.ranges.is_congested() || (!self.ranges.key_space().has_split() && self.has_too_many_unanswered())
     }
 
     /// The memory of replies.

@@ -311,13 +311,13 @@ fn too_many_writes_in_flight_are_reported_and_so_is_their_end() {
     let client = driver.connect();
     let value = Bytes::from(vec![b'x'; 600 << 10]);
     for key in ["a", "b"] {
-        assert!(!driver.node.is_congested());
+        assert!(!driver.node.throttles(client));
         driver.request_args(client, vec![Bytes::from("SET"), Bytes::from(key), value.clone()]);
     }
-    assert!(driver.node.is_congested());
+    assert!(driver.node.throttles(client));
     driver.end_turn();
     driver.sync_all();
-    assert!(!driver.node.is_congested());
+    assert!(!driver.node.throttles(client));
 }
 
 #[test]

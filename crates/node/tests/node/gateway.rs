@@ -87,7 +87,8 @@ fn a_killed_client_is_closed_and_owed_nothing_and_its_write_still_happens() {
         assert_eq!(driver.closed.last(), Some(&fourth));
         driver.node.disconnect(fourth);
     }
-    assert!(!driver.node.is_congested());
+    let last = driver.connect();
+    assert!(driver.settle(last, "MEMORY DOCTOR").contains(": 0 bytes of requests"));
 }
 
 #[test]

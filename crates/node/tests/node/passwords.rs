@@ -128,6 +128,9 @@ fn the_password_that_was_set_last_counts() {
     let chief = cluster.connect(3);
     assert_eq!(cluster.request(3, chief, "AUTH one"), "+OK");
     assert!(cluster.request(3, chief, "CONFIG SET requirepass ").contains("settings have a password"));
+    let elsewhere = cluster.connect(1);
+    assert_eq!(cluster.request(1, elsewhere, "AUTH one"), "+OK");
+    assert!(cluster.request(1, elsewhere, "CONFIG SET requirepass ").contains("settings have a password"));
     assert_eq!(cluster.request(3, chief, "CONFIG SET requirepass two"), "+OK");
     restart_with(&mut cluster, "one", "one");
     assert_eq!(accepted(&mut cluster), ["two"]);

@@ -161,3 +161,48 @@ fn a_subscriber_of_an_outdated_node_gets_no_message_that_it_has_lost_the_right_t
     assert_eq!(site.catch_up(), ["*3 $7 message $1 c $6 secret"]);
     assert_eq!(site.cluster.machine(3).closed, [bob]);
 }
+
+#[test]
+fn the_first_password_keeps_a_new_client_from_commands_that_reach_no_leader() {
+    let mut site = Site::new(&[], false);
+    site.administer("ACL DELUSER bob");
+    site.cluster.pass(300);
+    site.change_unnoticed("CONFIG SET requirepass secret");
+    for line in ["PUBLISH c m", "MONITOR", "CLIENT LIST"] {
+        let client = site.cluster.connect(site.slow);
+        site.cluster.send(site.slow, client, line);
+    }
+    let replies = site.catch_up();
+    assert!(replies.iter().all(|reply| reply.starts_with("-NOAUTH")), "{replies:?}");
+}
+
+#[test]
+fn a_monitor_of_an_outdated_node_sees_no_command_after_it_has_lost_the_right() {
+    for change in ["ACL DELUSER bob", "ACL SETUSER bob -monitor"] {
+        let mut site = Site::new(&[], false);
+        let (bob, other) = (site.bob(), site.cluster.connect(3));
+        assert_eq!(site.cluster.request(site.slow, bob, "MONITOR"), "+OK");
+        site.cluster.send(site.slow, other, "SET a before");
+        assert!(site.catch_up().iter().any(|reply| reply.contains("before")));
+        site.change_unnoticed(change);
+        site.cluster.send(site.slow, other, "SET a secret");
+        assert_eq!(site.catch_up(), ["+OK"], "{change}");
+        assert_eq!(site.cluster.machine(3).closed, [bob], "{change}");
+    }
+}
+
+#[test]
+fn a_node_that_has_heard_of_newer_users_names_no_changed_key() {
+    let mut site = Site::new(&["h"], false);
+    let bob = site.bob();
+    for line in ["HELLO 3", "CLIENT TRACKING ON BCAST"] {
+        site.cluster.request(site.slow, bob, line);
+    }
+    site.cluster.pass(100);
+    site.cluster.take_replies(site.slow);
+    site.cluster.withholds = |_, to, method, body| to == 3 && method == RAFT.number && body.len() > 50;
+    site.administer("ACL SETUSER bob resetkeys");
+    site.administer("SET secret 1");
+    let replies = site.catch_up();
+    assert!(replies.iter().all(|reply| !reply.contains("secret")), "{replies:?}");
+}
