@@ -172,11 +172,11 @@ sim: packages
 
 sim-planted: packages
 	$(BUILD_SIMULATOR)
-	$(SIMULATOR) --planted all --seeds 6000 --seed $(or $(SEED),1)
+	$(SIMULATOR) --planted all --seeds 200 --seed $(or $(SEED),1)
 
 # Finds the seeds that catch the planted bugs now, and records them for `make test`.
 sim-renew: packages
-	SIM_RENEW=1 scripts/cargo-test --test planted -- --nocapture
+	SIM_RENEW=1 SIM_BUGS=$(BUGS) $(if $(SEED),DSTORE_SEED=$(SEED)) scripts/cargo-test --test planted -- --nocapture
 
 .PHONY: sim-placement
 sim-placement: packages

@@ -233,13 +233,6 @@ impl<E: Engine> Cached<E> {
 
     /// Adds operations that there is room for. They become visible at once. Range deletes are not allowed.
     pub fn buffer(&self, ops: impl Iterator<Item = WriteOp>) {
-        if planted!(self.state(), ThreadSeesHalfEntry) {
-            return ops.for_each(|op| self.buffer_together(std::iter::once(op)));
-        }
-        self.buffer_together(ops);
-    }
-
-    fn buffer_together(&self, ops: impl Iterator<Item = WriteOp>) {
         let State { records, buffer, .. } = &mut *self.state_mut();
         let mut written = 0;
         buffer.add(ops.inspect(|_| written += 1), records);
@@ -322,8 +315,7 @@ impl<E: Engine> Stage for CachedStage<E> {
         state.engine_writes.0 += 1;
         // After an error the data is as it was, or the node stops.
         result?;
-        let coverage = if planted!(state, KeepCoverage) { DataInCache::All } else { DataInCache::Loading };
-        spans.iter().for_each(|span| state.records.invalidate(&span.start..&span.end, coverage));
+        spans.iter().for_each(|span| state.records.invalidate(&span.start..&span.end, DataInCache::Loading));
         ops.iter().for_each(|op| state.records.apply(op));
         Ok(())
     }
@@ -432,15 +424,12 @@ impl<E: Engine> Engine for Cached<E> {
             // Checks must see what the engine has.
             Caching::Pass => self.shared.engine.freeze(caching),
         };
-        let view = if planted!(self.state(), FreezeWithoutGathered) { below } else { layers.over_view(below) };
+        let view = layers.over_view(below);
         if caching == Caching::Keep { self.counted(view) } else { view }
     }
 
     fn stage(&self, spans: &Spans) -> Result<Box<dyn Stage>, EngineError> {
         let stage = self.shared.engine.stage(spans)?;
-        if planted!(self.state(), KeepCache) {
-            return Ok(stage);
-        }
         Ok(Box::new(CachedStage { stage, spans: spans.clone(), shared: self.shared.clone(), is_prepared: false }))
     }
 

@@ -40,8 +40,6 @@ mod internal;
 mod io;
 mod log;
 mod peers;
-#[cfg(feature = "planted")]
-mod planted;
 mod platform;
 pub mod ports;
 mod shutdown;
@@ -57,8 +55,6 @@ pub use internal::{InternalMail, ReplyCallback};
 pub use io::{Events, IoParts, IoThread, Orders};
 pub use log::{Replay, flush, persisted};
 pub use peers::{PeerAdmission, node_text};
-#[cfg(feature = "planted")]
-pub use planted::Planted;
 pub use platform::{Job, Mail, Platform, STEP_BYTES, Step};
 pub use shutdown::Fatal;
 pub use snapshots::{SnapshotDone, SnapshotJob, SnapshotLimits, Staging};

@@ -85,7 +85,7 @@ impl Fences {
     /// The keyspace events that are on; none if nobody listens.
     #[inline]
     pub(crate) fn listened_events(&self, env: Env<'_>, pubsub: &PubSub) -> Option<Events> {
-        (!pubsub.is_unused() && !planted!(self, SkipFences)).then(|| events(env))
+        (!pubsub.is_unused()).then(|| events(env))
     }
 
     /// Adds a fence behind this node's messages so far, for a session of a peer or of this node.

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use dstore_acl::User;
 use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
-use dstore_wire::{Command, Now, SessionId, planted};
+use dstore_wire::{Command, Now, SessionId};
 
 use crate::env::Traffic;
 use crate::session::{Session, Sessions};
@@ -121,15 +121,14 @@ impl Permits {
 
     /// Sets the version of the users; none if all commands must pass the gateway.
     pub(crate) fn set_users(&mut self, users: Option<u64>) {
-        if std::mem::replace(&mut self.users, users) != users && !planted!(self, ThreadKeepsRights) {
+        if std::mem::replace(&mut self.users, users) != users {
             self.void_all();
         }
     }
 
     pub(crate) fn issue(&self, session: &Session) -> Option<Permit> {
-        let owes_nothing = session.replies_owed() == 0 || planted!(self, ThreadOvertakes);
         let users_version = self.users?;
-        (owes_nothing && session.is_ordinary()).then(|| Permit {
+        (session.replies_owed() == 0 && session.is_ordinary()).then(|| Permit {
             session: session.id(),
             epoch: self.epoch.load(SeqCst),
             users_version,

@@ -355,17 +355,6 @@ impl<S: LogStorage> Log<S> {
             self.tail.pop_front();
         }
     }
-
-    /// The indexes that the writes in flight will report; for a planted bug.
-    #[cfg(test)]
-    pub(crate) fn claims(&self) -> Vec<LogIndex> {
-        self.writes.iter().map(|w| w.last).collect()
-    }
-
-    #[cfg(test)]
-    pub(crate) fn restore_claims(&mut self, claims: Vec<LogIndex>) {
-        self.writes.iter_mut().zip(claims).for_each(|(w, last)| w.last = last);
-    }
 }
 
 #[cfg(test)]

@@ -99,8 +99,8 @@ impl Reads {
     }
 
     /// Handles the leader's answer: it covers this request and all earlier ones.
-    pub(crate) fn answered(&mut self, context: ReadContext, index: LogIndex, any_incarnation: bool) {
-        if context.incarnation != self.incarnation && !any_incarnation {
+    pub(crate) fn answered(&mut self, context: ReadContext, index: LogIndex) {
+        if context.incarnation != self.incarnation {
             return;
         }
         while let Some((id, _)) = self.asked.pop_front_if(|(_, batch)| *batch <= context.batch) {
@@ -158,12 +158,23 @@ mod tests {
         // The answer is slow, so the request is resent, and another read arrives before that happens.
         reads.ask_again_if_before(Time::from_nanos(2000));
         reads.ask_for(ReadId(3));
-        reads.answered(first, LogIndex(7), false);
+        reads.answered(first, LogIndex(7));
         let ids = |ready: Vec<ReadReady>| ready.into_iter().map(|read| read.id).collect::<Vec<_>>();
         assert_eq!(ids(reads.take_ready(LogIndex(7))), [ReadId(1), ReadId(2)]);
         let second = reads.take_question(now).unwrap();
         assert!(second.batch > first.batch);
-        reads.answered(second, LogIndex(8), false);
+        reads.answered(second, LogIndex(8));
         assert_eq!(ids(reads.take_ready(LogIndex(8))), [ReadId(3)]);
+    }
+
+    #[test]
+    fn an_answer_to_an_earlier_start_confirms_no_read() {
+        let mut reads = Reads::new(2);
+        reads.ask_for(ReadId(1));
+        let question = reads.take_question(Time::from_nanos(1000)).unwrap();
+        reads.answered(ReadContext { incarnation: 1, ..question }, LogIndex(7));
+        assert!(reads.take_ready(LogIndex(7)).is_empty());
+        reads.answered(question, LogIndex(7));
+        assert_eq!(reads.take_ready(LogIndex(7)).len(), 1);
     }
 }

@@ -63,9 +63,6 @@ pub struct NodeLimits {
     pub lease: Duration,
     /// Whether to answer reads under the leader's lease. Otherwise each read is confirmed by a quorum.
     pub lease_reads: bool,
-    /// Whether a leader without leases confirms a read in the cheapest safe way: as the only voter, by the term of the node that has
-    /// forwarded it, or by a round of heartbeats in place of a log entry. The simulator also runs without.
-    pub read_shortcuts: bool,
     /// Whether followers answer reads, after asking the leader for the commit index.
     pub follower_reads: bool,
     /// A log write that takes longer than this means that the disk is stalled, and another node should lead.
@@ -120,7 +117,6 @@ impl Default for NodeLimits {
             heartbeat_interval: Duration::from_millis(70),
             lease: Duration::from_millis(350),
             lease_reads: false,
-            read_shortcuts: true,
             follower_reads: false,
             disk_stall: Duration::from_millis(300),
             voters_max: 3,

@@ -1,226 +1,297 @@
-//! Aims a seed at a planted bug, with clients and faults that other seeds can draw too.
+//! The check that must catch each planted bug, and the clients and faults with which most seeds let it.
 
-use dstore_node::Planted as CoreBug;
+use std::time::Duration;
+
+use dstore_node::{NodeLimits, Planted};
 
 use crate::nemesis::{KINDS, Kind, Temper};
 use crate::outage::Trouble;
 use crate::planted::Bug;
-use crate::time::{MILLI, SECOND, Stopped};
+use crate::time::{MILLI, SECOND};
+use crate::workload::{Habits, Values};
 
-/// The machine whose clock is ahead, where a bug needs one.
-const ODD_MACHINE: usize = 0;
+/// A feature that a run has only if its bug needs it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Cuts,
+    Churn,
+    Moves,
+    Outage(Trouble),
+    IoThreads,
+    /// Limits so low that most commands run on another thread, and log their records in portions.
+    LongWork,
+    Pausers,
+    Archiver,
+    Retriers,
+    Wardens,
+}
+
+/// How the runs with one bug are set up.
+struct Aim {
+    bug: Planted,
+    /// Words that only the report of the bug's check has in its first line.
+    check: &'static str,
+    needs: &'static [Need],
+    /// The only kinds of faults. The seed decides if not set.
+    faults: Option<&'static [Kind]>,
+    /// Adds clients, or changes what the usual ones do.
+    clients: fn(&mut Habits),
+}
+
+const fn aim(bug: Planted, check: &'static str) -> Aim {
+    Aim { bug, check, needs: &[], faults: None, clients: |_| {} }
+}
+
+impl Aim {
+    const fn needs(self, needs: &'static [Need]) -> Aim {
+        Aim { needs, ..self }
+    }
+
+    const fn faults(self, faults: &'static [Kind]) -> Aim {
+        Aim { faults: Some(faults), ..self }
+    }
+
+    const fn clients(self, clients: fn(&mut Habits)) -> Aim {
+        Aim { clients, ..self }
+    }
+}
+
+const AIMS: [Aim; Planted::ALL.len()] = [
+    // The checker of histories.
+    aim(Planted::AnswerBeforeDurable, "lost append").faults(&[Kind::Blackout]).clients(lists),
+    aim(Planted::ForgetRequests, "append applied twice").faults(&[Kind::Cut]).clients(lists),
+    aim(Planted::CallUncertainNotExecuted, "G1a, read of a refused append")
+        .faults(&[Kind::Stall, Kind::Partition])
+        .clients(lists),
+    aim(Planted::StaleAppend, "incompatible orders").faults(&[]).clients(lists),
+    aim(Planted::StaleRange, "internal inconsistency").faults(&[]).clients(range_reads),
+    aim(Planted::StaleIncrement, "lost increment").faults(&[]).clients(counters),
+    aim(Planted::KeepDeletedRange, "lost update").faults(&[]).clients(cleared_registers),
+    aim(Planted::AnswerBeforeCommit, "an expired or removed value returned")
+        .faults(&[Kind::Blackout, Kind::Partition])
+        .clients(registers),
+    aim(Planted::KeepDeadline, "a value is gone before its time").faults(&[]).clients(deadlines),
+    aim(Planted::ReadWithoutLease, "G-single, stale read").faults(&[Kind::Pause, Kind::Partition]).clients(lists),
+    aim(Planted::ReadPastPrepared, "G-single, cycle with one anti-dependency")
+        .needs(&[Need::Cuts])
+        .faults(&[])
+        .clients(lists),
+    // The clients.
+    aim(Planted::ReverseReplies, "cannot be answered").faults(&[]).clients(lists),
+    aim(Planted::FrozenSeesCache, "a register without a token")
+        .needs(&[Need::LongWork])
+        .faults(&[])
+        .clients(long_values),
+    aim(Planted::AnswerWithoutGathered, "a scan has ended without").faults(&[]).clients(scans),
+    aim(Planted::KeepPoppedJob, "was handed out twice").faults(&[]).clients(|it| it.workers = 5),
+    aim(Planted::ServeAgain, "are lost").faults(&[]).clients(|it| it.workers = 5),
+    aim(Planted::EndWaitsEarly, "a wait of").faults(&[]).clients(|it| it.workers = 5),
+    aim(Planted::ForgetFeeds, "was never told of").faults(&[Kind::HandOver]).clients(|it| it.watchers = 3),
+    aim(Planted::KeepCopies, "a client was never told that").faults(&[]).clients(|it| it.cachers = 3),
+    aim(Planted::SkipFences, "of a connection came after").faults(&[]),
+    aim(Planted::CommitAtFirstYes, "the accounts add up to").needs(&[Need::Cuts]).faults(&[Kind::Flush]),
+    aim(Planted::CountClientPause, "only when their client pauses").needs(&[Need::Pausers]).faults(&[]),
+    aim(Planted::CountStaleReplica, "a write got OOM below the limit").needs(&[Need::Outage(Trouble::Lag)]),
+    aim(Planted::TrustStoredUsers, "a client has got in by revoked rights")
+        .needs(&[Need::Wardens])
+        .faults(&[Kind::Crash, Kind::Partition]),
+    aim(Planted::RunKeepsRights, "a user has read after the right was taken away")
+        .needs(&[Need::IoThreads])
+        .faults(&[]),
+    aim(Planted::ThreadKeepsLease, "after it was").needs(&[Need::IoThreads]).faults(&[Kind::HandOver]),
+    aim(Planted::SweepReceiptsEarly, "a repeat got another reply").needs(&[Need::Retriers]).faults(&[]),
+    aim(Planted::StaleAcknowledgement, "two contenders have removed the same item")
+        .faults(&[])
+        .clients(|it| it.contenders = 4),
+    aim(Planted::KeepRemovedFields, "a collection has the wrong size").faults(&[]).clients(|it| it.trimmers = 1),
+    aim(Planted::LoseBloomItems, "a sketch has lost an item").faults(&[]).clients(|it| it.sketchers = 1),
+    aim(Planted::LoseArrayElements, "a sparse array has the wrong elements")
+        .faults(&[])
+        .clients(|it| it.array_writers = 1),
+    aim(Planted::SkipBackfill, "time series have different totals").faults(&[]).clients(|it| it.samplers = 1),
+    aim(Planted::KeepRemovedElement, "a search for vectors returns").faults(&[]).clients(|it| it.seekers = 4),
+    aim(Planted::StaleSearch, "a search misses the index").faults(&[]).clients(|it| it.searchers = 3),
+    aim(Planted::LosePart, "a search has seen half of a transaction")
+        .needs(&[Need::Cuts])
+        .faults(&[])
+        .clients(|it| it.searchers = 3),
+    aim(Planted::SkipCursorRow, "a cursor has").faults(&[]).clients(|it| it.searchers = 3),
+    // Availability during an outage.
+    aim(Planted::NeverRevoke, "a request for healthy ranges has failed").needs(&[Need::Outage(Trouble::Mute)]),
+    aim(Planted::KeepHoldsWhileQueued, "a request for healthy ranges was not answered in time")
+        .needs(&[Need::Outage(Trouble::LongWork)]),
+    aim(Planted::NeverForgetLeader, "a request for a range that is down has not failed at once")
+        .needs(&[Need::Outage(Trouble::Mute)]),
+    // The audit of replicas.
+    aim(Planted::DropRightCounts, "the keys of each database are counted as")
+        .needs(&[Need::Cuts, Need::Churn])
+        .faults(&[]),
+    aim(Planted::ForgetSizes, "the sizes of the databases are stored as").needs(&[Need::Cuts]).faults(&[]),
+    aim(Planted::CopyNothing, "and the index does not say so")
+        .needs(&[Need::Cuts, Need::Churn])
+        .faults(&[])
+        .clients(deadlines),
+    aim(Planted::ReceiptsStayBehind, "does not match the index").needs(&[
+        Need::Cuts,
+        Need::Churn,
+        Need::Moves,
+        Need::Retriers,
+    ]),
+    aim(Planted::KeepChunks, "belongs to nobody").faults(&[]).clients(long_values),
+    aim(Planted::FinishWithoutJournal, "an index differs from its documents")
+        .needs(&[Need::Cuts])
+        .faults(&[])
+        .clients(|it| it.searchers = 3),
+    aim(Planted::SectionsStayBehind, "applied the same and hold different data")
+        .faults(&[Kind::Crash, Kind::Flush])
+        .clients(|it| it.searchers = 3),
+    // The nodes.
+    aim(Planted::DurableWhenSubmitted, "panicked at"),
+    aim(Planted::LoseStaged, "stopped:").needs(&[Need::LongWork]).faults(&[]).clients(collections),
+    aim(Planted::CutAheadOfData, "does not start").faults(&[Kind::Crash, Kind::Flush]),
+    aim(Planted::ForgetTerm, "without writing that term to its log"),
+    aim(Planted::TrustOldDisk, "takes part on an old disk").faults(&[Kind::RollBack]),
+    aim(Planted::CountStarts, "like an earlier start").faults(&[Kind::RollBack]),
+    aim(Planted::BelieveGreetings, "a node has taken the stranger for a member").faults(&[Kind::Stranger]),
+    aim(Planted::ChildPastParent, "overlap").needs(&[Need::Cuts, Need::Churn]).faults(&[]),
+    aim(Planted::AbsorbBeforeSeal, "overlap: ").needs(&[Need::Cuts, Need::Churn]),
+    aim(Planted::DropOnStaleNews, "and has dropped its replica")
+        .needs(&[Need::Cuts, Need::Churn, Need::Moves])
+        .faults(&[Kind::Flush]),
+    aim(Planted::CutLogOfNewRange, "a node deletes entries that the archive lacks")
+        .needs(&[Need::Cuts, Need::Churn, Need::Moves, Need::Archiver])
+        .faults(&[Kind::Flush]),
+    // The bounds after the faults.
+    aim(Planted::ForgetCursor, "clients do not succeed").faults(&[]).clients(|it| it.searchers = 3),
+    aim(Planted::KeepMovedReplica, "splits, merges and moves do not end")
+        .needs(&[Need::Cuts, Need::Churn, Need::Moves])
+        .faults(&[]),
+    aim(Planted::SweepEarly, "what has expired or was replaced is not removed").faults(&[]).clients(deadlines),
+];
+
+/// The usual clients use only lists, which are stored as strings, and often send pipelines.
+fn lists(habits: &mut Habits) {
+    (habits.counter_permille, habits.register_permille, habits.set_permille) = (0, 0, 0);
+    (habits.values, habits.partial_permille) = (Values::SHORT, 0);
+    (habits.keys, habits.burst_permille, habits.think_mean) = (2, 300, 30 * MILLI);
+}
+
+fn range_reads(habits: &mut Habits) {
+    lists(habits);
+    (habits.range_permille, habits.block_permille) = (200, 500);
+}
+
+fn scans(habits: &mut Habits) {
+    lists(habits);
+    habits.scan_permille = 200;
+}
+
+fn collections(habits: &mut Habits) {
+    lists(habits);
+    (habits.values.collections, habits.trimmers) = (true, 1);
+}
+
+fn counters(habits: &mut Habits) {
+    lists(habits);
+    habits.counter_permille = 1000;
+}
+
+fn registers(habits: &mut Habits) {
+    lists(habits);
+    habits.register_permille = 1000;
+}
+
+fn cleared_registers(habits: &mut Habits) {
+    registers(habits);
+    (habits.clear_permille, habits.block_permille) = (200, 500);
+}
+
+fn deadlines(habits: &mut Habits) {
+    registers(habits);
+    (habits.expiry_permille, habits.life_ms_max) = (700, 1000);
+    (habits.block_permille, habits.detour_permille) = (500, 700);
+}
+
+fn long_values(habits: &mut Habits) {
+    registers(habits);
+    habits.values.long = true;
+}
 
 impl Bug {
-    /// Leaves out clients that would change the course of the seeds that are known to catch it, and adds those that it needs.
-    pub(crate) fn choose_others(self, habits: &mut crate::workload::Habits) {
-        if self.is_about_invalidations() {
-            (habits.cachers, habits.clear_permille) = (3, 0);
-        } else if self != Bug::Core(CoreBug::KeepCopies) {
-            habits.cachers = 0;
+    fn aim(self) -> &'static Aim {
+        AIMS.iter().find(|aim| aim.bug == self.0).expect("every bug has an aim")
+    }
+
+    /// Words that identify the report of the check that must catch this bug.
+    pub fn check(self) -> &'static str {
+        self.aim().check
+    }
+
+    /// Replaces the optional clients by those that the bug needs. Others would take time, and might notice it first.
+    pub(crate) fn choose_others(self, habits: &mut Habits) {
+        (habits.workers, habits.producers, habits.watchers, habits.cachers) = (0, 0, 0, 0);
+        (habits.trimmers, habits.sketchers, habits.array_writers, habits.samplers) = (0, 0, 0, 0);
+        (habits.searchers, habits.seekers, habits.contenders, habits.flooders) = (0, 0, 0, 0);
+        (habits.tenant, habits.clear_permille) = (None, 0);
+        (self.aim().clients)(habits);
+    }
+
+    /// Sets the limits that the bug needs.
+    pub(crate) fn choose_limits(self, limits: &mut NodeLimits) {
+        if self.needs(Need::LongWork) {
+            (limits.portion_bytes_max, limits.read_bytes_max, limits.staged_records_max) = (600, 1_500, 3);
         }
-        if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
-            habits.watchers = 3;
-        }
-        if matches!(self, Bug::Core(CoreBug::EvictLocked | CoreBug::KeepExpiringCounts)) {
-            habits.flooders = 4;
-        }
-        if matches!(self, Bug::Core(CoreBug::StaleSearch | CoreBug::SkipSearchedKeys)) {
-            habits.searchers = 3;
-        }
-        if self.is_about_vectors() {
-            (habits.seekers, habits.clear_permille) = (4, 0);
-        }
-        if self.is_about_sections() || matches!(self, Bug::Core(CoreBug::ForgetCursor | CoreBug::SkipCursorRow)) {
-            (habits.searchers, habits.clear_permille) = (3, 0);
-        }
-        habits.sketchers = usize::from(self == Bug::Core(CoreBug::LoseSketchPages));
-        habits.array_writers = usize::from(self == Bug::Core(CoreBug::StaleArrayLeaf));
-        habits.samplers = usize::from(self == Bug::Core(CoreBug::LoseSampleChunks));
-        habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);
-        if habits.trims_hash || matches!(self, Bug::Core(CoreBug::ForgetDetachedPages | CoreBug::LoseLateCounts)) {
-            habits.trimmers = 1;
-        }
-        if matches!(
-            self,
-            Bug::Core(CoreBug::StaleCondition | CoreBug::StaleAcknowledgement | CoreBug::KeepKilledChanges)
-        ) {
-            habits.contenders = 4;
-        }
-        if self.needs_odd_clock() {
-            // Never lower the share. A seed with only registers may clear their database, which would delete other keys.
-            habits.register_permille = habits.register_permille.max(400);
-            (habits.expiry_permille, habits.life_ms_max) = (700, 20_000);
-        }
-        if self == Bug::Core(CoreBug::SkipReadLocks) {
-            // Write skew needs blocks that overlap in time, on few keys.
-            (habits.keys, habits.block_permille, habits.read_permille, habits.think_mean) = (4, 500, 500, 30 * MILLI);
-            (habits.counter_permille, habits.register_permille, habits.set_permille, habits.clear_permille) =
-                (0, 0, 0, 0);
-            (habits.workers, habits.watchers, habits.partial_permille) = (0, 0, 0);
+        if self.needs_pausers() {
+            limits.request_timeout = Duration::from_millis(500);
         }
     }
 
-    /// Keeps the nodes at level 14 unless the bug needs more, prefetched records out of their caches, and reads without shortcuts.
-    /// Anything else would change the course of the seeds that are known to catch it.
-    pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
-        limits.caches_prefetched = false;
-        limits.read_shortcuts = false;
-        if !matches!(
-            self,
-            Bug::Core(
-                CoreBug::KeepMergedPage
-                    | CoreBug::LoseSketchPages
-                    | CoreBug::StaleArrayLeaf
-                    | CoreBug::LoseSampleChunks
-            )
-        ) && !self.needs_archiver()
-            && !self.needs_retriers()
-        {
-            limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
-        }
-    }
-
-    /// Whether it shows only with I/O threads. These are the first in the list.
-    pub(crate) fn needs_io_threads(self) -> bool {
-        matches!(self, Bug::Core(bug) if bug as u32 <= CoreBug::ThreadOvertakes as u32)
-    }
-
-    /// Whether it shows only with several ranges. These are the last in the list.
-    pub(crate) fn needs_cuts(self) -> bool {
-        matches!(self, Bug::Core(bug) if bug as u32 >= CoreBug::CommitAtFirstYes as u32)
-    }
-
-    /// Whether it shows only with splits and merges. These are the last of those.
-    pub(crate) fn needs_churn(self) -> bool {
-        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::NeverForgetLeader as u32)
-    }
-
-    /// Whether it shows only with more nodes than replicas.
-    pub(crate) fn needs_moves(self) -> bool {
-        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::KeepLeftStamp as u32)
-    }
-
-    /// The outage that it needs, if any.
-    pub(crate) fn trouble(self) -> Option<Trouble> {
-        match self {
-            Bug::Core(CoreBug::KeepHoldsWhileQueued) => Some(Trouble::LongWork),
-            Bug::Core(CoreBug::HoldAllKeysForLibrary) => Some(Trouble::CoordinatorCrash),
-            Bug::Core(CoreBug::CountStaleReplica) => Some(Trouble::Lag),
-            Bug::Core(CoreBug::NeverRevoke | CoreBug::NeverForgetLeader | CoreBug::AwaitLibraryFinish) => {
-                Some(Trouble::Mute)
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether its outage must strike the metadata range.
-    pub(crate) fn needs_lost_metadata(self) -> bool {
-        self == Bug::Core(CoreBug::AwaitLibraryFinish)
-    }
-
-    /// Whether it shows only if clients pause their reading.
-    pub(crate) fn needs_pausers(self) -> bool {
-        self == Bug::Core(CoreBug::CountClientPause)
-    }
-
-    /// Whether it shows only if a client archives the logs.
-    pub(crate) fn needs_archiver(self) -> bool {
-        matches!(
-            self,
-            Bug::Core(
-                CoreBug::CutLogOfNewRange
-                    | CoreBug::DeleteUnarchivedLog
-                    | CoreBug::DeleteLogOnReturn
-                    | CoreBug::KeepExpiredLease
-            )
-        )
-    }
-
-    /// Whether it shows only if clients use KV.ONCE.
-    pub(crate) fn needs_retriers(self) -> bool {
-        use CoreBug::{ReceiptsStayBehind, SkipUnchangedReceipt, StaleReceipt, SweepReceiptsEarly};
-        matches!(self, Bug::Core(StaleReceipt | SkipUnchangedReceipt | SweepReceiptsEarly | ReceiptsStayBehind))
-    }
-
-    /// Whether it shows only if rights are revoked.
-    pub(crate) fn needs_wardens(self) -> bool {
-        self == Bug::Core(CoreBug::TrustStoredUsers)
-    }
-
-    /// Whether it shows only if the only voter of a range starts with its clock far ahead, while it hears no other node.
-    pub(crate) fn needs_odd_clock(self) -> bool {
-        self == Bug::Core(CoreBug::ServeByUncheckedClock)
-    }
-
-    /// Gives each range one copy, and one node a clock that is far ahead and most of the faults, if it shows only then.
-    pub(crate) fn choose_clock(self, temper: &mut Temper, limits: &mut dstore_node::NodeLimits) {
-        if self.needs_odd_clock() {
-            (temper.odd_clock, temper.victim) = (Some((ODD_MACHINE, crate::run::ODD_CLOCK_US)), Some(ODD_MACHINE));
-            // A partition must outlast the probation after a start.
-            (temper.interval_mean, temper.duration_mean, temper.faults_until) = (SECOND, 3 * SECOND, 20 * SECOND);
-            limits.policy.replicas = 1;
-        }
-    }
-
-    fn is_about_vectors(self) -> bool {
-        use CoreBug::{KeepRemovedElement, StaleHybridSearch, StaleNeighbours, StaleSimilarity};
-        matches!(self, Bug::Core(StaleNeighbours | StaleHybridSearch | StaleSimilarity | KeepRemovedElement))
-    }
-
-    fn is_about_sections(self) -> bool {
-        use CoreBug::{FinishWithoutJournal, ForgetSections, KeepWholeSections, SectionsStayBehind};
-        matches!(self, Bug::Core(ForgetSections | SectionsStayBehind | FinishWithoutJournal | KeepWholeSections))
-    }
-
-    fn is_about_invalidations(self) -> bool {
-        use CoreBug::{IgnoreInvalidationGap, KeepCachesAtNewLeader, NoRemoteInvalidations};
-        matches!(self, Bug::Core(IgnoreInvalidationGap | KeepCachesAtNewLeader | NoRemoteInvalidations))
-    }
-
-    /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.
+    /// Keeps only the faults that the bug needs, and makes them frequent.
     pub(crate) fn choose_faults(self, temper: &mut Temper) {
-        let kinds: &[Kind] = match self {
-            Bug::Core(CoreBug::ThreadSeesHalfEntry | CoreBug::ThreadKeepsRights | CoreBug::ThreadOvertakes) => &[],
-            Bug::Core(CoreBug::RunKeepsRights) => &[],
-            Bug::Core(CoreBug::ThreadReadsAfterLease) => &[Kind::Pause],
-            Bug::Core(CoreBug::ThreadKeepsLease | CoreBug::ForgetSections) => &[Kind::HandOver],
-            Bug::Core(CoreBug::CountClientPause) => &[],
-            Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
-            Bug::Core(CoreBug::TrustOldDisk | CoreBug::CountStarts) => &[Kind::RollBack],
-            Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],
-            Bug::Core(CoreBug::IgnoreFailedSync) => &[Kind::Broken, Kind::Blackout],
-            Bug::Core(CoreBug::ReadByOldClock | CoreBug::KeepLeaseAfterPause | CoreBug::LeaseWithStoppedClocks) => {
-                &[Kind::Pause]
-            }
-            Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
-            Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
-            Bug::Core(CoreBug::SkipFences | CoreBug::ReadPastPrepared | CoreBug::EvictLocked) => &[],
-            Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
-            // A harmless fault, so that messages of transactions are lost too.
-            Bug::Core(
-                CoreBug::PrepareBehindFence
-                | CoreBug::SkipReadLocks
-                | CoreBug::ForgetAtFinish
-                | CoreBug::TrustEndedHold,
-            ) => &[Kind::Flush],
-            Bug::Core(CoreBug::TrustStoredUsers | CoreBug::ServeByUncheckedClock) => &[Kind::Crash, Kind::Partition],
-            Bug::Core(CoreBug::ForgetPrepared) => &[Kind::HandOver, Kind::Crash],
-            Bug::Core(CoreBug::DropOnStaleNews | CoreBug::IgnoreInvalidationGap) => &[Kind::Flush],
-            Bug::Core(CoreBug::NoRemoteInvalidations | CoreBug::MixFetchedStates) => &[],
-            Bug::Core(CoreBug::DeleteLogBeforeMarker | CoreBug::RefoundDroppedRange) => &[Kind::Crash, Kind::Blackout],
-            _ if self.needs_archiver() => &[Kind::Flush],
-            _ => return,
-        };
-        temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());
-        temper.aim_permille = 700;
+        if let Some(kinds) = self.aim().faults {
+            temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());
+            (temper.aim_permille, temper.interval_mean) = (700, temper.interval_mean.min(SECOND));
+        }
     }
 
-    /// The clocks that pauses must stop for it to show.
-    pub(crate) fn stopped_clocks(self) -> Option<Stopped> {
-        match self {
-            Bug::Core(CoreBug::KeepLeaseAfterPause) => Some(Stopped::Monotonic),
-            Bug::Core(CoreBug::LeaseWithStoppedClocks) => Some(Stopped::Both),
-            _ => None,
-        }
+    /// The outage that the bug needs, if any.
+    pub(crate) fn trouble(self) -> Option<Trouble> {
+        self.aim().needs.iter().find_map(|need| if let Need::Outage(trouble) = need { Some(*trouble) } else { None })
+    }
+
+    fn needs(self, need: Need) -> bool {
+        self.aim().needs.contains(&need)
+    }
+
+    pub(crate) fn needs_cuts(self) -> bool {
+        self.needs(Need::Cuts)
+    }
+
+    pub(crate) fn needs_churn(self) -> bool {
+        self.needs(Need::Churn)
+    }
+
+    pub(crate) fn needs_moves(self) -> bool {
+        self.needs(Need::Moves)
+    }
+
+    pub(crate) fn needs_io_threads(self) -> bool {
+        self.needs(Need::IoThreads)
+    }
+
+    pub(crate) fn needs_pausers(self) -> bool {
+        self.needs(Need::Pausers)
+    }
+
+    pub(crate) fn needs_archiver(self) -> bool {
+        self.needs(Need::Archiver)
+    }
+
+    pub(crate) fn needs_retriers(self) -> bool {
+        self.needs(Need::Retriers)
+    }
+
+    pub(crate) fn needs_wardens(self) -> bool {
+        self.needs(Need::Wardens)
     }
 }

@@ -44,18 +44,3 @@ pub fn run(options: &Options, seeds: u64, jobs: usize, mut tell: impl FnMut(u64,
         }
     });
 }
-
-/// Runs seeds until one fails, at most `seeds_max`. Returns the number of seeds run, and the failure.
-pub fn hunt(options: &Options, seeds_max: u64, jobs: usize) -> Option<(u64, Outcome)> {
-    let mut found = None;
-    let mut seeds = 0;
-    run(options, seeds_max, jobs, |_, outcome| {
-        seeds += 1;
-        let failed = !outcome.failures.is_empty();
-        if failed {
-            found = Some((seeds, outcome));
-        }
-        !failed
-    });
-    found
-}

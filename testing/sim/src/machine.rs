@@ -15,7 +15,7 @@ use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
 use dstore_storage::layout::{key, local, receipt};
-use dstore_storage::{Caching, Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader};
+use dstore_storage::{Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader};
 
 use crate::asker::Asker;
 use crate::lossy::LossyPost;
@@ -75,7 +75,7 @@ pub struct ClusterSettings {
     pub log_remembered: u64,
     /// The planted bug of every node.
     #[cfg(feature = "planted")]
-    pub planted: Option<crate::planted::Bug>,
+    pub planted: Option<dstore_node::Planted>,
 }
 
 impl ClusterSettings {
@@ -162,9 +162,6 @@ pub struct Machine {
     pub pause_within_turn: bool,
     /// The time of its next turn, if any.
     pub turn_at: Option<Moment>,
-    /// The time of its last turn, for a planted bug.
-    #[cfg(feature = "planted")]
-    pub turned_at: Moment,
     /// Whether a sync is in progress.
     pub syncing: bool,
     /// Whether another thread of the process has work.
@@ -193,10 +190,6 @@ pub struct Machine {
     pub has_power: bool,
     /// Whether it runs a later version than the others.
     newer: bool,
-    /// Whether its log ignores checksums: a planted bug.
-    trusting: bool,
-    /// Whether its engine ignores checksums: another planted bug.
-    trusts_data: bool,
     /// The incarnation of its last start, as its disk has it.
     pub(crate) incarnation: u64,
     /// Its starts, and what it had seen of its peers when its process was last killed. A power loss drops what was seen since.
@@ -225,8 +218,6 @@ impl Machine {
             owes: false,
             pause_within_turn: false,
             turn_at: None,
-            #[cfg(feature = "planted")]
-            turned_at: 0,
             syncing: false,
             working: false,
             stalled_until: 0,
@@ -241,8 +232,6 @@ impl Machine {
             sampled_changes: None,
             has_power: true,
             newer: false,
-            trusting: false,
-            trusts_data: false,
             incarnation: 0,
             history: History::default(),
             random,
@@ -262,14 +251,11 @@ impl Machine {
     pub fn start(&mut self, settings: &ClusterSettings, around: &mut Surroundings<'_>) -> Result<(), Fatal> {
         let previous = Incarnation(self.incarnation);
         self.incarnation = next_incarnation(previous, around.now().wall_us, around.moment).0;
-        #[cfg(feature = "planted")]
-        if settings.planted == Some(crate::planted::Bug::Core(dstore_node::Planted::CountStarts)) {
+        if dstore_wire::planted!(settings, CountStarts) {
             self.incarnation = previous.0 + 1;
         }
         // With two versions the cluster is in the middle of an upgrade or a downgrade.
         self.newer = settings.versions == 2 && self.random.one_in(2);
-        #[cfg(feature = "planted")]
-        (self.turned_at = around.moment);
         self.has_power = true;
         if self.membership == Membership::New {
             self.ask_to_join(settings, around);
@@ -374,17 +360,6 @@ impl Machine {
         }
         // With small write buffers, a limited rate makes applies wait all the time.
         self.engine.set_write_rate_max((settings.limits.write_buffer_records_max == 50).then_some(1 << 20));
-        #[cfg(feature = "planted")]
-        {
-            use crate::planted::Bug::Core;
-            use dstore_node::Planted;
-            if settings.planted.is_some() {
-                // Pauses would change the course of the seeds that are known to catch the bug.
-                self.engine.set_write_rate_max(None);
-            }
-            self.trusting = settings.planted == Some(Core(Planted::TrustTornFrame));
-            self.trusts_data = settings.planted == Some(Core(Planted::TrustRottenBlock));
-        }
         self.engine.set_cold(settings.cold_one_in, self.random.number(), true);
         self.log.set_remembered(settings.log_remembered);
         let node = self.open_node(settings, around)?;
@@ -418,10 +393,6 @@ impl Machine {
         process.note_space(self.space);
         if settings.has_churn {
             process.take_shapes_logged();
-        }
-        #[cfg(feature = "planted")]
-        if let Some(bug) = settings.planted.and_then(crate::planted::Bug::of_driver) {
-            process.plant(bug);
         }
         self.process = Some(process);
         Ok(())
@@ -458,7 +429,7 @@ impl Machine {
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut core = Node::new(parts, around.now())?;
         #[cfg(feature = "planted")]
-        if let Some(crate::planted::Bug::Core(bug)) = settings.planted {
+        if let Some(bug) = settings.planted {
             core.plant(bug);
         }
         Ok(core)
@@ -479,7 +450,7 @@ impl Machine {
         (self.crash_at, self.broken) = (None, false);
         self.engine.lose_power(self.random.number());
         let seed = self.random.number();
-        if self.random.one_in(2) { self.log.tear(seed, self.trusting) } else { self.log.lose_power(seed) }
+        if self.random.one_in(2) { self.log.tear(seed) } else { self.log.lose_power(seed) }
     }
 
     /// Plans a crash.
@@ -574,7 +545,7 @@ impl Machine {
 
     /// The data as the process sees it, without verifying it.
     fn data(&self) -> Box<dyn Reader + Send + Sync> {
-        if self.trusts_data { self.engine.freeze(Caching::Pass) } else { self.engine.sound() }
+        self.engine.sound()
     }
 
     /// The status of its node, if that runs.

@@ -41,7 +41,7 @@ struct Arguments {
     /// Print each seed's trace hash.
     #[arg(long)]
     hashes: bool,
-    /// Plant a bug by name, or `all` of them one after the other, and run until it is detected. Needs the feature `planted`.
+    /// Plant a bug by name, or `all` of them one after the other, and run until its check catches it. Needs the feature `planted`.
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
     /// Minimize each failing seed: fewer faults, clients and transactions, a shorter run.
@@ -252,7 +252,7 @@ fn planted(_: &str, _: u64, _: &Arguments) -> anyhow::Result<ExitCode> {
     anyhow::bail!("this build has no planted bugs; build it with --features planted")
 }
 
-/// Runs seeds with a planted bug, or with each in turn, until it is detected.
+/// Runs seeds with a planted bug, or with each in turn, until its check catches it.
 #[cfg(feature = "planted")]
 fn planted(name: &str, first: u64, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     use dstore_sim::planted::Bug;
@@ -264,15 +264,14 @@ fn planted(name: &str, first: u64, arguments: &Arguments) -> anyhow::Result<Exit
     let mut caught = 0;
     for bug in &bugs {
         let options = Options { planted: Some(*bug), ..options(first, arguments)? };
-        match fleet::hunt(&options, arguments.seeds, arguments.jobs()) {
-            Some((seeds, outcome)) => {
+        let hunt = bug.hunt(&options, first..first.saturating_add(arguments.seeds));
+        hunt.others.iter().for_each(|report| println!("{bug:?}: noticed by another check: {report}"));
+        match hunt.caught {
+            Some((seed, report)) => {
                 caught += 1;
-                println!("{bug:?}: caught after {seeds} seeds");
-                if let Some(failure) = outcome.failures.first() {
-                    println!("  {failure}");
-                }
+                println!("{bug:?}: caught at seed {seed}: {report}");
                 if arguments.shrink {
-                    minimise(Options { seed: first.wrapping_add(seeds - 1), ..options });
+                    minimise(Options { seed, ..options });
                 }
             }
             None => println!("{bug:?}: not caught by {} seeds", arguments.seeds),

@@ -1,78 +1,48 @@
-//! [`Bug`]: a planted bug in the core of a node or in its driver.
+//! [`Bug`]: a planted bug, and the search for a seed at which its check catches it.
 
 use std::fmt;
+use std::ops::Range;
 
-use dstore_driver::Planted as DriverBug;
-use dstore_node::Planted as CoreBug;
+use dstore_node::Planted;
 
-/// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/` catch them instead.
-const SCRIPTED: [CoreBug; 30] = [
-    CoreBug::ApplyDuringInstall,
-    CoreBug::CacheStaleMisses,
-    CoreBug::JoinFrozenMoment,
-    CoreBug::SearchPastMoment,
-    CoreBug::CommitUnconfirmed,
-    CoreBug::RevokeConfirmed,
-    CoreBug::NotLeaderCountsAsNo,
-    CoreBug::ForgetBeforeCoordinator,
-    CoreBug::ValidatePastPrepared,
-    CoreBug::HistoryFromZero,
-    CoreBug::ForgetGuests,
-    CoreBug::IgnorePreparedGuests,
-    CoreBug::IgnoreTickets,
-    CoreBug::IgnoreChangesAfterBatch,
-    CoreBug::ReadUndecided,
-    CoreBug::ReadWithoutStamp,
-    CoreBug::PassBlockedClients,
-    CoreBug::HidePassingKeys,
-    CoreBug::BatchPastFullDatabase,
-    CoreBug::BatchPastLeaderless,
-    CoreBug::BatchWatched,
-    CoreBug::ShareErrors,
-    CoreBug::ReverseMessages,
-    CoreBug::DivideCondition,
-    CoreBug::ShowDraftedVersions,
-    CoreBug::FinishOnlyBatches,
-    CoreBug::SilenceAllWriters,
-    CoreBug::KeepLeftStamp,
-    CoreBug::FetchPastSpan,
-    CoreBug::KeepCachesAtNewLeader,
-];
+use crate::run::{Options, Outcome, run};
 
 /// A planted bug of every node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Bug {
-    /// In the core.
-    Core(CoreBug),
-    /// In the driver or its sockets.
-    Driver(DriverBug),
+pub struct Bug(pub(crate) Planted);
+
+/// The result of [`Bug::hunt`].
+#[derive(Debug, Default)]
+pub struct Hunt {
+    /// The first seed at which the bug's own check has failed, and the first line of that report.
+    pub caught: Option<(u64, String)>,
+    /// For each earlier seed at which only other checks have failed, the first line of a report.
+    pub others: Vec<String>,
 }
 
 impl Bug {
-    /// Every bug that the simulator must catch: those of the core, then those of the client protocol.
+    /// Every bug.
     pub fn all() -> impl Iterator<Item = Bug> {
-        CoreBug::ALL
-            .into_iter()
-            .filter(|bug| !SCRIPTED.contains(bug))
-            .map(Bug::Core)
-            .chain(DriverBug::OF_CLIENTS.into_iter().map(Bug::Driver))
+        Planted::ALL.into_iter().map(Bug)
     }
 
-    /// The driver's bug, if it is one.
-    pub(crate) fn of_driver(self) -> Option<DriverBug> {
-        match self {
-            Bug::Driver(bug) => Some(bug),
-            Bug::Core(CoreBug::IgnoreFailedSync) => Some(DriverBug::IgnoreFailedSync),
-            Bug::Core(_) => None,
+    /// Runs seeds with this bug, one after the other, until its own check catches it.
+    pub fn hunt(self, options: &Options, seeds: Range<u64>) -> Hunt {
+        let mut others = Vec::new();
+        for seed in seeds {
+            let Outcome { failures, .. } = run(Options { seed, planted: Some(self), ..options.clone() });
+            let mut reports = failures.iter().filter_map(|failure| failure.lines().next());
+            if let Some(own) = reports.clone().find(|report| report.contains(self.check())) {
+                return Hunt { caught: Some((seed, own.to_owned())), others };
+            }
+            others.extend(reports.next().map(str::to_owned));
         }
+        Hunt { caught: None, others }
     }
 }
 
 impl fmt::Debug for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Bug::Core(bug) => bug.fmt(f),
-            Bug::Driver(bug) => bug.fmt(f),
-        }
+        self.0.fmt(f)
     }
 }

@@ -166,15 +166,6 @@ impl Process {
         self.event_loop.peek().node()
     }
 
-    /// Plants a bug in the driver or the sockets.
-    #[cfg(feature = "planted")]
-    pub fn plant(&mut self, bug: dstore_driver::Planted) {
-        if bug == dstore_driver::Planted::LoseRestOfWrite {
-            self.sockets.world().lose_rests();
-        }
-        self.event_loop.app().plant(bug);
-    }
-
     fn tell(&self, mail: Mail) {
         // Fails only if the loop has ended.
         let _ = self.event_loop.mailbox().post(mail);

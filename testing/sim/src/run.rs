@@ -50,7 +50,7 @@ const CLOCKS_LIE_DRIFT_PPM: i64 = 200_000;
 const CLOCKS_LIE_WALL_US: i64 = 60_000_000;
 
 /// The date error of one machine, when a majority of correct clocks can detect it.
-pub(crate) const ODD_CLOCK_US: i64 = 3_600_000_000;
+const ODD_CLOCK_US: i64 = 3_600_000_000;
 
 /// Maximum date error of a node that follows the others' clocks: the duration of a message and its answer.
 const ODD_CLOCK_ERROR_MS: u64 = 1500;
@@ -159,9 +159,9 @@ fn run_to_verdict(mut options: Options) -> Outcome {
         options.narrow.cuts = Some(true);
     }
     let mut random = Random::new(options.seed);
-    let lives = random.one_in(2) && !needs_odd_clock(&options) && outage.is_none();
+    let lives = random.one_in(2) && outage.is_none();
     let founders = draw_founders(&options, lives, &mut random);
-    let lease_reads = (!random.one_in(4) || needs_odd_clock(&options)) && !trusts_no_clock(&options);
+    let lease_reads = !random.one_in(4) && !trusts_no_clock(&options);
     let (mut temper, dates_are_bounded) = draw_temper(&options, outage.as_ref(), lives, lease_reads, &mut random);
     let wardens = if dates_are_bounded || trusts_no_clock(&options) { choose_wardens(&options, &temper) } else { 0 };
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
@@ -190,12 +190,10 @@ fn run_to_verdict(mut options: Options) -> Outcome {
         cold_one_in: *random.pick(&[0, 0, 2, 10, 100]),
         log_remembered: *random.pick(&[u64::MAX, 30, 3, 0]),
         #[cfg(feature = "planted")]
-        planted: options.planted,
+        planted: options.planted.map(|bug| bug.0),
     };
     if dates_are_bounded && !lives && founders >= 3 && outage.is_none() {
         temper.odd_clock = draw_odd_clock(founders, &mut random);
-        #[cfg(feature = "planted")]
-        options.planted.iter().for_each(|bug| bug.choose_clock(&mut temper, &mut settings.limits));
     }
     if let Some(outage) = &outage {
         outage.adjust_cluster(&mut settings, &mut habits);
@@ -357,7 +355,6 @@ fn draw_outage(options: &Options) -> Option<Outage> {
             restart: None,
             has_searchers: false,
             has_tenant: trouble == crate::outage::Trouble::Lag,
-            hits_metadata: drawn.hits_metadata || bug.needs_lost_metadata(),
             ..drawn
         });
     }
@@ -485,16 +482,6 @@ fn has_moves(options: &Options) -> bool {
     moves.unwrap_or(cuts.or(churn).is_none() && options.seed >= CUTS_SEED_MIN && options.seed % 17 >= 12)
 }
 
-/// Whether a planted bug needs one wrong clock. Only clusters with fixed members and bounded clocks have one.
-#[allow(unused_variables, reason = "only the feature `planted` reads it")]
-fn needs_odd_clock(options: &Options) -> bool {
-    #[cfg(feature = "planted")]
-    if let Some(bug) = options.planted {
-        return bug.needs_odd_clock();
-    }
-    false
-}
-
 /// The machine whose date is far off, if any, and by how much.
 fn draw_odd_clock(founders: usize, random: &mut Random) -> Option<(usize, i64)> {
     let odd = random.one_in(3).then(|| random.below(founders as u64) as usize)?;
@@ -551,8 +538,8 @@ fn has_cuts(options: &Options) -> bool {
 /// The clocks that pauses stop. Read-index must be right with any. A lease must be right if the date shows the pause.
 fn stopped_clocks(options: &Options, clocks_lie: bool) -> Option<Stopped> {
     #[cfg(feature = "planted")]
-    if let Some(bug) = options.planted {
-        return bug.stopped_clocks();
+    if options.planted.is_some() {
+        return None;
     }
     if clocks_lie || trusts_no_clock(options) {
         return Some(Stopped::Both);

@@ -1,5 +1,5 @@
 //! A slice of the simulation, the same in every test run, and that a seed repeats to the last message. Fresh seeds belong to
-//! `make sim`. What failed once is kept as a planted bug, which has to be found for ever: seeds change with the simulator.
+//! `make sim`. What failed once is kept as a directed test, because seeds change with the simulator.
 //!
 //! `DSTORE_SEED=n` begins with another seed, `SIM_SEEDS=n` runs that many without cuts, `SIM_CUT_SEEDS=n` that many with cuts,
 //! `SIM_CHURN_SEEDS=n` that many with splits and merges, `SIM_MOVE_SEEDS=n` that many with moves.

@@ -93,7 +93,7 @@ impl<E: Engine> Cached<E> {
         if count > 0 {
             let mut state = self.state_mut();
             for record in records {
-                if state.is_unchanged(record.key(), misses.frozen_at) || planted!(state, CacheStaleMisses) {
+                if state.is_unchanged(record.key(), misses.frozen_at) {
                     state.records.insert(record);
                 }
             }

@@ -86,9 +86,8 @@ impl<E: Engine> Shared<E> {
     pub(super) fn cache_step(&self, mut step: Step, read_at: EngineWrites) {
         loop {
             let mut state = self.state.write();
-            let ignores_buffer = planted!(state, WarmUpOutdated);
             let State { records, buffer, engine_writes, .. } = &mut *state;
-            let is_buffered = |key: &[u8]| buffer.get(key).is_some() && !ignores_buffer;
+            let is_buffered = |key: &[u8]| buffer.get(key).is_some();
             if *engine_writes != read_at || step.add_some(records, is_buffered).is_break() {
                 return;
             }

@@ -240,13 +240,9 @@ impl Commits {
         outbox: &mut Outbox<'_>,
     ) {
         mark!(TransactionRecovered);
-        let phase = match is_committed {
-            true => Phase::Finishing { commits: true },
-            false if planted!(self, RecoveryAborts) => Phase::Finishing { commits: false },
-            false => Phase::Voting,
-        };
-        let mut commit = Commit::new(now, participants, may_forget || planted!(self, ForgetBeforeCoordinator));
-        commit.must_confirm = is_revocable && !planted!(self, CommitUnconfirmed);
+        let phase = if is_committed { Phase::Finishing { commits: true } } else { Phase::Voting };
+        let mut commit = Commit::new(now, participants, may_forget);
+        commit.must_confirm = is_revocable;
         self.all.entry(id).or_insert(commit).enter_phase(now, id, phase, outbox);
     }
 
@@ -260,12 +256,11 @@ impl Commits {
     ) -> Option<(TransactionName, Result<(), Refusal>)> {
         let commit = self.all.get_mut(&id)?;
         let at = commit.pending.iter().position(|participant| participant.range == range)?;
-        let is_no = planted!(self, NotLeaderCountsAsNo) && verdict == Verdict::NotLeader(());
         if let (Phase::Voting, Verdict::Yes(yes)) = (commit.phase, &verdict) {
             commit.is_awaited |= yes.continues_chain;
             commit.latency_of_vote(now, at, outbox).into_iter().for_each(|took| self.vote_latency.record(now, took));
         }
-        match (commit.phase, if is_no { Verdict::CONFLICT } else { verdict }) {
+        match (commit.phase, verdict) {
             (phase, Verdict::No(mut refusal)) if commit.is_undecided() => {
                 mark!(TransactionAborted);
                 if let Phase::Revoking { silent } = phase {

@@ -118,7 +118,7 @@ impl Coordinator {
     pub(crate) fn handle_request(&mut self, now: Time, ranges: &mut RangeCache, request: Request) {
         let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
         self.drive_transaction(now, ranges, name, ActiveTransaction::end);
-        if request.batch.may_join() || dstore_wire::planted!(self.shared.commits, BatchWatched) {
+        if request.batch.may_join() {
             self.batches.enqueue_local(BatchMember::new(Member { request, ticket: None }, deadline));
         } else {
             self.begin_transaction(

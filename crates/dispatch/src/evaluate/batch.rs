@@ -20,7 +20,7 @@ use dstore_storage::layout::{Stamp, key, receipt};
 use dstore_transaction::messages::batch::{ForwardedRequest, Writer};
 use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
-use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
+use dstore_wire::{Done, Item, Origin, Outgoing, Tracks};
 
 use super::data::ClusterView;
 use super::metadata::{MetadataReadTracker, must_bump_metadata_version};
@@ -95,9 +95,7 @@ impl EvaluationInputs {
         };
         let BatchPass { block, filled, messages, forwarded_requests, woken, deleted, writers, .. } = pass;
         let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
-        if !planted!(self, HidePassingKeys) {
-            add_transient_key_deletions(&mut changes, deleted);
-        }
+        add_transient_key_deletions(&mut changes, deleted);
         let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
         let assumptions = Assumptions {
             versions: versions_used,
@@ -208,12 +206,6 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                 }
                 Err(ExclusionReason::Waits) => break,
             }
-            if planted!(self.sources, ShareErrors)
-                && let [.., before, last] = &mut self.results[..]
-                && matches!(before.done[0], Done::Reply(Reply::Error(_)))
-            {
-                last.done[0] = before.done[0].clone();
-            }
             after_first.take().into_iter().for_each(|after_first| after_first());
             if self.result_bytes() >= BATCH_RESULT_BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
                 break;
@@ -267,19 +259,14 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     /// Evaluates a command or MULTI block over the batch's changes so far. `None` if that work cannot run in a batch.
     fn evaluate(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
         let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.assumptions().stamp));
-        if sources.settings.oom_error(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
+        if sources.settings.oom_error(&item.work).is_some() {
             return Ok(None);
         }
         let meter = event_loop_read_meter(sources.limits(), &item.work);
         let mut evaluator = Evaluator::new(sources.date_ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;
         let mode = Mode::Write { stamp, ordinal: self.versions };
-        let divided = planted!(sources, DivideCondition).then(|| split_into_key_value_commands(&item.work));
-        let outcome = evaluator.evaluate_without_watch_check(
-            divided.as_ref().unwrap_or(&item.work),
-            &self.filled.tracking_view(&self.block),
-            mode,
-        );
+        let outcome = evaluator.evaluate_without_watch_check(&item.work, &self.filled.tracking_view(&self.block), mode);
         self.spent += meter.spent();
         let is_lacking = self.data.take_unreachable_range_flag();
         let mut outcome = match outcome {
@@ -295,7 +282,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         };
         if is_lacking
             || meter.has_question()
-            || (meter.shown_version() >= stamp.as_u64() && !planted!(sources, ShowDraftedVersions))
+            || meter.shown_version() >= stamp.as_u64()
             || !outcome.changes.iter().all(is_plain)
             || !NewValueRecords::fit_one_entry(&outcome.changes, stamp, sources.limits())
         {
@@ -323,9 +310,6 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             self.reply_bytes += outcome.messages.iter().map(|it| it.channel.len() + it.payload.len()).sum::<usize>();
             self.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
             request.sign(at, &mut self.messages[first_message..]);
-            if planted!(self.sources, ReverseMessages) {
-                self.messages.rotate_left(first_message);
-            }
         }
         for change in &outcome.changes {
             let Change::Key { key, record, .. } = change else { continue };
@@ -334,7 +318,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             if let Some(writers) = &mut self.writers {
                 let writer = Some(request.origin).filter(|_| request.batch.items[at].tracks == Tracks::WritesOfOthers);
                 let known = writers.entry(key.clone()).or_insert(writer);
-                *known = known.filter(|_| *known == writer || planted!(self.sources, SilenceAllWriters));
+                *known = known.filter(|_| *known == writer);
             }
         }
         (self.versions, self.reply_bytes) = (self.versions + outcome.versions_used, self.reply_bytes + done.bytes());
@@ -423,14 +407,6 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         }
         Ok(!waiters.has_more || !self.filled.contains(data_key))
     }
-}
-
-/// For fault injection: splits a command such as MSET into one command for each key and value.
-fn split_into_key_value_commands(work: &Work) -> Work {
-    let whole = &work.commands()[0];
-    let pairs =
-        whole.args[1..].chunks(2).map(|pair| Command { args: [&whole.args[..1], pair].concat(), ..whole.clone() });
-    Work::Block { watched: Vec::new(), commands: pairs.collect() }
 }
 
 /// Adds a deletion to `changes` for each key that the batch created and then deleted. Such a key has no net change, but WATCH, `KV.WATCH`

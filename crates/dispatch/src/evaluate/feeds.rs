@@ -31,8 +31,6 @@ pub(super) struct MergedFeeds<'b, 'a> {
     cursor: Option<u64>,
     /// The key prefixes whose change feeds the commands have looked up. A prefix's index in this list is the id of its merged feed.
     prefixes: RefCell<Vec<Bytes>>,
-    #[cfg(feature = "planted")]
-    planted: Option<dstore_wire::Planted>,
 }
 
 /// A buffered cursor over one range's `KV.WATCH` change log. `MergedFeeds` uses one cursor per range to return all changes in version
@@ -74,14 +72,7 @@ impl FeedCursor<'_, '_> {
 impl<'b, 'a> MergedFeeds<'b, 'a> {
     pub(super) fn new(data: &'b ClusterView<'a>, sources: &'a EvaluationInputs, work: &Work) -> Self {
         let cursor = crate::evaluation::feed_cursor(work);
-        MergedFeeds {
-            data,
-            sources: &sources.all,
-            cursor,
-            prefixes: RefCell::default(),
-            #[cfg(feature = "planted")]
-            planted: sources.planted,
-        }
+        MergedFeeds { data, sources: &sources.all, cursor, prefixes: RefCell::default() }
     }
 
     /// Returns the watched prefix and the applied state of each range that a standalone `KV.WATCH ... FROM` has read. Returns `None` for
@@ -106,9 +97,10 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     /// The resolved version of a prefix: all its changes up to this version are readable, and no further one can appear.
     fn resolved_version(&self, prefix: &Bytes) -> u64 {
-        let each =
-            self.sources_of_prefix(prefix).map(|source| source.state_with_feed_version(Some(prefix)).complete_to);
-        if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
+        self.sources_of_prefix(prefix)
+            .map(|source| source.state_with_feed_version(Some(prefix)).complete_to)
+            .min()
+            .unwrap_or(0)
     }
 
     /// Returns the `KV.WATCH` change log for `prefix` from each range that overlaps the prefix. Returns `None` if any of those ranges has

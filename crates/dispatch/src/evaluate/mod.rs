@@ -362,8 +362,6 @@ impl Evaluations {
         else {
             return Ok(PassStart::Ended(PassOutcome::Evaluated(EvaluationStatus::Unavailable)));
         };
-        #[cfg(feature = "planted")]
-        self.fetches.planted.clone_from(&bare.planted);
         bare.are_frozen = task.long.is_some() || task.request.snapshot.is_some();
         if let Some(SnapshotUse::Freezes(snapshot)) = &task.request.snapshot {
             return Ok(PassStart::Ended(self.shared_snapshots.create_snapshot(

@@ -19,7 +19,7 @@ use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::ForwardedRequest;
 use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
-use dstore_wire::{Batch, Command, Done, Item, NodeLimits, Now, Work, planted};
+use dstore_wire::{Batch, Command, Done, Item, NodeLimits, Now, Work};
 use prost::Message as _;
 
 use super::data::ClusterView;
@@ -69,8 +69,6 @@ pub(super) struct EvaluationInputs {
     pub(super) has_locks: bool,
     /// The unavailable ranges that a change to cluster metadata may commit without. They catch up later.
     skipped: Vec<RangeId>,
-    #[cfg(feature = "planted")]
-    pub(super) planted: Option<dstore_wire::Planted>,
 }
 
 impl EvaluationInputs {
@@ -110,7 +108,7 @@ impl EvaluationInputs {
         let is_leaderless = |it: &&mut RangeSource| {
             it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none())
         };
-        if members.is_some() && !planted!(metadata, BatchPastLeaderless) {
+        if members.is_some() {
             all.iter_mut().filter(is_leaderless).for_each(RangeSource::set_unreachable);
         }
         all.iter_mut()
@@ -139,8 +137,6 @@ impl EvaluationInputs {
             assumptions,
             has_locks: request.date_ms.is_some(),
             skipped: cache.down_ranges().filter(|_| coordinator.may_skip_down_ranges()).collect(),
-            #[cfg(feature = "planted")]
-            planted: metadata.planted,
         };
         Some((sources, metadata.engine))
     }
@@ -265,11 +261,6 @@ impl EvaluationInputs {
         }
         evaluation.searched = all_data.searched.take();
         let mut reads = read.into_keys();
-        if planted!(self, SkipSearchedKeys)
-            && matches!(&first.work, Work::One(it) if it.spec.full_name == "ft.aggregate")
-        {
-            reads = KeySet::default();
-        }
         data.read_spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
         // A request of KV.ONCE has changes whenever it runs. If its receipt has answered it, its watched keys no longer matter.
@@ -312,9 +303,6 @@ impl EvaluationInputs {
                 continue;
             }
             add_metadata_change_locks(share, removed);
-            if planted!(self, HoldAllKeysForLibrary) {
-                share.1.held = None;
-            }
         }
         skipped
     }

@@ -144,12 +144,11 @@ impl Sender {
         text: &str,
         is_uncertain: bool,
     ) -> Option<FinishedSubBatch> {
-        let uses_numbers = !planted!(self, ReuseNumbers);
         let sub_batch = self.update_queue(id, |queue| {
             if !is_uncertain {
                 queue.cut_sub_batch_at_blocking_command();
             }
-            queue.abandon_sub_batch(uses_numbers)
+            queue.abandon_sub_batch()
         })?;
         self.cancel_local_sub_batch(id, &sub_batch);
         let outcomes =

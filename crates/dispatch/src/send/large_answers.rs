@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_rpc::Status;
 use dstore_wire::large_answer::{DISCARD, FETCH, Fetch, Fetched, KeptAnswer};
-use dstore_wire::{Claim, Executed, RefusalCode, SessionLane, bytes_of, planted};
+use dstore_wire::{Claim, Executed, RefusalCode, SessionLane, bytes_of};
 use prost::Message as _;
 
 use super::queue::{SubBatch, SubBatchLocation};
@@ -112,9 +112,6 @@ impl Sender {
         mark!(AnswerNotFetched);
         self.out.send(NodeId(fetching.answer.node), DISCARD.number, &fetching.answer);
         let first = self.sub_batch_of(&fetching)?.batch.first;
-        if planted!(self, CallUnfetchedNotExecuted) {
-            return self.fail_sub_batch(fetching.lane, "NOQUORUM not executed", false);
-        }
         self.handle_refusal(now, fetching.lane, first, RefusalCode::Lost);
         None
     }

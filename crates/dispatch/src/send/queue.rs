@@ -430,12 +430,12 @@ impl Queue {
         self.unsent.push_front((item, None));
     }
 
-    /// Stops waiting for the commands in flight, and returns them. If `uses_numbers` is set, their sequence numbers are skipped, so that a
-    /// late result is not attributed to later commands.
-    pub(super) fn abandon_sub_batch(&mut self, uses_numbers: bool) -> Option<SubBatch> {
+    /// Stops waiting for the commands in flight, and returns them. Their sequence numbers are skipped, so that a late result is not
+    /// attributed to later commands.
+    pub(super) fn abandon_sub_batch(&mut self) -> Option<SubBatch> {
         let sub_batch = self.sub_batch.take()?;
         self.bytes -= sub_batch.bytes;
-        self.last_number += if uses_numbers { sub_batch.batch.items.len() as u64 } else { 0 };
+        self.last_number += sub_batch.batch.items.len() as u64;
         Some(sub_batch)
     }
 
@@ -443,7 +443,7 @@ impl Queue {
     pub(super) fn clear(&mut self) -> Option<SubBatch> {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
         self.unblocked = None;
-        self.abandon_sub_batch(true)
+        self.abandon_sub_batch()
     }
 }
 

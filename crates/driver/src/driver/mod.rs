@@ -26,8 +26,6 @@ use crate::internal::{InternalClients, InternalMail};
 use crate::io::IoThreads;
 use crate::log::{NodeLog, Replay};
 use crate::peers::{PeerAdmission, Peers};
-#[cfg(feature = "planted")]
-use crate::planted::{Planted, PlantedState};
 use crate::platform::{Job, Mail, Platform};
 use crate::shutdown::{Fatal, Shutdown, ShutdownStep};
 use crate::snapshots::{Action, SnapshotLimits, Snapshots};
@@ -52,8 +50,6 @@ pub struct Driver<P: Platform> {
     shutdown: Shutdown,
     turn: Turn,
     started: Instant,
-    #[cfg(feature = "planted")]
-    planted: PlantedState,
 }
 
 /// The state of the current turn.
@@ -129,15 +125,7 @@ impl<P: Platform> Driver<P> {
             shutdown: Shutdown::default(),
             turn: Turn { has_input: true, requests: 0, read_time: None, timer: None },
             started: parts.now,
-            #[cfg(feature = "planted")]
-            planted: PlantedState::new(parts.client_limits.output_high_bytes),
         }
-    }
-
-    /// Plants a bug.
-    #[cfg(feature = "planted")]
-    pub fn plant(&mut self, bug: Planted) {
-        self.planted.plant(bug);
     }
 
     /// Sets the names and ports that clients are told for this node.
@@ -320,12 +308,6 @@ impl<P: Platform> Driver<P> {
 
     #[inline]
     fn reply(&mut self, net: &mut Net<Self>, session: SessionId, reply: Reply, version: ProtocolVersion) {
-        #[cfg(feature = "planted")]
-        if let Some(id) = self.clients.connection(session)
-            && self.planted.drops_reply(net.output_len(id), &reply, version)
-        {
-            return;
-        }
         let is_slow = match self.io.are_used() {
             true => self.io.reply(session, reply, version),
             false => self.clients.reply(net, session, &reply, version),
@@ -542,10 +524,6 @@ impl<P: Platform> Application for Driver<P> {
         };
         match mail {
             Mail::Durable(tickets, Ok(())) => self.drive(net, |node| durable(node, tickets)),
-            #[cfg(feature = "planted")]
-            Mail::Durable(tickets, Err(_)) if self.planted.has(Planted::IgnoreFailedSync) => {
-                self.drive(net, |node| durable(node, tickets));
-            }
             Mail::Durable(_, Err(error)) => self.fail(net, error),
             Mail::Io(Ok(events)) => self.handle_events(net, now, events),
             Mail::Io(Err(error)) => self.fail(net, *error),
@@ -627,13 +605,6 @@ impl<P: Platform> Application for Driver<P> {
         }
         if self.clients.has_throttled() {
             self.clients.unthrottle(net, &self.node);
-            #[cfg(feature = "planted")]
-            for (session, request) in self.planted.take_requests() {
-                if self.clients.connection(session).is_some() {
-                    let now = self.platform.now();
-                    self.try_drive(net, |node| node.handle_request(now, session, request));
-                }
-            }
         }
         self.end_turn_of_clients(net, requests);
         if self.node.poll_flush() {

@@ -107,8 +107,6 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
 
     fn on_open(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
         let session = driver.node.connect(driver.platform.now(), address_of(&driver.clients, cx));
-        #[cfg(feature = "planted")]
-        let session = driver.planted.take_session().inspect(|_| driver.node.disconnect(session)).unwrap_or(session);
         if let Some(name) = cx.net.peer_name(cx.id()) {
             driver.node.present_certificate(driver.platform.now(), session, name);
         }
@@ -127,8 +125,6 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
             Some((read_at, now)) if read_at == cx.now() => now,
             _ => driver.turn.read_time.insert((cx.now(), driver.platform.now())).1,
         };
-        #[cfg(feature = "planted")]
-        let copy = request.as_ref().ok().cloned();
         driver.handle_request(cx.net, now, session, request);
         if self.is_restricted()
             && driver.node.is_authenticated(session)
@@ -138,8 +134,6 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         }
         if driver.node.throttles(session) {
             driver.clients.throttle(cx.net, cx.id(), session);
-            #[cfg(feature = "planted")]
-            driver.planted.keep_request(session, copy);
         }
     }
 
@@ -183,10 +177,6 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
     fn on_close(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>, reason: &CloseReason) {
         self.close(&mut driver.clients, cx, reason);
         let Some(session) = self.session() else { return };
-        #[cfg(feature = "planted")]
-        if driver.planted.keeps_session(session) {
-            return;
-        }
         driver.node.disconnect(session);
     }
 }

@@ -91,8 +91,6 @@ struct State {
     registered: Vec<usize>,
     /// Stream sockets that the framework has used since [`SimWorld::take_used`].
     used: BTreeSet<Peer>,
-    /// See [`SimWorld::lose_rests`].
-    loses_rests: bool,
     connects: VecDeque<Outcome>,
     failures: BTreeMap<Call, VecDeque<i32>>,
     calls: BTreeMap<Call, usize>,
@@ -151,7 +149,6 @@ impl SimWorld {
             sockets: Vec::new(),
             registered: Vec::new(),
             used: BTreeSet::new(),
-            loses_rests: false,
             connects: VecDeque::new(),
             failures: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -180,12 +177,6 @@ impl SimWorld {
     pub fn set_now(&self, now: Instant) {
         let mut state = self.state.borrow_mut();
         state.now = state.now.max(now);
-    }
-
-    /// From now on, a partial write claims to have written everything, as if the caller forgot the rest. For tests that
-    /// must detect this.
-    pub fn lose_rests(&self) {
-        self.state.borrow_mut().loses_rests = true;
     }
 
     /// From now on, events are delayed, shuffled and mixed with spurious ones, depending on `seed`; `None` ends this.
@@ -486,12 +477,11 @@ impl State {
                 break;
             }
         }
-        let offered = slices.iter().map(|slice| slice.len()).sum();
-        if count == 0 && offered > 0 {
+        if count == 0 && slices.iter().any(|slice| !slice.is_empty()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         self.used.insert(Peer(socket.0));
-        Ok(if self.loses_rests { offered } else { count })
+        Ok(count)
     }
 }
 

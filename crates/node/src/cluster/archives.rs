@@ -11,9 +11,9 @@ use dstore_raft::{NodeId, Time};
 use dstore_range::{ARCHIVE_RETENTION_LEVEL, SYSTEM_RANGE};
 use dstore_storage::layout::system;
 use dstore_storage::{RangeId, Term, WriteOp};
+use dstore_wire::Now;
 use dstore_wire::archive::{ARCHIVES_MAX, ArchiveAction, ArchivePosition, ArchiveRecord, ArchiveRequest};
 use dstore_wire::messages::Administered;
-use dstore_wire::{Now, planted};
 
 use super::admin::{Answer, Failure, done, pending, refuse, require_served};
 use super::store::Store;
@@ -116,7 +116,6 @@ impl Archives {
                 store(now, slot, None, ranges);
             } else if let Some(lease) = record.lease.as_mut().filter(|lease| lease.holder != 0)
                 && now.mono.since(renewed) > LEASE
-                && !planted!(ranges.bug(), KeepExpiredLease)
             {
                 tracing::warn!("node {:016x} has not renewed its lease on the backups into {target}", lease.holder);
                 lease.holder = 0;

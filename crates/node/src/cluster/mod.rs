@@ -126,11 +126,6 @@ impl Controller {
         self.level.current()
     }
 
-    #[cfg(feature = "planted")]
-    pub(crate) fn founders(&self) -> &[NodeId] {
-        &self.founders
-    }
-
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.connected.contains(&node)
     }

@@ -11,10 +11,10 @@ use dstore_raft::{EntryId, NodeId, Time};
 use dstore_range::{RangeCommand, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::layout::local;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
+use dstore_wire::Now;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::placement::ReplicaReservation;
 use dstore_wire::plan::ReshapeKind;
-use dstore_wire::{Now, planted};
 
 use super::member_changes::{Goal, MemberChanges, Step, Target};
 use super::membership::Membership;
@@ -226,10 +226,9 @@ fn record_removals(
     let span = local::removed_span(range);
     let recorded = metadata::scan(ranges.data(), span, usize::MAX, |key, _| local::decode_removed(key).map(NodeId))?;
     let mut removed = BTreeSet::from_iter(recorded);
-    let planted = planted!(ranges.bug(), LetGoUnwritten);
 
     for record in records {
-        if record.is_removed() && removed.insert(record.id()) && !planted {
+        if record.is_removed() && removed.insert(record.id()) {
             ranges.send(now, range, RangeCommand::RecordRemoval(record.id()));
         } else if !record.is_removed() && removed.contains(&record.id()) {
             mark!(RemovalKnownToRangeAlone);

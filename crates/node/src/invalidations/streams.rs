@@ -8,7 +8,7 @@ use dstore_raft::Time;
 use dstore_rpc::{Identity, Incarnation, NodeId};
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, Invalidation, SUBSCRIPTION, Subscription};
-use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched, planted};
+use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched};
 
 use super::partial::PartialTransactions;
 use crate::output::{Outbox, Output};
@@ -47,8 +47,6 @@ pub(crate) struct Streams {
     /// The entries that the clients have heard of, also in their order. Both a leader and a local replica report each.
     passed: (BTreeSet<Entry>, VecDeque<Entry>),
     partial: PartialTransactions,
-    #[cfg(feature = "planted")]
-    pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
 #[derive(Debug, Default)]
@@ -109,7 +107,7 @@ impl Streams {
 
     /// The changes of a range stop coming the way they came. True if the clients must drop their caches.
     pub(crate) fn change_way(&mut self, now: Time) -> bool {
-        if !self.is_wanted || planted!(self, KeepCachesAtNewLeader) {
+        if !self.is_wanted {
             return false;
         } else if self.is_in_doubt || !self.are_whole(now) {
             return self.drop_caches(now);
@@ -144,7 +142,7 @@ impl Streams {
     /// The same for the peers that have fallen silent.
     pub(crate) fn lose_silent(&mut self, now: Time) -> bool {
         let silent = Vec::from_iter(self.all.iter().filter(|(_, it)| !it.is_whole(now)).map(|(peer, _)| *peer));
-        !planted!(self, KeepCachesAtNewLeader) && silent.into_iter().filter(|peer| self.lose(now, *peer)).count() > 0
+        silent.into_iter().filter(|peer| self.lose(now, *peer)).count() > 0
     }
 
     /// What the clients must hear of the entries that a replica of this node has applied.
@@ -179,7 +177,7 @@ impl Streams {
     fn follow(&mut self, now: Time, from: Identity, message: &Invalidation) -> bool {
         let stream = self.all.entry(from.node).or_default();
         let last = if stream.incarnation == from.incarnation { stream.number } else { 0 };
-        let is_missed = message.number != last.wrapping_add(1) && !planted!(self, IgnoreInvalidationGap);
+        let is_missed = message.number != last.wrapping_add(1);
         if is_missed {
             mark!(InvalidationsMissed);
         }

@@ -9,7 +9,7 @@ use dstore_range::Range;
 use dstore_rpc::{Identity, Incarnation, NodeId};
 use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, INVALIDATION, Invalidation, Subscription, Writers};
-use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched, planted};
+use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched};
 
 use crate::output::{Outbox, Output};
 
@@ -27,8 +27,6 @@ pub(crate) struct Subscribers {
     took_office_at: Time,
     /// Whether the key space is cut. Until then every node applies all entries, and no changes are sent.
     is_split: bool,
-    #[cfg(feature = "planted")]
-    pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
 #[derive(Debug, Default)]
@@ -97,9 +95,6 @@ impl Subscribers {
         replica: Option<&Range<impl Engine>>,
         out: &mut Outbox,
     ) {
-        if planted!(self, NoRemoteInvalidations) {
-            return;
-        }
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
             if subscriber.wants_all || !replica.is_some_and(|replica| applies_entries(*node, replica)) {
                 for message in messages(*node, range, changes) {

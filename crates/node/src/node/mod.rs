@@ -563,9 +563,5 @@ impl<E: Engine> Node<E> {
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.ranges.plant(bug);
         self.gateway.plant(bug);
-        (self.subscribers.planted, self.streams.planted) = (Some(bug), Some(bug));
-        if bug == dstore_wire::Planted::RefoundDroppedRange {
-            self.ranges.refound(self.now, self.cluster.founders());
-        }
     }
 }

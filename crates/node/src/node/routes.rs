@@ -35,7 +35,7 @@ impl<E: Engine> Node<E> {
         }
         let generation = self.gateway.dispatcher.ranges().generation(range);
         let remote = if local.is_none() { self.gateway.dispatcher.ranges().span(range) } else { None };
-        if dstore_wire::planted!(self.streams, NeverForgetLeader)
+        if dstore_wire::planted!(self.ranges, NeverForgetLeader)
             && leader.is_none()
             && self.gateway.dispatcher.ranges().leader(range).is_some()
         {

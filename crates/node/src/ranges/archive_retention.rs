@@ -151,9 +151,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether the log of a removed replica, which could be deleted now, stays for an archive.
     pub(super) fn keeps_retired_log(&mut self, id: RangeId) -> bool {
-        let is_kept = self.is_retired_log_needed(id)
-            && !self.retention.urgent.contains(&id)
-            && !planted!(self, DeleteUnarchivedLog);
+        let is_kept = self.is_retired_log_needed(id) && !self.retention.urgent.contains(&id);
         if is_kept {
             self.retention.retired.insert(id);
         } else {
@@ -204,8 +202,6 @@ impl<E: Engine> Ranges<E> {
         });
         if is_member || needs_copy {
             self.discard_retired_log(id);
-        } else if planted!(self, DeleteLogOnReturn) {
-            self.retention.urgent.insert(id);
         } else if self.retention.delayed.insert(id) {
             tracing::info!(
                 "range {id}: its move to this node waits until the archive has the old log that is kept here"

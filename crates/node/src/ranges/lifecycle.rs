@@ -195,10 +195,6 @@ impl<E: Engine> Ranges<E> {
         } else {
             self.lifecycle.wants_flush = true;
         }
-        if planted!(self, DeleteLogBeforeMarker) {
-            self.lifecycle.retired.insert(id, u8::MAX);
-            self.lifecycle.outputs.push_back(delete_log(id));
-        }
     }
 
     /// Runs once a second.

@@ -71,9 +71,7 @@ impl<E: Engine> Ranges<E> {
             return Ok(None);
         };
         let (leader, entry) = (reported.leader, reported.entry());
-        let is_hasty =
-            planted!(self, DropWhenUnassigned) && self.descriptors().assignment(id).is_some() && !self.is_assigned(id);
-        if (reported.report.has(self.me()) && !is_hasty) || !self.descriptors().ranges.contains_key(&id) {
+        if reported.report.has(self.me()) || !self.descriptors().ranges.contains_key(&id) {
             return Ok(None);
         }
         match self.get(id) {

@@ -12,8 +12,8 @@ use dstore_range::{METADATA_RANGE, NodeError, Range, RangeCommand, transaction_k
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Reader, Term, WriteOp};
 use dstore_transaction::messages::{Id, Record};
+use dstore_wire::Now;
 use dstore_wire::placement::MetadataReport;
-use dstore_wire::{Now, planted};
 use prost::Message as _;
 
 use super::Ranges;
@@ -172,7 +172,7 @@ pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) 
     for (id, Record { part, .. }) in
         metadata::scan(ranges.engine(), local::transaction_span(METADATA_RANGE), usize::MAX, new_change)?
     {
-        if is_committed(now.mono, id, ranges)? && !planted!(ranges, AwaitLibraryFinish) {
+        if is_committed(now.mono, id, ranges)? {
             ranges.metadata_replicas.unfinished = (part.assumptions.stamp, transaction_key(METADATA_RANGE, id));
             ranges.send(now, METADATA_RANGE, RangeCommand::UseMetadataChange(id, part.into()));
         }

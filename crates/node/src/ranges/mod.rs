@@ -47,8 +47,6 @@ use self::stalls::Leaderless;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
 use crate::group_commit::GroupCommit;
-#[cfg(feature = "planted")]
-use crate::metadata::USER_RANGE;
 use crate::range_reports::RangeReports;
 use crate::single_range::KeySpace;
 
@@ -355,13 +353,6 @@ impl<E: Engine> Ranges<E> {
         self.planted = Some(bug);
         self.resources.engine.plant(bug);
         self.all.values_mut().for_each(|resident| resident.range.inject_bug(bug));
-    }
-
-    #[cfg(feature = "planted")]
-    pub(crate) fn refound(&mut self, now: Now, founders: &[NodeId]) {
-        if !founders.is_empty() && !self.has_log(USER_RANGE) {
-            _ = self.add(now, USER_RANGE, founders, None);
-        }
     }
 
     /// A range's next output. After its last one, the range's load and deadline are taken in.

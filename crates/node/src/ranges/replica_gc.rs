@@ -44,7 +44,7 @@ impl<E: Engine> Ranges<E> {
         if self.has_pending_change() || !self.key_space().has_split() || self.gc.is_clean {
             return Ok(());
         }
-        self.gc.is_clean = planted!(self, KeepDroppedKeys) || !self.delete_uncovered_keys()?;
+        self.gc.is_clean = !self.delete_uncovered_keys()?;
         // A replica that lags may yet copy records for a split that was cancelled.
         if self.user_ranges().any(|replica| replica.has_data() && self.lags(replica)) {
             self.gc.schedule();
@@ -75,12 +75,15 @@ impl<E: Engine> Ranges<E> {
     pub(super) fn drop_replica(&mut self, id: RangeId, entry: EntryId) -> Result<(), NodeError> {
         // Voters that have missed a merge may go on electing a leader for the absorbed range.
         let is_spare = |replica: &&Range<E>| (!replica.is_leader() || self.is_gone(id)) && self.may_drop(id);
-        let Some(replica) = self.get(id).filter(is_spare) else { return Ok(()) };
+        let Some(replica) = self.get(id).filter(is_spare).filter(|_| !planted!(self, KeepMovedReplica)) else {
+            return Ok(());
+        };
         let mut ops = Vec::new();
         if replica.has_data() {
             let spans = spans_of(id, replica.descriptor());
-            let spans = spans.iter().filter(|span| !(planted!(self, KeepDroppedKeys) && key::is_users(&span.start)));
-            ops.extend(spans.map(|span| WriteOp::DeleteRange { start: span.start.clone(), end: span.end.clone() }));
+            ops.extend(
+                spans.iter().map(|span| WriteOp::DeleteRange { start: span.start.clone(), end: span.end.clone() }),
+            );
         }
         ops.push(
             Tombstone::Departed(read_moved_away_entry(self.engine(), id)?.map_or(entry, |before| before.max(entry)))

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
 use dstore_range::{
-    AppliedState, LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, is_receipt_span, may_have_receipts, spans_of,
+    LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, is_receipt_span, may_have_receipts, spans_of,
     to_raft_entry_id,
 };
 use dstore_rpc::{Code, Execution, Status};
-use dstore_storage::layout::{local, tag};
+use dstore_storage::layout::tag;
 use dstore_storage::snapshot::{Export, Install, Spans};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader};
 use dstore_wire::messages::SnapshotOpening;
@@ -29,21 +29,15 @@ pub(super) fn produce(
 ) -> Result<Option<(Export, SnapshotOpening)>, NodeError> {
     // Applied entries are committed, so a leader that does not serve yet may send them too. A follower ignores a
     // snapshot from a node that no longer leads.
-    if planted!(ranges, DropSnapshotWish) && !ranges.serves(range) {
-        return Ok(None);
-    }
     // While the follower has waited, the range may have moved away, and may be coming back as an empty replica.
     let Some(leader) = ranges.get(range).filter(|replica| replica.is_leader()) else { return Ok(None) };
     let shape = leader.descriptor().cloned();
 
-    let spans = spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind));
+    let spans = spans_of(range, shape.as_ref());
     let has_sections = has_sections(&spans, ranges.engine())? && !planted!(ranges, SectionsStayBehind);
     let has_receipts = may_have_receipts(range, ranges.engine())? && !planted!(ranges, ReceiptsStayBehind);
     let export = Export::begin(ranges.engine(), id, sent_spans(&spans, has_sections, has_receipts));
-    let mut applied = metadata::applied(export.reader(), range)?;
-    if planted!(ranges, SnapshotAtFlushed) {
-        applied = AppliedState::decode(ranges.engine().get_persisted(&AppliedState::key(range))?.as_deref())?;
-    }
+    let applied = metadata::applied(export.reader(), range)?;
     let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
     if range != SYSTEM_RANGE && !configuration.is_member(to) {
         ranges.send(now, range, RangeCommand::SnapshotFailed(to));
@@ -98,7 +92,7 @@ impl IncomingSnapshot {
     /// Prepares to store the chunks, or refuses them.
     pub(crate) fn accept(self, space: Space, ranges: &mut Ranges<impl Engine>) -> Result<(RangeId, Install), Status> {
         let refuse = |code, message: String| Status::new(code, Execution::NotExecuted, message);
-        let (range, spans) = (self.range, spans(self.range, self.shape.as_ref(), planted!(ranges, RequestsStayBehind)));
+        let (range, spans) = (self.range, spans_of(self.range, self.shape.as_ref()));
         if let Some(why) = ranges.objection_to_snapshot(range, self.shape.as_ref()) {
             return Err(refuse(Code::Overloaded, why));
         }
@@ -146,19 +140,4 @@ fn sent_spans(spans: &Spans, has_sections: bool, has_receipts: bool) -> Spans {
     let sent = spans.iter().filter(|span| has_sections || !span.start.starts_with(&[tag::INDEX]));
     let sent = sent.filter(|span| has_receipts || !is_receipt_span(span));
     Spans::new(sent.cloned().collect()).expect("the range's own records are left")
-}
-
-/// The spans that a range's snapshot replaces. Only a planted bug omits the request records.
-fn spans(range: RangeId, shape: Option<&LocalDescriptor>, omits_requests: bool) -> Spans {
-    if omits_requests {
-        let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
-        let spans = spans_of(range, shape);
-        let [before, behind] = requests;
-        let around = spans.iter().flat_map(|span| {
-            let halves = [span.start.clone()..before.clone(), behind.clone()..span.end.clone()];
-            if span.contains(&before) { halves.to_vec() } else { vec![span.clone()] }
-        });
-        return Spans::new(around.collect()).expect("they ascend");
-    }
-    spans_of(range, shape)
 }

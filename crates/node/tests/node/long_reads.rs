@@ -153,19 +153,11 @@ fn costly_searches_leave_the_loop_only_if_they_come_together() {
 
 #[test]
 fn a_search_on_a_thread_does_not_cache_a_document_that_has_changed_meanwhile() {
-    let color_afterwards = |mut driver: Driver| {
-        let (searcher, writer) = (driver.connect(), driver.connect());
-        assert_eq!(driver.call(searcher, "FT.SEARCH all @color:{red} LIMIT 0 0 INKEYS 2 huge small"), "");
-        assert_eq!(driver.settle(writer, "HSET small color blue"), ":0");
-        driver.read_all();
-        assert_eq!(driver.replies(searcher), "*1 :2");
-        driver.run(writer, "HGET small color")
-    };
-    assert_eq!(color_afterwards(with_documents()), "$4 blue");
-    #[cfg(feature = "planted")]
-    {
-        let mut driver = with_documents();
-        driver.node.plant(dstore_node::Planted::CacheStaleMisses);
-        assert_eq!(color_afterwards(driver), "$3 red");
-    }
+    let mut driver = with_documents();
+    let (searcher, writer) = (driver.connect(), driver.connect());
+    assert_eq!(driver.call(searcher, "FT.SEARCH all @color:{red} LIMIT 0 0 INKEYS 2 huge small"), "");
+    assert_eq!(driver.settle(writer, "HSET small color blue"), ":0");
+    driver.read_all();
+    assert_eq!(driver.replies(searcher), "*1 :2");
+    assert_eq!(driver.run(writer, "HGET small color"), "$4 blue");
 }

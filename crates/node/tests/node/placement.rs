@@ -245,14 +245,10 @@ fn a_client_keeps_its_cache_over_splits_merges_and_moves_and_hears_of_each_chang
     assert_eq!(cluster.request(4, client, "MSET z 1 a 2 k 3"), "+OK | >2 $10 invalidate *3 $1 a $1 k $1 z");
 }
 
-#[cfg(feature = "planted")]
 #[test]
 fn a_lost_invalidation_empties_the_cache_whether_its_leader_stays_or_dies() {
-    use dstore_node::Planted::{IgnoreInvalidationGap, KeepCachesAtNewLeader};
-
-    let is_told = |dies: bool, bug: Option<_>| {
+    for dies in [false, true] {
         let mut cluster = four_nodes();
-        bug.into_iter().for_each(|bug| cluster.machine(4).node.plant(bug));
         // Node 4 has the library, and would notice the death of its leader by itself.
         cluster.until("leaders are spread", |it| RANGES.iter().any(|range| it.leader(*range) != it.leader(RangeId(2))));
         cluster.pass(1500);
@@ -267,10 +263,7 @@ fn a_lost_invalidation_empties_the_cache_whether_its_leader_stays_or_dies() {
         cluster.withholds = |_, _, _, _| false;
         cluster.machine(leaders[at]).away = dies;
         cluster.pass(250);
-        cluster.take_replies(4).iter().any(|message| message == ">2 $10 invalidate _")
-    };
-    for (dies, bug) in [(false, IgnoreInvalidationGap), (true, KeepCachesAtNewLeader)] {
-        assert_eq!([is_told(dies, None), is_told(dies, Some(bug))], [true, false], "{bug:?}");
+        assert!(cluster.take_replies(4).iter().any(|message| message == ">2 $10 invalidate _"), "dies: {dies}");
     }
 }
 
@@ -406,5 +399,21 @@ fn a_sole_voter_that_starts_with_its_clock_ahead_expires_no_key_of_another_node(
             assert!(!cluster.request(odd, client, &line).starts_with('-'), "{line}");
         }
         assert_eq!(ask(&mut cluster, other, &format!("GET {other_key}")), "$1 2", "of {} nodes", nodes.len());
+    }
+}
+
+#[test]
+fn a_node_starts_after_a_power_loss_just_after_it_has_dropped_a_replica() {
+    for seed in 0..4 {
+        let mut cluster = four_nodes();
+        cluster.flush_all(3);
+        let [from, to] = [3, 4].map(|node| vec![format!("{node:016x}")]);
+        let relocate = Some(dstore_node::Move { range: 3, from, to });
+        cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &Administer { relocate, ..Administer::default() });
+        cluster.until("the replica is dropped", |cluster| cluster.machines[&3].node.applied(RangeId(3)).is_none());
+        cluster.lose_power(3, "three:1", false, seed);
+        cluster.back(3);
+        cluster.until("it has moved", |cluster| holders(cluster, RangeId(3)) == [1, 2, 4]);
+        assert_eq!(ask(&mut cluster, 3, "GET k"), "$1 1");
     }
 }

@@ -134,13 +134,13 @@ fn a_client_that_only_reads_is_not_idle() {
 
 /// `loom` tries every order of a thread's reads and the loop's changes of what they share. It does not look into the lock and the
 /// pointers themselves, which are those of `crossbeam-utils` and `arc-swap`.
-#[cfg(feature = "planted")]
+#[cfg(feature = "marks")]
 mod every_order {
     use std::collections::BTreeSet;
     use std::sync::Mutex;
     use std::sync::atomic::Ordering::SeqCst;
 
-    use dstore_node::{Planted, preemption};
+    use dstore_node::preemption;
     use loom::sync::atomic::AtomicUsize;
 
     use super::*;
@@ -154,19 +154,18 @@ mod every_order {
     }
 
     /// All answers of the thread, each with the number of changes that were confirmed before it.
-    fn answers(bug: Option<Planted>) -> Vec<(usize, String)> {
+    fn answers() -> Vec<(usize, String)> {
         let all = Arc::new(Mutex::new(BTreeSet::new()));
         let found = all.clone();
         loom::model(move || {
             let found = found.clone();
-            spawn(move || run(bug, found)).join().unwrap();
+            spawn(move || run(found)).join().unwrap();
         });
         all.lock().unwrap().iter().cloned().collect()
     }
 
-    fn run(bug: Option<Planted>, found: Arc<Mutex<BTreeSet<(usize, String)>>>) {
+    fn run(found: Arc<Mutex<BTreeSet<(usize, String)>>>) {
         let (mut driver, mut reader, session) = node();
-        bug.into_iter().for_each(|bug| driver.node.plant(bug));
         driver.run(session, "MGET a b");
         let (mut permit, now, writer) = (permit_of(&mut driver, session).unwrap(), driver.now, driver.connect());
         // Each access is a point at which `loom` may switch.
@@ -189,9 +188,7 @@ mod every_order {
     #[test]
     fn a_thread_reads_whole_and_current_states() {
         let allowed = [(0, "11"), (0, "22"), (1, "22"), (1, "33"), (2, "33")];
-        assert_eq!(answers(None), allowed.map(|(confirmed, values)| (confirmed, values.to_owned())));
-        assert!(answers(Some(Planted::ThreadSeesHalfEntry)).contains(&(0, "21".to_owned())));
-        assert!(answers(Some(Planted::ThreadKeepsRights)).contains(&(3, "33".to_owned())));
+        assert_eq!(answers(), allowed.map(|(confirmed, values)| (confirmed, values.to_owned())));
     }
 }
 

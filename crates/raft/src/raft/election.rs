@@ -191,10 +191,6 @@ impl<S: LogStorage> Raft<S> {
     }
 
     fn tally(&self, vote: impl FnMut(NodeId) -> Option<bool>) -> Tally {
-        #[cfg(test)]
-        if let Some(half) = self.planted_half() {
-            return crate::quorum::majority_vote(half, vote);
-        }
         self.configuration().quorum_vote(vote)
     }
 
@@ -210,7 +206,7 @@ impl<S: LogStorage> Raft<S> {
             } else {
                 h < self.heard_round
             };
-            if !taken_back || planted!(self, StaleHandover) {
+            if !taken_back {
                 return false;
             }
             mark!(HandoverTakenBack);
@@ -219,11 +215,8 @@ impl<S: LogStorage> Raft<S> {
             return self.has_quorum_contact();
         }
         let Some(heard_at) = self.heard_at else { return false };
-        let promised = self.now < heard_at + self.config.lease && !planted!(self, VoteDuringPromise);
-        let polite = self.leader.is_some()
-            && !self.leader_lost
-            && self.now < heard_at + self.config.election_timeout
-            && !planted!(self, VoteDuringPromise);
+        let promised = self.now < heard_at + self.config.lease;
+        let polite = self.leader.is_some() && !self.leader_lost && self.now < heard_at + self.config.election_timeout;
         if promised {
             mark!(VoteBoundByLease);
         }
@@ -242,7 +235,7 @@ impl<S: LogStorage> Raft<S> {
     }
 
     pub(super) fn step_pre_vote(&mut self, from: NodeId, term: Term, last: EntryId) {
-        let up_to_date = last >= self.log.last() || planted!(self, VoteForShorterLog);
+        let up_to_date = self.is_up_to_date(last);
         let granted = term > self.hard.term && up_to_date && !self.is_bound(from, None);
         if granted {
             // The answer refers to the term that would be entered.
@@ -257,11 +250,6 @@ impl<S: LogStorage> Raft<S> {
 
     /// Whether it gives up its own pre-vote for one that it has granted.
     fn gives_way_to(&self, rival: NodeId, last: EntryId) -> bool {
-        // The known seeds of the planted bugs need rivals that go on.
-        #[cfg(test)]
-        if self.config.planted_bug.is_some() {
-            return false;
-        }
         self.role == Role::PreCandidate && (last > self.log.last() || rival < self.id)
     }
 
@@ -292,7 +280,7 @@ impl<S: LogStorage> Raft<S> {
             Some(voted) => voted == from,
             None => self.leader.is_none(),
         };
-        let up_to_date = last >= self.log.last() || planted!(self, VoteForShorterLog);
+        let up_to_date = self.is_up_to_date(last);
         if !up_to_date {
             mark!(PreVoteRefusedForLog);
         } else if !free {
@@ -303,11 +291,7 @@ impl<S: LogStorage> Raft<S> {
             self.hard.vote = Some(from);
             self.reset_election_deadline();
         }
-        if planted!(self, VoteBeforePersist) {
-            self.send(from, Body::VoteReply { granted });
-        } else {
-            self.send_after_persist(from, Body::VoteReply { granted });
-        }
+        self.send_after_persist(from, Body::VoteReply { granted });
     }
 
     pub(super) fn step_vote_reply(&mut self, from: NodeId, granted: bool) {
@@ -316,14 +300,8 @@ impl<S: LogStorage> Raft<S> {
         }
     }
 
-    /// The half of a joint configuration that decides alone with a planted bug.
-    #[cfg(test)]
-    pub(super) fn planted_half(&self) -> Option<&[NodeId]> {
-        let c = self.configuration();
-        match self.config.planted_bug {
-            Some(crate::planted::Bug::IgnoreOutgoing) if c.is_joint() => Some(c.voters()),
-            Some(crate::planted::Bug::IgnoreIncoming) if c.is_joint() => Some(c.outgoing()),
-            _ => None,
-        }
+    /// Whether a candidate whose log ends with `last` has every entry that this node may have acknowledged.
+    fn is_up_to_date(&self, last: EntryId) -> bool {
+        last >= self.log.last() || planted!(self, VoteForShorterLog)
     }
 }

@@ -67,8 +67,6 @@ impl<S: LogStorage> Raft<S> {
             }
             entries.iter().for_each(|e| self.adopt(e));
             self.log.extend(entries);
-        } else if planted!(self, TruncateAlways) && last < self.log.last_index() && last >= self.log.commit() {
-            self.truncate_from(last.next());
         }
         self.verified = self.verified.max(last);
         self.commit_verified(commit);
@@ -77,19 +75,11 @@ impl<S: LogStorage> Raft<S> {
     }
 
     fn truncate_from(&mut self, index: LogIndex) {
-        #[cfg(test)]
-        let claims = planted!(self, LateWriteCounts).then(|| self.log.claims());
         self.log.truncate_from(index);
-        #[cfg(test)]
-        if let Some(claims) = claims {
-            self.log.restore_claims(claims);
-        }
         if self.configurations.current_index() >= index {
             mark!(ConfigurationTruncated);
         }
-        if !planted!(self, KeepOverwrittenConfiguration) {
-            self.configurations.truncate_from(index);
-        }
+        self.configurations.truncate_from(index);
     }
 
     /// Activates the configuration of an entry that is about to be appended.

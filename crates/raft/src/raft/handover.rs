@@ -73,7 +73,7 @@ impl<S: LogStorage> Raft<S> {
     /// The leader asks this node to succeed it.
     pub(super) fn step_timeout_now(&mut self, from: NodeId, round: u64) {
         let handover = Handover { term: self.hard.term, round };
-        let withdrawn = handover < self.heard_round && !planted!(self, StaleHandover);
+        let withdrawn = handover < self.heard_round;
         let follows = self.role == Role::Follower && self.leader.is_none_or(|l| l == from);
         let free = self.now >= self.grace_until;
         if follows && free && !withdrawn && !self.abstains && self.configuration().is_voter(self.id) {

@@ -79,15 +79,10 @@ impl<S: LogStorage> Raft<S> {
         let settled = self.log.commit() >= index && !self.configuration().is_joint();
         // Before the first entry of its term is committed, a leader does not know whether the previous change is committed.
         let opened = self.log.commit() >= self.term_start;
-        let free = (settled && opened) || planted!(self, ChangeDuringChange);
-        if !free {
+        if !settled || !opened {
             return Err(ProposalDropped::ChangeInProgress { index });
         }
-        let mut current = self.configuration().clone();
-        if planted!(self, ChangeDuringChange) {
-            current = current.leave();
-        }
-        let next = current.change(changes)?;
+        let next = self.configuration().change(changes)?;
         let at = self.append_configuration(&next);
         Ok(Proposed { term: self.hard.term, first: at, last: at })
     }
@@ -174,10 +169,6 @@ impl<S: LogStorage> Raft<S> {
     }
 
     pub(super) fn quorum_value(&self, value: impl FnMut(NodeId) -> u64) -> u64 {
-        #[cfg(test)]
-        if let Some(half) = self.planted_half() {
-            return crate::quorum::majority_value(half, value);
-        }
         self.configuration().quorum_value(value)
     }
 
@@ -226,11 +217,11 @@ impl<S: LogStorage> Raft<S> {
 
     /// Commits what is durable on a quorum, if it is of the current term.
     pub(super) fn maybe_commit(&mut self) {
-        let own = if planted!(self, CountSelfBeforePersist) { self.log.last_index() } else { self.log.durable() };
+        let own = self.log.durable();
         let reached = |id| if id == self.id { own.0 } else { self.peer(id).map_or(0, |p| p.matched.0) };
         let index = LogIndex(self.quorum_value(reached));
         let old = self.log.commit();
-        let of_this_term = self.log.term(index) == Some(self.hard.term) || planted!(self, CommitOldTerm);
+        let of_this_term = self.log.term(index) == Some(self.hard.term);
         if index > old && !of_this_term {
             mark!(OldTermNotCounted);
         }

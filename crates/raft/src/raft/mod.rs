@@ -125,8 +125,6 @@ pub struct Raft<S> {
     retiring: bool,
 
     reads: Reads,
-    /// See [`Raft::count_forwarders`].
-    counts_forwarders: bool,
     out: Outbox,
 }
 

@@ -28,13 +28,8 @@ impl<S: LogStorage> Raft<S> {
         Ok(())
     }
 
-    /// Sets whether a voter that passes a read to this leader counts as having confirmed it: see [`Raft::is_confirmed_by`]. With three
-    /// voters, the reads of followers then need no round of heartbeats. Off at the start.
-    pub fn count_forwarders(&mut self, counts: bool) {
-        self.counts_forwarders = counts;
-    }
-
-    /// Requests a read that `voter` has forwarded. It waits for a round of heartbeats unless [`Raft::is_confirmed_by`] holds.
+    /// Requests a read that `voter` has forwarded. It waits for a round of heartbeats unless [`Raft::is_confirmed_by`] holds. With three
+    /// voters, that spares the reads of followers their round.
     ///
     /// # Errors
     /// If the read cannot be accepted.
@@ -47,10 +42,9 @@ impl<S: LogStorage> Raft<S> {
     }
 
     /// Whether this node leads, and forms a quorum with `voter`, which was in `term` *after* a read had reached it. A state applied up
-    /// to [`Raft::commit`] is then recent enough for that read. This relies on no clock. False without [`Raft::count_forwarders`].
+    /// to [`Raft::commit`] is then recent enough for that read. This relies on no clock.
     pub fn is_confirmed_by(&self, voter: NodeId, term: Term) -> bool {
-        self.counts_forwarders
-            && self.role == Role::Leader
+        self.role == Role::Leader
             && term == self.hard.term
             && self.has_opened_term()
             && self.quorum_value(|id| u64::from(id == self.id || id == voter)) == 1
@@ -66,20 +60,17 @@ impl<S: LogStorage> Raft<S> {
     /// Until when this leader may answer reads from its own state, if at all. Compare this with a time sampled after
     /// the read arrived, at the moment of the answer. [`Raft::ready`] does so for reads passed to [`Raft::read`].
     pub fn lease_until(&self) -> Option<Time> {
-        let giving_away = self.transfer.is_some() && !planted!(self, LeaseDuringTransfer);
-        if self.role != Role::Leader || giving_away || !self.has_opened_term() {
+        if self.role != Role::Leader || self.transfer.is_some() || !self.has_opened_term() {
             return None;
         }
-        let floor = if planted!(self, LeaseDuringTransfer) { 0 } else { self.rounds.lease_floor };
         // Zero means "never", so times are stored plus one.
         let moment = |at: Option<Time>| at.map_or(0, |at| at.as_nanos().saturating_add(1));
         let since = self.quorum_value(|id| match self.peer(id) {
             _ if id == self.id => moment(Some(self.now)),
-            Some(p) if p.round > floor => moment(p.round_sent_at),
+            Some(p) if p.round > self.rounds.lease_floor => moment(p.round_sent_at),
             _ => 0,
         });
-        let lease = if planted!(self, LeaseWithoutDrift) { self.config.lease } else { self.config.leader_lease() };
-        (since > 0).then(|| Time::from_nanos(since - 1) + lease)
+        (since > 0).then(|| Time::from_nanos(since - 1) + self.config.leader_lease())
     }
 
     /// Whether this node leads and its lease holds at `now`, so that a state applied up to [`Raft::commit`] is the
@@ -96,13 +87,12 @@ impl<S: LogStorage> Raft<S> {
     }
 
     fn has_opened_term(&self) -> bool {
-        self.log.commit() >= self.term_start || planted!(self, ReadBeforeTermEntry)
+        self.log.commit() >= self.term_start
     }
 
     fn waiting<W>(&self, who: W) -> Waiting<W> {
-        let after = if planted!(self, ReadByOldRound) { 0 } else { 1 };
         let index = self.has_opened_term().then(|| self.log.commit());
-        Waiting { who, index, round: self.rounds.current + after }
+        Waiting { who, index, round: self.rounds.current + 1 }
     }
 
     pub(super) fn step_read_index(&mut self, from: NodeId, context: ReadContext) {
@@ -118,7 +108,7 @@ impl<S: LogStorage> Raft<S> {
     }
 
     pub(super) fn step_read_index_reply(&mut self, context: ReadContext, index: LogIndex) {
-        self.reads.answered(context, index, planted!(self, ReadByOldContext));
+        self.reads.answered(context, index);
     }
 
     /// Sends a follower's read request, if there is one.

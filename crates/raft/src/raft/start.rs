@@ -99,13 +99,9 @@ impl<S: LogStorage> Raft<S> {
             transfer: None,
             retiring: false,
             reads,
-            counts_forwarders: false,
             out: Outbox::new(Leadership { term: hard.term, role: Role::Follower, leader: None }),
             config,
         };
-        if planted!(raft, VoteAfterRestart) {
-            raft.grace_until = now;
-        }
         raft.reset_election_deadline();
         Ok(raft)
     }

@@ -89,19 +89,16 @@ fn no_seed_breaks_a_promise() {
     assert!(count < 50 || (commits > count * 10 && reads > count), "the explorer should get somewhere");
 }
 
-/// Every planted bug must be detected. To be quick, the search starts near a seed that is known to detect it. With
-/// `RAFT_PLANTED_SEEDS`, the maximum number of seeds per bug, it starts at 0 and prints how each bug was found.
+/// Every planted bug must be detected. Prints how each was found.
 #[test]
 fn every_planted_bug_is_caught() {
     let steps = number("RAFT_EXPLORER_STEPS", 2000);
-    let all = std::env::var_os("RAFT_PLANTED_SEEDS").is_some();
-    let limit = number("RAFT_PLANTED_SEEDS", 30_000);
+    let limit = 30_000;
     silence_expected_panics();
     println!("| broken rule | caught by seed | step | how |\n|---|---|---|---|");
     let mut missed = Vec::new();
     for bug in Bug::ALL {
-        let first = if all { 0 } else { bug.seed() };
-        let caught = (first..limit).find_map(|seed| {
+        let caught = (0..limit).find_map(|seed| {
             let (report, _) = explore(seed, steps, Some(bug), false);
             report.failure.map(|how| (seed, report.steps, how))
         });

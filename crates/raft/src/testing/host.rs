@@ -45,8 +45,6 @@ pub(crate) type Snapshots = BTreeMap<EntryId, State>;
 pub(crate) struct Host {
     pub(crate) id: NodeId,
     pub(crate) config: Config,
-    /// See [`Raft::count_forwarders`].
-    pub(crate) counts_forwarders: bool,
     /// `None` while crashed.
     pub(crate) raft: Option<Raft<MemLog>>,
     /// The log on disk while crashed.
@@ -67,7 +65,6 @@ impl Host {
         Host {
             id,
             config,
-            counts_forwarders: false,
             raft: None,
             log: MemLog::default(),
             hard: HardState::default(),
@@ -87,8 +84,7 @@ impl Host {
             configuration: self.state.configuration.clone(),
         };
         let log = std::mem::take(&mut self.log);
-        let raft = self.raft.insert(Raft::new(self.id, self.config.clone(), restored, log, now, seed).unwrap());
-        raft.count_forwarders(self.counts_forwarders);
+        self.raft = Some(Raft::new(self.id, self.config.clone(), restored, log, now, seed).unwrap());
     }
 
     /// Crashes. Of the writes in flight, the first `whole` are durable completely, and of the next one the first `parts` parts.

@@ -107,7 +107,6 @@ impl Script {
         for id in joining {
             self.hosts.insert(id, Host::new(NodeId(id), config.clone(), Configuration::default()));
         }
-        self.hosts.values_mut().for_each(|host| host.counts_forwarders = option(words, "forwarders") == Some("on"));
         Ok(())
     }
 

@@ -87,9 +87,7 @@ impl World {
         let mut clocks = Vec::new();
         for id in 1..=n {
             let configuration = if id <= first_voters { first.clone() } else { Configuration::default() };
-            let host = Host::new(NodeId(id), config(&temper, bug, &mut random), configuration);
-            // The known seeds of the planted bugs need a round for each read.
-            hosts.push(Host { counts_forwarders: bug.is_none(), ..host });
+            hosts.push(Host::new(NodeId(id), config(&temper, bug, &mut random), configuration));
             // The fastest clock runs less than 1 + drift times as fast as the slowest.
             let slow = DRIFT_PPM * 39 / 100;
             let speed = match random.below(3) {

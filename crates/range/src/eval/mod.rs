@@ -107,10 +107,6 @@ pub struct Evaluator<'a> {
     pub finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
-    /// For bug injection in tests: a view without the unapplied writes, which the affected commands read instead of the
-    /// current data.
-    #[cfg(feature = "planted")]
-    pub(crate) stale: Option<&'a dyn View>,
 }
 
 impl<'a> Evaluator<'a> {
@@ -130,8 +126,6 @@ impl<'a> Evaluator<'a> {
             finds_misses: false,
             #[cfg(feature = "planted")]
             planted: None,
-            #[cfg(feature = "planted")]
-            stale: None,
         }
     }
 
@@ -186,17 +180,8 @@ impl<'a> Evaluator<'a> {
         view: &dyn View,
         mode: Mode,
     ) -> Result<Outcome, ViewError> {
-        #[cfg(feature = "planted")]
-        let view =
-            self.stale.filter(|_| self.planted.is_some_and(|bug| injects_stale_read(bug, command))).unwrap_or(view);
         let context = self.command_context(command, mode);
-        #[allow(unused_mut, reason = "only the feature `planted` changes it")]
-        let mut outcome = dstore_kv::evaluate(command.spec, &command.args, view, context)?;
-        let sets_deadline = || matches!(command.spec.full_name, "persist" | "pexpire" | "pexpireat" | "getex");
-        if planted!(self, KeepDeadline) && sets_deadline() {
-            outcome.changes.clear();
-        }
-        Ok(outcome)
+        dstore_kv::evaluate(command.spec, &command.args, view, context)
     }
 
     /// Evaluates the commands of a MULTI block in order, so that each sees the changes of the earlier ones. Returns an array of their
@@ -211,24 +196,21 @@ impl<'a> Evaluator<'a> {
         let mut replies = Vec::with_capacity(commands.len());
         let mut reply_bytes = 0;
         for command in commands {
-            let is_stale = match command.spec.id {
+            let runs_outside = match command.spec.id {
                 CommandId::KvRange if planted!(self, StaleRange) => true,
-                CommandId::FtProfile if planted!(self, StaleNeighbours) => true,
-                CommandId::FtHybrid if planted!(self, StaleHybridSearch) => true,
-                CommandId::VSim if planted!(self, StaleSimilarity) => true,
-                CommandId::VRem if planted!(self, KeepRemovedElement) => true,
-                id => id == CommandId::FtSearch && planted!(self, StaleSearch),
+                CommandId::FtSearch if planted!(self, StaleSearch) => true,
+                CommandId::PExpire if planted!(self, KeepDeadline) => true,
+                CommandId::HDel if planted!(self, KeepRemovedFields) => true,
+                CommandId::BfMAdd if planted!(self, LoseBloomItems) => true,
+                CommandId::ArMSet if planted!(self, LoseArrayElements) => true,
+                CommandId::KvTsBackfill if planted!(self, SkipBackfill) => true,
+                id => id == CommandId::VRem && planted!(self, KeepRemovedElement),
             };
-            let reply = match is_stale {
-                true => self.evaluate_command(command, view, mode).map(|outcome| outcome.reply),
-                false => {
-                    let context = self.command_context(command, mode);
-                    block.evaluate(command.spec, &command.args, context)
-                }
+            let reply = if runs_outside {
+                self.evaluate_command(command, view, mode).map(|outcome| outcome.reply)
+            } else {
+                block.evaluate(command.spec, &command.args, self.command_context(command, mode))
             };
-            if planted!(self, KeepHalfBlock) && matches!(reply, Err(ViewError::NotInMemory)) {
-                return Ok(block.into_outcome(Reply::Null));
-            }
             let reply = match reply {
                 Err(ViewError::NotHere) if self.finds_misses => Reply::Null,
                 reply => reply?,
@@ -360,17 +342,6 @@ impl<'a> Evaluator<'a> {
             replies.push(reply);
         }
         Ok(Some(Done::Block(Some(replies))))
-    }
-}
-
-/// Whether the injected `bug` makes `command` miss writes that are proposed but not yet applied.
-#[cfg(feature = "planted")]
-fn injects_stale_read(bug: dstore_wire::Planted, command: &Command) -> bool {
-    match bug {
-        dstore_wire::Planted::StaleIncrement => command.spec.full_name == "incr",
-        dstore_wire::Planted::StaleCondition => command.args.get(3).is_some_and(|option| option == "IFEQ"),
-        dstore_wire::Planted::StaleAcknowledgement => command.spec.full_name == "xackdel",
-        _ => false,
     }
 }
 

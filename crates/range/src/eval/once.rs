@@ -5,7 +5,7 @@
 
 use dstore_kv::{Mode, Once, Outcome, RECEIPT_LEVEL_UNKNOWN, View, ViewError};
 use dstore_resp::Reply;
-use dstore_wire::{Work, planted};
+use dstore_wire::Work;
 
 use super::Evaluator;
 
@@ -24,10 +24,7 @@ impl Evaluator<'_> {
         if !settings.state.features.has_receipts {
             return Ok(Outcome::unchanged(Reply::error(RECEIPT_LEVEL_UNKNOWN)));
         }
-        let receipts = view;
-        #[cfg(feature = "planted")]
-        let receipts = self.stale.filter(|_| planted!(self, StaleReceipt)).unwrap_or(receipts);
-        let reply = dstore_kv::replay_receipt(once, (is_multi, work.commands()[0].version), receipts, self.meter)?
+        let reply = dstore_kv::replay_receipt(once, (is_multi, work.commands()[0].version), view, self.meter)?
             .or_else(|| once.has_failed_watch.then_some(Reply::NullArray))
             .or_else(|| settings.space_refusal(work))
             .or_else(|| dstore_kv::receipt_budget_refusal(&settings.state, &settings.limits.commands));
@@ -38,9 +35,8 @@ impl Evaluator<'_> {
             Work::One(command) => self.evaluate_command(command, view, mode),
             block => self.evaluate_multi(block.commands(), view, mode),
         }?;
-        let is_skipped = planted!(self, SkipUnchangedReceipt) && outcome.changes.is_empty();
         // A script that waits for the gateway's answer will run again.
-        if !self.meter.has_question() && !is_skipped {
+        if !self.meter.has_question() {
             dstore_kv::add_receipt(once, is_multi, stamp, &mut outcome);
         }
         Ok(outcome)

@@ -11,7 +11,7 @@ use dstore_kv::{Cursors, Meter, Mode};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, RangeId};
-use dstore_wire::{Command, Now, planted};
+use dstore_wire::{Command, Now};
 
 use super::hot_keys::HotKeySampler;
 use crate::eval::Evaluator;
@@ -91,7 +91,7 @@ impl<E: Engine> LeaseReader<E> {
                 return None;
             }
             let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;
-            if self.users_version < lease.settings.state.shared.user_changes && !planted!(lease, ThreadKeepsRights) {
+            if self.users_version < lease.settings.state.shared.user_changes {
                 return None;
             }
             if let Some(uses) = &lease.settings.state.uses {
@@ -128,9 +128,7 @@ impl<E: Engine> LeaseReader<E> {
 }
 
 fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, cursors: &mut Cursors) -> Option<Reply> {
-    if (now.mono >= lease.until && !planted!(lease, ThreadReadsAfterLease))
-        || lease.pauses.clone().detect_wall_clock_jump(now)
-    {
+    if now.mono >= lease.until || lease.pauses.clone().detect_wall_clock_jump(now) {
         mark!(ThreadFindsLeaseEnded);
         return None;
     }

@@ -24,7 +24,7 @@ use dstore_kv::{
 };
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
-use dstore_storage::layout::{Stamp, local};
+use dstore_storage::layout::local;
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::{Action, Step};
 use dstore_wire::{Batch, Done, NodeLimits, Now, Request, Work, planted};
@@ -400,8 +400,7 @@ impl Executor {
         replica: &Replica<impl Engine>,
     ) -> Result<Attempt, ViewError> {
         let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
-        let by_clock = || applied.max(applied.with_ms(now.wall_ms()));
-        let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
+        let mode = Mode::Read { applied };
         let outcome = match work {
             Work::One(command) => {
                 // Fast path for GET. The key must be unexpired by both the wall clock and the log's timestamp.
@@ -418,9 +417,8 @@ impl Executor {
             Work::Block { commands, .. } => self.evaluator(now_ms, meter).evaluate_multi(commands, view, mode)?,
             // WATCH ignores unapplied writes, because a later GET must not see an older state than WATCH did.
             Work::Watch { db, keys } => {
-                let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
                 return Ok(Attempt::Done(
-                    KeyVersions { view, absent, at, seen: applied, meter }.watch(*db, keys)?,
+                    KeyVersions { view, absent, at: applied, seen: applied, meter }.watch(*db, keys)?,
                     false,
                 ));
             }

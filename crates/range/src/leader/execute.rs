@@ -67,15 +67,13 @@ impl Leader {
     ) -> Result<Option<Task>, NodeError> {
         let outcome = match read_dedup_record(&task, &self.proposals, context.replica) {
             Err(NodeError::View(ViewError::NotInMemory)) => BatchOutcome::MustWait(WaitReason::Disk),
-            Ok(Some(record))
-                if record.is_newer_than_batch(task.batch().first) && !planted!(context.replica, AcceptStale) =>
-            {
+            Ok(Some(record)) if record.is_newer_than_batch(task.batch().first) => {
                 // Newer commands of this connection have run, so this is an abandoned read. An abandoned write cannot get here: its node
                 // would have reconnected, so it would have failed the `GatewayEpoch` check.
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
-            Ok(_) if self.participant.is_task_prepared(&task) && !planted!(context.replica, IgnorePreparedGuests) => {
+            Ok(_) if self.participant.is_task_prepared(&task) => {
                 mark!(GuestComesAgain);
                 BatchOutcome::Refused(Refused::Lost)
             }
@@ -189,7 +187,6 @@ impl Leader {
             BatchProgress { task, done: Vec::with_capacity(items.len()), begun: None, needs_dedup_record: false };
         let mut bytes = 0;
         for (at, item) in items.iter().enumerate() {
-            let item = if planted!(context.replica, ReorderConnection) { &items[items.len() - 1 - at] } else { item };
             match record.map_or(RecordedOutcome::No, |record| record.lookup_result(first + at as u64)) {
                 RecordedOutcome::Done(done) => {
                     mark!(BatchRemembered);
@@ -241,7 +238,7 @@ impl Leader {
                 break;
             }
         }
-        if planted!(context.replica, ReorderConnection) {
+        if planted!(context.replica, ReverseReplies) {
             run.done.reverse();
         }
         run.write_dedup_record(context.now, &mut self.proposals, context.replica);
@@ -309,17 +306,6 @@ impl Leader {
             {
                 Ok(Attempt::Done(Done::Block(None), false))
             }
-            Work::Block { commands, .. } if planted!(replica, SplitBlock) => {
-                let mut replies = Vec::new();
-                for command in commands {
-                    match self.evaluate(now, &Work::One(command.clone()), (io, meter), replica, executor)? {
-                        Attempt::Done(Done::Reply(reply), _) => replies.push(reply),
-                        other => return Ok(other),
-                    }
-                    self.proposals.propose_open_entry(replica);
-                }
-                Ok(Attempt::Done(Done::Block(Some(replies)), true))
-            }
             Work::One(_) | Work::Block { .. } => self.evaluate(now, work, (io, meter), replica, executor),
         });
         self.proposals.set_change_author(None);
@@ -342,26 +328,30 @@ impl Leader {
         meter.replace_arena(has_arena.then(|| std::mem::take(self.proposals.arena_mut())));
         meter.set_unwatched(self.proposals.feeds().is_empty());
         let outcome = {
-            let view = self.proposals.view(io, replica).restricted_to(self.proposals.ownership());
-            #[cfg(feature = "planted")]
-            let applied = replica.state().view(io);
+            let is_stale = match work {
+                Work::One(it) if planted!(replica, StaleAppend) => it.spec.id == CommandId::Append,
+                Work::One(it) if planted!(replica, StaleIncrement) => it.spec.id == CommandId::Incr,
+                Work::One(it) if planted!(replica, StaleAcknowledgement) => it.spec.id == CommandId::XAckDel,
+                _ => false,
+            };
+            let view = if is_stale { replica.state().view(io) } else { self.proposals.view(io, replica) };
             let mut evaluator = executor.evaluator(replica.corrected_wall_clock_ms(now), meter);
             #[cfg(feature = "planted")]
-            {
-                evaluator.planted = replica.planted;
-                evaluator.stale = Some(&applied);
-            }
-            evaluator.evaluate_work(work, &view, mode)
+            (evaluator.planted = replica.planted);
+            evaluator.evaluate_work(work, &view.restricted_to(self.proposals.ownership()), mode)
         };
         if let Some(arena) = meter.replace_arena(None) {
             *self.proposals.arena_mut() = arena;
         }
         let mut outcome = outcome?;
+        if planted!(replica, KeepPoppedJob) && matches!(work, Work::One(it) if it.spec.id == CommandId::BLPop) {
+            outcome.changes.clear();
+        }
         executor.check_reply_memory(&outcome.reply)?;
         if let Some(ownership) = self.proposals.ownership() {
             ownership.check_changes_in_range(&outcome.changes)?;
         }
-        if self.concurrency.blocks_changes(&outcome.changes) && !planted!(replica, IgnoreLocks) {
+        if self.concurrency.blocks_changes(&outcome.changes) {
             return Ok(Attempt::Locked);
         }
         self.proposals.note_new_generations(&outcome.changes);
@@ -369,9 +359,6 @@ impl Leader {
             return Ok(Attempt::EntryFull);
         };
         executor.recycle_changes(outcome.changes);
-        if planted!(replica, KeepHalfBlock) && matches!((work, &outcome.reply), (Work::Block { .. }, Reply::Null)) {
-            return Ok(Attempt::NotInMemory);
-        }
         Ok(Attempt::Done(to_item_result(work, outcome.reply), has_changed))
     }
 }

@@ -22,7 +22,7 @@ use dstore_storage::{Engine, RangeId, Term, WriteOp};
 use dstore_transaction::messages::batch::{ForwardedRequest, Ticket, Tickets};
 use dstore_transaction::messages::{Id, Part, RefusalReason, Subject};
 use dstore_transaction::{Member, Waiter, Waiters};
-use dstore_wire::{Batch, Command, Now, Origin, Refused, Request, Routing, joining, planted};
+use dstore_wire::{Batch, Command, Now, Origin, Refused, Request, Routing, joining};
 
 use super::Leader;
 use super::proposals::Proposals;
@@ -88,20 +88,17 @@ impl ForwardedRequests {
 
     /// Returns a refusal if this range must not prepare a cross-range batch. That is the case if a forwarded request in the batch no longer
     /// has a valid ticket (permission to commit), or if the batch would use a key ahead of a client that is blocked on that key.
-    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     pub(super) fn check_tickets_and_wait_order(
         &self,
         id: Id,
         part: &Part,
         concurrency: &ConcurrencyManager,
-        replica: &Replica<impl Engine>,
     ) -> Option<Response> {
-        if let Some(tickets) = self.invalid_tickets(part).filter(|_| !planted!(replica, IgnoreTickets)) {
+        if let Some(tickets) = self.invalid_tickets(part) {
             return Some(Response::Now(RefusalReason::Dismissed(tickets).into()));
         }
         let awaited = keys_with_skipped_waiters(id.node, part, concurrency);
-        (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
-            .then(|| refusal_response(Some(RefusalReason::Observed(())), awaited))
+        (!awaited.is_empty()).then(|| refusal_response(Some(RefusalReason::Observed(())), awaited))
     }
 
     /// Whether the leader should forward a request to the transaction coordinator, which runs it together with other requests for the same
@@ -316,7 +313,7 @@ pub(super) fn store_dedup_records(
     replica: &mut Replica<impl Engine>,
 ) -> Result<(), ViewError> {
     for ForwardedRequest { origin, end, record, .. } in forwarded_requests {
-        let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
+        let Some(value) = record.clone() else { continue };
         let key = request_record::key(replica.id(), *origin);
         // Keep a newer record. The client gets its reply before this commit is logged, so its next request may have run already.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;

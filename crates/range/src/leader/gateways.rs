@@ -48,13 +48,13 @@ impl GatewayTable {
     }
 
     /// Records the `GatewayEpoch` that came with a request from `node`. Returns false if the request is stale, because the node has
-    /// restarted or reconnected since sending it. `accepts_stale` skips that check.
-    pub(super) fn record_epoch(&mut self, node: NodeId, life: GatewayEpoch, accepts_stale: bool) -> bool {
+    /// restarted or reconnected since sending it.
+    pub(super) fn record_epoch(&mut self, node: NodeId, life: GatewayEpoch) -> bool {
         let known = self.lives.get(&node).copied();
         if known == Some(life) {
             return true;
         }
-        if known > Some(life) && !accepts_stale {
+        if known > Some(life) {
             mark!(GatewayOvertaken);
             return false;
         }
@@ -154,7 +154,7 @@ mod tests {
         let mut gateways = GatewayTable::default();
         let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)]
             .map(|(start, epoch)| GatewayEpoch { incarnation: Incarnation(start), epoch })
-            .map(|life| gateways.record_epoch(NodeId(7), life, false));
+            .map(|life| gateways.record_epoch(NodeId(7), life));
         assert_eq!(heard, [true, true, false, true, false]);
         assert_eq!(gateways.restarted, [(NodeId(7), Incarnation(3))].into());
     }

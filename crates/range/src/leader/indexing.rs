@@ -13,7 +13,7 @@ use dstore_raft::Time;
 use dstore_storage::layout::index::SectionId;
 use dstore_storage::{Caching, Engine, LogIndex};
 use dstore_transaction::messages::{Action, Step};
-use dstore_wire::{Batch, planted};
+use dstore_wire::Batch;
 
 use super::Leader;
 use super::proposals::Proposals;
@@ -60,9 +60,7 @@ pub(super) fn load_indexer(replica: &Replica<impl Engine>) -> Result<Indexer, Vi
     if !may_hold_documents(replica) {
         return Ok(Indexer::default());
     }
-    let indexer =
-        Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().range_and_spans().span.clone())?;
-    Ok(if planted!(replica, ForgetSections) && !indexer.is_empty() { Indexer::default() } else { indexer })
+    Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().range_and_spans().span.clone())
 }
 
 fn may_hold_documents(replica: &Replica<impl Engine>) -> bool {

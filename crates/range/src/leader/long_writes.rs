@@ -232,15 +232,13 @@ impl BackgroundWrites {
             concurrency.unlock(holder);
             return Ok(Step::Wait);
         }
-        #[cfg(feature = "planted")]
-        super::planted::report_script_killed(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
         let Some(Outcome { versions_used, .. }) = written.outcome else {
             return Ok(refuse_with_error(limit_exceeded_message(&write.batch.items[0].work)));
         };
         // Propose the open entry first, so that this write gets an empty log entry with a later timestamp.
         proposals.propose_open_entry(context.replica);
         let next_ms = context.replica.next_timestamp(context.now).ms();
-        let is_current = write.passes_validation(&written, self.since, proposals, concurrency, context);
+        let is_current = write.passes_validation(&written, self.since, proposals, concurrency);
         let BackgroundWriteResult { locks, staged, expires_at_ms, stamp, .. } = &mut *written;
         if !is_current || expires_at_ms.is_some_and(|at_ms| at_ms <= next_ms) || staged.is_cleanup_due(next_ms) {
             return Ok(write.retry(written.locks, concurrency, context.executor));
@@ -306,8 +304,6 @@ impl BackgroundWrite {
         mark!(LongWriteElsewhere);
         let Context { now, replica, executor, scheduler } = context;
         let (batch, work, handle) = (self.batch.clone(), &self.batch.items[0].work, CancelOnDrop::default());
-        #[cfg(feature = "planted")]
-        let batch = super::planted::suppress_script_kill(replica.planted, batch);
         let (long, pool) = (
             BackgroundEvaluation::new(work, self.claim.clone(), &handle).with_default_read_limit(),
             executor.node_resources().clone(),
@@ -366,14 +362,12 @@ impl BackgroundWrite {
 
     /// Whether a background write may log its next entry. The keys that it read must be unchanged since timestamp `since`, and no other
     /// lock may conflict with the write.
-    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     fn passes_validation(
         &mut self,
         BackgroundWriteResult { outcome, locks, staged, .. }: &BackgroundWriteResult,
         since: Stamp,
         proposals: &Proposals,
         concurrency: &mut ConcurrencyManager,
-        context: &Context<'_, impl Engine>,
     ) -> bool {
         // Do not validate between chunks of large values: the write has locked all its keys since the first chunk.
         if staged.portions.has_begun() && !staged.portions.is_empty() {
@@ -391,7 +385,7 @@ impl BackgroundWrite {
             concurrency.may_lock_without_waiting(locks, was_locked)
         };
         self.has_met_lock |= !is_free;
-        is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
+        is_free && (is_unchanged || staged.portions.has_begun())
     }
 
     /// Returns the locks to request for the next attempt. The write normally requests only read locks, so that transactions can still read

@@ -20,8 +20,6 @@ mod metadata;
 mod new_generations;
 mod open_entry;
 mod participant;
-#[cfg(feature = "planted")]
-mod planted;
 mod portions;
 pub(crate) mod proposals;
 mod reads;
@@ -197,8 +195,7 @@ impl Leader {
 
     /// Returns `Some(true)` if readers may already treat the prepared transaction `id` as committed, and `None` otherwise.
     pub(crate) fn transaction_outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
-        let is_committed = self.participant.is_committed(id, replica.state().applied().stamp);
-        (is_committed || planted!(replica, ReadUndecided)).then_some(true)
+        self.participant.is_committed(id, replica.state().applied().stamp).then_some(true)
     }
 
     pub(crate) fn consistency_check(&self) -> Option<&ConsistencyCheckStatus> {
@@ -235,7 +232,7 @@ impl Leader {
         if term != self.proposals.term() || !self.is_serving(replica) {
             return Err(Refused::NotLeader);
         }
-        self.gateways.record_epoch(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
+        self.gateways.record_epoch(node, life).then_some(()).ok_or(Refused::Stale)
     }
 
     /// Checks that a client's suspended commands may still run. This leader must still be serving, and the client's node must not have

@@ -83,7 +83,7 @@ impl ParticipantState {
         replica: &Replica<impl Engine>,
     ) -> Result<(), NodeError> {
         for (id, record) in stored_transactions(replica.id(), replica.state().engine())? {
-            if !record.is_committed && !planted!(replica, ForgetPrepared) {
+            if !record.is_committed {
                 mark!(PreparedInherited);
                 concurrency.lock_prepared(id, Locks::held_by(&record.part));
             }
@@ -303,11 +303,8 @@ impl ParticipantState {
         if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back(held);
     }
 
-    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
-    pub(super) fn handle_recovery_probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
-        if !planted!(replica, PrepareBehindFence) {
-            self.record_vote_if_newer(id);
-        }
+    pub(super) fn handle_recovery_probe(&mut self, id: Id) -> Response {
+        self.record_vote_if_newer(id);
         Response::AfterCommit(if self.has_record(id) { Verdict::YES } else { Verdict::CONFLICT })
     }
 
@@ -319,11 +316,7 @@ impl ParticipantState {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
-        let is_final = |record: &Record| {
-            record.is_committed
-                || !record.part.is_revocable
-                || (record.is_confirmed && !planted!(context.replica, RevokeConfirmed))
-        };
+        let is_final = |record: &Record| record.is_committed || !record.part.is_revocable || record.is_confirmed;
         if self.get(id).is_some_and(is_final) {
             return Ok(Response::AfterCommit(Verdict::Confirmed(())));
         }
@@ -339,7 +332,7 @@ impl ParticipantState {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Response {
-        let Some(record) = self.get(id) else { return self.handle_recovery_probe(id, context.replica) };
+        let Some(record) = self.get(id) else { return self.handle_recovery_probe(id) };
         if !record.is_confirmed
             && let Some(record) = self.take_record(id, false)
         {
@@ -389,8 +382,7 @@ impl ParticipantState {
         proposals.propose_entry_if_half_full(context.replica);
         concurrency.attribute_writes_to_batch(record.part.assumptions.is_batch.then_some(id));
         let bytes_max = context.executor.settings().limits.entry_bytes_max;
-        let drops_changes =
-            !commits || (planted!(context.replica, FinishOnlyBatches) && !record.part.assumptions.is_batch);
+        let drops_changes = !commits || (planted!(context.replica, LosePart) && context.replica.id().0 % 2 == 1);
         let is_written = drops_changes
             || portions::log_committed_changes(
                 context.now,
@@ -420,11 +412,10 @@ impl ParticipantState {
             proposals.append_internal_op(context.now, op, context.replica);
         }
         let left = Part { participants: part.participants, timeout_ms: part.timeout_ms, ..Part::default() };
-        let keeps_record = commits && !planted!(context.replica, ForgetAtFinish);
         self.log_transaction_record(
             context.now,
             id,
-            keeps_record.then_some(Record { part: left, is_committed: true, is_confirmed: false }),
+            commits.then_some(Record { part: left, is_committed: true, is_confirmed: false }),
             proposals,
             context.replica,
         );

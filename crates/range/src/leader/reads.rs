@@ -18,7 +18,7 @@ use dstore_transaction::messages::Verdict;
 use dstore_transaction::messages::read::{
     OUTDATED, REFUSED, Read, Reads, Replies, StringKeys, StringValue, StringValues,
 };
-use dstore_wire::{Batch, Command, Done, Item, Now, Tracks, Work, planted};
+use dstore_wire::{Batch, Command, Done, Item, Now, Tracks, Work};
 
 use super::proposals::Proposals;
 use super::steps::Response;
@@ -126,8 +126,7 @@ pub(super) fn serve_forwarded_reads(
     if since > applied || !context.executor.has_metadata_version_at_least(ownership.metadata_version()) {
         return Ok(Response::Now(Verdict::Replies(Replies::default())));
     }
-    let unchanged_since = if planted!(context.replica, ReadWithoutStamp) { applied } else { since };
-    let changed = concurrency.changed_keys(unchanged_since, &[]);
+    let changed = concurrency.changed_keys(since, &[]);
     let reader = ForwardedReader {
         ownership,
         conflicting: ConflictingKeys { locked: ownership.locked_keys(), changed, is_outdated: Cell::new(false) },

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex, Position};
 use dstore_wire::waits::Cause;
-use dstore_wire::{Done, Outgoing, Refused, Told, planted};
+use dstore_wire::{Done, Outgoing, Refused, Told};
 
 use crate::job::Token;
 use crate::replica::Replica;
@@ -207,7 +207,7 @@ impl InDoubtResults {
             match is_committed(last) {
                 _ if last.index > commit && commit_term <= last.term => self.0.push((last, result)),
                 Some(true) if last.index > applied => self.0.push((last, result)),
-                Some(true) if !planted!(replica, RetryCommitted) => {
+                Some(true) => {
                     mark!(ResolvedCommitted);
                     for (at, done) in result.done.iter().enumerate() {
                         scheduler.publish_to_subscribers(result.task.request.copies(at, done));
@@ -219,7 +219,7 @@ impl InDoubtResults {
                     scheduler.refuse(result.task, Refused::Lost);
                 }
                 // The batch's last log entry did not commit, but an earlier one may have.
-                Some(_) => {
+                Some(false) => {
                     mark!(ResolvedGone);
                     let is_gone = result.begun.is_none_or(|begun| is_committed(begun) == Some(false));
                     scheduler.refuse(result.task, if is_gone { Refused::NotLeader } else { Refused::Lost });

@@ -18,7 +18,6 @@ use dstore_transaction::messages::{
     WireKeys,
 };
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::planted;
 use prost::Message as _;
 
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
@@ -94,7 +93,7 @@ impl Leader {
             {
                 Response::Nothing
             }
-            Action::Probe(()) => participant.handle_recovery_probe(id, context.replica),
+            Action::Probe(()) => participant.handle_recovery_probe(id),
             Action::Revoke(()) => participant.try_abort_prepared(id, proposals, concurrency, context)?,
             Action::Confirm(()) => participant.mark_irrevocable(id, proposals, context),
             Action::Finish(commits) => self.finish_txn_and_wake_clients((from, subject), commits, context)?,
@@ -263,7 +262,7 @@ impl Leader {
         if participant.has_record(id) || !participant.record_vote_if_newer(id) {
             // Answer a repeated or late Prepare only after the pending log entries commit: one of them may abort the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
-            return Ok(participant.handle_recovery_probe(id, replica));
+            return Ok(participant.handle_recovery_probe(id));
         }
         let mut locks = Locks::of(&part);
         let has_all_chunks = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
@@ -281,7 +280,7 @@ impl Leader {
         {
             return Ok(validation::conflict_vote(&part, &locks, participant, proposals, concurrency));
         }
-        if let Some(refusal) = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency, replica) {
+        if let Some(refusal) = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency) {
             return Ok(refusal);
         }
         if let Some(refusal) = refuse_changes(&part, proposals, executor) {
@@ -307,15 +306,11 @@ impl Leader {
             proposals.propose_open_entry(replica);
         }
         locks = record.part.held.as_deref().map_or(locks, Locks::from);
-        if planted!(replica, SkipReadLocks) {
-            locks.reads = KeySet::default();
-        }
         concurrency.lock_prepared(id, locks);
         forwarded_requests.mark_batch_prepared(Id { number: record.part.lock_number, ..id }, id);
         versions::assign_transaction_versions(now, &mut record.part, feed_records, proposals, replica);
         participant.log_transaction_record(now, id, Some(record), proposals, replica);
-        let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
-        Ok(if planted!(replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
+        Ok(Response::AfterCommit(Verdict::Yes(Versions { continues_chain, ..Versions::default() })))
     }
 }
 

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use dstore_kv::ViewError;
-use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, RangeId};
-use dstore_wire::planted;
 
 use super::Leader;
 use super::eviction::Eviction;
@@ -17,8 +15,7 @@ use crate::concurrency::{ConcurrencyManager, KeyChangeHistory};
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
-use crate::format::shape::LocalDescriptor;
-use crate::format::spans::{GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE};
+use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
@@ -26,15 +23,9 @@ use crate::replica::Replica;
 /// If the key space is not split, the history records changes only as long as a background write needs them.
 pub(super) fn track_owned_key_span(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
     let Some(ownership) = replica.state().ownership() else { return KeyChangeHistory::recording_only_when_pinned() };
-    let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
-    if planted!(replica, ServeOldSpan)
-        && let Some((_, child)) = ownership.descriptor().split_child().filter(|(id, _)| *id != METADATA_RANGE)
-    {
-        let span = ownership.span().start.clone()..child.span.end;
-        ownership.set_descriptor(LocalDescriptor { span, ..ownership.descriptor().clone() });
-    }
+    let (ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
     proposals.track_ownership(ownership, last);
-    KeyChangeHistory::new(if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { last })
+    KeyChangeHistory::new(last)
 }
 
 /// Returns the range id under which this range stores its change feeds: its own, or `GLOBAL_CHANGE_FEEDS_RANGE` if the key space is not

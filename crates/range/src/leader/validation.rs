@@ -9,7 +9,7 @@ use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::{Assumptions, Id, Part, RefusalReason, Verdict, Versions, WatchedKey};
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::{Now, planted};
+use dstore_wire::Now;
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
@@ -41,9 +41,6 @@ pub(super) fn validate_reads_and_unlock(
     let Validation { is_unchanged, was_locked } =
         concurrency.validate_reads_and_unlock(lock_id.into(), reads, since, &part.after);
     let ownership = proposals.expect_ownership();
-    let is_unchanged = is_unchanged
-        || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
-        || (planted!(replica, TrustEndedHold) && part.lock_number != 0);
     // Skip the clock check if the transaction does not depend on time, or if it got the leaders' time when it took its in-memory locks.
     let is_timeless = part.changes.is_empty()
         && part.participants.is_empty()
@@ -61,7 +58,7 @@ pub(super) fn validate_reads_and_unlock(
         && assumptions.metadata_version == ownership.metadata_version()
         && !(ownership.is_metadata_changing() && ownership.locked_keys().meets(&required_metadata_keys(part)))
         && KeySet::from(ownership.span().clone()).covers(reads)
-        && (!ownership.locked_keys().meets(reads) || planted!(replica, ValidatePastPrepared));
+        && !ownership.locked_keys().meets(reads);
     if is_current && assumptions.needs_time && !part.watched.is_empty() {
         // Advance this range's clock, so that a watched key which the coordinator saw as expired counts as changed here too.
         proposals.advance_clock_past(now, Stamp::from_u64(assumptions.stamp), replica);

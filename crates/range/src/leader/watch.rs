@@ -3,7 +3,7 @@
 use dstore_kv::{Meter, View, ViewError};
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_wire::{Now, Watched, Work, planted};
+use dstore_wire::{Now, Watched, Work};
 
 use super::proposals::Proposals;
 use crate::concurrency::ConcurrencyManager;
@@ -21,8 +21,7 @@ pub(super) fn with_key_versions<T>(
     replica: &Replica<impl Engine>,
     read: impl FnOnce(KeyVersions<'_>) -> T,
 ) -> T {
-    let stamp = proposals.next_command_timestamp(now, replica);
-    let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { stamp };
+    let at = proposals.next_command_timestamp(now, replica);
     let view = &proposals.view(io, replica).restricted_to(proposals.ownership());
     let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| proposals.timestamp_before_future_writes(replica));
     read(KeyVersions { view, absent: Some(concurrency.absent_key_versions()), at, seen, meter })

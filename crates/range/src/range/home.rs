@@ -39,9 +39,6 @@ pub struct AppliedView<'a, E> {
     pub unfinished_metadata: Option<DecidedTransactions>,
     /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
-    /// The bug that the simulator has injected.
-    #[cfg(feature = "planted")]
-    pub planted: Option<dstore_wire::Planted>,
 }
 
 impl<E: Engine> Range<E> {
@@ -62,8 +59,6 @@ impl<E: Engine> Range<E> {
                 )
             }),
             date_ms: self.replica.corrected_wall_clock_ms(now),
-            #[cfg(feature = "planted")]
-            planted: self.replica.planted,
         })
     }
 

@@ -19,15 +19,16 @@ impl<E: Engine> Range<E> {
     /// Tells the node's I/O threads whether they may serve this range's reads, and whether these must wait for a round of heartbeats.
     #[inline]
     pub(super) fn publish_lease(&mut self, now: Now) -> Result<(), NodeError> {
-        if self.replica.lease_registration_mut().is_none()
-            || (planted!(self.replica, ThreadKeepsLease) && self.serving_term().is_none())
-        {
+        if self.replica.lease_registration_mut().is_none() {
             return Ok(());
         }
         let Some(term) = self.leader.as_ref().map(|leader| leader.proposals().term()) else {
             self.replica.lease_registration_mut().iter_mut().for_each(LeaseRegistration::unregister);
             return Ok(());
         };
+        if planted!(self.replica, ThreadKeepsLease) && self.serving_term().is_none() {
+            std::mem::forget(self.replica.lease_registration_mut().take());
+        }
         let has_lease = self.has_valid_lease(now);
         if (has_lease || self.replica.needs_only_confirmation(term)) && self.may_run_commands()? {
             self.replica.publish_lease(self.executor.settings().clone(), !has_lease);

@@ -59,8 +59,6 @@ pub struct Range<E> {
     claims_at: Option<Time>,
     /// The wall-clock time at which the replica was opened. The first consistency check is due one interval later.
     opened_ms: u64,
-    #[cfg(feature = "planted")]
-    leaked: Option<crate::leader::proposals::Proposals>,
 }
 
 impl<E: Engine> Range<E> {
@@ -85,8 +83,6 @@ impl<E: Engine> Range<E> {
             split_key_search: None,
             claims_at: None,
             opened_ms: now.wall_ms(),
-            #[cfg(feature = "planted")]
-            leaked: None,
         })
     }
 
@@ -269,18 +265,13 @@ impl<E: Engine> Range<E> {
         if let Some(leader) = &mut self.leader {
             return leader.apply(&mut self.replica);
         }
-        #[cfg(feature = "planted")]
-        if let Some(leaked) = &mut self.leaked {
-            leaked.apply(&mut self.replica)?;
-        }
         self.replica.apply(None)
     }
 
     /// Creates the leader's state once the first entry of this node's term is applied, and the node's clock is checked for skew.
     fn maybe_start_serving(&mut self, now: Time) -> Result<(), NodeError> {
         if self.leader.is_none()
-            && (!self.replica.clock_estimate().awaits_peer_comparison()
-                || dstore_wire::planted!(self.replica, ServeByUncheckedClock))
+            && !self.replica.clock_estimate().awaits_peer_comparison()
             && let Some(term) = self.replica.caught_up_leader_term()
         {
             self.leader = Some(Box::new(Leader::new(now, term, &self.replica, &self.executor)?));
@@ -293,14 +284,7 @@ impl<E: Engine> Range<E> {
     fn handle_leadership_change(&mut self, Leadership { term, role, leader }: Leadership) {
         let leader = leader.map_or_else(|| "nobody".to_owned(), |leader| format!("node {:016x}", leader.0));
         tracing::debug!("range {}: {role:?} in term {term}, {leader} leads", self.id());
-        #[allow(unused_mut, reason = "only the feature `planted` changes it")]
-        if let Some(mut leader) =
-            self.leader.take_if(|leader| role != Role::Leader || leader.proposals().term() != term)
-        {
-            #[cfg(feature = "planted")]
-            if dstore_wire::planted!(self.replica, KeepOverlay) {
-                self.leaked = Some(leader.proposals_mut().leak_overlay());
-            }
+        if let Some(leader) = self.leader.take_if(|leader| role != Role::Leader || leader.proposals().term() != term) {
             leader.step_down(&mut self.unresolved, &mut self.scheduler);
             self.long_reads.cancel_timestamp_waits(&mut self.scheduler);
             self.replica.state_mut().drop_uncommitted();

@@ -226,13 +226,7 @@ impl<E: Engine> Range<E> {
         executor.begin_batch(task.batch(), replica);
         let (mut done, mut events, mut bytes) = (Vec::with_capacity(task.batch().items.len()), Vec::new(), 0);
         for Item { work, .. } in &task.batch().items {
-            let watches_ahead = planted!(replica, WatchAhead) && matches!(work, Work::Watch { .. });
-            let tried = match leader {
-                Some(leader) if watches_ahead || planted!(replica, ReadUncommitted) => {
-                    leader.try_run_work(work, &task, task.io_mode(), &mut Context { now, replica, executor, scheduler })
-                }
-                _ => executor.read(now, work, task.io_mode(), leader.as_deref().map(Leader::absent_keys), replica),
-            };
+            let tried = executor.read(now, work, task.io_mode(), leader.as_deref().map(Leader::absent_keys), replica);
             let tried = match (tried?, &leader) {
                 (Attempt::Locked, Some(leader)) => read_with_txn_outcomes(now, work, &task, leader, replica, executor)?,
                 (tried, _) => tried,

@@ -44,8 +44,6 @@ pub(crate) struct Lease {
     pub(crate) last_stamp: Stamp,
     pub(crate) ownership: Option<Arc<Ownership>>,
     pub(crate) settings: Arc<Settings>,
-    #[cfg(feature = "planted")]
-    pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
 type LeaseSlot = Arc<ArcSwapOption<Lease>>;

@@ -95,8 +95,6 @@ pub(crate) struct Replica<E> {
     members: MemberChanges,
     commits: CommitLatency,
     lease_reads: bool,
-    /// See [`NodeLimits::read_shortcuts`](dstore_wire::NodeLimits::read_shortcuts). Never set together with `lease_reads`.
-    read_shortcuts: bool,
     /// Whether [`Self::request_round`] was called since Raft's output was last processed.
     has_unsent_round: bool,
     pauses: PauseDetector,
@@ -130,8 +128,6 @@ impl<E: Engine> Replica<E> {
         let mut raft = Raft::new(me, start::raft_config(limits, &**log), restored, storage, now.mono, seed)
             .map_err(|error| NodeError::Start { range, error: error.to_string() })?;
         raft.storage_mut().enable_async_reads();
-        let read_shortcuts = limits.read_shortcuts && !limits.lease_reads;
-        raft.count_forwarders(read_shortcuts);
         if raft.configuration().voters() == [me] {
             raft.campaign(now.mono);
         }
@@ -147,7 +143,6 @@ impl<E: Engine> Replica<E> {
             members,
             commits: CommitLatency::default(),
             lease_reads: limits.lease_reads,
-            read_shortcuts,
             has_unsent_round: false,
             pauses: PauseDetector::new(now),
             contact: None,
@@ -229,11 +224,7 @@ impl<E: Engine> Replica<E> {
 
     /// The wall-clock time: by this node's clock, or by the other voters' clocks if this one is skewed.
     pub(crate) fn corrected_wall_clock_ms(&self, now: Now) -> u64 {
-        if planted!(self, TrustOwnClock) {
-            now.wall_ms()
-        } else {
-            self.verdict.corrected_wall_clock_ms(now, self.state.last_timestamp())
-        }
+        self.verdict.corrected_wall_clock_ms(now, self.state.last_timestamp())
     }
 
     /// Returns the timestamp for a new log entry that the leader starts to build at `now`.
@@ -259,11 +250,7 @@ impl<E: Engine> Replica<E> {
         self.drop_lease_on_clock_step(now);
         self.can_propose_in_term(term)
             && self.has_applied_all_committed()
-            && if self.lease_reads {
-                self.raft.holds_lease(now.mono)
-            } else {
-                self.read_shortcuts && self.raft.is_sole_voter()
-            }
+            && if self.lease_reads { self.raft.holds_lease(now.mono) } else { self.raft.is_sole_voter() }
     }
 
     fn has_applied_all_committed(&self) -> bool {
@@ -272,12 +259,12 @@ impl<E: Engine> Replica<E> {
 
     /// Whether other voters exist, and no lease may stand for them.
     pub(crate) fn needs_rounds(&self) -> bool {
-        self.read_shortcuts && !self.raft.is_sole_voter()
+        !self.lease_reads && !self.raft.is_sole_voter()
     }
 
     /// Whether the applied state is the latest, provided that a quorum confirms this node as the leader of `term`.
     pub(crate) fn needs_only_confirmation(&self, term: Term) -> bool {
-        self.read_shortcuts && self.can_propose_in_term(term) && self.has_applied_all_committed()
+        !self.lease_reads && self.can_propose_in_term(term) && self.has_applied_all_committed()
     }
 
     /// Whether the applied state is recent enough for a read from the node `from`, whose replica was in `replica_term` after the read
@@ -301,15 +288,13 @@ impl<E: Engine> Replica<E> {
     /// See [`Range::followed_term`](crate::Range::followed_term).
     pub(crate) fn followed_term(&self) -> Option<Term> {
         let follows = self.raft.role() == Role::Follower && self.raft.leader().is_some();
-        (self.read_shortcuts && follows).then(|| self.raft.term())
+        (!self.lease_reads && follows).then(|| self.raft.term())
     }
 
     /// Gives up the lease, because the monotonic clock may have stood still in a pause. Reads need a quorum until the lease is renewed.
     pub(crate) fn invalidate_raft_lease(&mut self) {
-        if !planted!(self, KeepLeaseAfterPause) {
-            self.raft.drop_lease();
-            self.unpublish_lease();
-        }
+        self.raft.drop_lease();
+        self.unpublish_lease();
     }
 
     pub(crate) fn lease_registration_mut(&mut self) -> &mut Option<LeaseRegistration> {
@@ -330,8 +315,6 @@ impl<E: Engine> Replica<E> {
             last_stamp: self.state.last_timestamp(),
             ownership: self.state.ownership().cloned(),
             settings,
-            #[cfg(feature = "planted")]
-            planted: self.planted,
         });
     }
 
@@ -501,12 +484,11 @@ impl<E: Engine> Replica<E> {
     /// Applies committed log entries to the storage engine, and tells Raft the new applied index. If the engine is busy, some entries may
     /// remain for a later call.
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
-        if self.is_installing_snapshot() && !planted!(self, ApplyDuringInstall) {
+        if self.is_installing_snapshot() {
             // The snapshot includes the entries that wait. Applying them now would write older records over its data.
             return Ok(());
         }
-        let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
-        if self.state.has_apply_backlog() && !keeps_lease {
+        if self.state.has_apply_backlog() {
             self.unpublish_lease();
         }
         self.state.apply(overlay)?;

@@ -13,7 +13,6 @@
 use dstore_raft::{EntryId, Message, SnapshotMeta, Time};
 use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, EngineError, LogOp, Reader};
-use dstore_wire::planted;
 
 use super::applied::AppliedState;
 use super::log_writes::AfterDurableActions;
@@ -92,9 +91,7 @@ impl<E: Engine> Replica<E> {
         };
         assert_eq!(last, snapshot.last, "range {range}: consensus accepts the snapshot that came");
         tracing::info!("range {range}: the data is replaced by a snapshot at entry {last}");
-        if !planted!(self, LogBeforeData) {
-            self.writes.pause_submission();
-        }
+        self.writes.pause_submission();
         self.outputs.push_back(Output::Install(Box::new(install)));
         self.writes.submit(now, waiting, ops, &mut self.outputs);
     }
@@ -114,9 +111,7 @@ impl<E: Engine> Replica<E> {
         result?;
         let range = self.id();
         let applied = AppliedState::decode(self.state.engine().get(&AppliedState::key(range))?.as_deref())?;
-        if !planted!(self, KeepReplica) {
-            self.state.reset_after_snapshot(applied)?;
-        }
+        self.state.reset_after_snapshot(applied)?;
         mark!(SnapshotInstalled);
         self.departed = None;
         self.members.record_membership(self.raft.configuration().clone(), true);

@@ -58,8 +58,6 @@ struct State {
     write_rate_max: Option<u64>,
     /// Records in a damaged block.
     rotten: Arc<BTreeSet<Bytes>>,
-    /// Whether checksums are ignored: a planted bug.
-    trusting: bool,
     /// Set while some data counts as not in memory.
     cold: Option<Cold>,
 }
@@ -125,15 +123,14 @@ impl MemoryEngine {
         self.lock().failed = Some(reason.to_owned());
     }
 
-    /// Damages a block on disk: some adjacent records, chosen by `seed`. A `trusting` engine returns wrong values for
-    /// them instead of errors. False if there is nothing on disk.
-    pub fn rot(&self, seed: u64, trusting: bool) -> bool {
+    /// Damages a block on disk: some adjacent records, chosen by `seed`. False if there is nothing on disk.
+    pub fn rot(&self, seed: u64) -> bool {
         let mut state = self.lock();
         let mut mix = SplitMix64::new(seed);
         let keys = state.persisted.len() as u64;
         let (first, length) = (mix.up_to(keys.saturating_sub(1)) as usize, 1 + mix.up_to(7) as usize);
         let block = state.persisted.keys().skip(first).take(length).cloned().collect();
-        (state.rotten, state.trusting) = (Arc::new(block), trusting);
+        state.rotten = Arc::new(block);
         keys > 0
     }
 
@@ -178,7 +175,7 @@ impl MemoryEngine {
     fn view(&self) -> View {
         let state = self.lock();
         let warm = state.cold.as_ref().and_then(|cold| cold.warm.clone());
-        View { map: Arc::clone(&state.current), rotten: Arc::clone(&state.rotten), trusting: state.trusting, warm }
+        View { map: Arc::clone(&state.current), rotten: Arc::clone(&state.rotten), warm }
     }
 }
 
@@ -241,20 +238,11 @@ impl State {
     }
 }
 
-fn check(rotten: &BTreeSet<Bytes>, trusting: bool, key: &[u8]) -> Result<(), EngineError> {
-    if !trusting && rotten.contains(key) {
+fn check(rotten: &BTreeSet<Bytes>, key: &[u8]) -> Result<(), EngineError> {
+    if rotten.contains(key) {
         return Err(EngineError::Corrupt("the checksum of a block is wrong".to_owned()));
     }
     Ok(())
-}
-
-/// The value that an engine without checksums returns for a damaged record.
-fn garbled(value: &Bytes) -> Bytes {
-    let mut bytes = value.to_vec();
-    if let Some(last) = bytes.last_mut() {
-        *last ^= 1;
-    }
-    bytes.into()
 }
 
 fn apply(map: &mut Map, ops: &[WriteOp]) {
@@ -337,7 +325,7 @@ impl Engine for MemoryEngine {
 
     fn get_persisted(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let state = self.lock();
-        check(&state.rotten, state.trusting, key)?;
+        check(&state.rotten, key)?;
         Ok(state.persisted.get(key).cloned())
     }
 
@@ -410,7 +398,6 @@ impl Stage for MemoryStage {
 struct View {
     map: Arc<Map>,
     rotten: Arc<BTreeSet<Bytes>>,
-    trusting: bool,
     /// Where reads are recorded.
     warm: Option<Warm>,
 }
@@ -422,7 +409,6 @@ impl View {
         let mut cursor = MemoryCursor {
             map: Arc::clone(&self.map),
             rotten: Arc::clone(&self.rotten),
-            trusting: self.trusting,
             lower: Bound::Included(Bytes::copy_from_slice(range.start)),
             upper: Bound::Excluded(Bytes::copy_from_slice(range.end)),
             direction,
@@ -439,9 +425,8 @@ impl View {
 impl Reader for View {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         note_warm(self.warm.as_ref(), key);
-        check(&self.rotten, self.trusting, key)?;
-        let value = self.map.get(key);
-        Ok(if self.rotten.contains(key) { value.map(garbled) } else { value.cloned() })
+        check(&self.rotten, key)?;
+        Ok(self.map.get(key).cloned())
     }
 
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
@@ -452,7 +437,6 @@ impl Reader for View {
 struct MemoryCursor {
     map: Arc<Map>,
     rotten: Arc<BTreeSet<Bytes>>,
-    trusting: bool,
     /// The remaining part of the range: `lower` increases in a forward scan, `upper` decreases in a backward scan.
     lower: Bound<Bytes>,
     upper: Bound<Bytes>,
@@ -470,11 +454,8 @@ impl MemoryCursor {
             Direction::Backward => rest.next_back(),
         };
         self.entry = next.map(|(key, value)| (key.clone(), value.clone()));
-        if let Some((key, value)) = &mut self.entry {
-            check(&self.rotten, self.trusting, key)?;
-            if self.rotten.contains(key) {
-                *value = garbled(value);
-            }
+        if let Some((key, _)) = &self.entry {
+            check(&self.rotten, key)?;
             match self.direction {
                 Direction::Forward => self.lower = Bound::Excluded(key.clone()),
                 Direction::Backward => self.upper = Bound::Excluded(key.clone()),

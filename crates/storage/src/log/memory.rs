@@ -156,14 +156,13 @@ impl MemoryLog {
         state.failed = None;
     }
 
-    /// Like [`MemoryLog::lose_power`], but the current write is torn by sectors and decoded from its bytes again. A
-    /// `trusting` log ignores checksums: a planted bug.
-    pub fn tear(&self, seed: u64, trusting: bool) {
+    /// Like [`MemoryLog::lose_power`], but the current write is torn by sectors and decoded from its bytes again.
+    pub fn tear(&self, seed: u64) {
         let mut state = self.lock();
         let mut unsynced = std::mem::take(&mut state.doubtful);
         unsynced.extend(std::mem::take(&mut state.waiting).into_iter().flat_map(|waiting| waiting.ops));
         if !unsynced.is_empty() {
-            for op in torn::survivors(&unsynced, &mut SplitMix64::new(seed), trusting) {
+            for op in torn::survivors(&unsynced, &mut SplitMix64::new(seed)) {
                 state.durable.apply(&op);
             }
         }

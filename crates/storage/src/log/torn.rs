@@ -4,16 +4,14 @@
 
 use dstore_numbers::SplitMix64;
 
-use super::entry::Entry;
 use super::op::LogOp;
 use super::segment::format::{FRAME_HEADER_BYTES, FrameHeader, HEADER_BYTES, Life, Record, seal_frame};
 use crate::position::Position;
 
 const SECTOR_BYTES: usize = 512;
 
-/// The operations that survive out of those being written. With `trusting`, checksums are corrected first, as if they
-/// were ignored: a planted bug.
-pub(super) fn survivors(ops: &[LogOp], mix: &mut SplitMix64, trusting: bool) -> Vec<LogOp> {
+/// The operations that survive out of those being written.
+pub(super) fn survivors(ops: &[LogOp], mix: &mut SplitMix64) -> Vec<LogOp> {
     let life = Life { segment: 1, salt: mix.next_u64() };
     let mut image = vec![0; HEADER_BYTES as usize];
     let (mut rest, mut frames) = (ops, Vec::new());
@@ -33,22 +31,7 @@ pub(super) fn survivors(ops: &[LogOp], mix: &mut SplitMix64, trusting: bool) -> 
             image[from..to].fill(0);
         }
     }
-    let mut found = read(&image, life);
-    if trusting && frames.iter().any(|(start, _)| *start == at) && found.len() < ops.len() {
-        found.extend(torn.iter().map(blanked));
-    }
-    found
-}
-
-/// The operation as decoded when its payloads did not reach the disk.
-fn blanked(op: &LogOp) -> LogOp {
-    match op {
-        LogOp::Append { range, entries } => {
-            let blank = |entry: &Entry| Entry { payload: vec![0; entry.payload.len()].into(), ..entry.clone() };
-            LogOp::Append { range: *range, entries: entries.iter().map(blank).collect() }
-        }
-        other => other.clone(),
-    }
+    read(&image, life)
 }
 
 fn frame(ops: &[LogOp], life: Life, offset: usize) -> Vec<u8> {
@@ -101,6 +84,7 @@ fn op(record: Record) -> Option<LogOp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::entry::Entry;
     use crate::{LogIndex, RangeId, Term};
 
     #[test]
@@ -110,12 +94,10 @@ mod tests {
             (1..=4).map(|index| LogOp::Append { range: RangeId(1), entries: vec![entry(index)] }).collect();
         let mut lengths = [0; 5];
         for seed in 0..500 {
-            let found = survivors(&ops, &mut SplitMix64::new(seed), false);
+            let found = survivors(&ops, &mut SplitMix64::new(seed));
             assert_eq!(found, ops[..found.len()], "seed {seed}");
             lengths[found.len()] += 1;
         }
         assert!(lengths.iter().all(|times| *times > 0), "{lengths:?}");
-        let trusting = (0..500).map(|seed| survivors(&ops, &mut SplitMix64::new(seed), true));
-        assert!(trusting.into_iter().any(|found| found != ops[..found.len().min(4)]), "a trusting reader takes zeros");
     }
 }

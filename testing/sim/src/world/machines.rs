@@ -51,14 +51,7 @@ impl World {
         let now = self.now;
         let (network, trace) = (&mut self.network, &mut self.trace);
         let mut around = Surroundings { moment: now, clock: &machine.clock, network, trace };
-        #[allow(unused_mut, reason = "only the feature `planted` changes it")]
-        let mut clocks = around.now();
-        #[cfg(feature = "planted")]
-        if self.settings.planted == Some(crate::planted::Bug::Core(dstore_node::Planted::ReadByOldClock)) {
-            around.moment = std::mem::replace(&mut machine.turned_at, now);
-            clocks = around.now();
-            around.moment = now;
-        }
+        let clocks = around.now();
         match process.turn(clocks, &mut around) {
             Ok(_) if std::mem::take(&mut machine.pause_within_turn) => {
                 machine.owes = true;

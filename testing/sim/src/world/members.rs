@@ -170,11 +170,6 @@ impl World {
         self.trace.note(self.now, format_args!("n{} loses its disk", number + 1));
         self.network.crash(self.now, number, true);
         self.machines[number].lose_disk();
-        #[cfg(feature = "planted")]
-        if self.settings.planted == Some(crate::planted::Bug::Core(dstore_node::Planted::SameIdOnNewDisk)) {
-            self.machines[number].membership = Membership::New;
-            return self.start(number);
-        }
         self.network.set_name(&self.machines[number].address, None);
         self.remove(number, 0);
         if self.nemesis.one_in(3) {
@@ -186,12 +181,8 @@ impl World {
     /// Damages a part of a disk.
     pub(super) fn rot(&mut self, number: MachineId, log: bool, until: Moment) {
         let seed = self.nemesis.number();
-        #[cfg(feature = "planted")]
-        let trusting = self.settings.planted == Some(crate::planted::Bug::Core(dstore_node::Planted::TrustRottenBlock));
-        #[cfg(not(feature = "planted"))]
-        let trusting = false;
         let machine = &mut self.machines[number];
-        let struck = if log { machine.log.rot(seed) } else { machine.engine.rot(seed, trusting) };
+        let struck = if log { machine.log.rot(seed) } else { machine.engine.rot(seed) };
         if !struck {
             return;
         }

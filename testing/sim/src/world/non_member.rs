@@ -25,13 +25,7 @@ impl World {
         self.count(Kind::Stranger);
         let guise = members[self.now as usize % members.len()].0;
         let is_down = |member: &MachineId| *member != guise && !self.machines[*member].is_up();
-        #[allow(unused_mut, reason = "only the feature `planted` changes it")]
-        let mut down = members.iter().map(|(member, _)| *member).find(is_down);
-        #[cfg(feature = "planted")]
-        if self.settings.planted.is_some() {
-            // Hunts for planted bugs begin at seeds whose course should stay the same.
-            down = None;
-        }
+        let down = members.iter().map(|(member, _)| *member).find(is_down);
         let betrayed = down.map(|member| self.machines[member].betray(&self.settings));
         if let Some((member, _)) = &betrayed {
             self.trace.note(self.now, format_args!("somebody has the key of machine {member}"));

@@ -147,9 +147,6 @@ impl BatchClient {
                 self.abort_attempt(outdated, transaction, context)
             }
             Event::Refused(refusal) => self.abort_attempt(BatchFailure::Refused(refusal), transaction, context),
-            Event::Obstructed(obstacle) if dstore_wire::planted!(context.commits, BatchPastLeaderless) => {
-                transaction.back_off(obstacle, context)
-            }
             Event::Obstructed(_) | Event::Lagged | Event::Failed(_) | Event::Readmit => {
                 self.abort_attempt(BatchFailure::RunUnbatched, transaction, context)
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_transaction::KeySet;
 use dstore_transaction::messages::Refusal;
-use dstore_wire::{Work, planted};
+use dstore_wire::Work;
 
 use super::shared_snapshot::{SnapshotClient, SnapshotOutcome};
 use super::single::UnbatchedClient;
@@ -120,8 +120,7 @@ impl SearchClient {
             SnapshotOutcome::Failed(error) => self.single.answer(Ok(vec![error.clone()]), transaction, context),
             SnapshotOutcome::Confirmed => {
                 self.reading = Some((ended.snapshot.clone(), ended.stamp));
-                let snapshot =
-                    (!planted!(context.commits, SearchPastMoment)).then(|| SnapshotUse::Reads(ended.snapshot.clone()));
+                let snapshot = Some(SnapshotUse::Reads(ended.snapshot.clone()));
                 let request =
                     EvaluationRequest { snapshot, ..self.single.evaluation_request(transaction, context.now) };
                 transaction.begin_evaluation(request, context);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use dstore_raft::NodeId;
 use dstore_transaction::messages::{Pause, Subject};
-use dstore_wire::{Done, planted};
+use dstore_wire::Done;
 
 use crate::commit::context::Context;
 use crate::commit::outbox::Output;
@@ -50,9 +50,7 @@ impl SnapshotClient {
             Event::Begun if self.pacer.is_none() => self.request_snapshot_permit(transaction, context),
             // Take the snapshot even if the rate limiter does not answer: the limit only protects write latency.
             Event::Answer(..) | Event::Timeout => {
-                if !planted!(context.commits, JoinFrozenMoment) {
-                    context.shared_snapshots.close_to_new_searches(self.snapshot.number);
-                }
+                context.shared_snapshots.close_to_new_searches(self.snapshot.number);
                 transaction.timer = context.now + context.interval;
                 transaction.locking.lock_in_parallel(&self.snapshot.keys, &context.outbox);
                 transaction.advance_locks(context);

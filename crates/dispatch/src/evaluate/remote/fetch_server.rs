@@ -14,7 +14,7 @@ use dstore_range::{AppliedView, Job, NodeError, NodeResources, Range, spans_of};
 use dstore_storage::{Caching, Engine, RangeId, Reader};
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_transaction::messages::{Id, Subject};
-use dstore_wire::{NodeLimits, Now, planted};
+use dstore_wire::{NodeLimits, Now};
 
 use super::{fetch_response_bytes_max, page_reader};
 use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
@@ -227,8 +227,7 @@ impl FetchServer {
         let Some(asked) = led.clone().find(|led| led.id() == range && fetch.pinned_by.is_none()) else {
             return refused();
         };
-        let is_allowed =
-            |view: &AppliedView<'_, E>| self.is_valid_fetch(fetch, view.ownership) || planted!(view, FetchPastSpan);
+        let is_allowed = |view: &AppliedView<'_, E>| self.is_valid_fetch(fetch, view.ownership);
         let Some(AppliedView { ownership, applied, engine, settings, .. }) = asked.applied_view(now).filter(is_allowed)
         else {
             return refused();

@@ -12,7 +12,6 @@ use dstore_raft::NodeId;
 use dstore_range::TIMESTAMP_MAX;
 use dstore_transaction::messages::Subject;
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX, Scan, State};
-use dstore_wire::planted;
 
 use super::fetched_records::FetchedRecords;
 use crate::evaluate::misses::{RangeMisses, fetched_record_memory_bytes};
@@ -44,8 +43,6 @@ pub(super) struct Fetcher {
     scans: Vec<Scan>,
     phase: Phase,
     excerpt: Option<Arc<FetchedRecords>>,
-    #[cfg(feature = "planted")]
-    pub(super) planted: Option<dstore_wire::Planted>,
 }
 
 impl Fetcher {
@@ -57,8 +54,6 @@ impl Fetcher {
             scans: Vec::new(),
             phase: if leader.is_some() { Phase::Idle } else { Phase::Failed },
             excerpt: None,
-            #[cfg(feature = "planted")]
-            planted: None,
         }
     }
 
@@ -95,9 +90,7 @@ impl Fetcher {
         if self.phase == Phase::Failed {
             return;
         }
-        if planted!(self, MixFetchedStates) {
-            (self.keys, self.scans) = Default::default();
-        } else if !self.fetch.pins {
+        if !self.fetch.pins {
             (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= PIN_SNAPSHOT_AFTER_FETCHES);
         }
         // Always pin a snapshot for a remote search. Otherwise each later fetch would repeat the costly search.
@@ -164,7 +157,7 @@ impl Fetcher {
         };
         // If the data's version differs, the leader has lost the snapshot that our earlier fetches read.
         let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.applied_state() != state);
-        if (is_other && !planted!(self, MixFetchedStates)) || keys > self.keys.len() || scans > self.scans.len() {
+        if is_other || keys > self.keys.len() || scans > self.scans.len() {
             return Phase::Failed;
         }
         let is_complete = (keys, scans) == (self.keys.len(), self.scans.len()) && page.rest.is_none();

@@ -124,8 +124,6 @@ pub(crate) struct Fetches {
     replies: ReplyBudget,
     outputs: VecDeque<EvaluationOutput>,
     ended: VecDeque<(TransactionName, FetchRoundOutcome)>,
-    #[cfg(feature = "planted")]
-    pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
 impl Fetches {
@@ -144,8 +142,6 @@ impl Fetches {
             replies,
             outputs: VecDeque::new(),
             ended: VecDeque::new(),
-            #[cfg(feature = "planted")]
-            planted: None,
         }
     }
 
@@ -219,8 +215,6 @@ impl Fetches {
                 };
                 Fetcher::new(cache.leader(range), fetch)
             });
-            #[cfg(feature = "planted")]
-            fetcher.planted.clone_from(&self.planted);
             fetcher.queue_misses(wanted);
         }
         self.advance_remote_reads(name);

@@ -22,7 +22,6 @@ use dstore_range::SYSTEM_RANGE;
 use dstore_rpc::{NodeId, Secret};
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, Position, WriteOp};
-use dstore_wire::planted;
 
 use super::Registry;
 use crate::cluster::store::Store;
@@ -72,7 +71,7 @@ pub(crate) fn admits(node: NodeId, registry: &Registry, ranges: &impl Store) -> 
     if !known {
         mark!(StrangerNotHeard);
     }
-    (known && !registry.is_lost(node)) || planted!(ranges.bug(), HearStrangers)
+    known && !registry.is_lost(node)
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ impl Membership {
     pub(super) fn refresh(&mut self, ranges: &impl Store, out: &mut Outbox) -> Result<(), NodeError> {
         for record in metadata::nodes(ranges.data())? {
             self.registry.update(&record);
-            out.extend(pin_key(&mut self.registry, &record).filter(|_| !planted!(ranges.bug(), TrustAnyKey)));
+            out.extend(pin_key(&mut self.registry, &record));
         }
         if let Some(pass) = ranges.data().get(&system::pass_key())? {
             self.pass = Pass(pass);
@@ -107,7 +107,6 @@ impl Membership {
         }
         let has_left = |range: RangeId| self.left.contains(&range) || ranges.is_stalled_without(range, ranges.me());
         self.has_left_all |= ranges.known().all(has_left) || self.registry.is_lost(ranges.me());
-        self.has_left_all |= planted!(ranges.bug(), LeaveAtOnce) && self.is_leaving;
         let mut needed = ranges.nodes();
         if ranges.statuses().any(|replica| ranges.is_everywhere(replica.id) && !replica.members.is_member(ranges.me()))
         {
@@ -200,15 +199,11 @@ impl Membership {
     /// again, and its members do not include the node. Both are applied, hence committed. So this stays true, and any
     /// copy of the range may report it, however old.
     fn is_removal_applied(&self, node: NodeId, range: RangeId, ranges: &impl Store) -> Result<bool, NodeError> {
-        let planted = planted!(ranges.bug(), LetGoUnwritten) && self.registry.is_removed(node);
-        if !planted && ranges.data().get(&local::removed_key(range, node.0))?.is_none() {
+        if ranges.data().get(&local::removed_key(range, node.0))?.is_none() {
             return Ok(false);
         }
-        match metadata::members(ranges.data(), range)? {
-            Some(members) => Ok(!members.is_member(node)),
-            None if planted => Ok(true),
-            None => Err(NodeError::Members { range }),
-        }
+        let members = metadata::members(ranges.data(), range)?.ok_or(NodeError::Members { range })?;
+        Ok(!members.is_member(node))
     }
 
     /// How many of the ranges `among` a removed node has yet to leave for good. This asks their leaders; a later call sees the answers.

@@ -4,22 +4,6 @@ use dstore_node::ReshapeKind;
 
 use super::*;
 
-scenarios! {
-    a_blocked_client_has_its_element_before_the_next_command_of_a_pipeline: PassBlockedClients;
-    a_watched_key_has_changed_although_a_batch_creates_and_deletes_it: HidePassingKeys;
-    only_the_members_that_would_grow_a_full_database_fail: BatchPastFullDatabase;
-    a_member_that_needs_a_range_without_a_leader_keeps_no_other_waiting: BatchPastLeaderless;
-    noloop_hides_only_the_own_change: SilenceAllWriters;
-    an_evaluation_over_the_last_batch_is_refused_after_any_other_change: IgnoreChangesAfterBatch;
-    no_read_sees_a_batch_whose_outcome_is_open: ReadUndecided;
-    a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key: BatchWatched;
-    each_member_keeps_its_database_protocol_rights_and_errors: ShareErrors;
-    the_messages_of_members_have_the_order_of_their_writes: ReverseMessages;
-    a_condition_holds_for_the_keys_of_all_ranges: DivideCondition;
-    a_version_that_a_script_returns_is_the_stored_one: ShowDraftedVersions;
-    a_new_leader_finishes_the_parts_of_a_release_without_batches: FinishOnlyBatches;
-}
-
 /// New clients of node 3 send these requests in one turn.
 fn send_together(cluster: &mut Cluster, requests: &[&str]) {
     for lines in requests {
@@ -45,7 +29,9 @@ fn caching(cluster: &mut Cluster, options: &str, keys: &str) -> SessionId {
     client
 }
 
-fn a_blocked_client_has_its_element_before_the_next_command_of_a_pipeline(cluster: &mut Cluster) {
+#[test]
+fn a_blocked_client_has_its_element_before_the_next_command_of_a_pipeline() {
+    let cluster = &mut cut_cluster();
     for (wait, key) in [("BLPOP z 0", "z"), ("BLPOP a 0", "a"), ("BLPOP b z 0", "z"), ("BLMOVE z b LEFT LEFT 0", "z")] {
         begin(cluster, 2, wait);
         begin(cluster, 3, &format!("INCR k; RPUSH {key} job; INCR k; INCR c; DEL {key}; INCR k; INCR y"));
@@ -56,7 +42,9 @@ fn a_blocked_client_has_its_element_before_the_next_command_of_a_pipeline(cluste
     assert_nothing_is_left(cluster);
 }
 
-fn a_watched_key_has_changed_although_a_batch_creates_and_deletes_it(cluster: &mut Cluster) {
+#[test]
+fn a_watched_key_has_changed_although_a_batch_creates_and_deletes_it() {
+    let cluster = &mut cut_cluster();
     let watcher = begin(cluster, 2, "WATCH z");
     assert_eq!(replies(cluster, 2, 1), ["+OK"]);
     assert_eq!(together(cluster, &["MSET a 1 z 1", "DEL a z"]), [":2"]);
@@ -64,7 +52,9 @@ fn a_watched_key_has_changed_although_a_batch_creates_and_deletes_it(cluster: &m
     assert_eq!(replies(cluster, 2, 3)[2], "*-1");
 }
 
-fn only_the_members_that_would_grow_a_full_database_fail(cluster: &mut Cluster) {
+#[test]
+fn only_the_members_that_would_grow_a_full_database_fail() {
+    let cluster = &mut cut_cluster();
     run(cluster, 1, "MSET a 1 b 1 y 1 z 1");
     run(cluster, 1, "CONFIG SET maxmemory 1 maxmemory-policy noeviction");
     cluster.pass(300);
@@ -72,7 +62,9 @@ fn only_the_members_that_would_grow_a_full_database_fail(cluster: &mut Cluster) 
     assert!(all[0].starts_with("-OOM") && all[1..] == [":2", ":2"], "{all:?}");
 }
 
-fn a_member_that_needs_a_range_without_a_leader_keeps_no_other_waiting(cluster: &mut Cluster) {
+#[test]
+fn a_member_that_needs_a_range_without_a_leader_keeps_no_other_waiting() {
+    let cluster = &mut cut_cluster();
     silence_range_4(cluster);
     cluster.pass(4 * ELECTION_TIMEOUT);
     let script = "EVAL redis.call('incr','a')return(redis.call('incr',ARGV[1])) 2 a k";
@@ -81,7 +73,9 @@ fn a_member_that_needs_a_range_without_a_leader_keeps_no_other_waiting(cluster: 
     assert_eq!(cluster.take_replies(3), [":1", ":2"]);
 }
 
-fn noloop_hides_only_the_own_change(cluster: &mut Cluster) {
+#[test]
+fn noloop_hides_only_the_own_change() {
+    let cluster = &mut cut_cluster();
     let (own, other) = (caching(cluster, " NOLOOP", "a b"), caching(cluster, "", "k"));
     cluster.send(3, own, "MSET a 1 b 1 z 1");
     cluster.send(3, other, "MSET b 2 z 2");
@@ -91,7 +85,9 @@ fn noloop_hides_only_the_own_change(cluster: &mut Cluster) {
     assert_eq!(all, ["+OK", "+OK", ">2 $10 invalidate *1 $1 b"]);
 }
 
-fn an_evaluation_over_the_last_batch_is_refused_after_any_other_change(cluster: &mut Cluster) {
+#[test]
+fn an_evaluation_over_the_last_batch_is_refused_after_any_other_change() {
+    let cluster = &mut cut_cluster();
     withhold_steps(cluster);
     begin(cluster, 3, "MSET a 1 z 1");
     let prepares = take_steps(cluster);
@@ -107,7 +103,9 @@ fn an_evaluation_over_the_last_batch_is_refused_after_any_other_change(cluster: 
     assert_nothing_is_left(cluster);
 }
 
-fn no_read_sees_a_batch_whose_outcome_is_open(cluster: &mut Cluster) {
+#[test]
+fn no_read_sees_a_batch_whose_outcome_is_open() {
+    let cluster = &mut cut_cluster();
     withhold_steps(cluster);
     begin(cluster, 3, "MSET a 1 z 1");
     let prepares = take_steps(cluster);
@@ -116,7 +114,9 @@ fn no_read_sees_a_batch_whose_outcome_is_open(cluster: &mut Cluster) {
     assert_eq!(run(cluster, 1, "GET a"), "$-1");
 }
 
-fn a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key(cluster: &mut Cluster) {
+#[test]
+fn a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key() {
+    let cluster = &mut cut_cluster();
     let watcher = begin(cluster, 3, "WATCH z; MULTI; INCR a; INCR z");
     replies(cluster, 3, 4);
     send_together(cluster, &["MSET a 5 z 5"]);
@@ -127,7 +127,9 @@ fn a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key(clust
     assert!(["*-1", "*2 :1 :1"].contains(&&*all[0]), "{all:?}");
 }
 
-fn the_messages_of_members_have_the_order_of_their_writes(cluster: &mut Cluster) {
+#[test]
+fn the_messages_of_members_have_the_order_of_their_writes() {
+    let cluster = &mut cut_cluster();
     let script = "EVAL redis.call('incr','a')redis.call('publish','news',redis.call('incr','z')) 2 a z";
     run(cluster, 3, script);
     run(cluster, 2, "SUBSCRIBE news");
@@ -136,7 +138,9 @@ fn the_messages_of_members_have_the_order_of_their_writes(cluster: &mut Cluster)
     assert_eq!(replies(cluster, 2, 3), [2, 3, 4].map(|count| format!("*3 $7 message $4 news $1 {count}")));
 }
 
-fn a_condition_holds_for_the_keys_of_all_ranges(cluster: &mut Cluster) {
+#[test]
+fn a_condition_holds_for_the_keys_of_all_ranges() {
+    let cluster = &mut cut_cluster();
     run(cluster, 1, "SET z old");
     for write in ["MSETNX a new z new", "MSETEX 2 a new z new NX", "MSETEX 2 a new z new XX"] {
         let reply = run(cluster, 3, write);
@@ -145,7 +149,9 @@ fn a_condition_holds_for_the_keys_of_all_ranges(cluster: &mut Cluster) {
     }
 }
 
-fn a_version_that_a_script_returns_is_the_stored_one(cluster: &mut Cluster) {
+#[test]
+fn a_version_that_a_script_returns_is_the_stored_one() {
+    let cluster = &mut cut_cluster();
     withhold_steps(cluster);
     begin(cluster, 3, "EVAL redis.call('mset','a',1,'z',1)return(redis.call('kv.version','a')) 2 a z");
     let steps = take_steps(cluster);
@@ -155,7 +161,9 @@ fn a_version_that_a_script_returns_is_the_stored_one(cluster: &mut Cluster) {
     assert_eq!(replies(cluster, 3, 1), [run(cluster, 1, "KV.VERSION a")]);
 }
 
-fn a_new_leader_finishes_the_parts_of_a_release_without_batches(cluster: &mut Cluster) {
+#[test]
+fn a_new_leader_finishes_the_parts_of_a_release_without_batches() {
+    let cluster = &mut cut_cluster();
     withhold_steps(cluster);
     begin(cluster, 3, "MSET a 1 z 1");
     let mut steps = take_steps(cluster);
@@ -183,7 +191,9 @@ fn the_requests_of_a_turn_share_their_entries() {
     assert_eq!(run(cluster, 2, "MGET a b c"), "*3 $2 21 $2 20 $2 60");
 }
 
-fn each_member_keeps_its_database_protocol_rights_and_errors(cluster: &mut Cluster) {
+#[test]
+fn each_member_keeps_its_database_protocol_rights_and_errors() {
+    let cluster = &mut cut_cluster();
     run(cluster, 1, "ACL SETUSER tenant on nopass +@all ~a* ~y*");
     let script = "EVAL redis.call('incr','a')return(redis.call('incr',ARGV[1])) 2 a y";
     let members = [

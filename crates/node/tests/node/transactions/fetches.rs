@@ -8,11 +8,6 @@ use super::spread::{cut_cluster, cut_cluster_with};
 use super::*;
 use crate::driver::limits;
 
-scenarios! {
-    a_script_never_sees_records_of_two_moments: MixFetchedStates;
-    a_feed_has_the_changes_of_a_child_whose_news_is_late: FetchPastSpan;
-}
-
 /// Pages have 4 KiB, and a long evaluation spills after five.
 fn with_small_pages() -> Cluster {
     cut_cluster_with(NodeLimits { portion_bytes_max: 16 << 10, fetched_bytes_max: 20 << 10, ..limits() })
@@ -164,7 +159,9 @@ fn assert_little_is_fetched(level_max: u32, member_bytes_max: usize) {
     }
 }
 
-fn a_script_never_sees_records_of_two_moments(cluster: &mut Cluster) {
+#[test]
+fn a_script_never_sees_records_of_two_moments() {
+    let cluster = &mut cut_cluster();
     let mut rounds = 0;
     run(cluster, 1, "MSET a b b current c unused");
     let (reply, _) = relay(cluster, "EVAL return(redis.call('get',redis.call('get','a'))) 2 a z", |cluster, _| {
@@ -254,7 +251,9 @@ fn long_work_ends_although_ranges_change_during_each_of_its_evaluations() {
     }
 }
 
-fn a_feed_has_the_changes_of_a_child_whose_news_is_late(cluster: &mut Cluster) {
+#[test]
+fn a_feed_has_the_changes_of_a_child_whose_news_is_late() {
+    let cluster = &mut cut_cluster();
     let begun = run(cluster, 3, "KV.WATCH k");
     let follow = format!("KV.WATCH k FROM {}", begun.split(' ').nth(2).unwrap());
     run(cluster, 1, "SET kz first");

@@ -2,10 +2,6 @@
 
 use super::*;
 
-scenarios! {
-    a_guest_runs_once_although_it_is_sent_again: ForgetGuests, IgnorePreparedGuests, IgnoreTickets;
-}
-
 const TRANSFER: &str = "EVAL redis.call('incr','a')return(redis.call('incr','z')) 2 a z";
 
 /// Lets requests of a node meet conflicts on a key, until it sends such work to that key's range, at node 1.
@@ -23,7 +19,9 @@ fn make_home(cluster: &mut Cluster, node: u64, key: &str) {
     cluster.pass(5);
 }
 
-fn a_guest_runs_once_although_it_is_sent_again(cluster: &mut Cluster) {
+#[test]
+fn a_guest_runs_once_although_it_is_sent_again() {
+    let cluster = &mut cut_cluster();
     make_home(cluster, 3, "a");
     // The first is prepared in its home, and the second waits in the queue.
     silence_range_4(cluster);

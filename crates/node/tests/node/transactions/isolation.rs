@@ -4,13 +4,6 @@ use dstore_node::Space;
 
 use super::*;
 
-scenarios! {
-    work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction: KeepHoldsWhileQueued;
-    a_pipeline_frees_its_healthy_keys_when_one_of_its_ranges_falls_silent: NeverRevoke;
-    a_node_without_a_vote_in_the_library_notices_its_loss: NeverForgetLeader;
-    ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish: AwaitLibraryFinish;
-}
-
 const TEN_SECONDS: u64 = 1000;
 const LOAD: &str = "#!lua\tname=l\nredis.register_function('f',function()return(1)end)";
 
@@ -26,7 +19,9 @@ fn kinds(cluster: &mut Cluster, node: u64, lines: &str) -> String {
     Vec::from_iter(at_once(cluster, node, lines).iter().map(|reply| reply.split(' ').next().unwrap())).join(" ")
 }
 
-fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction(cluster: &mut Cluster) {
+#[test]
+fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction() {
+    let cluster = &mut cut_cluster();
     use dstore_transaction::messages::{Id, LockRequest, Subject, WireKeys};
     let keys = WireKeys { keys: vec![dstore_storage::layout::key::encode(0, b"y")], bounds: Vec::new() };
     let hold = LockRequest { reads: keys.clone(), writes: keys, ..LockRequest::default() };
@@ -55,7 +50,9 @@ fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction(cluster:
     }
 }
 
-fn a_pipeline_frees_its_healthy_keys_when_one_of_its_ranges_falls_silent(cluster: &mut Cluster) {
+#[test]
+fn a_pipeline_frees_its_healthy_keys_when_one_of_its_ranges_falls_silent() {
+    let cluster = &mut cut_cluster();
     silence_range_4(cluster);
     let (pipeline, other) = (cluster.connect(3), cluster.connect(3));
     ["INCR a", "INCR z", "INCR b"].into_iter().for_each(|line| cluster.send(3, pipeline, line));
@@ -72,7 +69,9 @@ fn a_pipeline_frees_its_healthy_keys_when_one_of_its_ranges_falls_silent(cluster
     assert_eq!(run(cluster, 2, "MGET a b y z"), "*4 $1 1 $1 1 $-1 $-1");
 }
 
-fn a_node_without_a_vote_in_the_library_notices_its_loss(cluster: &mut Cluster) {
+#[test]
+fn a_node_without_a_vote_in_the_library_notices_its_loss() {
+    let cluster = &mut cut_cluster();
     cluster.join(4, "four:1");
     run(cluster, 4, "SET a 1");
     cluster.pass(TEN_SECONDS);
@@ -99,7 +98,9 @@ fn lose_metadata_after_vote(cluster: &mut Cluster, change: &str) {
     cluster.take_replies(3);
 }
 
-fn ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish(cluster: &mut Cluster) {
+#[test]
+fn ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish() {
+    let cluster = &mut cut_cluster();
     cluster.flush();
     run(cluster, 1, &format!("ACL SETUSER app on >old +@all ~*; FUNCTION LOAD {LOAD}"));
     lose_metadata_after_vote(cluster, "ACL SETUSER app resetpass >new");

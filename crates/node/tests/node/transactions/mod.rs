@@ -1,24 +1,5 @@
 //! Transactions across ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4. At first, node 1 leads all ranges.
 
-/// Makes a test of each scenario. With the feature `planted`, the scenario must also fail with each of its bugs.
-macro_rules! scenarios {
-    ($($name:ident: $($bug:ident),+;)*) => {
-        mod rules {
-            $(#[test]
-            fn $name() {
-                super::$name(&mut super::cut_cluster());
-                #[cfg(feature = "planted")]
-                for bug in [$(dstore_node::Planted::$bug),+] {
-                    let mut cluster = super::cut_cluster();
-                    cluster.machines.values_mut().for_each(|machine| machine.node.plant(bug));
-                    let scenario = std::panic::AssertUnwindSafe(|| super::$name(&mut cluster));
-                    assert!(std::panic::catch_unwind(scenario).is_err(), "{bug:?} goes unnoticed");
-                }
-            })*
-        }
-    };
-}
-
 mod aggregations;
 mod batches;
 mod blocked;

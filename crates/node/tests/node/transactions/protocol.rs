@@ -6,18 +6,6 @@ use dstore_node::AppliedState;
 
 use super::*;
 
-scenarios! {
-    a_prepare_is_refused_after_a_probe_has_said_no: PrepareBehindFence, CommitAtFirstYes;
-    a_range_votes_only_when_its_part_is_durable: VoteBeforeCommit;
-    a_coordinator_that_missed_the_votes_does_not_commit_twice: ForgetAtFinish, ForgetBeforeCoordinator, NotLeaderCountsAsNo;
-    an_acknowledged_write_is_read_although_its_finish_is_lost: ReadPastPrepared, ValidatePastPrepared, RecoveryAborts;
-    a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader: SkipReadLocks, ForgetPrepared;
-    a_new_leader_refuses_an_evaluation_from_before_its_history: HistoryFromZero;
-    an_evaluation_is_not_trusted_after_its_lock_has_ended: TrustEndedHold;
-    the_time_of_a_key_does_not_go_back_in_a_merge: KeepLeftStamp;
-    a_transaction_that_recovery_commits_cannot_be_revoked: CommitUnconfirmed, RevokeConfirmed;
-}
-
 /// Begins to increment `a` and `z`. Returns the two Prepares, which have not arrived.
 fn increment(cluster: &mut Cluster) -> Vec<Step> {
     withhold_steps(cluster);
@@ -34,7 +22,9 @@ fn assert_ends_with(cluster: &mut Cluster, a: u8, z: u8) {
     assert_nothing_is_left(cluster);
 }
 
-fn a_prepare_is_refused_after_a_probe_has_said_no(cluster: &mut Cluster) {
+#[test]
+fn a_prepare_is_refused_after_a_probe_has_said_no() {
+    let cluster = &mut cut_cluster();
     let prepares = increment(cluster);
     deliver(cluster, 1, &prepares[..1]);
     cluster.until("recovery aborts the first part", |cluster| records(cluster, 1) == (0, 0));
@@ -42,7 +32,9 @@ fn a_prepare_is_refused_after_a_probe_has_said_no(cluster: &mut Cluster) {
     assert_ends_with(cluster, 1, 1);
 }
 
-fn a_transaction_that_recovery_commits_cannot_be_revoked(cluster: &mut Cluster) {
+#[test]
+fn a_transaction_that_recovery_commits_cannot_be_revoked() {
+    let cluster = &mut cut_cluster();
     cluster.flush();
     let prepares = increment(cluster);
     let revoke = Step { action: Some(Action::Revoke(())), ..prepares[0].clone() };
@@ -66,7 +58,9 @@ fn a_transaction_that_recovery_commits_cannot_be_revoked(cluster: &mut Cluster) 
     assert_eq!(run(cluster, 2, "MGET a z"), "*2 $1 1 $1 1");
 }
 
-fn a_range_votes_only_when_its_part_is_durable(cluster: &mut Cluster) {
+#[test]
+fn a_range_votes_only_when_its_part_is_durable() {
+    let cluster = &mut cut_cluster();
     let prepares = increment(cluster);
     cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = true);
     deliver(cluster, 1, &prepares);
@@ -75,7 +69,9 @@ fn a_range_votes_only_when_its_part_is_durable(cluster: &mut Cluster) {
     assert_ends_with(cluster, 1, 1);
 }
 
-fn a_coordinator_that_missed_the_votes_does_not_commit_twice(cluster: &mut Cluster) {
+#[test]
+fn a_coordinator_that_missed_the_votes_does_not_commit_twice() {
+    let cluster = &mut cut_cluster();
     let prepares = increment(cluster);
     cluster.withholds = |from, _, method, _| from != 2 && method == TRANSACT;
     deliver(cluster, 1, &prepares);
@@ -85,7 +81,9 @@ fn a_coordinator_that_missed_the_votes_does_not_commit_twice(cluster: &mut Clust
     assert_ends_with(cluster, 1, 1);
 }
 
-fn an_acknowledged_write_is_read_although_its_finish_is_lost(cluster: &mut Cluster) {
+#[test]
+fn an_acknowledged_write_is_read_although_its_finish_is_lost() {
+    let cluster = &mut cut_cluster();
     let prepares = increment(cluster);
     // Node 2 evaluates without seeing the locks.
     cluster.delay(1, 2);
@@ -97,7 +95,9 @@ fn an_acknowledged_write_is_read_although_its_finish_is_lost(cluster: &mut Clust
     assert_eq!(replies(cluster, 2, 1), ["*2 $1 1 $1 1"]);
 }
 
-fn a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader(cluster: &mut Cluster) {
+#[test]
+fn a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader() {
+    let cluster = &mut cut_cluster();
     run(cluster, 1, "SET a 1");
     cluster.pass(10);
     withhold_steps(cluster);
@@ -112,7 +112,9 @@ fn a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader(cluster: 
     assert_eq!(replies(cluster, 1, 1), [":2"]);
 }
 
-fn a_new_leader_refuses_an_evaluation_from_before_its_history(cluster: &mut Cluster) {
+#[test]
+fn a_new_leader_refuses_an_evaluation_from_before_its_history() {
+    let cluster = &mut cut_cluster();
     let mut prepares = increment(cluster);
     run(cluster, 1, "SET a 5");
     lead_at(cluster, 2);
@@ -130,7 +132,9 @@ fn a_new_leader_refuses_an_evaluation_from_before_its_history(cluster: &mut Clus
     assert_ends_with(cluster, 6, 1);
 }
 
-fn an_evaluation_is_not_trusted_after_its_lock_has_ended(cluster: &mut Cluster) {
+#[test]
+fn an_evaluation_is_not_trusted_after_its_lock_has_ended() {
+    let cluster = &mut cut_cluster();
     // With a watched key it runs alone, and takes its holds from its own node.
     let client = begin(cluster, 3, "WATCH k");
     assert_eq!(replies(cluster, 3, 1), ["+OK"]);
@@ -162,7 +166,9 @@ fn a_repeated_prepare_changes_nothing_before_or_after_its_record_is_forgotten() 
     assert_eq!(records(cluster, 1), (0, 0));
 }
 
-fn the_time_of_a_key_does_not_go_back_in_a_merge(cluster: &mut Cluster) {
+#[test]
+fn the_time_of_a_key_does_not_go_back_in_a_merge() {
+    let cluster = &mut cut_cluster();
     let stamp = |cluster: &Cluster, range| {
         let machine = &cluster.machines[&1];
         machine.node.write_back_all().unwrap();

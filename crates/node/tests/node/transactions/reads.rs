@@ -3,10 +3,6 @@
 use super::spread::{cut_cluster, cut_cluster_with};
 use super::*;
 
-scenarios! {
-    the_replies_of_two_ranges_are_of_one_moment: ReadWithoutStamp;
-}
-
 /// Node 3 has heard the latest stamps when it begins this request. Returns its steps, which are withheld.
 fn steps_of(cluster: &mut Cluster, lines: &str) -> Vec<Step> {
     run(cluster, 1, "MSET a 0 k 0 z 0");
@@ -17,7 +13,9 @@ fn steps_of(cluster: &mut Cluster, lines: &str) -> Vec<Step> {
     take_steps(cluster)
 }
 
-fn the_replies_of_two_ranges_are_of_one_moment(cluster: &mut Cluster) {
+#[test]
+fn the_replies_of_two_ranges_are_of_one_moment() {
+    let cluster = &mut cut_cluster();
     let steps = steps_of(cluster, "MGET a z");
     deliver(cluster, 1, &steps[..1]);
     run(cluster, 1, "MSET a 1 z 1");

@@ -2,10 +2,6 @@
 
 use super::*;
 
-scenarios! {
-    a_shared_snapshot_shows_all_writes_before_its_searches_and_none_after_its_locks: JoinFrozenMoment, SearchPastMoment;
-}
-
 const RED: &str = "FT.SEARCH all @color:{red} NOCONTENT";
 
 fn index(cluster: &mut Cluster) {
@@ -28,7 +24,9 @@ fn transactions(cluster: &Cluster) -> u64 {
     counts.reads + counts.commits
 }
 
-fn a_shared_snapshot_shows_all_writes_before_its_searches_and_none_after_its_locks(cluster: &mut Cluster) {
+#[test]
+fn a_shared_snapshot_shows_all_writes_before_its_searches_and_none_after_its_locks() {
+    let cluster = &mut cut_cluster();
     index(cluster);
     let locks = after_conflict(cluster, RED, 1);
     deliver(cluster, 1, &locks);

@@ -14,7 +14,7 @@ use dstore_resp::{CommandFlags, Group};
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_wire::eviction::Scores;
-use dstore_wire::{Batch, Command, planted};
+use dstore_wire::{Batch, Command};
 
 use self::evictor::{Evictor, QuotaUsage};
 use super::proposals::Proposals;
@@ -179,7 +179,7 @@ impl Eviction {
             (context.executor.settings().clone(), context.replica.corrected_wall_clock_ms(context.now));
         let candidates =
             candidates_to_evict_now(left, settings.limits.entry_bytes_max / LOG_ENTRY_BYTES_PER_KEY_BYTE, bytes);
-        let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key) && !planted!(context.replica, EvictLocked);
+        let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key);
         let wanted = Wanted { candidates, ranking, spares_used, is_locked: &is_locked, bytes };
         let (mode, io) = (proposals.next_evaluation_mode(context.now, context.replica), self.prefetches.next_io_mode());
         let view = proposals.view(io, context.replica);

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use dstore_cache::Cached;
 use dstore_kv::{Arena, Change, Feeds, Indexer, Mode, Outcome, PriorData, ViewError};
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::name_of;
@@ -256,9 +256,10 @@ impl Proposals {
             &self.view(io, replica),
             &mut effects,
         )?;
-        #[cfg(feature = "planted")]
-        if let Some(bug) = replica.planted {
-            super::planted::inject_bug(bug, replica.id(), stamp, &mut effects);
+        if planted!(replica, KeepChunks) {
+            effects.retain(
+                |op| !matches!(op, WriteOp::Delete { key } if key::decode(key).is_ok_and(|it| !it.sub.is_empty())),
+            );
         }
         let (orphans, deletions) = self.delete_new_orphans(&mut effects);
         let mut delta = None;
@@ -332,7 +333,7 @@ impl Proposals {
         delta: &mut Option<KeyStatsDelta>,
         replica: &Replica<impl Engine>,
     ) -> Result<(), ViewError> {
-        if self.sizes.are_tracked() {
+        if self.sizes.are_tracked() && !planted!(replica, ForgetSizes) {
             *delta = Some(self.sizes.compute_delta_and_size_ops(
                 effects,
                 replica.id(),
@@ -424,9 +425,7 @@ impl Proposals {
             self.receipts.apply_op(&op, replica.state().range_and_spans());
             replica.state_mut().client_tracking_mut().record_key_writer(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);
-            let is_missed = planted!(replica, MissDeletedRange) && matches!(op, WriteOp::DeleteRange { .. });
-            let place = if is_missed { None } else { self.overlay.add(&op, index, open.ops.len()) };
-            match place {
+            match self.overlay.add(&op, index, open.ops.len()) {
                 Some(place) => {
                     open.bytes -= entry::encoded_len(&open.ops[place]);
                     open.ops[place] = op;
@@ -488,7 +487,7 @@ impl Proposals {
     /// are left out of the in-memory overlay of unapplied writes.
     fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
         while let Some(index) = replica.queue_next_membership_change() {
-            if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
+            if self.open.is_some() {
                 // Raft's own entry took this index, so the entry being filled moves to the next one.
                 mark!(OwnEntryBeforeOpen);
                 self.overlay.reassign_log_index(index, index.next());
@@ -597,12 +596,5 @@ impl Proposals {
     /// Discards everything but the pending results, when leadership is lost.
     pub(super) fn into_results(self) -> PendingResults {
         self.results
-    }
-
-    /// Moves the unapplied writes into an otherwise empty `Proposals`. Only the deliberately injected bug
-    /// [`Planted::KeepOverlay`](dstore_wire::Planted) uses this.
-    #[cfg(feature = "planted")]
-    pub(crate) fn leak_overlay(&mut self) -> Proposals {
-        Proposals { overlay: std::mem::take(&mut self.overlay), ..Proposals::new(self.term, 0, self.replies.clone()) }
     }
 }

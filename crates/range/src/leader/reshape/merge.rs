@@ -11,7 +11,6 @@
 //! abort, a range keeps its key span and sets its descriptor's version (`generation`) to the number of the merge's [`Plan`].
 
 use dstore_raft::{ProgressState, Time};
-use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
@@ -87,8 +86,7 @@ impl SplitMergeDriver {
         let is_good_moment = !activity.has_long_work && is_fully_replicated(LogIndex(1), context);
         match (sealing, &shape.phase) {
             (MergeFreeze::Waiting { plan, .. } | MergeFreeze::Draining { plan, .. }, _)
-                if (activity.participant.is_empty() || planted!(context.replica, SealPastPrepared))
-                    && is_good_moment =>
+                if activity.participant.is_empty() && is_good_moment =>
             {
                 self.pause_serving(proposals, context);
                 self.log_descriptor(
@@ -211,8 +209,7 @@ impl SplitMergeDriver {
         let applied = AppliedState::decode(
             dstore_storage::Reader::get(context.replica.state().engine(), &AppliedState::key(id))?.as_deref(),
         )?;
-        let above = if planted!(context.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
-        proposals.begin_entry_after_timestamp(context.now, above, context.replica);
+        proposals.begin_entry_after_timestamp(context.now, applied.stamp, context.replica);
         let feeds = LocalFeeds { view: &context.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
         let first = proposals.reserve_versions(context.now, feeds + 1, context.replica);
         let view = proposals.view(IoMode::Blocking, context.replica);

@@ -25,7 +25,6 @@ use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex, WriteOp};
 use dstore_transaction::Locks;
 use dstore_wire::plan::{Plan, ReshapeKind};
-use dstore_wire::planted;
 
 use self::merge::MergeFreeze;
 use self::mover::RecordMover;
@@ -94,7 +93,7 @@ impl SplitMergeDriver {
                 Some(SplitMergeJob::Seal(MergeFreeze::Sealed(now, replica.state().applied().position)))
             }
         };
-        let is_paused = shape.is_frozen_for_merge() && !planted!(replica, ServeWhileSealed);
+        let is_paused = shape.is_frozen_for_merge();
         SplitMergeDriver { has_more: job.is_some(), job, is_paused, ..SplitMergeDriver::default() }
     }
 
@@ -213,11 +212,7 @@ impl SplitMergeDriver {
             Some(SplitMergeJob::Split(split)) => Some(self.step_split(split, activity, proposals, context)?),
             Some(SplitMergeJob::Seal(sealing)) => self.step_merge_freeze(sealing, activity, proposals, context),
 
-            Some(SplitMergeJob::Cleanup(mover))
-                if mover.is_done()
-                    || (planted!(context.replica, InheritNothing)
-                        && context.descriptor().split_merge_partner().is_some()) =>
-            {
+            Some(SplitMergeJob::Cleanup(mover)) if mover.is_done() => {
                 self.log_descriptor(&LocalDescriptor { phase: None, ..context.descriptor() }, proposals, context);
                 None
             }

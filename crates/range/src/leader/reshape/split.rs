@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::Caching;
 use dstore_storage::layout::{key, local};
-use dstore_storage::{Engine, RangeId, WriteOp};
+use dstore_storage::{Engine, RangeId};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
@@ -133,7 +133,7 @@ impl SplitMergeDriver {
         };
         let (changed, tally) = (std::mem::take(division.keys_to_recopy_mut()), division.child_key_stats().cloned());
         if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(context.replica, CopyNothing)) {
-            if !changed.is_empty() && !planted!(context.replica, CopyOnce) {
+            if !changed.is_empty() {
                 let ops = mover.ops_to_update_child(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
                 self.log_moved_records(ops, proposals, context);
             }
@@ -176,7 +176,6 @@ impl SplitMergeDriver {
             .participant
             .prepared_transactions()
             .any(|prepared| split.child_span_locks().conflict_with(&Locks::of(prepared.part)))
-            || planted!(context.replica, SplitPastPrepared)
         {
             self.pause_serving(proposals, context);
         } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
@@ -192,8 +191,7 @@ impl SplitMergeDriver {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        let split_key = split.split_key().filter(|_| !planted!(context.replica, KeepWholeSections));
-        for op in split_key.map(|split_key| proposals.indexer.clip(split_key)).unwrap_or_default() {
+        for op in split.split_key().map(|split_key| proposals.indexer.clip(split_key)).unwrap_or_default() {
             mark!(SectionDivided);
             proposals.append_internal_op(context.now, op, context.replica);
             proposals.propose_entry_if_half_full(context.replica);
@@ -206,6 +204,7 @@ impl SplitMergeDriver {
             let expiring = dstore_kv::expiring_counts(&view, range)?
                 .map(|_| local::encode_counts(tally.expiring_key_counts().values()));
             let (keys, bytes) = (tally.key_counts().values().into(), tally.bytes().values().into());
+            let end = if planted!(context.replica, ChildPastParent) { key::user_span().end.into() } else { end };
             let child = SplitChildState { child: split.child.0, end, keys, bytes, expiring };
             (
                 entries::split_ops(range, tally, &view)?,
@@ -213,11 +212,6 @@ impl SplitMergeDriver {
                 SplitMergePhase::Divided(child),
             )
         };
-        let ops = if planted!(context.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
-        let is_lost = |op: &WriteOp| {
-            planted!(context.replica, KeepExpiringCounts) && op.key() == Some(&local::expiring_key(range))
-        };
-        let ops = Vec::from_iter(ops.into_iter().filter(|op| !is_lost(op)));
         ops.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
         self.log_descriptor(&LocalDescriptor { span, generation: split.plan, phase: Some(phase) }, proposals, context);
         Ok(())
