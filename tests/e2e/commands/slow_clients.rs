@@ -45,18 +45,20 @@ fn a_pipeline_at_a_follower_survives_a_pause_beyond_the_request_timeout() {
 fn large_requests_that_wait_hold_back_no_other_client() {
     for threads in ["0", "2"] {
         let flags = ["--inflight-bytes-max", "1MiB", "--io-threads", threads];
-        let cluster = Plan::new("greedy").nodes(1).in_memory().flags(&flags).start();
-        let [mut greedy, mut other] = [(); 2].map(|()| Client::connect(cluster.address(0), PATIENCE).unwrap());
+        let cluster = Plan::new("greedy").in_memory().flags(&flags).flags(&STEADY[..4]).start();
+        let leader = cluster.leader();
+        let [mut greedy, mut beside, mut elsewhere] = [leader, leader, cluster.others(leader)[0]]
+            .map(|node| Client::connect(cluster.address(node), PATIENCE).unwrap());
         let keys = Vec::from_iter((0..2000).map(|number| format!("{number:01000}")));
         let words = ["BLPOP"].into_iter().chain(keys.iter().map(String::as_str)).chain(["0"]);
         let mut request = Vec::new();
         pack(&mut request, &Vec::from_iter(words.map(str::as_bytes)));
         greedy.send(&request).unwrap();
-        cluster.wait("the wait", |cluster| (cluster.info(0, "clients", "blocked_clients")? == "1").then_some(()));
+        cluster.wait("the wait", |cluster| (cluster.info(leader, "clients", "blocked_clients")? == "1").then_some(()));
         for count in 1..=3 {
-            assert_eq!(other.call(&[b"INCR", b"n"]).unwrap(), Reply::Integer(count));
+            assert_eq!(beside.call(&[b"INCR", b"n"]).unwrap(), Reply::Integer(count));
         }
-        assert_eq!(other.call(&[b"RPUSH", keys[7].as_bytes(), b"job"]).unwrap(), Reply::Integer(1));
+        assert_eq!(elsewhere.call(&[b"RPUSH", keys[7].as_bytes(), b"job"]).unwrap(), Reply::Integer(1));
         assert!(matches!(greedy.receive().unwrap(), Reply::Array(_)));
     }
 }

@@ -158,17 +158,8 @@ impl<E: Engine> Node<E> {
     /// the clients that have some. Each other client can add one request, as it could at the end of the congestion.
     #[inline]
     pub fn throttles(&self, id: SessionId) -> bool {
-        self.ranges.is_congested() || (self.has_too_many_unanswered() && self.gateway.owes_replies(id))
-    }
-
-    fn has_too_many_unanswered(&self) -> bool {
-        self.gateway.waiting_bytes() > self.ranges.resources().limits.inflight_bytes_max
-    }
-
-    /// Whether the leaders on this node take no further work. With cuts, the gateway's requests do not count: they may wait for another
-    /// leader, whose own wait for this one.
-    pub(super) fn are_leaders_congested(&self) -> bool {
-        self.ranges.is_congested() || (!self.ranges.key_space().has_split() && self.has_too_many_unanswered())
+        let bytes_max = self.ranges.resources().limits.inflight_bytes_max;
+        self.ranges.is_congested() || (self.gateway.waiting_bytes() > bytes_max && self.gateway.owes_replies(id))
     }
 
     /// The memory of replies.

@@ -486,7 +486,7 @@ impl<E: Engine> Node<E> {
     #[inline(never)]
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
-        let suspends_sweeps = self.are_leaders_congested() || self.gateway.are_writes_paused(now);
+        let suspends_sweeps = self.ranges.is_congested() || self.gateway.are_writes_paused(now);
         self.ranges.catch_up()?;
         for range in self.ranges.due(now.mono) {
             if let Some(replica) = self.ranges.get_mut(range) {

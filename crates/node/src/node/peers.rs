@@ -279,7 +279,7 @@ impl<E: Engine> Node<E> {
         let range = RangeId(execute.range);
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
         let replica_term = execute.replica_term.map(Term);
-        let is_congested = self.are_leaders_congested();
+        let is_congested = self.ranges.is_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
         let last_to_leave = self.ranges.key_space().only_range().unwrap_or(SYSTEM_RANGE);
         let has_left =

@@ -173,7 +173,7 @@ pub(crate) fn xadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     } else {
         id?
     };
-    check_entry_size(&evaluation.context.limits, &fields)?;
+    check_entry_size(evaluation.context.limits, fields)?;
     stream.add(evaluation, id, fields)?;
     if options.trim(&mut stream)? > 0 {
         ["xadd", "xtrim"].into_iter().for_each(|event| evaluation.tell(&stream.slot, b't', event, []));

@@ -149,7 +149,7 @@ fn merge_entry<'a>(
     entry: &OlderEntry<'_>,
 ) -> Result<Reply, Stop> {
     let reply = |added, pending| Reply::Array(vec![count_of(added), count_of(pending)]);
-    check_entry_size(&evaluation.context.limits, &entry.fields)?;
+    check_entry_size(evaluation.context.limits, entry.fields)?;
     let Some(id) = entry.free_id(&stream)? else { return Ok(reply(0, 0)) };
     stream.set_up(evaluation)?;
     stream.insert(evaluation, id, entry.fields)?;
