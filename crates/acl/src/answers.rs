@@ -70,7 +70,7 @@ pub fn password(bits: Option<&Bytes>, mut random: impl FnMut() -> [u8; 32]) -> R
     let digits = bits.unsigned_abs().div_ceil(4) as usize;
     let mut text = String::new();
     while text.len() < digits {
-        text.extend(random().iter().map(|byte| format!("{byte:02x}")));
+        text += &hex::encode(random());
     }
     text.truncate(digits);
     Reply::Bulk(text.into())

@@ -30,24 +30,14 @@ impl PasswordHash {
 
     /// Reads 64 lowercase hexadecimal digits.
     pub fn parse(text: &[u8]) -> Option<PasswordHash> {
-        let digit = |byte: u8| match byte {
-            b'0'..=b'9' => Some(byte - b'0'),
-            b'a'..=b'f' => Some(byte - b'a' + 10),
-            _ => None,
-        };
         let mut hash = [0; 32];
-        if text.len() != 2 * hash.len() {
-            return None;
-        }
-        for (byte, pair) in hash.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-        }
-        Some(PasswordHash(hash))
+        hex::decode_to_slice(text, &mut hash).ok()?;
+        (!text.iter().any(u8::is_ascii_uppercase)).then_some(PasswordHash(hash))
     }
 
     /// The hash as hexadecimal digits.
     pub fn text(self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 
     /// Compares in a time that does not tell how much is the same.

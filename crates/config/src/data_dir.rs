@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use dstore_node::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX, next_incarnation};
 use dstore_rpc::{Incarnation, KeyPair, NodeId};
+use hex::FromHex;
 
 use crate::identity::{Identity, IdentityError, Membership};
 use crate::{clock, random};
@@ -482,7 +483,7 @@ fn read_incarnation(dir: &Path, has_identity: bool) -> Result<Incarnation, DataD
 fn read_key(dir: &Path) -> Result<KeyPair, DataDirError> {
     let path = dir.join(KEY);
     if let Some(text) = read_if_there(&path)? {
-        let key = decode_key(text.trim_ascii_end());
+        let key = FromHex::from_hex(text.trim_ascii_end()).ok().map(KeyPair::new);
         return key.ok_or_else(|| DataDirError::Damaged { path, why: "it is no key".to_owned() });
     }
     let io = |error| DataDirError::Io { path, error };
@@ -490,16 +491,8 @@ fn read_key(dir: &Path) -> Result<KeyPair, DataDirError> {
         Ok(private) => KeyPair::new(private),
         Err(error) => return Err(io(io::Error::other(error))),
     };
-    let digits: String = key.private().iter().map(|byte| format!("{byte:02x}")).collect();
-    write_beside(dir, KEY, format!("{digits}\n")).map_err(io)?;
+    write_beside(dir, KEY, hex::encode(key.private()) + "\n").map_err(io)?;
     Ok(key)
-}
-
-fn decode_key(text: &str) -> Option<KeyPair> {
-    let (digits, []) = text.as_bytes().as_chunks::<2>() else { return None };
-    let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let private: Vec<u8> = digits.iter().map(byte).collect::<Option<_>>()?;
-    Some(KeyPair::new(private.try_into().ok()?))
 }
 
 /// Replaces a file of the directory durably and atomically. Only its owner can read it.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use dstore_node::TOKEN_BYTES;
 use dstore_rpc::Secret;
+use hex::FromHex;
 use serde::Deserialize;
 
 use crate::random;
@@ -39,11 +40,8 @@ impl FromStr for JoinToken {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<JoinToken, &'static str> {
-        let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-        let (pairs, rest) = text.trim().as_bytes().as_chunks::<2>();
-        let bytes: Option<Vec<u8>> = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect();
-        let bytes = bytes.filter(|_| rest.is_empty()).and_then(|bytes| bytes.try_into().ok());
-        bytes.map(JoinToken).ok_or("a token is what `dstore cluster invite` prints: 48 hexadecimal digits")
+        let token = FromHex::from_hex(text.trim()).ok().map(JoinToken);
+        token.ok_or("a token is what `dstore cluster invite` prints: 48 hexadecimal digits")
     }
 }
 
@@ -57,7 +55,7 @@ impl TryFrom<String> for JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 

@@ -99,10 +99,9 @@ pub(crate) fn restore(value: &[u8]) {
 pub(crate) fn payloads() -> Vec<Vec<u8>> {
     let text = include_str!("../../../crates/rdb/tests/suite/golden/dumped.txt");
     let payloads = text.lines().filter_map(|line| line.strip_prefix("> "));
-    let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
     // The last ten bytes are version and checksum.
     let document = dump_json(br#"{"a":[1,2.5,"x"],"b":null}"#);
-    let values = payloads.map(|hex| hex.as_bytes()[..hex.len() - 20].chunks(2).map(byte).collect());
+    let values = payloads.map(|hex| hex::decode(&hex[..hex.len() - 20]).unwrap());
     let cbor = b"\x07\x81E\xe2R8\xdf\x91,\x04\x05\x0c\xa1\x61a\x82\xf9\x3c\0\xd8\x54\x42\0\x31\0";
     values
         .chain([cbor.to_vec(), document[..document.len() - 10].to_vec()])
@@ -163,7 +162,5 @@ pub(crate) fn saved_index(saved: &[u8]) {
 pub(crate) fn saved_indexes() -> Vec<Vec<u8>> {
     let lines =
         include_str!("../../../crates/search/tests/queries/saved.txt").lines().filter(|line| line.starts_with("81"));
-    lines
-        .map(|hex| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect())
-        .collect()
+    lines.map(|hex| hex::decode(hex).unwrap()).collect()
 }

@@ -151,9 +151,7 @@ fn a_node_that_was_invited_joins_without_the_secret_and_is_told_it() {
 
     // The token alone does not govern.
     let stolen = data("token");
-    let bytes: Vec<u8> =
-        (0..token.len()).step_by(2).map(|at| u8::from_str_radix(&token[at..at + 2], 16).unwrap()).collect();
-    std::fs::write(&stolen, bytes).unwrap();
+    std::fs::write(&stolen, hex::decode(&token).unwrap()).unwrap();
     std::fs::set_permissions(&stolen, std::fs::Permissions::from_mode(0o600)).unwrap();
     let node = field(first.address(), "raft_node");
     let mut remove = Command::new(dstore_program());

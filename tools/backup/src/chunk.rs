@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::encryption::BackupKey;
-use crate::hash::{from_hex, sha256, to_hex};
+use crate::hash::sha256;
 
 /// The directory with all chunks.
 pub(crate) const CHUNKS_DIR: &str = "chunks";
@@ -29,7 +29,7 @@ impl ChunkId {
 
     /// The chunk's subdirectory: the first byte of its hash, in hexadecimal.
     pub(crate) fn directory(&self) -> String {
-        to_hex(&self.0[..1])
+        hex::encode(&self.0[..1])
     }
 
     pub(crate) fn file_path(&self) -> String {
@@ -39,7 +39,7 @@ impl ChunkId {
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&to_hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -53,7 +53,7 @@ impl TryFrom<String> for ChunkId {
     type Error = String;
 
     fn try_from(text: String) -> Result<ChunkId, String> {
-        let bytes = from_hex(&text).and_then(|bytes| bytes.try_into().ok());
+        let bytes = hex::decode(&text).ok().and_then(|bytes| bytes.try_into().ok());
         bytes.map(ChunkId).ok_or_else(|| format!("`{text}` is no name of a chunk"))
     }
 }

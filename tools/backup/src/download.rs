@@ -11,7 +11,6 @@ use dstore_storage::snapshot::{Install, spans_in};
 
 use crate::chunker::{ChunkProgress, Chunker};
 use crate::files::lock;
-use crate::hash::to_hex;
 use crate::manifest::RangeBackup;
 use crate::store::Store;
 
@@ -78,10 +77,10 @@ impl BackupDownload {
         // A backup without receipts keeps the format that older releases know.
         let has_receipts = progress.has_receipts;
         let spans = spans.iter().filter(|span| has_receipts || !dstore_range::is_receipt_span(span));
-        let spans = spans.map(|span| [to_hex(&span.start), to_hex(&span.end)]);
+        let spans = spans.map(|span| [hex::encode(&span.start), hex::encode(&span.end)]);
         Ok(RangeBackup {
             range: range.0,
-            start: to_hex(start),
+            start: hex::encode(start),
             index,
             term,
             stamp,

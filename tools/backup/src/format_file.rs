@@ -13,7 +13,7 @@ use crate::chunk::CHUNKS_DIR;
 use crate::encryption::BackupKey;
 use crate::error::StoreError;
 use crate::files::{CLAIMS_DIR, DirEntry, ENDS_DIR, LOCK_FILE, LOG_DIR, RESTORE_POINTS_DIR, StorageBackend};
-use crate::hash::{sha256, to_hex};
+use crate::hash::sha256;
 use crate::markers::NODE_MARKERS_DIR;
 
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
@@ -65,7 +65,7 @@ pub(crate) fn has_format_size(files: &dyn StorageBackend, key: Option<&BackupKey
 
 fn encrypted_contents(fingerprint: &str) -> String {
     let lines = format!("{ENCRYPTED_FIRST_LINE}key {fingerprint}\n");
-    format!("{lines}{}\n", to_hex(&sha256(lines.as_bytes())))
+    format!("{lines}{}\n", hex::encode(sha256(lines.as_bytes())))
 }
 
 /// Returns the fingerprint of the store's key, or `None` if the store is not encrypted.

@@ -12,7 +12,7 @@ use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
-use crate::hash::{from_hex, sha256, to_hex};
+use crate::hash::sha256;
 use crate::point::{LastLogEntryTerm, RestorePoint};
 
 /// The format version of a single-range backup's manifest and chunks.
@@ -93,7 +93,7 @@ pub(crate) const CHUNK_FIRST_KEY_BYTES_MAX: usize = 48;
 
 /// A chunk's first key as the manifest stores it: truncated, in hexadecimal.
 pub(crate) fn encode_chunk_first_key(key: &[u8]) -> String {
-    to_hex(&key[..key.len().min(CHUNK_FIRST_KEY_BYTES_MAX)])
+    hex::encode(&key[..key.len().min(CHUNK_FIRST_KEY_BYTES_MAX)])
 }
 
 /// The start and end keys of a span, in hexadecimal.
@@ -114,7 +114,7 @@ impl Manifest {
         let has_receipts = self.uses_restore_points() && self.ranges.iter().any(RangeBackup::has_receipt_span);
         let stored = Manifest { format: if has_receipts { FORMAT_WITH_RECEIPTS } else { self.format }, ..self.clone() };
         let mut text = serde_json::to_vec(&stored).expect("texts and numbers have a JSON form");
-        let sum = to_hex(&sha256(&text));
+        let sum = hex::encode(sha256(&text));
         text.extend_from_slice(format!("\n{sum}\n").as_bytes());
         text
     }
@@ -123,7 +123,7 @@ impl Manifest {
     pub(crate) fn decode(text: &[u8]) -> Result<Manifest, String> {
         let parts = text.strip_suffix(b"\n").and_then(|text| text.split_last_chunk::<65>());
         let Some((json, sum)) = parts else { return Err("it is incomplete".to_owned()) };
-        if sum[0] != b'\n' || to_hex(&sha256(json)).as_bytes() != &sum[1..] {
+        if sum[0] != b'\n' || hex::encode(sha256(json)).as_bytes() != &sum[1..] {
             return Err("its checksum does not match".to_owned());
         }
         #[derive(Deserialize)]
@@ -286,7 +286,7 @@ impl RangeBackup {
     ///
     /// The stored spans are invalid. The text says why.
     pub fn spans(&self) -> Result<Spans, String> {
-        let end = |text: &String| from_hex(text).map(Bytes::from).ok_or_else(|| format!("`{text}` is no key"));
+        let end = |text: &String| hex::decode(text).map(Bytes::from).map_err(|_| format!("`{text}` is no key"));
         let spans = self.spans.iter().map(|[start, after]| Ok(end(start)?..end(after)?));
         Spans::new(spans.collect::<Result<_, String>>()?).map_err(|error| error.to_string())
     }

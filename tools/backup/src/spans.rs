@@ -9,7 +9,6 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use crate::error::StoreError;
-use crate::hash::from_hex;
 use crate::manifest::{CHUNK_FIRST_KEY_BYTES_MAX, RangeBackup};
 use crate::read::chunk_bytes_max;
 use crate::read_ahead::{READ_AHEAD_BYTES_MAX, read_files_in_order};
@@ -64,7 +63,7 @@ impl Store {
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<u64, E> {
         let own = range.spans().map_err(|why| self.damaged_file_error("", why))?;
-        let known = (0..range.chunks.len()).map(|at| from_hex(range.starts.get(at)?)).collect();
+        let known = (0..range.chunks.len()).map(|at| hex::decode(range.starts.get(at)?).ok()).collect();
         let (mut starts, mut needed) = (ChunkFirstKeys { store: self, range, known, read_bytes: 0 }, BTreeSet::new());
         let spans = Vec::from_iter(
             spans.iter().filter(|span| own.iter().any(|own| own.start < span.end && span.start < own.end)),

@@ -143,7 +143,7 @@ fn authority(dir: &Path) -> anyhow::Result<(Issuer<'static, KeyPair>, bool)> {
     };
     // Authorities of the same name would be taken for each other.
     let id = CertificateParams::default().key_identifier(&key);
-    let id: String = id.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let id = hex::encode(&id[..4]);
     let mut params = valid_for(AUTHORITY_DAYS, &format!("dstore authority {id}"), CertificateParams::default());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

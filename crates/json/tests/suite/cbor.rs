@@ -18,7 +18,7 @@ const KNOWN: [(&str, &str); 10] = [
 ];
 
 fn bytes(hex: &str) -> Vec<u8> {
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    hex::decode(hex).unwrap()
 }
 
 fn text(cbor: &[u8]) -> Option<String> {

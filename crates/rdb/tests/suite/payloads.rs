@@ -20,7 +20,7 @@ fn payloads() -> Vec<Vec<u8>> {
 }
 
 fn from_hex(text: &str) -> Vec<u8> {
-    text.as_bytes().chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    hex::decode(text).unwrap()
 }
 
 /// A line for each element, and one for an error.

@@ -19,7 +19,7 @@ struct Case {
 fn cases() -> impl Iterator<Item = Case> {
     include_str!("saved.txt").split("\n\n").map(|case| {
         let [commands, hex, replies] = Vec::from_iter(case.lines())[..] else { panic!("{case}") };
-        let saved = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+        let saved = hex::decode(hex).unwrap();
         Case { commands, saved, replies }
     })
 }

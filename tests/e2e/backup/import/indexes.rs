@@ -15,8 +15,7 @@ fn recorded() -> (String, &'static str) {
 }
 
 fn import(pair: &Pair, hex: &str, existing: &str, code: i32) -> String {
-    let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
-    std::fs::write(pair.file("recorded.aof"), Vec::from_iter(bytes)).unwrap();
+    std::fs::write(pair.file("recorded.aof"), hex::decode(hex).unwrap()).unwrap();
     pair.import(&[&pair.file("recorded.aof"), "--existing", existing]).ends_with(Some(code))
 }
 

@@ -27,7 +27,7 @@ use super::providers::CredentialProviderChain;
 use super::xml::{ListObjectsPage, Listing, PAGE_BYTES_MAX, S3Error};
 use crate::error::{StoreError, io_error_context};
 use crate::files::{DirEntry, lock};
-use crate::hash::{sha256, to_hex};
+use crate::hash::sha256;
 
 /// A failing request is retried for at most this time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -247,7 +247,7 @@ impl S3Client {
     }
 
     fn sign<'a>(&self, method: Method, url: &str, body: &'a [u8]) -> anyhow::Result<Request<&'a [u8]>> {
-        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", to_hex(&sha256(body)));
+        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", hex::encode(sha256(body)));
         if method == Method::PUT {
             // Object Lock demands a checksum. More services support `Content-MD5` than `x-amz-checksum-*`.
             request = request.header("content-md5", base64_encode(&Md5::digest(body)));

@@ -12,7 +12,6 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 
 use super::cipher::Cipher;
-use crate::hash::{from_hex, to_hex};
 
 /// A key is not stretched like a password, so it must be as hard to guess as a key of AES-256.
 const KEY_BYTES_MIN: usize = 32;
@@ -52,7 +51,7 @@ impl BackupKey {
         };
         BackupKey(Arc::new(DerivedKeys {
             file: file.to_owned(),
-            fingerprint: to_hex(&key_for("fingerprint")[..16]),
+            fingerprint: hex::encode(&key_for("fingerprint")[..16]),
             cipher: Cipher::new(&key_for("files")),
             chunk_names: hmac::Key::new(hmac::HMAC_SHA256, &key_for("chunk names")),
             chunk_boundaries: key_for("chunk boundaries").as_chunks().0[0],
@@ -114,7 +113,7 @@ fn parse(content: &[u8]) -> anyhow::Result<Vec<u8>> {
         [first, _, ..] if first.ends_with('=') || is_hex && first.len() >= 2 * KEY_BYTES_MIN => {
             bail!("it has several lines, but a place has only one key")
         }
-        _ if is_hex => from_hex(&text).context("it has an odd number of hexadecimal digits")?,
+        _ if is_hex => hex::decode(&text).ok().context("it has an odd number of hexadecimal digits")?,
         _ => {
             let digits = text.trim_end_matches('=');
             let decoded = STANDARD_NO_PAD.decode(digits).or_else(|_| URL_SAFE_NO_PAD.decode(digits));

@@ -14,7 +14,7 @@ use prost::Message as _;
 use super::*;
 use crate::archive::MultiRangeArchiveWriter;
 use crate::files::AccessMode;
-use crate::hash::{sha256, to_hex};
+use crate::hash::sha256;
 use crate::location::StoreLocation;
 use crate::manifest::{FORMAT_MULTI_RANGE, RangeBackup};
 use crate::point::{INITIAL_LOG_INDEX, RestorePoint};
@@ -353,7 +353,7 @@ impl Archived {
             range,
             index: INITIAL_LOG_INDEX,
             stamp: Stamp::from_ms(START_MS).as_u64(),
-            spans: vec![[to_hex(&span.start), to_hex(&span.end)]],
+            spans: vec![[hex::encode(&span.start), hex::encode(&span.end)]],
             ..RangeBackup::default()
         });
         let backup = Manifest {

@@ -334,7 +334,7 @@ fn write_secret(path: &Path) -> anyhow::Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(()),
         Err(error) => return Err(error.into()),
     };
-    let secret: String = random::bytes::<32>()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let secret = hex::encode(random::bytes::<32>()?);
     file.write_all(format!("{secret}\n").as_bytes())?;
     Ok(())
 }
