@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
 /// Reports, INFO, the metrics and the console have so many indexes: the first by name.
 pub const INDEXES_SHOWN_MAX: usize = 100;
@@ -54,10 +55,7 @@ impl IndexOverview {
 
     /// Its name for INFO. A byte that could end a field is written as `%XX`.
     pub fn label(&self) -> String {
-        let escape = |byte: &u8| match byte.is_ascii_graphic() && !b"%,=\"\\".contains(byte) {
-            true => char::from(*byte).to_string(),
-            false => format!("%{byte:02X}"),
-        };
-        self.name.iter().map(escape).collect()
+        const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b',').add(b'=').add(b'"').add(b'\\');
+        percent_encode(&self.name, ESCAPED).to_string()
     }
 }

@@ -77,7 +77,7 @@ fn every_command_works_with_the_key() {
         with_key(&["backup", "history", &place, "zip", "--allow-unarchived"])
             .contains("created: string \"in the log too\"")
     );
-    assert!(with_key(&["restore", &place, "--nodes", "2"]).contains(" --key-file '"));
+    assert!(with_key(&["restore", &place, "--nodes", "2"]).contains(&format!(" --key-file \"{key}\"")));
     let events = with_key(&["backup", "events", &place, "--connect", &node.to_string(), "--allow-unarchived"]);
     let undo = events.lines().find_map(|line| line.strip_prefix("  dstore ")).unwrap();
     run(Command::new("bash").arg("-c").arg(format!("\"$0\" {undo} --allow-unarchived")).arg(dstore_program()), b"");

@@ -4,6 +4,7 @@
 //! display.
 
 use bytes::Bytes;
+use dstore_config::shell;
 use dstore_config::terminal::aligned;
 use dstore_node::{CommandTraffic, Crossing};
 use dstore_resp::Reply;
@@ -80,7 +81,7 @@ impl CrossRangeTraffic {
         let together = match self.causes.first().and_then(|cause| cause.prefix.as_ref()) {
             Some(prefix) => format!(
                 "If the keys with the prefix {prefix} fit on one node, keep them in one range: `dstore cluster placement --together {}`.",
-                shell_quote(prefix)
+                shell::quote(prefix)
             ),
             None => "Give keys that are used together a common prefix, or merge their ranges.".to_owned(),
         };
@@ -128,13 +129,6 @@ impl RangePairTraffic {
             HumanCount(self.commands_per_second).to_string(),
         ]
     }
-}
-
-/// Quotes a key prefix as one shell argument. The prefix contains no quote, since prefixes with escapes are never
-/// suggested.
-fn shell_quote(prefix: &str) -> String {
-    let is_plain = prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":_./".contains(&byte));
-    if is_plain { prefix.to_owned() } else { format!("'{prefix}'") }
 }
 
 /// Parses the reply to `KV.SHARDING CROSSINGS`. Skips malformed rows.

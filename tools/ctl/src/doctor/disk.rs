@@ -2,7 +2,7 @@
 //!
 //! A hung disk must not hang the latency test, so the test runs on its own thread with a timeout.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -91,10 +91,8 @@ impl FsyncProbe {
 
 /// Measures fsync latency by overwriting small blocks of a preallocated file, as the Raft log does.
 fn measure_fsync_latency(dir: &Path) -> io::Result<Syncs> {
-    let path = dir.join(format!(".dstore-doctor-{}", std::process::id()));
-    let mut file: File = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
-    // Unlink the open file now, so that it disappears even if this process is killed.
-    fs::remove_file(&path)?;
+    // The file has no name, so it disappears even if this process is killed.
+    let mut file = tempfile::tempfile_in(dir)?;
     let block = [0x5a; FSYNC_PROBE_WRITE_BYTES];
     (0..FSYNC_PROBE_FILE_BLOCKS).try_for_each(|_| file.write_all(&block))?;
     file.sync_all()?;
