@@ -1,8 +1,9 @@
-//! Exponential backoff with full jitter, for reconnecting.
+//! Exponential backoff with jitter, for reconnecting.
 //!
-//! Attempt `n` waits a uniformly random time between 0 and `min(max, base * 2^n)` ("full jitter": M. Brooker,
-//! *Exponential Backoff and Jitter*, 2015), so that after an outage the clients of a server do not all reconnect at
-//! once. Pure: the caller provides the seed, so a run can be repeated.
+//! The ceiling of the delay doubles with each failure, from `base` up to `max`. The delay is a uniformly random time
+//! between half of the ceiling and the whole ("equal jitter": M. Brooker, *Exponential Backoff and Jitter*, 2015), so
+//! that after an outage the clients of a server do not all reconnect at once. Pure: the caller provides the seed, so a
+//! run can be repeated.
 
 use std::time::Duration;
 
@@ -25,13 +26,15 @@ impl Backoff {
 
     /// How long to wait before the next attempt.
     pub fn next_delay(&mut self) -> Duration {
-        let ceiling = self.ceiling();
         self.attempts = self.attempts.saturating_add(1);
-        let nanos = u64::try_from(ceiling.as_nanos()).unwrap_or(u64::MAX);
-        Duration::from_nanos(match nanos.checked_add(1) {
-            Some(bound) => self.random.below(bound),
-            None => self.random.next_u64(),
-        })
+        self.delay_after(self.attempts)
+    }
+
+    /// How long to wait after so many consecutive failures, for a caller that counts them itself.
+    pub fn delay_after(&mut self, failures: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+        let half = self.base.saturating_mul(factor).min(self.max) / 2;
+        half + Duration::from_nanos(self.random.up_to(u64::try_from(half.as_nanos()).unwrap_or(u64::MAX)))
     }
 
     /// Resets the delay after a successful attempt.
@@ -42,12 +45,6 @@ impl Backoff {
     /// The maximum delay.
     pub fn max(&self) -> Duration {
         self.max
-    }
-
-    /// The upper bound of the next delay.
-    fn ceiling(&self) -> Duration {
-        let factor = 1u32.checked_shl(self.attempts).unwrap_or(u32::MAX);
-        self.base.checked_mul(factor).map_or(self.max, |wait| wait.min(self.max))
     }
 }
 
@@ -61,21 +58,17 @@ mod tests {
     #[test]
     fn the_ceiling_doubles_up_to_the_maximum_and_reset_begins_anew() {
         let mut backoff = Backoff::new(BASE, MAX, 1);
-        let mut ceilings = Vec::new();
-        for _ in 0..9 {
-            ceilings.push(backoff.ceiling().as_millis());
-            assert!(backoff.next_delay() <= MAX);
+        for _ in 0..2 {
+            for ceiling_ms in [10, 20, 40, 80, 160, 320, 640].into_iter().chain([1000; 200]) {
+                let (delay, ceiling) = (backoff.next_delay(), Duration::from_millis(ceiling_ms));
+                assert!((ceiling / 2..=ceiling).contains(&delay), "{delay:?} of {ceiling:?}");
+            }
+            backoff.reset();
         }
-        assert_eq!(ceilings, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
-        for _ in 0..100 {
-            assert!(backoff.next_delay() <= MAX, "no overflow after many attempts");
-        }
-        backoff.reset();
-        assert_eq!(backoff.ceiling(), BASE);
     }
 
     #[test]
-    fn waits_fill_the_whole_range_and_follow_the_seed() {
+    fn waits_fill_the_upper_half_and_follow_the_seed() {
         let series = |seed| {
             let mut backoff = Backoff::new(MAX, MAX, seed);
             (0..1000).map(|_| backoff.next_delay()).collect::<Vec<_>>()
@@ -84,7 +77,7 @@ mod tests {
         assert_ne!(series(7), series(8));
         let mut tenths = [0; 10];
         for wait in series(7) {
-            tenths[(wait.as_secs_f64() * 10.0).min(9.0) as usize] += 1;
+            tenths[((wait - MAX / 2).as_secs_f64() * 20.0).min(9.0) as usize] += 1;
         }
         assert!(tenths.iter().all(|count| (50..200).contains(count)), "{tenths:?}");
     }

@@ -23,9 +23,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dstore_net::Backoff;
 
 use crate::close::CloseReason;
-use crate::config::{Admission, Config, Timeouts};
+use crate::config::{Admission, Config};
 use crate::connection::{
     CallId, CallOptions, Connection, Dial, Event, LinkId, RequestId, SendError, StreamId, TraceId,
 };
@@ -104,6 +105,7 @@ pub struct Channel {
     config: Arc<Config>,
     admission: Admission,
     entropy: Entropy,
+    backoff: Backoff,
     route: Route,
     state: State,
     /// Consecutive connections lost or refused; 0 once one is established.
@@ -126,11 +128,13 @@ pub struct Channel {
 
 impl Channel {
     /// Creates a channel that connects when it is first used.
-    pub fn new(config: Arc<Config>, admission: Admission, entropy: Entropy, route: Route) -> Channel {
+    pub fn new(config: Arc<Config>, admission: Admission, mut entropy: Entropy, route: Route) -> Channel {
+        let backoff = Backoff::new(config.timeouts.backoff_min, config.timeouts.backoff_max, entropy.next_u64());
         Channel {
             config,
             admission,
             entropy,
+            backoff,
             route,
             state: State::Idle,
             failures: 0,
@@ -419,40 +423,15 @@ impl Channel {
         }
         self.failures_before = 0;
         self.failures = self.failures.saturating_add(1);
-        let mut backoff = backoff(&self.config.timeouts, self.failures, &mut self.entropy);
+        let mut delay = self.backoff.delay_after(self.failures);
         if why.is_about_secret() {
             self.secret += 1;
             self.secrets_refused += 1;
             // While the secret is being changed, the next one may fit.
             if !self.secrets_refused.is_multiple_of(self.config.secrets.get().len()) {
-                backoff = Duration::ZERO;
+                delay = Duration::ZERO;
             }
         }
-        self.state = State::Down { retry_at: now + backoff, why };
-    }
-}
-
-/// How long to wait after `failures` consecutive failures: half of the exponential delay plus a random part of the
-/// other half, so that nodes that lost a peer together do not reconnect together.
-fn backoff(timeouts: &Timeouts, failures: u32, entropy: &mut Entropy) -> Duration {
-    let doubled = timeouts.backoff_min.saturating_mul(1 << failures.saturating_sub(1).min(20));
-    let ceiling = doubled.min(timeouts.backoff_max);
-    let half_us = u64::try_from(ceiling.as_micros() / 2).unwrap_or(u64::MAX);
-    Duration::from_micros(half_us + entropy.below(half_us + 1))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backoff_doubles_within_its_bounds() {
-        let timeouts = Timeouts::default();
-        let mut entropy = Entropy::new([3; 32]);
-        for failures in 1..200 {
-            let expected = timeouts.backoff_max.min(timeouts.backoff_min * (1 << (failures - 1).min(10)));
-            let waited = backoff(&timeouts, failures, &mut entropy);
-            assert!(waited >= expected / 2 && waited <= expected, "{failures}: {waited:?} of {expected:?}");
-        }
+        self.state = State::Down { retry_at: now + delay, why };
     }
 }

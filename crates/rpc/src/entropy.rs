@@ -1,10 +1,10 @@
 //! Random numbers from a given seed: nonces that cannot be predicted without the seed, and jitter.
 //!
-//! The generator is HMAC-SHA256 of a counter under the seed. A driver seeds it from the operating system; a simulator
+//! The generator is ChaCha20 with the seed as its key. A driver seeds it from the operating system; a simulator
 //! uses its own seed, so that a run repeats exactly.
 
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
+use rand_chacha::ChaCha20Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 /// Fresh random bytes, different for every connection, and secret: they are its ephemeral key.
 pub type Nonce = [u8; 32];
@@ -12,23 +12,19 @@ pub type Nonce = [u8; 32];
 /// An endless source of [`Nonce`]s and numbers. Two sources with the same seed give the same numbers, so each start of
 /// a node, and each source in it, needs its own seed.
 #[derive(Clone)]
-pub struct Entropy {
-    seed: [u8; 32],
-    drawn: u64,
-}
+pub struct Entropy(Box<ChaCha20Rng>);
 
 impl Entropy {
     /// Creates a source from `seed`, which must be random and secret.
     pub fn new(seed: [u8; 32]) -> Entropy {
-        Entropy { seed, drawn: 0 }
+        Entropy(Box::new(ChaCha20Rng::from_seed(seed)))
     }
 
     /// The next 32 bytes.
     pub fn nonce(&mut self) -> Nonce {
-        self.drawn += 1;
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.seed).expect("HMAC takes keys of any length");
-        mac.update(&self.drawn.to_le_bytes());
-        mac.finalize().into_bytes().into()
+        let mut nonce = Nonce::default();
+        self.0.fill_bytes(&mut nonce);
+        nonce
     }
 
     /// Creates an independent source for a part of the owner.
@@ -36,10 +32,9 @@ impl Entropy {
         Entropy::new(self.nonce())
     }
 
-    /// A number below `bound`, or 0 if `bound` is 0. The modulo bias is below 2^-32 for jitters of hours.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        let bytes = self.nonce()[..8].try_into().expect("eight of 32 bytes");
-        u64::from_le_bytes(bytes).checked_rem(bound).unwrap_or(0)
+    /// The next 64 bits.
+    pub fn next_u64(&mut self) -> u64 {
+        self.0.next_u64()
     }
 }
 
@@ -65,6 +60,5 @@ mod tests {
         drawn.sort();
         drawn.dedup();
         assert_eq!(drawn.len(), 2000);
-        assert_eq!(Entropy::new([1; 32]).below(0), 0);
     }
 }
