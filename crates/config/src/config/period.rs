@@ -3,12 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use jiff::{Span, SpanRelativeTo};
 use serde::Deserialize;
 
-/// The units with their milliseconds, largest first.
+/// The units in which a period is printed, with their milliseconds, largest first.
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// A number of milliseconds, written `500ms`, `20s`, `5m`, `1h` or `7d`.
+/// A number of milliseconds, written `500ms`, `20s`, `5m`, `1h30m` or `7d`.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(try_from = "String")]
 pub struct Period(pub u64);
@@ -25,8 +26,11 @@ impl FromStr for Period {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Period, String> {
-        let in_unit = |(unit, ms): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(ms);
-        let ms = UNITS.into_iter().find_map(in_unit);
+        // `16:30:00` may be meant as a time of day.
+        let span = text.parse::<Span>().ok().filter(|_| !text.contains(':'));
+        let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+        let in_whole_ms = duration.filter(|duration| duration.subsec_nanos() % 1_000_000 == 0);
+        let ms = in_whole_ms.and_then(|duration| duration.as_millis().try_into().ok());
         ms.map(Period).ok_or_else(|| format!("`{text}` is not a time such as 500ms, 20s, 5m, 1h or 14d"))
     }
 }
@@ -48,7 +52,10 @@ mod tests {
         for (text, ms) in [("0s", 0), ("1500ms", 1500), ("90s", 90_000), ("5m", 300_000), ("2d", 172_800_000)] {
             assert_eq!((text.parse(), &*Period(ms).to_string()), (Ok(Period(ms)), text));
         }
-        for bad in ["", "5", "m", "-1s", "1.5h", "999999999999999d"] {
+        for text in ["1.5h", "1h30m", "90 minutes"] {
+            assert_eq!(text.parse(), Ok(Period(5_400_000)), "{text}");
+        }
+        for bad in ["", "5", "m", "-1s", "1us", "1mo", "1M", "16:30:00", "2026-12-23", "999999999999999d"] {
             assert!(bad.parse::<Period>().is_err(), "{bad}");
         }
     }

@@ -50,25 +50,19 @@ impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ByteSize, String> {
-        let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-        let scale: u64 = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
-            "k" | "kb" | "ki" | "kib" => 1 << 10,
-            "m" | "mb" | "mi" | "mib" => 1 << 20,
-            "g" | "gb" | "gi" | "gib" => 1 << 30,
-            "t" | "tb" | "ti" | "tib" => 1 << 40,
-            unit => return Err(format!("`{unit}` is not a unit of size: use B, KiB, MiB, GiB or TiB")),
-        };
-        let digits = digits.trim_start().replace('_', "");
+        // All units are powers of 1024 here, but `bytesize` takes `GB` for a power of ten.
+        let mut binary = text.trim().to_ascii_lowercase().trim_end_matches('b').replace('_', "");
+        if binary.ends_with(['k', 'm', 'g', 't', 'p', 'e']) {
+            binary.push('i');
+        }
         // Without a unit, a point may separate thousands.
-        let (whole, fraction) = digits.split_once('.').filter(|_| scale > 1).unwrap_or((&digits, ""));
-        let number = format!("{whole}{fraction}").parse::<u64>().ok().zip(10u128.checked_pow(fraction.len() as u32));
-        let (number, divisor) =
-            number.ok_or_else(|| format!("`{text}` is not a size such as 4096, 64KiB or 1.5GiB"))?;
-        (u128::from(number) * u128::from(scale) / divisor)
-            .try_into()
-            .map(ByteSize)
-            .map_err(|_| format!("`{text}` is too large"))
+        let is_ambiguous = binary.contains('.') && !binary.ends_with('i');
+        match binary.parse::<bytesize::ByteSize>().ok().filter(|_| !is_ambiguous).map(|size| size.as_u64()) {
+            None => Err(format!("`{text}` is not a size such as 4096, 64KiB or 1.5GiB")),
+            // The parser saturates.
+            Some(u64::MAX) => Err(format!("`{text}` is too large")),
+            Some(bytes) => Ok(ByteSize(bytes)),
+        }
     }
 }
 
@@ -92,6 +86,9 @@ mod tests {
         assert_eq!("64KiB".parse(), Ok(ByteSize(65536)));
         assert_eq!("2 GiB".parse(), Ok(ByteSize(2 << 30)));
         assert_eq!("512mb".parse(), Ok(ByteSize(512 << 20)));
+        for text in ["1G", "1gb", "1 GB", "1_024m", "1073741824 B"] {
+            assert_eq!(text.parse(), Ok(ByteSize(1 << 30)), "{text}");
+        }
         assert_eq!("4Gi".parse(), Ok(ByteSize(4 << 30)));
         assert_eq!("1.5GiB".parse(), Ok(ByteSize(3 << 29)));
         ["1,5GiB", "1.024", "1.2.3k", "-1k"]

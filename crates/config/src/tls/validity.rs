@@ -4,7 +4,7 @@
 //! Certificate (X.509, RFC 5280 section 4.1): a sequence whose first element is a sequence of version (optional), serial number,
 //! algorithm, issuer, validity and more. The validity is a sequence of two times.
 
-use dstore_storage::date::parse_time;
+use jiff::civil::{DateTime, date};
 
 pub(super) const SEQUENCE: u8 = 0x30;
 pub(super) const VERSION: u8 = 0xa0;
@@ -42,22 +42,16 @@ pub(super) fn element(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 
 /// A time such as `301231235959Z`, or `20301231235959Z`.
 fn seconds(tag: u8, text: &[u8]) -> Option<u64> {
-    let text = std::str::from_utf8(text).ok().filter(|text| text.is_ascii())?;
-    let (year, rest) = match tag {
-        UTC_TIME => {
-            let (year, rest) = text.split_at_checked(2)?;
-            let year: u64 = year.parse().ok()?;
-            (if year < 50 { 2000 + year } else { 1900 + year }, rest)
-        }
-        GENERALIZED_TIME => {
-            let (year, rest) = text.split_at_checked(4)?;
-            (year.parse().ok()?, rest)
-        }
+    let text = std::str::from_utf8(text).ok()?;
+    let century = match tag {
+        UTC_TIME if text < "50" => "20",
+        UTC_TIME => "19",
+        GENERALIZED_TIME => "",
         _ => return None,
     };
-    let number = |at: usize| rest.get(at..at + 2)?.parse::<u64>().ok();
-    let (month, day, hour, minute, second) = (number(0)?, number(2)?, number(4)?, number(6)?, number(8)?);
-    parse_time(&format!("{year}-{month}-{day} {hour}:{minute}:{second}")).map(|ms| ms / 1000)
+    // A certificate that never expires ends on the last day of 9999, which is beyond the range of `jiff::Timestamp`.
+    let time = DateTime::strptime("%Y%m%d%H%M%SZ", format!("{century}{text}")).ok()?;
+    time.duration_since(date(1970, 1, 1).into()).as_secs().try_into().ok()
 }
 
 #[cfg(test)]
@@ -81,6 +75,7 @@ mod tests {
                 assert_eq!(not_after(&certificate.der()[..length]), None);
             }
         }
+        assert_eq!(seconds(GENERALIZED_TIME, b"99991231235959Z"), Some(253_402_300_799));
         assert_eq!(seconds(UTC_TIME, b"300230"), None);
         assert_eq!(seconds(UTC_TIME, b"309930000000Z"), None);
     }

@@ -5,10 +5,19 @@ use std::fmt;
 use std::str::FromStr;
 
 use dstore_backup::Manifest;
-use dstore_storage::date::{parse_time, time};
+use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::Offset;
 
 const TIME_SYNTAX_ERROR: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
+
+/// The forms of a time before its zone, as logs, listings and the names of backups have it. The first one that fits counts.
+const TIME_FORMATS: [&str; 6] = ["%F %T%.f", "%FT%T%.f", "%FT%H-%M-%S%.f", "%F %R", "%FT%R", "%F"];
+/// The forms of an offset: `+01` or `-01:30`, and `+0100`.
+const OFFSET_FORMATS: [&str; 2] = ["%:::z", "%z"];
+/// No zone is further from UTC.
+const OFFSET_HOURS_MAX: i32 = 14;
 
 /// The point in time to restore to, precise enough to separate writes in the same millisecond. In the text form, `TIME` includes all writes
 /// of that millisecond. `TIME#N` includes only those whose hybrid timestamp has a logical counter below N.
@@ -77,38 +86,27 @@ pub(super) fn parse_last_included_ms(text: &str) -> Result<u64, String> {
 
 /// Parses a date and time into milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
 fn parse_datetime_ms(text: &str) -> Result<u64, String> {
-    let text = text.to_ascii_uppercase().replace("UTC", "").replace("GMT", "");
-    // If a whole log line was pasted, ignore the text after its timestamp.
-    let text = text.split_once("Z ").map_or(&*text, |(time, _)| time);
-    let clock_at = text.find(':').unwrap_or(text.len());
-    let (text, offset_ms) = match text[clock_at..].find(['+', '-']).map(|at| text.split_at(clock_at + at)) {
-        Some((text, offset)) => (text, parse_utc_offset_ms(offset).ok_or(TIME_SYNTAX_ERROR)?),
-        None => (text, 0),
-    };
-    if let Some(word) = text.split(|c: char| !c.is_alphabetic()).find(|word| word.len() > 1) {
-        return Err(format!(
-            "{word} is not understood: write 2026-12-23 16:29:04 for UTC, or add an offset such as +01:00"
-        ));
-    }
-    let parts = text.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
-    let mut parts: Vec<String> = parts.map(str::to_owned).collect();
-    if let Some(fraction) = parts.get_mut(6) {
-        *fraction = format!("{fraction:0<3.3}");
-    }
-    let ms = parse_time(&parts.join(" ")).filter(|_| !text.contains('+')).ok_or(TIME_SYNTAX_ERROR)?;
-    if time(ms)[8..10].parse::<u64>() != parts[2].parse() {
-        return Err(format!("that month has no day {}", parts[2]));
-    }
-    Ok(ms.checked_add_signed(-offset_ms).ok_or(TIME_SYNTAX_ERROR)?)
+    let text = text.trim().to_ascii_uppercase().replace('/', "-").replace(',', ".");
+    let parsed = TIME_FORMATS.iter().find_map(|format| BrokenDownTime::parse_prefix(format, &text).ok());
+    let (mut time, length) = parsed.ok_or(TIME_SYNTAX_ERROR)?;
+    let zone = text[length..].trim_start();
+    // After a date alone, `-08:00` may be a time of day.
+    let offset = parse_zone(zone).filter(|offset| time.hour().is_some() || offset.is_zero()).ok_or_else(|| {
+        format!("{zone} is not understood: write 2026-12-23 16:29:04 for UTC, or add an offset such as +01:00")
+    })?;
+    time.set_offset(Some(offset));
+    time.to_date().map_err(|_| "that month has no such day")?;
+    let ms = time.to_timestamp().ok().and_then(|time| time.as_millisecond().try_into().ok());
+    Ok(ms.ok_or(TIME_SYNTAX_ERROR)?)
 }
 
-/// Parses a UTC offset such as `+01`, `+0100` or `-01:30`. The name of the zone may follow.
-fn parse_utc_offset_ms(text: &str) -> Option<i64> {
-    let digits = text[1..].trim_end_matches(|c: char| !c.is_ascii_digit()).replace(':', "");
-    let number = i64::from(digits.parse::<u16>().ok()?);
-    let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
-    let sign = if text.starts_with('-') { -1 } else { 1 };
-    (hours <= 14 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60_000)
+/// Parses what follows a time. The message of a pasted log line may follow a `Z`, and the name of the zone may follow an offset.
+fn parse_zone(text: &str) -> Option<Offset> {
+    let mut words = text.trim_start_matches("UTC").trim_start_matches("GMT").split_whitespace();
+    let Some(word) = words.next().filter(|word| *word != "Z") else { return Some(Offset::UTC) };
+    let offset = OFFSET_FORMATS.iter().find_map(|format| BrokenDownTime::parse(format, word).ok())?.offset()?;
+    let has_more_digits = words.any(|word| word.contains(|c: char| c.is_ascii_digit()));
+    (offset.seconds().abs() / 3600 <= OFFSET_HOURS_MAX && !has_more_digits).then_some(offset)
 }
 
 #[cfg(test)]
@@ -126,6 +124,8 @@ mod tests {
             ("2026-12-23 16:29+02:00", "14:29:00.000"),
             ("2026-12-23 16:29:04 +0100 CET", "15:29:04.000"),
             ("2026-12-22T23:29:04-03:30", "02:59:04.000"),
+            ("2026-12-23 8:05 gmt+01", "07:05:00.000"),
+            ("2026-12-23T16:29", "16:29:00.000"),
             ("2026-12-23", "00:00:00.000"),
         ] {
             assert_eq!(parse_last_included_ms(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
@@ -150,6 +150,9 @@ mod tests {
     fn nothing_is_guessed() {
         for text in ["", "2026-12-23 4:29 PM", "2026-12-23 16:29 CET", "01/02/2026", "2026-02-30", "2026-12-23 16+01"] {
             assert!(parse_last_included_ms(text).is_err(), "{text}");
+        }
+        for rest in ["-08:00", "T16-09", " 16:29:99", " 16:29-15", " 16:29 +01 30", " 24:00", " ü"] {
+            assert!(parse_last_included_ms(&format!("2026-12-23{rest}")).is_err(), "{rest}");
         }
     }
 }
