@@ -4,6 +4,7 @@ use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
+use http::uri::{Authority, Uri};
 use percent_encoding::percent_decode_str;
 
 use crate::client::{Login, parse_unix_socket_path};
@@ -43,7 +44,8 @@ impl FromStr for Endpoint {
             "unix" | "redis+unix" | "valkey+unix" => (Some(false), true),
             _ => bail!("a URL begins with redis://, with rediss:// for TLS, or with unix://"),
         };
-        // A path may contain an @.
+        // A password may contain unescaped slashes, as base64 does, so the login is cut off before the URL is parsed. The path of a socket
+        // may contain an @.
         let with_login = rest.rsplit_once('@').filter(|_| !(is_socket && rest.starts_with('/')));
         let (login, rest) = with_login.unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
@@ -57,22 +59,27 @@ impl FromStr for Endpoint {
             let address = format!("unix:{}", percent_decode_str(rest).decode_utf8_lossy());
             return Ok(Endpoint { address, login, has_tls, database: None });
         }
-        let (host, path) = rest.trim_end_matches('/').split_once('/').unwrap_or((rest.trim_end_matches('/'), ""));
+        let uri = format!("redis://{rest}").parse::<Uri>().ok().context(ADDRESS_SYNTAX_ERROR)?;
+        let path = uri.path().trim_matches('/');
         let database = (!path.is_empty()).then(|| path.parse().ok().context(ADDRESS_SYNTAX_ERROR)).transpose()?;
-        Ok(Endpoint { address: parse_host_port(host)?, login, has_tls, database })
+        let address = parse_host_port(uri.authority().map_or("", Authority::as_str))?;
+        Ok(Endpoint { address, login, has_tls, database })
     }
 }
 
 fn parse_host_port(text: &str) -> anyhow::Result<String> {
-    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
-        Some((host, port)) => (host, port.parse().ok().context(ADDRESS_SYNTAX_ERROR)?),
-        None => (text, DEFAULT_PORT),
-    };
+    if let Some((host, port)) = text.rsplit_once(':')
+        && let (Ok(host), Ok(port)) = (host.parse::<Ipv6Addr>(), port.parse::<u16>())
+    {
+        return Ok(format!("[{host}]:{port}"));
+    }
+    ensure!(text.parse::<Ipv6Addr>().is_err(), "write an IPv6 address as [ADDRESS]:PORT");
+    let authority = text.parse::<Authority>().ok().filter(|_| !text.contains('@')).context(ADDRESS_SYNTAX_ERROR)?;
+    let host = authority.host();
+    let port = if host == text { DEFAULT_PORT } else { authority.port_u16().context(ADDRESS_SYNTAX_ERROR)? };
     // Reject a bare port, which would be resolved as an IP address.
-    ensure!(!host.bytes().all(|byte| byte.is_ascii_digit()) && !host.contains(['@', '/', ' ']), ADDRESS_SYNTAX_ERROR);
-    let is_bare_v6 = host.parse::<Ipv6Addr>().is_ok();
-    ensure!(is_bare_v6 || host.contains(':') == host.starts_with('['), "write an IPv6 address as [ADDRESS]:PORT");
-    Ok(if is_bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    ensure!(!host.bytes().all(|byte| byte.is_ascii_digit()), ADDRESS_SYNTAX_ERROR);
+    Ok(format!("{host}:{port}"))
 }
 
 #[cfg(test)]
@@ -90,6 +97,8 @@ mod tests {
             ("unix:./a", "unix:./a / None"),
             ("unix:///run/a@b%2C", "unix:/run/a@b, / Some(false)"),
             ("redis+unix://me:p@/a", "unix:/a me/p Some(false)"),
+            ("[fe80::1%2]:1", "[fe80::1%2]:1 / None"),
+            ("redis://u:12/a+b=@my_db", "my_db:6379 u/12/a+b= Some(false)"),
             ("redis://db:1/", "db:1 / Some(false)"),
             ("REDISS://:a%2Cb@[::1]:2/0", "[::1]:2 /a,b Some(true)"),
             ("valkey://me%40work:p@s:/?@db", "db:6379 me@work/p@s:/? Some(false)"),
@@ -106,6 +115,9 @@ mod tests {
             ["", "7001", "::1", "db:70000", "hunter@db", "redis://:hunter", "http://:hunter@db", "redis://db?p=hunter"]
         {
             assert!(!format!("{:#}", text.parse::<Endpoint>().err().expect(text)).contains("hunter"));
+        }
+        for text in ["db:", "db/3", "a b", "[::1", "redis://", "redis://db:70000", "redis://db/x"] {
+            assert!(text.parse::<Endpoint>().is_err(), "{text}");
         }
     }
 }
