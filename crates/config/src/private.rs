@@ -5,10 +5,10 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use rustix::fs::Mode;
 
-use crate::secret_text::{self, without_bom};
+use crate::secret_text::{self, Line};
 
 /// A larger file is not a secret but was given by mistake.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
@@ -25,7 +25,8 @@ pub fn keep_to_ourselves() {
 /// As [`read_private`]; or it is not clear what in the file is meant.
 pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
     let (bytes, shown) = (read_private(path, what)?, path.display());
-    let Some(lines) = secret_text::lines(&bytes) else { return Ok(bytes.trim_ascii().to_vec()) };
+    let lines = secret_text::lines(&bytes).map_err(|why| anyhow!("{shown} {why}"))?;
+    lines.iter().try_for_each(Line::refuse_other_comment).map_err(|why| anyhow!("{shown} {why}"))?;
     match &lines[..] {
         [] if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
         [] => bail!("{shown} has only comments, and no {what}"),
@@ -59,7 +60,7 @@ pub fn reread_password(path: &Path) -> anyhow::Result<Vec<u8>> {
 ///
 /// As [`read_private`].
 pub fn read_key(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
-    Ok(without_bom(&read_private(path, what)?).trim_ascii().to_vec())
+    Ok(secret_text::decode(&read_private(path, what)?).trim_ascii().into())
 }
 
 /// Reads a file that only its owner may read. `what` describes it in errors.

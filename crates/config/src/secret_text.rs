@@ -1,8 +1,10 @@
-//! Which lines of a file with secrets or a password count. Comments, rulers, blank lines and a byte order mark do not.
+//! Which lines of a file with secrets or a password count. Blank lines and comments, which begin with `#`, do not.
 
-/// Removes the byte order mark of UTF-8.
-pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+use std::borrow::Cow;
+
+/// The text of a file: in UTF-8, or in the encoding that its byte order mark names. Invalid bytes become replacement characters.
+pub(crate) fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(bytes).0
 }
 
 /// A line that counts.
@@ -19,45 +21,55 @@ impl Line {
         let mut before = self.text.match_indices('#').map(|(at, _)| &self.text[..at]);
         before.find(|before| before.ends_with(char::is_whitespace)).map_or(&self.text, str::trim_end)
     }
-}
 
-/// The lines that count. None if the file is no text, but random bytes.
-pub fn lines(bytes: &[u8]) -> Option<Vec<Line>> {
-    let text = from_utf16(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
-    let trimmed = text.split('\n').map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
-    let mut lines: Vec<(&str, usize)> = trimmed.zip(1..).filter(|(line, _)| !line.is_empty()).collect();
-    // A comment may be in another encoding than UTF-8.
-    let is_binary = |line: &str| {
-        line.contains(|c: char| c.is_control() && !c.is_whitespace())
-            || (line.contains(char::REPLACEMENT_CHARACTER) && !line.starts_with("# "))
-    };
-    if lines.iter().any(|(line, _)| is_binary(line)) {
-        return None;
+    /// Whether the line is a ruler, or a comment in another syntax than `#`. Such a line must never become a secret: it is easy to guess.
+    pub fn resembles_comment(&self) -> bool {
+        // Base64 may begin with two slashes, but has no spaces.
+        ["// ", "; ", "-- ", "-----"].iter().any(|start| self.text.starts_with(start))
+            || (self.text.len() >= 3 && self.text.chars().all(|c| "-=`".contains(c)))
     }
-    // A generated password may begin with any sign.
-    let is_one_word =
-        matches!(lines[..], [(line, _)] if !line.contains(char::is_whitespace) && line.contains(char::is_alphanumeric));
-    lines.retain(|(line, _)| is_one_word || !is_comment(line));
-    Some(lines.into_iter().map(|(line, number)| Line { number, text: line.to_owned() }).collect())
+
+    /// Fails if the line [resembles a comment](Self::resembles_comment).
+    pub(crate) fn refuse_other_comment(&self) -> Result<(), OtherComment> {
+        if self.resembles_comment() { Err(OtherComment(self.number)) } else { Ok(()) }
+    }
 }
 
-fn is_comment(line: &str) -> bool {
-    // Base64 may begin with two slashes, but has no spaces.
-    ["#", "// ", "; ", "-- ", "-----"].iter().any(|start| line.starts_with(start))
-        || (line.len() >= 3 && line.chars().all(|c| "-=`".contains(c)))
-}
+/// A line is a ruler, or a comment in another syntax than `#`.
+#[derive(Debug, thiserror::Error)]
+#[error("line {0} looks like a comment; begin it with #")]
+pub(crate) struct OtherComment(usize);
 
-/// Decodes what Windows PowerShell writes. Random bytes may begin with the same mark, but are not mostly ASCII.
-pub(crate) fn from_utf16(bytes: &[u8]) -> Option<String> {
-    // A lone zero is what is left of a line feed that was trimmed.
-    let (units, [] | [0]) = bytes.as_chunks::<2>() else { return None };
-    let unit = match units.first()? {
-        [0xFF, 0xFE] => u16::from_le_bytes,
-        [0xFE, 0xFF] => u16::from_be_bytes,
-        _ => return None,
-    };
-    let text = String::from_utf16(&units.iter().copied().map(unit).collect::<Vec<_>>()).ok()?;
-    (2 * text.chars().filter(char::is_ascii).count() > units.len()).then_some(text)
+/// A file has a control character, or bytes that are invalid in its encoding.
+#[derive(Debug, thiserror::Error)]
+#[error("line {0} is no text in UTF-8; save the file in that encoding")]
+pub struct NotText(usize);
+
+/// The lines that count.
+///
+/// # Errors
+///
+/// The file is no text.
+pub fn lines(bytes: &[u8]) -> Result<Vec<Line>, NotText> {
+    let mut lines = Vec::new();
+    for (line, number) in decode(bytes).split('\n').zip(1..) {
+        // Files that were concatenated have a byte order mark each.
+        let text = line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+        // A comment may be in any encoding.
+        let is_invalid = text.contains(char::REPLACEMENT_CHARACTER) && !text.starts_with("# ");
+        if is_invalid || text.contains(|c: char| c.is_control() && !c.is_whitespace()) {
+            return Err(NotText(number));
+        }
+        if !text.is_empty() {
+            lines.push(Line { number, text: text.to_owned() });
+        }
+    }
+    // A generated password may begin with `#`.
+    let is_word = |text: &str| !text.contains(char::is_whitespace) && text.contains(char::is_alphanumeric);
+    if !matches!(&lines[..], [only] if is_word(&only.text)) {
+        lines.retain(|line| !line.text.starts_with('#'));
+    }
+    Ok(lines)
 }
 
 #[cfg(test)]
@@ -69,14 +81,13 @@ mod tests {
     }
 
     #[test]
-    fn comments_rulers_and_marks_do_not_count() {
-        for other in ["# a note", "  #retired", "# für", "// a note", "; a note", "=====", "-----BEGIN KEY-----", "```"]
-        {
+    fn comments_and_marks_do_not_count() {
+        for other in ["# a note", "  #retired", "# für"] {
             assert_eq!(texts(format!("\u{feff}{other}\r\n\r\n word\u{a0}\r\n{other}")), ["word"], "{other}");
         }
         assert_eq!(texts(b"# f\xfcr\nword"), ["word"]);
         for order in [u16::to_le_bytes, u16::to_be_bytes] {
-            assert_eq!(texts("\u{feff}# a\r\nword\r\n".encode_utf16().flat_map(order).collect::<Vec<_>>()), ["word"]);
+            assert_eq!(texts("\u{feff}# a\r\nwörd\r\n".encode_utf16().flat_map(order).collect::<Vec<_>>()), ["wörd"]);
         }
         assert!(texts("# DSTORE cluster secret\n").is_empty() && texts("################").is_empty());
     }
@@ -85,7 +96,14 @@ mod tests {
     fn what_only_looks_like_a_comment_counts() {
         for text in ["#x7!kQ", "//8Ab+==", "a#b", "several words", "pässword"] {
             assert_eq!(texts(format!("{text}\n")), [text]);
+            assert!(!lines(text.as_bytes()).unwrap()[0].resembles_comment(), "{text}");
         }
-        assert!(lines(b"#\x07\xc8\nA").is_none() && lines(b"\xff\xfe\x81\x42\x93\x27").is_none());
+    }
+
+    #[test]
+    fn random_bytes_and_other_encodings_are_no_text() {
+        for bytes in [&b"#\x07\xc8\nA"[..], b"p\xe4ssword", b"p\0w\0", b"\xff\xfe\x00\xd8\x93\x27"] {
+            assert!(lines(bytes).is_err(), "{bytes:?}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dstore_rpc::{Secret, Secrets};
 
 use crate::data_dir::write_beside;
-use crate::secret_text::{self, Line};
+use crate::secret_text::{self, Line, OtherComment};
 use crate::{private, random};
 
 /// Interval at which the file is read again.
@@ -58,13 +58,21 @@ fn read_all(path: &Path) -> anyhow::Result<Vec<Secret>> {
             None => error,
         }
     })?;
-    parse(&bytes).with_context(|| format!("{} holds no secret; {HOW_TO_MAKE_A_SECRET}", path.display()))
+    parse(&bytes).map_err(|error| match error.is::<OtherComment>() {
+        true => error.context(format!("cannot use the cluster secret {}", path.display())),
+        false => error.context(format!("{} holds no secret; {HOW_TO_MAKE_A_SECRET}", path.display())),
+    })
 }
 
 fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Secret>> {
-    let whole = bytes.trim_ascii();
+    // Release 0.2.0 gives an invited node a file in UTF-16BE without the last byte of its line feed.
+    let text = match bytes {
+        [0xFE, 0xFF, .., 0] if bytes.len() % 2 == 1 => &bytes[..bytes.len() - 1],
+        _ => bytes,
+    };
     // Random bytes that were not encoded as text are one secret, whatever line feeds they contain.
-    let Some(lines) = secret_text::lines(bytes) else { return Ok(vec![Secret::new(whole)?]) };
+    let Ok(lines) = secret_text::lines(text) else { return Ok(vec![Secret::new(bytes.trim_ascii())?]) };
+    lines.iter().try_for_each(Line::refuse_other_comment)?;
     if lines.is_empty() {
         bail!("it is empty, or has only comments");
     }
@@ -73,25 +81,12 @@ fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Secret>> {
     }
     let secret =
         |line: &Line| Secret::new(line.before_comment().as_bytes()).with_context(|| format!("line {}", line.number));
-    let mut secrets: Vec<Secret> = lines.iter().map(secret).collect::<Result<_, _>>()?;
-    // Versions below feature level 5 take a whole line for the secret, or the whole file if that is not plain ASCII. Such a text is
-    // accepted too, so that a cluster can be upgraded node by node. It contains a secret, so it is no easier to guess.
-    let is_plain = whole.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
-    let former = if is_plain { lines.iter().map(|line| line.text.as_bytes()).collect() } else { vec![whole] };
-    for former in former.into_iter().flat_map(Secret::new) {
-        if !secrets.contains(&former) {
-            secrets.push(former);
-        }
-    }
-    Ok(secrets)
+    lines.iter().map(secret).collect()
 }
 
-/// What an invited node is told, to be stored line by line. A text that yields other secrets when it is read stands for them.
+/// What an invited node is told, to be stored line by line.
 pub fn to_tell(secrets: &[Secret]) -> Vec<Bytes> {
-    let yields =
-        |text: &Secret, secret: &Secret| text != secret && parse(text.reveal()).is_ok_and(|all| all.contains(secret));
-    let needed = secrets.iter().filter(|secret| !secrets.iter().any(|text| yields(text, secret)));
-    needed.map(|secret| Bytes::copy_from_slice(secret.reveal())).collect()
+    secrets.iter().map(|secret| Bytes::copy_from_slice(secret.reveal())).collect()
 }
 
 /// Stores the secrets that this node was told, so that [`read`] finds them.
@@ -133,7 +128,7 @@ pub fn follow(path: PathBuf, secrets: Secrets) -> anyhow::Result<()> {
 
 /// A warning if one of several secrets has spaces. Only the operator knows whether it is a passphrase or a note.
 fn stray_line_in(path: &Path) -> Option<String> {
-    let lines = secret_text::lines(&private::read_private(path, "cluster secret").ok()?)?;
+    let lines = secret_text::lines(&private::read_private(path, "cluster secret").ok()?).ok()?;
     let words = lines.iter().find(|line| lines.len() > 1 && line.before_comment().contains(' '))?;
     Some(format!(
         "{} line {} is accepted as a cluster secret; if it is a note, begin it with #",
@@ -208,14 +203,26 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_earlier_versions_with_the_same_file_are_accepted_also_by_an_invited_node() {
+    fn a_comment_in_another_syntax_is_refused() {
+        for other in
+            ["// DSTORE cluster secret", "; a note", "-- a note", "-----BEGIN SECRET-----", "=================", "```"]
+        {
+            let (_scratch, path) = file(format!("{OLD}\n{other}\n"));
+            let error = format!("{:#}", read_all(&path).unwrap_err());
+            assert!(error.contains("line 2 looks like a comment") && !error.contains("make one"), "{other}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_secret_is_the_same_however_it_was_saved_also_for_an_invited_node() {
         let texts = [format!("\u{feff}{OLD}"), format!("# für alle\n{OLD}"), format!("{OLD} # since May")];
         let wide = format!("\u{feff}{OLD}\r\n");
         let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| wide.encode_utf16().flat_map(order).collect());
         for text in texts.map(String::into_bytes).into_iter().chain(wide) {
             let (_scratch, path) = file(&text);
             let secrets = read_all(&path).unwrap();
-            assert_eq!(secrets, [secret(OLD), secret(text.trim_ascii())]);
+            assert_eq!(secrets, [secret(OLD)]);
+            assert_eq!(parse(text.trim_ascii()).unwrap(), secrets, "as release 0.2.0 stores it for an invited node");
             write(&path, &to_tell(&secrets)).unwrap();
             assert_eq!(read_all(&path).unwrap(), secrets);
         }

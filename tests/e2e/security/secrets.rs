@@ -36,20 +36,21 @@ fn a_password_is_one_line_of_its_file() {
     let node = Dstore::on(&scratch.directory("data"));
     let start = |flag: &str, value: &str| node.clone().flags(&[flag, value]).start(&scratch);
     let text = "\u{feff}# of the shop\r\n\r\nhunter2";
-    // Earlier versions take the whole text for the password, and an upgrade asks for their status too.
-    for (flag, value, password) in [("--requirepass-file", &*file(text), "hunter2"), ("--requirepass", text, text)] {
-        let server = start(flag, value).unwrap();
-        let mut client = Client::connect(server.address(), PATIENCE).unwrap();
-        assert_eq!(call(&mut client, &["AUTH", password]), Reply::Simple("OK".to_owned()));
-        let status =
-            ["cluster", "status", "--wait=30", "--node", &server.address().to_string(), "--password-file", &file(text)];
-        run(Command::new(dstore_program()).args(status), b"");
-    }
+    let server = start("--requirepass-file", &file(text)).unwrap();
+    let mut client = Client::connect(server.address(), PATIENCE).unwrap();
+    assert_eq!(call(&mut client, &["AUTH", "hunter2"]), Reply::Simple("OK".to_owned()));
+    let status =
+        ["cluster", "status", "--wait=30", "--node", &server.address().to_string(), "--password-file", &file(text)];
+    run(Command::new(dstore_program()).args(status), b"");
+    drop(server);
     for (text, why) in [
         ("hunter2\n\nEOF\n", "line 1 or line 3"),
         ("hunter2 # new", "a comment follows"),
         ("hunter2 #prod", "a comment follows"),
         ("# none yet", "only comments"),
+        ("; none yet", "line 1 looks like a comment"),
+        ("hunter2\n=====", "line 2 looks like a comment"),
+        ("hunter2\0", "line 1 is no text"),
     ] {
         let stderr = start("--requirepass-file", &file(text)).map(drop).unwrap_err().stderr;
         assert!(stderr.contains(why) && !stderr.contains("hunter2"), "{stderr}");

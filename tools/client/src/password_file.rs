@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dstore_config::private::{read_private, reread_password};
+use dstore_config::private::reread_password;
 use dstore_import::{Client, Login};
 
 /// How long a tool waits after a node has rejected its password. The tool slows down because a node delays all logins from an address that
@@ -62,16 +62,8 @@ impl PasswordFile {
     }
 
     fn candidate_passwords(&self, last: Vec<u8>) -> Vec<Vec<u8>> {
-        let current = reread_password(&self.path).ok();
-        // Nodes of old releases (before feature level 5) use the whole file as the password, so try that too.
-        let whole = current.as_ref().and_then(|_| read_private(&self.path, "password").ok());
-        let mut all = Vec::new();
-        for password in [current, Some(last), whole.map(|whole| whole.trim_ascii().to_vec())].into_iter().flatten() {
-            if !all.contains(&password) {
-                all.push(password);
-            }
-        }
-        all
+        let changed = reread_password(&self.path).ok().filter(|current| *current != last);
+        changed.into_iter().chain([last]).collect()
     }
 
     fn lock_cached_password(&self) -> MutexGuard<'_, CachedPassword> {

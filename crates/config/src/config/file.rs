@@ -8,11 +8,11 @@ use std::fmt::Display;
 use serde::de::DeserializeOwned;
 use toml::{Spanned, Table, Value};
 
-use crate::secret_text::{from_utf16, without_bom};
+use crate::secret_text;
 
 /// The text of a file in UTF-8 or UTF-16. Comments may have any encoding.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = from_utf16(bytes).unwrap_or_else(|| String::from_utf8_lossy(without_bom(bytes)).into_owned());
+    let text = secret_text::decode(bytes);
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
     match text.lines().position(|line| tidy(line).contains(['\0', char::REPLACEMENT_CHARACTER])) {
         Some(index) => Err(format!("line {}: this is no text in UTF-8; save the file in that encoding", index + 1)),

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use anyhow::{Context, bail, ensure};
 use dstore_resp::glob_matches;
 
-use crate::secret_text::{from_utf16, without_bom};
+use crate::secret_text;
 
 /// Ends a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
@@ -157,7 +157,7 @@ fn is_text(value: &str) -> bool {
 /// The lines of a file that are neither empty nor comments, with their numbers. Passwords and comments may have any encoding.
 pub(super) fn lines(path: &Path) -> anyhow::Result<Vec<(String, usize)>> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let text = from_utf16(&bytes).unwrap_or_else(|| String::from_utf8_lossy(without_bom(&bytes)).into_owned());
+    let text = secret_text::decode(&bytes);
     // Redis drops the rest of a line there and joins the next one to it, which may make that a comment.
     ensure!(!text.contains('\0'), "{} is no text: it contains a zero byte", path.display());
     // Where lines end with a line feed, a carriage return does not end a comment.

@@ -16,7 +16,7 @@ use super::tickets::Tickets;
 use super::{names, validity};
 use crate::config::{AuthClients, TlsFiles};
 use crate::private::read_key;
-use crate::secret_text::without_bom;
+use crate::secret_text::decode;
 
 /// The contents of the files.
 pub(super) struct Material {
@@ -63,7 +63,8 @@ impl Material {
         let (certificate, key) = (files.certificate.display(), files.key.display());
         let chain = certificates(&self.certificate, &files.certificate)?;
         let expires_at = validity::not_after(&chain[0]).with_context(|| format!("{certificate} is damaged"))?;
-        let authorities = CertificateDer::pem_slice_iter(without_bom(&self.authority)).map_while(Result::ok);
+        let authority = decode(&self.authority);
+        let authorities = CertificateDer::pem_slice_iter(authority.as_bytes()).map_while(Result::ok);
         let expiry = CertificateExpiry {
             node_s: Some(expires_at),
             chain_s: chain[1..].iter().filter_map(|certificate| validity::not_after(certificate)).min(),
@@ -108,7 +109,7 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 /// The certificates in a file, at least one.
 pub fn certificates(pem: &[u8], path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let shown = path.display();
-    let found = CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<Vec<_>, _>>();
+    let found = CertificateDer::pem_slice_iter(decode(pem).as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.with_context(|| format!("{shown} is not valid PEM"))?;
     if found.is_empty() {
         bail!("{shown} has no certificate: it must have the PEM format, with a line -----BEGIN CERTIFICATE-----");

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use dstore_config::{private, secret_text};
+use dstore_config::private;
+use dstore_config::secret_text::{self, Line};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 
@@ -97,13 +98,24 @@ impl PartialEq for BackupKey {
 
 impl Eq for BackupKey {}
 
+/// Whether a file is a key in raw bytes, and not a password of the same length.
+fn is_raw_key(content: &[u8]) -> bool {
+    // Random bytes may begin with the mark of UTF-16, but then do not decode to ASCII.
+    let is_typed = |lines: Vec<Line>| {
+        str::from_utf8(content).is_ok() || (!lines.is_empty() && lines.iter().all(|line| line.text.is_ascii()))
+    };
+    content.len() == KEY_BYTES_MIN && !secret_text::lines(content).is_ok_and(is_typed)
+}
+
 /// Decodes the content of a key file. No error repeats any of it.
 fn parse(content: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let Some(lines) = secret_text::lines(content) else {
-        ensure!(content.len() == KEY_BYTES_MIN, "it is neither text nor exactly {KEY_BYTES_MIN} random bytes");
+    if is_raw_key(content) {
         return Ok(content.to_vec());
-    };
-    let lines = Vec::from_iter(lines.iter().map(secret_text::Line::before_comment));
+    }
+    let lines = secret_text::lines(content);
+    let lines = lines.map_err(|_| anyhow!("it is neither text nor exactly {KEY_BYTES_MIN} random bytes"))?;
+    // A wrong key opens nothing, so it is safe to skip comments of any syntax.
+    let lines = Vec::from_iter(lines.iter().filter(|line| !line.resembles_comment()).map(Line::before_comment));
     let text = lines.concat();
     // Hexadecimal digits are valid base64 too, and as that a short key would seem long enough.
     let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -135,9 +147,11 @@ mod tests {
     fn a_key_is_the_same_however_it_was_saved() {
         let key = Vec::from_iter(0xe0..=0xff_u8);
         assert_eq!(parse(&key).unwrap(), key);
+        let like_utf16 = Vec::from_iter([0xff, 0xfe].into_iter().chain(0x41..0x5f));
+        assert_eq!(parse(&like_utf16).unwrap(), like_utf16);
         let url_safe = BASE64.replace('+', "-").replace('/', "_").replace('=', "");
         for text in [HEX, &HEX.to_uppercase(), &format!("{}\n{}", &HEX[..60], &HEX[60..]), BASE64, &url_safe] {
-            for saved in ["K", "K\n", "K\r\n", "\u{feff}K\r\n\r\n", "# orders\n  K # since May\n"] {
+            for saved in ["K", "K\n", "K\r\n", "\u{feff}K\r\n\r\n", "# orders\n  K # since May\n", "; a\n===\nK"] {
                 assert_eq!(parse(saved.replace('K', text).as_bytes()).unwrap(), key, "{saved:?} of {text}");
             }
             let utf16 = Vec::from_iter(format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes));
@@ -159,9 +173,11 @@ mod tests {
             (&format!("{HEX}\n{HEX}\n"), "only one key"),
             (&format!("{BASE64}\n{BASE64}\n"), "only one key"),
             ("\0\x01", "neither text"),
+            ("a pässword of exactly 32 bytes!", "neither hexadecimal nor base64"),
         ] {
             let error = parse(text.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(why), "{text:?}: {error}");
         }
+        assert!(parse(&Vec::from_iter("\u{feff}just 32 bytes\r\n".encode_utf16().flat_map(u16::to_le_bytes))).is_err());
     }
 }
