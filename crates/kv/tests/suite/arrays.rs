@@ -186,6 +186,16 @@ fn sizes_beyond_the_limits_are_refused() {
 }
 
 #[test]
+fn both_ends_of_a_value_and_a_zero_byte_are_word_boundaries() {
+    let store = &mut Store::new(1_000);
+    converse(store, "ARSET k 0 - -- a- -\0 ab => 5");
+    for (pattern, indexes) in [(r"\B", &[1, 4][..]), (r"\B-", &[1]), (r"-\B", &[1]), (r"-\b", &[0, 1, 2, 3])] {
+        let expected = Reply::Array(indexes.iter().copied().map(Reply::Integer).collect());
+        assert_eq!(store.run(&["ARGREP", "k", "-", "+", "RE", pattern].map(Bytes::from)), expected, "{pattern}");
+    }
+}
+
+#[test]
 fn an_expression_with_many_states_is_matched_within_the_meter() {
     let (store, mut random) = (&mut Store::new(1_000), Random(3));
     let noise = String::from_iter((0..20_000).map(|_| random.pick(&["a", "b"])));

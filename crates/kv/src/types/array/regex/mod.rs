@@ -1,8 +1,10 @@
 //! [`Regex`]: tells whether a regular expression of ARGREP matches anywhere in a value.
 //!
-//! The [`syntax`] differs from that of Rust's engines, and so does the meaning of `\b`. An expression becomes an NFA by Thompson's
-//! construction, and that a DFA as far as the values lead into it. So a byte costs one lookup, or at worst one step for each state of the
-//! NFA. The meter counts these steps, and can stop a match at any byte.
+//! An expression becomes an NFA by Thompson's construction, and that a DFA as far as the values lead into it. So a byte costs one lookup,
+//! or at worst one step for each state of the NFA. The meter counts these steps, and can stop a match at any byte.
+//!
+//! `regex-automata` cannot take this place behind the [`syntax`]. For Redis, `\B` fails at both ends of a value and before a zero byte, and
+//! that crate has no assertion for "not at an end". Nor does its lazy DFA tell how many steps a transition took.
 
 mod syntax;
 
