@@ -34,6 +34,7 @@ persistence:
   storageClass: ""
 
 # Further settings of the configuration file, such as `log_level: debug`.
+# Data from before 0.2.0 needs `migrate: true` once. Delete all pods after that upgrade, so that they start together.
 settings:
   # Clients reach all nodes by the Service's address. Turn it off for clients that are given each pod's name.
   behind_proxy: true

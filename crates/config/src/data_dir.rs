@@ -29,7 +29,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use dstore_node::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX, next_incarnation};
+use dstore_node::{LEVEL_MAX, next_incarnation};
 use dstore_rpc::{Incarnation, KeyPair, NodeId};
 use hex::FromHex;
 
@@ -205,7 +205,7 @@ impl DataDir {
     }
 
     /// Durably makes programs below a feature level refuse the directory at `path`, which this process has open. Returns the level that
-    /// the directory needs now. Levels up to [`AUTO_UPGRADE_LEVEL_MAX`] are recorded only in the data.
+    /// the directory needs now.
     ///
     /// # Errors
     ///
@@ -213,10 +213,19 @@ impl DataDir {
     pub fn fence(path: &Path, level: u32) -> Result<u32, DataDirError> {
         let (identity, before) =
             read_identity(path)?.ok_or_else(|| DataDirError::Foreign { path: path.to_path_buf() })?;
-        if level > before.max(AUTO_UPGRADE_LEVEL_MAX) {
+        if level > before {
             write_identity(path, &identity, level)?;
         }
         Ok(level.max(before))
+    }
+
+    /// Reads the identity of the directory at `path` and its [fence](DataDir::fence), without the lock. None if it has no identity.
+    ///
+    /// # Errors
+    ///
+    /// The identity cannot be read.
+    pub fn peek(path: &Path) -> Result<Option<(Identity, u32)>, DataDirError> {
+        read_identity(path)
     }
 
     /// The node's id, which is drawn if there is none.

@@ -4,7 +4,7 @@
 //!
 //! ```toml
 //! format = 3
-//! level = 15                                    # the feature level that a program needs; format 2 lacks it
+//! level = 20                                    # the feature level that a program needs; format 2 lacks it
 //! standing = "member"                           # "new", "planned", "member", "joined", "recovering", "restoring", "expected" or "removed"
 //! node_id = "4be1c97d0a6f3328"                  # random, drawn with the directory: another disk is another node
 //! cluster_id = "9f0c2b7a51d84e63a7c1e05d2f3b8846"   # random, drawn by the first of the founders; absent when new
@@ -20,16 +20,15 @@
 //! The server's `bootstrap` module describes the transitions between standings.
 
 pub use dstore_driver::node_text;
-use dstore_node::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX};
+use dstore_node::LEVEL_MAX;
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::random;
 
-/// The format of a data directory that needs this feature level. Programs up to level 14 read only format 2, so they refuse a
-/// directory with a higher level before they open its data.
+/// The format of a data directory that needs this feature level. Format 2 names no level, which counts as 0.
 pub fn format_for(level: u32) -> u32 {
-    if level > AUTO_UPGRADE_LEVEL_MAX { 3 } else { 2 }
+    if level > 0 { 3 } else { 2 }
 }
 
 /// Creates the ids of a new node and a new cluster with only this founder.
@@ -115,7 +114,7 @@ impl Identity {
         };
         let form = Form {
             format: format_for(level),
-            level: (level > AUTO_UPGRADE_LEVEL_MAX).then_some(level),
+            level: (level > 0).then_some(level),
             membership,
             node_id: node_text(self.node),
             cluster_id: cluster.map(|cluster| cluster.to_string()),

@@ -259,6 +259,9 @@ impl Snapshot {
         if self.leaving {
             return Err("this node is being removed from its cluster".to_owned());
         }
+        if self.feature_level < dstore_node::LEVEL_MIN {
+            return Err("the cluster migrates its data to this version".to_owned());
+        }
         let range = self.user_ranges().next().ok_or("there is no range of user data yet")?;
         let knows_leaders = self.placement.as_ref().is_some_and(|it| it.ranges_leaderless < it.ranges);
         if !knows_leaders && self.user_ranges().all(|range| range.leader.is_none()) {
@@ -461,7 +464,7 @@ pub fn sample() -> Snapshot {
         databases: sample_databases(),
         indexes: vec![IndexOverview { name: "idx:\"a\"\n".into(), documents: 5, ..IndexOverview::default() }],
         version: "0.1.0",
-        feature_level: 14,
+        feature_level: 20,
         upgrade_open: true,
         cluster: "9f0c2b7a51d84e63a7c1e05d2f3b8846".to_owned(),
         node: "0000000000000001".to_owned(),

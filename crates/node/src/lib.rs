@@ -86,7 +86,7 @@ pub use dstore_gateway::{
 };
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
-    AUTO_UPGRADE_LEVEL_MAX, AbsorbedRange, AppliedState, ConsistencyCheckStatus, Entry, EntryError, FreezePoint,
+    LEVEL_MIN, AbsorbedRange, AppliedState, ConsistencyCheckStatus, Entry, EntryError, FreezePoint,
     JobPurpose, LEVEL_MAX, LOG_RETENTION_FLUSHES_MAX, LocalDescriptor, METADATA_RANGE, MemoryScratch, NodeError,
     SYSTEM_RANGE, ScratchFile, ScratchStorage, SplitChildState, SplitMergePhase, Tombstone, decode_level, is_prepared,
     metadata_span, read_moved_away_entry, spans_of, stored_descriptor, stored_span, transaction_of,

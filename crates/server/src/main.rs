@@ -21,6 +21,7 @@ mod io_threads;
 mod kubernetes;
 mod logging;
 mod machine;
+mod migration;
 mod password_file;
 mod rdb_transfers;
 mod reclaim;

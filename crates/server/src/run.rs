@@ -47,7 +47,7 @@ use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
 use crate::scratch::DiskScratch;
 use crate::workers::{SharedEngine, Workers};
-use crate::{VERSION, audit, integrity, io_threads, password_file};
+use crate::{VERSION, audit, integrity, io_threads, migration, password_file};
 
 /// After a disk failure, wait this long for threads that are blocked on it.
 const LAST_WAIT: Duration = Duration::from_secs(5);
@@ -66,6 +66,7 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub fn run(config: &Config) -> anyhow::Result<()> {
     let config = &mut config.clone();
     let backups = Backups::check(config)?;
+    migration::check(config)?;
     space::make_way(&config.data_dir);
     let shares = descriptors::share_out(
         config,
@@ -344,6 +345,7 @@ fn open(
     let log = Arc::new(integrity::open_log(dir, &checked, || open_log(config, dir))?);
     integrity::check_key(dir, &checked, &*log, bootstrapped.identity.node)?;
     phases.end("log");
+    migration::fence(dir)?;
     let engine: SharedEngine = Arc::new(checked.open()?);
     phases.end("data");
     let replay = Replay::find(&*engine, &log, Instant::now())?;

@@ -47,6 +47,8 @@ pub struct ClusterConfig {
     pub follower_reads: bool,
     /// Whether a new cluster may be split without an operator's consent.
     pub sharding: bool,
+    /// Whether a node with peers may migrate data of an old feature level.
+    pub migrate: bool,
     /// Maximum number of voters; further nodes are learners.
     pub voters_max: usize,
     /// Maximum rate of all outgoing snapshots together, if set; 0 for no limit.
@@ -124,6 +126,7 @@ impl ClusterConfig {
             reads: settings.reads()?,
             follower_reads: settings.follower_reads()?,
             sharding: settings.sharding()?,
+            migrate: settings.migrate()?,
             voters_max,
             snapshot_bytes_per_second: pace.map(|pace| pace.0),
             place: place(settings)?,

@@ -217,6 +217,10 @@ settings! {
     sharding: bool, default true,
         limit allows_sharding = config.cluster.sharding;
 
+    /// Migrate a cluster whose data is older than that of 0.2.0. Stop all its nodes first. [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
+    migrate: bool => bool, default false;
+
     /// Maximum number of voters in the ranges that every node holds; the same on all nodes. [default: 3]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
     voters_max: usize, default 3, within 1..=PEERS_MAX,

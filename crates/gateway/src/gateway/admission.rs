@@ -52,6 +52,7 @@ impl Gateway {
     pub(super) fn lets_plain_commands_pass(&self, now: Time, session: &Session) -> bool {
         !(self.auth.is_in_doubt(now)
             || self.handover.is_some()
+            || self.migrating_since.is_some()
             || self.sessions.are_writes_paused(now)
             || (session.paths.published && !self.pubsub.is_unused()))
     }

@@ -14,6 +14,7 @@ mod internal;
 mod level;
 mod local;
 mod lookahead;
+mod migration;
 mod once;
 mod outcome;
 pub(crate) mod rdb;
@@ -104,6 +105,8 @@ pub struct Gateway {
     primary: Primary,
     /// Set once the node stops or is removed.
     handover: Option<Handover>,
+    /// Since when this node has waited for the migration of its cluster.
+    migrating_since: Option<Time>,
     contact: Contact,
     hosts: Hosts,
     leaders: Leaders,
@@ -138,6 +141,7 @@ impl Gateway {
             sentinel: Sentinel::default(),
             primary: Primary::new(identity.node, limits.election_timeout),
             handover: None,
+            migrating_since: None,
             contact: Contact::default(),
             hosts: Hosts::default(),
             leaders: Leaders::default(),

@@ -346,6 +346,7 @@ impl Gateway {
             Blocked::ClientQuery => self.queries.finish(id),
             Blocked::CursorRead => self.poll_cursor_read(env, id),
             Blocked::CursorPrefetch | Blocked::Rdb { .. } | Blocked::LevelExpected => None,
+            Blocked::Migration => None,
             Blocked::Sleep => Some(Reply::OK),
             Blocked::Wait(wait) => self.poll_wait(env, id, wait),
         };

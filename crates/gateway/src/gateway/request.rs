@@ -65,6 +65,9 @@ impl Gateway {
 
     /// Starts a request of a session that is not blocked.
     pub(super) fn start(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
+        if self.awaits_migration(&args) {
+            return self.hold_for_migration(env.now.mono, id, args);
+        }
         if self.auth.is_in_doubt(env.now.mono) {
             let Some(gate) = self.gate(env, id, &args) else { return };
             if gate != Gate::Open {

@@ -68,6 +68,8 @@ pub(crate) enum Blocked {
     EarlierReplies,
     /// The next request may send messages on another path than earlier ones, which must arrive first.
     Fence,
+    /// The next request needs data, and the cluster migrates.
+    Migration,
     /// The next request has a password, and wrong ones have come from the same address.
     Backoff,
     /// No leader has confirmed this node's users yet: see [`crate::auth::Gate`].

@@ -1,19 +1,21 @@
 //! [`FeatureLevel`]: which record formats the cluster may write, as this node knows it.
 //!
 //! A node stops when it reads a record format that its build does not know. So a new format is written only after the leader of the
-//! system range has [raised](super::upgrade) the cluster's level. The level never falls. Before it rises above [`AUTO_UPGRADE_LEVEL_MAX`], each
+//! system range has [raised](super::upgrade) the cluster's level. The level never falls. Before it rises, each
 //! node *fences* its data directory: it durably marks it so that older programs refuse to open it.
 //!
 //! Each range also stores a level, which its leader writes before it uses a new format. So a later leader with an old
 //! copy of the system range still accepts what the range already holds.
 //!
-//! `docs/internals/node.md` lists the levels.
+//! A cluster below [`LEVEL_MIN`] [migrates](super::migration) first. `docs/internals/node.md` lists the levels.
 
-use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX, SYSTEM_RANGE, decode_level};
+use dstore_range::{LEVEL_MAX, LEVEL_MIN, SYSTEM_RANGE, decode_level};
+use dstore_storage::Reader;
 use dstore_storage::layout::{local, system};
 use dstore_wire::upgrade::{FENCED, Fenced, UpgradeRecord, UpgradeState, UpgradeStatus};
 use dstore_wire::{NodeLimits, Now};
 
+use super::migration::unapplied_level;
 use super::rollback::has_taken_part;
 use super::store::Store;
 use crate::NodeError;
@@ -23,7 +25,16 @@ use crate::output::{Outbox, Output};
 
 /// The highest level that this node supports.
 pub(crate) fn supported(limits: &NodeLimits) -> u32 {
-    limits.level_max.min(LEVEL_MAX)
+    limits.level_max.clamp(LEVEL_MIN, LEVEL_MAX)
+}
+
+/// The level in a node's copy of the system range; none while that copy is empty.
+pub(crate) fn stored_level(data: &dyn Reader) -> Result<Option<u32>, NodeError> {
+    Ok(match data.get(&system::level_key())? {
+        Some(stored) => Some(decode_level(&stored)),
+        // A cluster at level 0 has descriptors, but no level.
+        None => metadata::scan(data, system::descriptors_span(), 1, |_, _| Some(0))?.pop(),
+    })
 }
 
 /// See the [module](self).
@@ -45,11 +56,11 @@ impl FeatureLevel {
     /// The level at a start. `founders` is their number, or 0 if this node has joined later.
     pub(super) fn open(founders: usize, host: &dyn Host, ranges: &impl Store) -> Result<FeatureLevel, NodeError> {
         let restored = ranges.data().get(&local::level_key(USER_RANGE))?.filter(|_| founders == 1);
-        let assumed = match (founders, &restored) {
-            (0, _) => 0,
-            (_, Some(stored)) => decode_level(stored).max(AUTO_UPGRADE_LEVEL_MAX),
-            (1, None) if !has_taken_part(ranges.log()) => supported(ranges.limits()),
-            (_, None) => AUTO_UPGRADE_LEVEL_MAX,
+        let assumed = match (unapplied_level(ranges.data(), ranges.log())?, &restored) {
+            (Some(logged), _) if logged < LEVEL_MIN => logged,
+            (_, Some(stored)) => decode_level(stored).max(LEVEL_MIN),
+            _ if founders == 1 && !has_taken_part(ranges.log()) => supported(ranges.limits()),
+            _ => LEVEL_MIN,
         };
         let mut level = FeatureLevel { assumed, is_restored: restored.is_some(), ..FeatureLevel::default() };
         level.refresh(ranges)?;
@@ -57,9 +68,20 @@ impl FeatureLevel {
         Ok(level)
     }
 
-    /// The cluster's level.
+    /// The level at which this node writes. During a migration it is above the cluster's.
     #[inline]
     pub(super) fn current(&self) -> u32 {
+        self.of_cluster().max(LEVEL_MIN)
+    }
+
+    /// Whether the cluster has yet to reach [`LEVEL_MIN`], as far as this node knows.
+    #[inline]
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.of_cluster() < LEVEL_MIN
+    }
+
+    #[inline]
+    fn of_cluster(&self) -> u32 {
         self.stored.unwrap_or(self.assumed)
     }
 
@@ -83,11 +105,7 @@ impl FeatureLevel {
     /// Reads this node's copy of the system range. Fails if this build does not support the cluster's level.
     pub(super) fn refresh(&mut self, ranges: &impl Store) -> Result<(), NodeError> {
         let data = ranges.data();
-        self.stored = match data.get(&system::level_key())? {
-            Some(stored) => Some(decode_level(&stored)),
-            // A cluster at level 0 has descriptors, but no level.
-            None => metadata::scan(data, system::descriptors_span(), 1, |_, _| Some(0))?.pop(),
-        };
+        self.stored = stored_level(data)?;
         self.upgrade = metadata::decode(data.get(&system::upgrade_key())?).unwrap_or_default();
         let level = self.current();
         if level > supported(ranges.limits()) { Err(NodeError::Level { level }) } else { Ok(()) }
@@ -116,7 +134,7 @@ impl FeatureLevel {
     }
 
     pub(crate) fn status(&self, now: Now, limits: &NodeLimits) -> UpgradeStatus {
-        let (level, level_max) = (self.current(), supported(limits));
+        let (level, level_max) = (self.of_cluster(), supported(limits));
         let state = if level == level_max || self.stored.is_none() || self.upgrade.is_founding {
             UpgradeState::None
         } else if self.upgrade.target.max(self.fence) > level {

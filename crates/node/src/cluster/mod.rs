@@ -16,6 +16,7 @@ mod invitations;
 pub(crate) mod level;
 mod member_changes;
 pub(crate) mod membership;
+pub(crate) mod migration;
 mod moves;
 pub(crate) mod observer;
 pub(crate) mod operations;
@@ -177,6 +178,7 @@ impl Controller {
                 if range == SYSTEM_RANGE {
                     self.rebalancer.begin(now.mono, ranges.limits().election_timeout);
                     bootstrap(now, self, ranges)?;
+                    migration::raise_level(now, ranges)?;
                 } else {
                     ranges.send(now, range, RangeCommand::FollowLevel(self.level()));
                 }

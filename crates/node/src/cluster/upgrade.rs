@@ -1,6 +1,6 @@
 //! Raises the cluster's [feature level](super::level), at the leader of the system range.
 //!
-//! Up to [`AUTO_UPGRADE_LEVEL_MAX`], the level rises as soon as all nodes support it. A higher level needs a *finalization*:
+//! The level rises by a *finalization*:
 //!
 //! ```text
 //!  open ──the operator, or the end of a delay──> finalizing ──every node has fenced its directory──> the level rises
@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::NodeId;
-use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, SYSTEM_RANGE, decode_level, level_write_op};
+use dstore_range::{LEVEL_MIN, SYSTEM_RANGE, decode_level, level_write_op};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -34,7 +34,7 @@ impl Controller {
     /// Writes the level of a new cluster: the lowest of its founders. If one of them is not known yet, the level rises later.
     pub(super) fn write_first_level(&self, now: Now, ranges: &mut impl Store) {
         let lowest = self.lowest_level(&self.founders);
-        let level = if self.level.is_restored() { self.level() } else { lowest.max(AUTO_UPGRADE_LEVEL_MAX) };
+        let level = if self.level.is_restored() { self.level() } else { lowest.max(LEVEL_MIN) };
         ranges.write_system(now, level_write_op(system::level_key(), level));
         if lowest == 0 && level < supported(ranges.limits()) {
             store(now, UpgradeRecord { is_founding: true, ..UpgradeRecord::default() }, ranges);
@@ -62,9 +62,7 @@ impl Controller {
         let nodes = self.participants(records, ranges);
         // A node's new program counts only once it is recorded, and `handle_program_change` has run.
         let lowest = self.lowest_level(&nodes).min(recorded);
-        if recorded.min(AUTO_UPGRADE_LEVEL_MAX) > level {
-            raise(now, recorded.min(AUTO_UPGRADE_LEVEL_MAX), ranges);
-        } else if upgrade.target > level {
+        if upgrade.target > level {
             // Nodes fence once the target is applied. By then, `records` has every node that was let in without it.
             if self.unfenced(&nodes, upgrade.target).is_empty() {
                 raise(now, upgrade.target, ranges);
@@ -89,13 +87,6 @@ impl Controller {
 
     /// Handles an operator's request.
     pub(super) fn finalize(&self, now: Now, wanted: Finalize, ranges: &mut impl Store) -> Answer {
-        // A leader below level 15 would not know the request.
-        if let Some(leader) = ranges.leader(SYSTEM_RANGE)
-            && (1..=AUTO_UPGRADE_LEVEL_MAX).contains(&self.level_of(leader))
-        {
-            let name = self.registry().name_for_operators(leader);
-            return refuse(format!("{name} runs an older version: upgrade all nodes first"));
-        }
         require_served(SYSTEM_RANGE, ranges)?;
         let (level_max, upgrade) = (supported(ranges.limits()), logged_upgrade(ranges)?);
         if upgrade != self.level.upgrade() || logged_level(ranges)? != self.level() {
@@ -190,11 +181,11 @@ pub(super) fn level_to_join(ranges: &impl Store) -> Result<u32, NodeError> {
     Ok(logged_level(ranges)?.max(logged_upgrade(ranges)?.target))
 }
 
-fn logged_level(ranges: &impl Store) -> Result<u32, NodeError> {
+pub(super) fn logged_level(ranges: &impl Store) -> Result<u32, NodeError> {
     Ok(ranges.read_system(&system::level_key())?.map_or(0, |stored| decode_level(&stored)))
 }
 
-fn logged_upgrade(ranges: &impl Store) -> Result<UpgradeRecord, NodeError> {
+pub(super) fn logged_upgrade(ranges: &impl Store) -> Result<UpgradeRecord, NodeError> {
     Ok(metadata::decode(ranges.read_system(&system::upgrade_key())?).unwrap_or_default())
 }
 
@@ -224,7 +215,7 @@ fn raise(now: Now, level: u32, ranges: &mut impl Store) {
     ranges.write_system(now, level_write_op(system::level_key(), level));
 }
 
-fn store(now: Now, upgrade: UpgradeRecord, ranges: &mut impl Store) {
+pub(super) fn store(now: Now, upgrade: UpgradeRecord, ranges: &mut impl Store) {
     let key = system::upgrade_key();
     let op = if upgrade == UpgradeRecord::default() { WriteOp::Delete { key } } else { metadata::put(key, &upgrade) };
     ranges.write_system(now, op);

@@ -179,12 +179,17 @@ impl<E: Engine> Node<E> {
         let dispatcher = Dispatcher::new(identity, USER_RANGE, &limits, &ranges.resources().pool, !seed);
         let mut cluster = Controller::open(membership, guard, voters, &*parts.host, &ranges, &mut outputs)?;
         cluster.health.update_verdicts(now, &mut ranges);
+        let mut gateway = Gateway::new(
+            GatewayParts { identity, facts, limits: limits.clone(), replies: replies.clone(), dispatcher },
+            now,
+        );
+        gateway.set_migrating(now.mono, cluster.level.is_migrating());
         Ok(Node {
             cluster,
 
             caches: CacheBudget::new(limits.cache_bytes_max),
-            answers: Answers::new(identity, &limits, replies.clone()),
-            gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, dispatcher }, now),
+            answers: Answers::new(identity, &limits, replies),
+            gateway,
             ranges,
 
             subscribers: Subscribers::default(),
@@ -251,6 +256,7 @@ impl<E: Engine> Node<E> {
                 break;
             }
         }
+        self.gateway.set_migrating(now.mono, self.cluster.level.is_migrating());
         self.gateway.dispatcher.flush_peer_buffers(&mut self.outputs);
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));

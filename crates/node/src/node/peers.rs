@@ -29,6 +29,7 @@ use super::Node;
 use super::rounds::Asker;
 use crate::backup_pieces::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
+use crate::cluster::migration::is_too_old;
 use crate::cluster::store::Store;
 use crate::output::{Caller, Output};
 use crate::ranges::snapshots::IncomingSnapshot;
@@ -47,7 +48,7 @@ impl<E: Engine> Node<E> {
     /// Handles a one-way message. The connection has authenticated `peer`. Invalid messages and messages from non-members are ignored.
     pub fn handle_message(&mut self, now: Now, peer: Identity, method: u32, body: Bytes) -> Result<(), NodeError> {
         let from = peer.node;
-        if !self.admits(from) || self.cluster.rollback.witness.has_refuted(peer) {
+        if !self.admits(from) || self.cluster.rollback.witness.has_refuted(peer) || is_too_old(peer, self.cluster.registry()) {
             return Ok(());
         }
         match method {
@@ -284,7 +285,7 @@ impl<E: Engine> Node<E> {
         let last_to_leave = self.ranges.key_space().only_range().unwrap_or(SYSTEM_RANGE);
         let has_left =
             self.cluster.registry().is_removed(from.node) && !self.ranges.has_member(last_to_leave, from.node);
-        let refused = if has_left || !self.admits(from.node) {
+        let refused = if has_left || !self.admits(from.node) || is_too_old(from, self.cluster.registry()) {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
             Refused::Unreadable

@@ -5,6 +5,7 @@
 //! [`Reader`](dstore_storage::Reader) and [`Log`](dstore_storage::Log). Only a recovery writes, through the functions it is given.
 
 mod inventory;
+mod migration;
 mod records;
 mod recovery;
 mod state;
@@ -13,6 +14,7 @@ mod survivors;
 mod transactions;
 
 pub use inventory::Inventory;
+pub use migration::{last_level, last_member_count};
 pub use records::{NewRange, begin_system};
 pub use recovery::{RangeRecovery, Recovery, RecoveryError, WriteBatch};
 pub use state::{Content, NodeInfo, RangeState, begin_restored, check_log, dropped_ranges, is_known_by_another_key};

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{PerDatabase, has_size, size_of_record};
-use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, level_write_op};
+use dstore_range::{LEVEL_MIN, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, level_write_op};
 use dstore_storage::layout::{Stamp, key, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::messages::Descriptor;
@@ -35,7 +35,7 @@ impl NewRange {
         ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
         ops.push(put_number(local::library_version_key(self.range), metadata_version));
         // Its first leader raises it to the cluster's level.
-        ops.push(level_write_op(local::level_key(self.range), AUTO_UPGRADE_LEVEL_MAX));
+        ops.push(level_write_op(local::level_key(self.range), LEVEL_MIN));
         ops
     }
 

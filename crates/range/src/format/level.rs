@@ -37,9 +37,8 @@ use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 /// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
 pub const LEVEL_MAX: u32 = 21;
 
-/// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
-/// upgrade.
-pub const AUTO_UPGRADE_LEVEL_MAX: u32 = 14;
+/// The lowest feature level at which this build serves: that of release 0.2.0. A cluster below it migrates first.
+pub const LEVEL_MIN: u32 = 20;
 
 /// A cluster must be upgraded to this feature level before it can store collections, such as hashes and sets.
 const COLLECTIONS_LEVEL: u32 = 1;

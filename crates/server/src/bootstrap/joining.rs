@@ -104,6 +104,7 @@ pub fn join(
                 std::thread::sleep(ASK_AGAIN);
             }
             Step::Taken { cluster, founders, pass, secrets, level } => {
+                crate::migration::check_joined_level(level, node)?;
                 DataDir::fence(dir.path(), level)?;
                 break (Plan { cluster, founders }, pass, secrets);
             }

@@ -38,7 +38,7 @@ impl NodeProcess {
     pub(super) fn start(place: &NodeLayout, ended: impl FnOnce() + Send + 'static) -> anyhow::Result<NodeProcess> {
         let log_file = File::create(&place.log).with_context(|| format!("cannot write {}", place.log.display()))?;
         let mut child = Command::new(std::env::current_exe()?)
-            .args(["start", "--stop-with-stdin", "--config"])
+            .args(["start", "--stop-with-stdin", "--migrate", "--config"])
             .arg(&place.config)
             .stdin(Stdio::piped())
             .stdout(log_file.try_clone()?)

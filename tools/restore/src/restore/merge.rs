@@ -16,7 +16,7 @@ use dstore_backup::{Manifest, RangeBackup, Store, try_map_in_parallel};
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_node::offline::NewRange;
 use dstore_node::{
-    AUTO_UPGRADE_LEVEL_MAX, Entry, LEVEL_MAX, LocalDescriptor, SplitMergePhase, USER_RANGE, decode_level,
+    Entry, LEVEL_MAX, LocalDescriptor, SplitMergePhase, USER_RANGE, decode_level,
 };
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local, receipt, tag};
@@ -324,10 +324,9 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(self.last)
     }
 
-    /// The format version (feature level) with which the restored cluster starts. An old backup's version is raised to the highest one that
-    /// clusters activate automatically, but no further, because only the operator may finalize an upgrade.
+    /// The feature level of the restored data. If it is old, the restored node migrates at its first start.
     pub(super) fn feature_level(&self) -> u32 {
-        self.level.as_deref().map_or(0, decode_level).max(AUTO_UPGRADE_LEVEL_MAX)
+        self.level.as_deref().map_or(0, decode_level)
     }
 
     /// Completes a restore into a single range. Writes each database's key count, summed over the old ranges, and the feature level
