@@ -53,10 +53,7 @@ impl ReportedRange {
     /// The stored size of each database. A range without a shape stores none.
     pub(crate) fn database_bytes(&self) -> Option<PerDatabase> {
         self.shape.as_ref()?;
-        // Until all nodes tell the size of each database, there is one limit for all, and any database will do.
-        let whole = [self.report.bytes];
-        let told = if self.report.database_bytes.is_empty() { &whole[..] } else { &self.report.database_bytes };
-        Some(told.iter().copied().collect())
+        Some(self.report.database_bytes.iter().copied().collect())
     }
 
     /// What the range adds to the size of the cluster.

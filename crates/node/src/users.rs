@@ -12,19 +12,10 @@ use dstore_raft::{NodeId, Time};
 use dstore_range::{METADATA_RANGE, NodeError};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Engine, RangeId, WriteOp};
-use dstore_wire::messages::NodeRecord;
 
 use crate::cluster::store::Store;
 use crate::metadata::{self, USER_RANGE};
 use crate::ranges::{Ranges, metadata_replicas};
-
-/// A node that supports no level above this one may send requests without the version of its users.
-const UNVERSIONED_LEVEL_MAX: u32 = 20;
-
-/// Whether a node's requests have the version of its users, so that an absent one means 0.
-pub(crate) fn names_version(node: Option<&NodeRecord>) -> bool {
-    node.is_some_and(|node| node.level > UNVERSIONED_LEVEL_MAX)
-}
 
 /// This node's contact with the leader of the range that stores the users.
 pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Option<MetadataContact> {

@@ -237,7 +237,7 @@ pub struct ClientsTold {
     /// The answer to HOTKEYS START and GET, if the node has a tracking.
     #[prost(message, optional, tag = "14")]
     pub hot_keys: Option<HotKeysTold>,
-    /// The answer to ACL. Older nodes fill `ranges` instead.
+    /// The answer to ACL.
     #[prost(message, optional, tag = "15")]
     pub users: Option<UsersTold>,
 }

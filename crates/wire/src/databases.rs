@@ -6,7 +6,7 @@ use dstore_rpc::service::MessageMethod;
 
 use crate::indexes::IndexOverview;
 
-/// Every node sends it to all others once a second, from feature level 9 on.
+/// Every node sends it to all others once a second.
 pub const DATABASE_REPORT: MessageMethod<DatabaseReport> = MessageMethod::new(31, "database_report");
 
 /// The body of [`DATABASE_REPORT`]. It replaces the sender's last one.

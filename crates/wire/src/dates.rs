@@ -37,7 +37,7 @@ pub struct BackupTimes {
     /// The time until which all writes are archived; 0 for none.
     #[prost(uint64, tag = "2")]
     pub archive_ms: u64,
-    /// None if no program has looked for gaps. Older releases ignore the field.
+    /// None if no program has looked for gaps.
     #[prost(message, optional, tag = "3")]
     pub gaps: Option<ArchiveGaps>,
 }

@@ -51,7 +51,7 @@ pub struct Execute {
     /// If the key space is split: a leader of a lower generation may lack request records, and refuses the batch.
     #[prost(uint64, tag = "11")]
     pub generation: u64,
-    /// From feature level 10 on: see [`Routing::ToHome`](crate::Routing::ToHome).
+    /// See [`Routing::ToHome`](crate::Routing::ToHome).
     #[prost(bool, tag = "12")]
     pub is_for_home: bool,
     /// If the leader takes so many microseconds, it tells what the batch has waited for.

@@ -35,7 +35,7 @@ pub struct HistoryReport {
     /// The sender asks for the samples up to this time.
     #[prost(uint64, optional, tag = "3")]
     pub wanted_until_s: Option<u64>,
-    /// The cluster's events, with the sender's latest sample. Older releases ignore the field.
+    /// The cluster's events, with the sender's latest sample.
     #[prost(message, optional, tag = "4")]
     pub events: Option<EventReport>,
 }

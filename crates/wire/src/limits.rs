@@ -73,7 +73,7 @@ pub struct NodeLimits {
     pub check_interval: Duration,
     /// Whether a cluster that this node founds may be cut into ranges without further consent.
     pub allows_sharding: bool,
-    /// For tests: the node supports no higher feature level than this, like an older program.
+    /// For tests: the node supports no higher feature level than this, like the last release.
     pub level_max: u32,
     /// Records of the expiry index, of requests and of feeds that a split or a merge moves in one entry.
     pub moved_records_max: usize,

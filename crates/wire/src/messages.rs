@@ -272,7 +272,7 @@ pub struct Remove {
     /// If `node` is 0: the start of its id, or its address in all possible forms.
     #[prost(string, repeated, tag = "3")]
     pub names: Vec<String>,
-    /// Whether the operator accepts fewer copies of the data. None from callers that cannot ask: a pod, or an older tool.
+    /// Whether the operator accepts fewer copies of the data. None from a pod, which cannot ask.
     #[prost(bool, optional, tag = "4")]
     pub accepts_fewer_copies: Option<bool>,
     /// A random number, the same in each repetition. With 0 the removal is final at once: a repetition would undo its cancellation.
@@ -306,10 +306,10 @@ pub struct SnapshotOpening {
     /// The free space that the receiver must have. With 0, it takes the snapshot as far as it fits.
     #[prost(uint64, tag = "4")]
     pub room_bytes: u64,
-    /// Whether its spans include those of the indexes. A node below feature level 13 would refuse these.
+    /// Whether its spans include those of the indexes.
     #[prost(bool, tag = "5")]
     pub has_sections: bool,
-    /// Whether its spans include that of the receipts of a range with a shape. A node below feature level 18 would refuse it.
+    /// Whether its spans include that of the receipts of a range with a shape.
     #[prost(bool, tag = "6")]
     pub has_receipts: bool,
 }
@@ -384,7 +384,7 @@ pub struct Administered {
     /// For a comparison of replicas: the first data key behind those compared; empty if there is none.
     #[prost(bytes = "bytes", tag = "12")]
     pub next_key: bytes::Bytes,
-    /// For a comparison of replicas: how many have sent no checksum. Older versions say that only in `done`.
+    /// For a comparison of replicas: how many have sent no checksum.
     #[prost(uint64, optional, tag = "13")]
     pub replicas_missing: Option<u64>,
     /// The policy of placement, if that was asked for.

@@ -6,7 +6,7 @@ use dstore_rpc::service::CallMethod;
 
 use crate::overview::Cut;
 
-/// Asks a node about its replicas. It needs feature level 11.
+/// Asks a node about its replicas.
 pub const INSPECT: CallMethod<Inspect, Inspected> = CallMethod::new(40, "inspect");
 
 /// Lists the [`Operations`]. Repeated until the answer is not `pending`.
@@ -31,7 +31,7 @@ pub struct Cancel {
     pub id: u64,
 }
 
-/// The system range's record about the reversible part of a node's removal. It needs feature level 11.
+/// The system range's record about the reversible part of a node's removal.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DrainRecord {
     /// The node's id.

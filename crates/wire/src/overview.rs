@@ -64,7 +64,7 @@ pub struct Overview {
     /// When its certificates expire.
     #[prost(message, optional, tag = "41")]
     pub certificates: Option<CertificateExpiry>,
-    /// The cluster's upgrade; none from a program below feature level 15.
+    /// The cluster's upgrade.
     #[prost(message, optional, tag = "50")]
     pub upgrade: Option<UpgradeStatus>,
     /// Keys in all databases.
@@ -82,13 +82,10 @@ pub struct Overview {
     /// Its clients' commands, oldest sample first.
     #[prost(message, repeated, tag = "14")]
     pub samples: Vec<Sample>,
-    /// The last slow commands of its clients, newest first. Only consoles and nodes before feature level 14 need this.
-    #[prost(message, repeated, tag = "15")]
-    pub slow: Vec<SlowCommand>,
     /// The keys that its ranges used most, with commands per second.
     #[prost(message, repeated, tag = "16")]
     pub busy_keys: Vec<KeyFigure>,
-    // Older releases send their largest keys with tag 17.
+    // Tags 15, 17 and 30 are reserved.
     /// Seconds since it began to serve.
     #[prost(uint64, tag = "18")]
     pub uptime_s: u64,
@@ -104,9 +101,6 @@ pub struct Overview {
     /// The cluster's indexes.
     #[prost(message, repeated, tag = "22")]
     pub indexes: Vec<IndexOverview>,
-    /// Whether its samples have its slow commands.
-    #[prost(bool, tag = "30")]
-    pub samples_slow_commands: bool,
     /// The usual duration of its log's syncs lately, in microseconds; none if there were too few.
     #[prost(uint64, optional, tag = "31")]
     pub sync_us: Option<u64>,
@@ -357,7 +351,7 @@ pub struct Sample {
     /// The same for writes, scripts and transactions.
     #[prost(uint64, repeated, tag = "3")]
     pub writes: Vec<u64>,
-    /// The node. This and all later fields are empty before feature level 14.
+    /// The node.
     #[prost(fixed64, tag = "4")]
     pub node: u64,
     /// The node's start.

@@ -75,7 +75,7 @@ pub struct Policy {
     /// How many of these each range has.
     #[prost(uint32, tag = "9", default = "1")]
     pub far_replicas: u32,
-    /// From feature level 10 on: the planner makes no cut between keys of one database whose names begin with one of these.
+    /// The planner makes no cut between keys of one database whose names begin with one of these.
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub together: Vec<Bytes>,
     /// What the planner has learned from the cuts that it took back, the oldest first.
@@ -87,7 +87,7 @@ pub struct Policy {
     /// The same for `range_bytes_min`.
     #[prost(bool, tag = "13")]
     pub has_set_bytes_min: bool,
-    /// From feature level 18 on: whether the far place is about to become the main one. See [`Policy::far_copies`].
+    /// Whether the far place is about to become the main one. See [`Policy::far_copies`].
     #[prost(bool, tag = "14")]
     pub is_preparing_switch: bool,
 }
@@ -191,7 +191,7 @@ pub struct PolicyChange {
     pub far_place: Option<String>,
     #[prost(uint32, optional, tag = "9")]
     pub far_replicas: Option<u32>,
-    /// Whether the operator accepts fewer copies of the data. None from an older tool, which cannot ask.
+    /// Whether the operator accepts fewer copies of the data. None from a caller that cannot ask.
     #[prost(bool, optional, tag = "10")]
     pub accepts_fewer_copies: Option<bool>,
     #[prost(message, optional, tag = "11")]
@@ -200,7 +200,6 @@ pub struct PolicyChange {
     #[prost(bool, tag = "12")]
     pub resets_sizes: bool,
     /// Instead of all other fields: makes the nodes with this label the main site, and is `pending` until they have all votes.
-    /// A node below feature level 18 ignores it, and answers with the policy.
     #[prost(string, optional, tag = "13")]
     pub main_site: Option<String>,
 }
@@ -299,7 +298,7 @@ pub struct NodeReport {
     /// The free space on its disk above `free_bytes_floor`, if measured.
     #[prost(uint64, optional, tag = "4")]
     pub free_bytes: Option<u64>,
-    /// Its replica of the metadata range. A node below feature level 11 tells none.
+    /// Its replica of the metadata range.
     #[prost(message, optional, tag = "5")]
     pub metadata: Option<MetadataReport>,
 }
@@ -348,9 +347,7 @@ pub struct RangeReport {
     /// Its size as `maxmemory` counts it; an estimate if the key space is not cut.
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
-    /// Whether eviction finds no key. Only nodes below feature level 9 depend on it.
-    #[prost(bool, tag = "8")]
-    pub is_exhausted: bool,
+    // Tag 8 is reserved.
     /// The number of keys in each database, without zeros at the end.
     #[prost(uint64, repeated, tag = "9")]
     pub keys: Vec<u64>,
@@ -363,19 +360,19 @@ pub struct RangeReport {
     /// The answer to an [`Order`] to find a cut; empty if there is none.
     #[prost(bytes = "bytes", optional, tag = "12")]
     pub split_key: Option<Bytes>,
-    /// Its size in each database, without zeros at the end. Empty if that is not measured, and from a node below feature level 9.
+    /// Its size in each database, without zeros at the end. Empty if that is not measured.
     #[prost(uint64, repeated, tag = "13")]
     pub database_bytes: Vec<u64>,
     /// How its keys rank, for each quota that is near its limit.
     #[prost(message, repeated, tag = "14")]
     pub scores: Vec<Scores>,
-    /// The number of keys with an expiry in each database, without zeros at the end. Empty from a node below feature level 9.
+    /// The number of keys with an expiry in each database, without zeros at the end.
     #[prost(uint64, repeated, tag = "15")]
     pub expiring_keys: Vec<u64>,
     /// The size of the segments of its indexes.
     #[prost(uint64, tag = "16")]
     pub index_bytes: u64,
-    /// Its replicas in the policy's `far_place`. None without such a place, and from a node below feature level 18.
+    /// Its replicas in the policy's `far_place`. None without such a place.
     #[prost(message, optional, tag = "17")]
     pub far: Option<FarReport>,
     /// The number of its receipts of KV.ONCE.
@@ -461,7 +458,7 @@ pub struct Subscription {
     /// Whether this is a repetition. If it is new to the receiver, changes were missed.
     #[prost(bool, tag = "1")]
     pub renews: bool,
-    /// Whether the sender wants the changes of the ranges in which it votes too. One below feature level 10 would tell its clients twice.
+    /// Always true. Without it, a leader at feature level 20 omits the changes of the ranges in which the sender votes.
     #[prost(bool, tag = "2")]
     pub wants_all: bool,
 }

@@ -49,7 +49,7 @@ pub enum RefusalCode {
     Forgotten = 5,
     /// Send the first item to its range if that has not had it yet, and otherwise to the coordinator.
     Elsewhere = 6,
-    /// From feature level 10 on: send the batch to the home of the contended key.
+    /// Send the batch to the home of the contended key.
     Contended = 7,
 }
 

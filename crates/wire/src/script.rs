@@ -1,4 +1,4 @@
-//! What goes with a script to a leader, and what comes back beside its reply. Older nodes ignore both.
+//! What goes with a script to a leader, and what comes back beside its reply.
 
 use std::collections::BTreeMap;
 

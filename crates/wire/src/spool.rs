@@ -1,4 +1,4 @@
-//! The messages by which a gateway reads a *spool*: the temporary file with the rows of a large cursor. From feature level 17 on.
+//! The messages by which a gateway reads a *spool*: the temporary file with the rows of a large cursor.
 //!
 //! A spool stays on the node that has evaluated the aggregation. Any message may be lost or repeated.
 

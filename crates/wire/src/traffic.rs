@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_rpc::service::MessageMethod;
 
-/// Every node sends it to all others once a second, from feature level 10 on.
+/// Every node sends it to all others once a second.
 pub const TRAFFIC: MessageMethod<Traffic> = MessageMethod::new(35, "traffic");
 
 /// A report lists so many crossings.

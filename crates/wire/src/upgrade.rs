@@ -27,7 +27,7 @@ pub struct Finalize {
     pub id: u64,
 }
 
-/// The system range's record of an upgrade that is not final. Programs below feature level 15 ignore it.
+/// The system range's record of an upgrade that is not final.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct UpgradeRecord {
     /// The level that the cluster rises to once all directories are fenced; 0 until the finalization begins.

@@ -372,8 +372,7 @@ impl Machine {
         let (log, identity) = (self.log.clone(), self.identity());
         let left = Some(settings.lossy_until.saturating_sub(around.moment)).filter(|left| *left > 0);
         let lossy = left.map(|left| LossyPost::new(self.random.fork(), around.now().mono.as_nanos() + left));
-        let mut platform = SimPlatform::new(around.now(), settings.chunk_bytes, self.newer, lossy);
-        platform.loses_appointments = settings.limits.level_max <= dstore_node::AUTO_UPGRADE_LEVEL_MAX;
+        let platform = SimPlatform::new(around.now(), settings.chunk_bytes, self.newer, lossy);
         let parts = |client_limits| Parts {
             platform,
             node,

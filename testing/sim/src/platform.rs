@@ -14,7 +14,6 @@ use dstore_net::{Address, Mailbox, Target};
 use dstore_node::{Entry, LocalDescriptor, Now, Output, Witnessed};
 use dstore_rpc::NodeId;
 use dstore_storage::{LogOp, MemoryEngine, RangeId};
-use dstore_wire::channels::APPOINTMENT;
 use prost::Message as _;
 
 use crate::lossy::LossyPost;
@@ -54,8 +53,6 @@ pub struct SimPlatform {
     pub muted: Option<RangeId>,
     /// The only node that these messages do not reach; all nodes if none.
     pub muted_for: Option<NodeId>,
-    /// Whether the messages that appoint the primary are lost before they take any part of the network.
-    pub loses_appointments: bool,
     /// The nodes that the core has ever named as its peers.
     pub peers: BTreeSet<NodeId>,
     /// Approximate size of a snapshot's chunks and of a job's steps.
@@ -83,7 +80,6 @@ impl SimPlatform {
             log_writes: 0,
             muted: None,
             muted_for: None,
-            loses_appointments: false,
             peers: BTreeSet::new(),
             chunk_bytes,
             jobs: Vec::new(),
@@ -220,10 +216,6 @@ impl Platform for SimPlatform {
                 let is_cut = |op: &&LogOp| !matches!(op, LogOp::Append { .. } | LogOp::SetHardState { .. });
                 self.log_cuts.extend(ops.iter().filter(is_cut).cloned());
                 format!("writes {ticket} of range {range}: {}", Ops(ops))
-            }
-            Output::Send { to, method, .. } if self.loses_appointments && *method == APPOINTMENT.number => {
-                *to = NOBODY;
-                return;
             }
             Output::Send { to, method, body } => {
                 if let Some(lossy) = self.lossy.as_mut().filter(|_| *method == dstore_node::TRANSACT_METHOD) {

@@ -236,7 +236,7 @@ fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -
     }
     let has_upgrade = may_restart && options.seed >= CUTS_SEED_MIN && options.seed % 23 == 6;
     if has_upgrade {
-        limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX + 1;
+        limits.level_max = dstore_node::LEVEL_MIN;
     }
     has_upgrade
 }

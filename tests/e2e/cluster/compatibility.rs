@@ -57,6 +57,26 @@ fn the_data_directories_of_a_released_cluster_open_whole() {
 }
 
 #[test]
+fn old_data_migrates_despite_kills_and_a_lost_node() {
+    for release in BEFORE_0_2 {
+        check("migration", &Path::new(HERE).join("releases").join(release));
+    }
+}
+
+/// `make test-upgrade` finds it by the name of this module.
+mod upgrade {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the last release: `make test-upgrade`"]
+    fn the_last_release_reads_a_migrated_cluster() {
+        for release in BEFORE_0_2 {
+            check("migration-and-back", &Path::new(HERE).join("releases").join(release));
+        }
+    }
+}
+
+#[test]
 fn a_released_cluster_is_split_after_consent_and_stays_whole() {
     check("sharding", &Path::new(HERE).join("releases").join(UNSHARDED));
 }

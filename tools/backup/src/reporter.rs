@@ -105,10 +105,6 @@ fn send_report_to_node(target: &Target, address: &str, cluster_id: &str, numbers
     for _ in 0..3 {
         match call_backup_subcommand(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
-            // Older nodes reject the list of archive gaps, so resend only the backup and archive times. Some lack `STORED` entirely.
-            Err(error) if has_error_code(&error, "ERR") && numbers.len() > 2 => {
-                return send_report_to_node(target, address, cluster_id, &numbers[..2]);
-            }
             Err(error) if has_error_code(&error, "ERR") => return Ok(()),
             reply => return reply.map(drop),
         }

@@ -137,12 +137,6 @@ impl ClusterConnection {
 fn explain_error_reply(error: &str) -> &str {
     match error.split_once(' ') {
         Some(("NOAUTH", _)) => "the node wants a password: give --password-file FILE",
-        Some(("ERR", why)) if why.starts_with("unknown command 'KV.CLUSTER'") => {
-            "the node runs an older version: give --cluster-secret-file FILE"
-        }
-        Some(("ERR", why)) if why.starts_with("unknown command") => {
-            "the node runs a version without ranges: upgrade it"
-        }
         Some(("ERR", "syntax error")) => "the node runs an older version, which does not know this request: upgrade it",
         Some(("ERR", why)) => why,
         _ => error,

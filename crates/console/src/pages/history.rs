@@ -9,7 +9,7 @@ use serde::Serialize;
 /// A node may be so late with a sample.
 const LATE_S: u64 = 3 * SAMPLE_S;
 
-/// The node's copy of all samples, and what the others tell of themselves: older nodes send no copies, and messages may be lost.
+/// The node's copy of all samples, and what the others tell of themselves: messages may be lost.
 #[derive(Default)]
 pub(super) struct History {
     samples: Samples,

@@ -60,7 +60,7 @@ struct Row {
     client: String,
     /// The client's node.
     node: String,
-    /// They add up to `took_us`. Empty for a client of an older node.
+    /// They add up to `took_us`.
     waits: Vec<Part>,
 }
 
@@ -88,13 +88,6 @@ impl SlowRequests {
             if tally(sample.at_s, sample.slow_count) {
                 kept.extend(sample.slowest.iter().map(|slow| (NodeId(sample.node), slow)));
                 waits.extend_from_slice(&sample.slow_waits);
-            }
-        }
-        for (node, answer) in &cluster.nodes {
-            for slow in answer.iter().filter(|told| !told.samples_slow_commands).flat_map(|told| &told.slow) {
-                if slow.at_s >= first_minute_s && tally(slow.at_s, 1) {
-                    kept.push((*node, slow));
-                }
             }
         }
         kept.sort_by_key(|(_, slow)| Reverse((if choice.is_by_duration { 0 } else { slow.at_s }, slow.took_us)));

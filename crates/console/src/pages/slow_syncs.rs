@@ -27,7 +27,7 @@ pub(super) enum Cause {
 }
 
 impl Cause {
-    /// Its part of a node's usual sync. An older node counts all of it for the disk.
+    /// Its part of a node's usual sync.
     fn part_us(self, overview: &Overview) -> Option<u64> {
         let run_delay_us = overview.sync_run_delay_us.min(overview.sync_us?);
         Some(match self {

@@ -60,9 +60,18 @@ pub(crate) fn cluster() -> ClusterOverview {
             disk_space: "ample".to_owned(),
             ranges: vec![range(0), range(1)],
             members: (1..=3).map(member).collect(),
-            samples: vec![Sample { at_s: 1000, reads: vec![0, 20], ..Sample::default() }],
+            samples: vec![Sample {
+                at_s: 1000,
+                reads: vec![0, 20],
+                slow_count: 1,
+                slowest: vec![SlowCommand {
+                    command: "GET".to_owned(),
+                    key: Some("other".into()),
+                    ..SlowCommand::default()
+                }],
+                ..Sample::default()
+            }],
             busy_keys: vec![key("app:<b>\u{202e}", 7), key("other", 9)],
-            slow: vec![SlowCommand { command: "GET".to_owned(), key: Some("other".into()), ..SlowCommand::default() }],
             ..Overview::default()
         }
     };

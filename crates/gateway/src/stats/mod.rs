@@ -332,7 +332,6 @@ impl Stats {
     /// Fills in what a gateway knows of a node's overview.
     pub(crate) fn describe(&self, overview: &mut Overview) {
         overview.commands_per_second = self.counters.per_second;
-        overview.slow = self.slow_log.newest();
     }
 }
 

@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, CommandSpec, Reply, help, parse_i64, resolve, wrong_subcommand};
-use dstore_wire::overview::SlowCommand;
+use dstore_resp::{CommandId, CommandSpec, Reply, help, parse_i64, wrong_subcommand};
 
 use crate::session::Client;
 
@@ -15,9 +14,6 @@ const ARGUMENTS_MAX: usize = 32;
 const ARGUMENT_BYTES_MAX: usize = 128;
 /// Maximum entries, whatever `slowlog-max-len` says: an entry may take 4 KiB.
 const ENTRIES_MAX: usize = 16_384;
-
-/// Entries of each node on the web console.
-const SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 struct Entry {
@@ -54,11 +50,6 @@ impl SlowLog {
         self.entries.truncate(entries_max);
     }
 
-    /// The newest entries for the web console of an older node, without the values in them.
-    pub(crate) fn newest(&self) -> Vec<SlowCommand> {
-        self.entries.iter().take(SHOWN_MAX).map(show).collect()
-    }
-
     pub(crate) fn answer(&mut self, id: CommandId, args: &[Bytes]) -> Reply {
         match id {
             CommandId::SlowLogGet | CommandId::CommandLogGet => self.get(args),
@@ -82,19 +73,6 @@ impl SlowLog {
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         Reply::Array(self.entries.iter().take(count).map(describe).collect())
-    }
-}
-
-fn show(entry: &Entry) -> SlowCommand {
-    let arguments = entry.arguments();
-    let spec = resolve(&arguments).ok();
-    SlowCommand {
-        at_s: entry.time_s,
-        took_us: entry.amount,
-        command: spec.map_or("?".to_owned(), shown_name),
-        key: spec.and_then(|spec| spec.keys(&arguments).next().cloned()),
-        client: entry.address.clone(),
-        ..SlowCommand::default()
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) enum Kind {
     Chunk = 1,
     /// Committed entries of its log.
     Entries = 2,
-    /// From feature level 11 on: how far its log is committed. Only its leader finds this piece.
+    /// How far its log is committed. Only its leader finds this piece.
     Tip = 3,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Piece {
     /// A chunk, or entries. None behind the last chunk.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) content: Option<Bytes>,
-    /// The term of the entries, if terms were asked for; 0 from a node of an older release.
+    /// The term of the entries, if terms were asked for.
     #[prost(uint64, tag = "5")]
     pub(crate) term: u64,
     /// In every answer to [`Kind::Tip`]: the last entry that the node knows to be committed, or 0.

@@ -33,9 +33,7 @@ impl FrozenRange {
     /// Freezes the applied state of a replica; none if the engine does not have that.
     pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<FrozenRange> {
         let replica = ranges.get(range).filter(|replica| !replica.is_receiving_snapshot())?;
-        let has_receipts = dstore_range::may_have_receipts(range, ranges.engine()).ok()?;
-        let export =
-            Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.descriptor()?), has_receipts));
+        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.descriptor()?)));
         Some(FrozenRange { range, applied: replica.applied_state(), export: Some(export) })
     }
 

@@ -13,14 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
-use dstore_range::{
-    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE, backup_spans_of, decode_level,
-};
+use dstore_range::{AppliedState, SYSTEM_RANGE, backup_spans_of};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
-use dstore_storage::layout::{Stamp, local};
+use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Export;
-use dstore_storage::{Engine, LogError, LogIndex, Position, RangeId, Reader, Term};
+use dstore_storage::{Engine, LogError, LogIndex, Position, RangeId, Term};
 use dstore_wire::SessionId;
 use prost::Message as _;
 
@@ -46,7 +44,6 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(18);
 /// The same for a tip, which needs no disk. The archive of all other ranges waits meanwhile.
 const TIP_TIMEOUT: Duration = Duration::from_secs(1);
 
-const NO_TIPS: &str = "ERR not all nodes of the cluster are upgraded yet";
 const RECOVERED: &str = "DIVERGED the range was recovered after this backup";
 /// An older program would mix two histories in one archive. The last words make it exit.
 const NEEDS_TERM: &str = "DIVERGED this cluster was recovered: use a newer `dstore backup` (ERR unknown command)";
@@ -119,7 +116,6 @@ impl Backups {
             BackupStep::EntriesAfter(range, last) => {
                 return Ok(self.search_logs(now, session, behind(Kind::Entries, range, last), ranges, out));
             }
-            BackupStep::Tip(..) if level(ranges)? < RANGE_FAULT_ISOLATION_LEVEL => Reply::error(NO_TIPS),
             BackupStep::Tip(range, last) => {
                 return Ok(self.search_logs(now, session, behind(Kind::Tip, range, last), ranges, out));
             }
@@ -151,7 +147,7 @@ impl Backups {
             return Ok(Reply::error(NO_ROOM));
         }
         // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
-        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None, true));
+        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None));
         let applied = metadata::applied(export.reader(), range)?;
         self.open.begin(now, session, Some(export));
         Ok(numbers(&announce(range, applied)))
@@ -381,11 +377,6 @@ fn only_log<E: Engine>(
 
 fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wanted {
     Wanted { kind: kind.into(), range: range.0, index: index.0, term: Some(term.0), ..Wanted::default() }
-}
-
-/// The cluster's feature level. Every node has the metadata, which stores it.
-fn level<E: Engine>(ranges: &Ranges<E>) -> Result<u32, NodeError> {
-    Ok(ranges.engine().get(&local::level_key(METADATA_RANGE))?.map_or(0, |stored| decode_level(&stored)))
 }
 
 fn missing(range: RangeId) -> Reply {

@@ -91,11 +91,8 @@ impl Controller {
             Administer { operations: Some(wanted), .. } => self.list_operations(now, *wanted, ranges, out),
             Administer { cancel: Some(wanted), .. } => self.cancel(now, wanted, ranges),
             Administer { recover: Some(wanted), .. } => self.recover(now, wanted, ranges, out),
-            Administer { backed_up: Some(times), .. } => super::backup_times::report(now, times, self.level(), ranges),
-            Administer { archive: Some(wanted), .. } => {
-                let level = self.level();
-                self.archives.administer(now, from, wanted, level, ranges)
-            }
+            Administer { backed_up: Some(times), .. } => super::backup_times::report(now, times, ranges),
+            Administer { archive: Some(wanted), .. } => self.archives.administer(now, from, wanted, ranges),
             Administer { finalize: Some(wanted), .. } => self.finalize(now, *wanted, ranges),
             Administer { reset_time: Some(wanted), .. } => super::time_reset::step(now, wanted, self.level(), ranges),
             _ => refuse("this version does not know what is asked"),

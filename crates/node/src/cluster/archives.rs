@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{ARCHIVE_RETENTION_LEVEL, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::system;
 use dstore_storage::{RangeId, Term, WriteOp};
 use dstore_wire::Now;
@@ -60,16 +60,12 @@ impl Archives {
         now: Now,
         from: NodeId,
         request: &ArchiveRequest,
-        level: u32,
         ranges: &mut impl Store,
     ) -> Answer {
         require_served(SYSTEM_RANGE, ranges)?;
         let Some(action) = request.action.as_ref().filter(|_| request.is_sound()) else {
             return refuse("the request about an archive is malformed");
         };
-        if level < ARCHIVE_RETENTION_LEVEL {
-            return refuse("this cannot be used until every node is upgraded: see `dstore cluster upgrade`");
-        }
         let ranges_max = ranges.descriptors().ranges.len() + MERGED_RANGES_MAX;
         if matches!(action, ArchiveAction::Keep(position) if position.ends.len() > ranges_max) {
             return refuse("the position names far more ranges than the cluster has");

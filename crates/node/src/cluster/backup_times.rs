@@ -1,6 +1,6 @@
 //! The record of what `dstore backup` has stored. It is in the system range: every node has that, and no backup or archive does.
 
-use dstore_range::{BACKUP_RECORDS_LEVEL, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
 use dstore_wire::dates::BackupTimes;
@@ -15,10 +15,7 @@ pub(crate) fn read(ranges: &impl Store) -> Result<BackupTimes, NodeError> {
 }
 
 /// Stores the later of the known and the reported times and gaps. A report without any time clears all.
-pub(super) fn report(now: Now, reported: &BackupTimes, level: u32, ranges: &mut impl Store) -> Answer {
-    if level < BACKUP_RECORDS_LEVEL {
-        return Ok(done("ignored until every node is upgraded"));
-    }
+pub(super) fn report(now: Now, reported: &BackupTimes, ranges: &mut impl Store) -> Answer {
     require_served(SYSTEM_RANGE, ranges)?;
     let key = system::backup_times_key();
     let logged: BackupTimes = metadata::decode(ranges.read_system(&key)?).unwrap_or_default();

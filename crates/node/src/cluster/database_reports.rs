@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_gateway::Lookups;
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{QUOTAS_LEVEL, RemovedKeyCounts};
+use dstore_range::RemovedKeyCounts;
 use dstore_resp::DatabaseCount;
 use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
 use dstore_wire::indexes::IndexOverview;
@@ -111,10 +111,8 @@ impl Controller {
         let report =
             DatabaseReport { counts, bytes: bytes.map(|bytes| bytes.values().into()).unwrap_or_default(), indexes };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
-        if self.level.current() >= QUOTAS_LEVEL {
-            let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));
-            out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
-        }
+        let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));
+        out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
         reports.hear(now, ranges.me(), report);
         reports.counts.retain(|node, _| !registry.is_removed(*node));
         if !ranges.metadata_status().is_some_and(|metadata| metadata.shared.has_limit()) {

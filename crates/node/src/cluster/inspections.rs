@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::RANGE_FAULT_ISOLATION_LEVEL;
 use dstore_rpc::Status;
 use dstore_wire::Now;
 use dstore_wire::operations::{INSPECT, Inspect, Inspected};
@@ -95,10 +94,6 @@ impl Controller {
             ..Inspection::default()
         };
         for to in self.registry().peers() {
-            if self.level() < RANGE_FAULT_ISOLATION_LEVEL && !self.registry().all_support(RANGE_FAULT_ISOLATION_LEVEL) {
-                round.silent.push(to);
-                continue;
-            }
             self.inspections.last_call += 1;
             round.calls.insert(self.inspections.last_call, to);
             let token = Caller::Inspection(self.inspections.last_call).token();

@@ -25,7 +25,7 @@ use crate::output::{Outbox, Output};
 
 /// The highest level that this node supports.
 pub(crate) fn supported(limits: &NodeLimits) -> u32 {
-    limits.level_max.clamp(LEVEL_MIN, LEVEL_MAX)
+    limits.level_max.min(LEVEL_MAX)
 }
 
 /// The level in a node's copy of the system range; none while that copy is empty.
@@ -107,7 +107,7 @@ impl FeatureLevel {
         let data = ranges.data();
         self.stored = stored_level(data)?;
         self.upgrade = metadata::decode(data.get(&system::upgrade_key())?).unwrap_or_default();
-        let level = self.current();
+        let level = self.of_cluster();
         if level > supported(ranges.limits()) { Err(NodeError::Level { level }) } else { Ok(()) }
     }
 

@@ -317,7 +317,7 @@ impl Controller {
         self.membership.sync_peers(ranges, out);
         self.snapshots.advance(now, self.health.disks(), ranges)?;
         for range in ranges.served() {
-            ranges.send(now, range, RangeCommand::Maintain { level: self.level() });
+            ranges.send(now, range, RangeCommand::Maintain);
         }
         Ok(())
     }

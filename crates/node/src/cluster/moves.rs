@@ -1,7 +1,7 @@
 //! An operator's word on placement, at the leader of the system range: the policy, moves by hand, and the moves before a merge.
 
 use dstore_raft::NodeId;
-use dstore_range::{FORWARDED_REQUESTS_LEVEL, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::RangeId;
 use dstore_wire::Now;
 use dstore_wire::messages::Administered;
@@ -36,8 +36,6 @@ impl Controller {
             } else {
                 why
             });
-        } else if !new.together.is_empty() && self.level() < FORWARDED_REQUESTS_LEVEL {
-            return refuse("not all nodes run a version that can keep prefixes together");
         } else if self.registry().members().all(|record| new.is_far(&record.place)) {
             return refuse(format!("all nodes are in {}, so none could vote", new.far_place));
         }
@@ -157,7 +155,6 @@ impl Controller {
         match ranges.descriptors().plan {
             _ if !is_settled(ranges) => Ok(false),
             None => refuse(plans::NEEDS_CONSENT),
-            Some(_) if !self.is_placing(ranges) => refuse("not all nodes run a version that can move ranges"),
             Some(_) => Ok(true),
         }
     }

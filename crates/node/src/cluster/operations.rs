@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dstore_raft::NodeId;
-use dstore_range::{METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE};
+use dstore_range::{METADATA_RANGE, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -133,9 +133,7 @@ impl Controller {
     }
 
     fn check_cancellable(&self, plan: &Plan) -> Result<(), Failure> {
-        if self.level() < RANGE_FAULT_ISOLATION_LEVEL {
-            refuse("not all nodes run a version that can cancel a split or a merge")
-        } else if plan.right == METADATA_RANGE.0 {
+        if plan.right == METADATA_RANGE.0 {
             refuse("the step that prepares a cluster's first split cannot be cancelled")
         } else {
             Ok(())

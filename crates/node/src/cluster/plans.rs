@@ -4,10 +4,7 @@
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{
-    LocalDescriptor, METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, REPLICA_PLACEMENT_LEVEL, RangeCommand, SYSTEM_RANGE,
-    metadata_span,
-};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, RangeCommand, SYSTEM_RANGE, metadata_span};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::Now;
@@ -55,9 +52,6 @@ pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ra
         (Some(_), ReshapeKind::Allow) => return Ok(done("sharding is on")),
         (Some(last), _) => last,
         (None, _) if logged.is_some() || descriptors.ranges.is_empty() => return Ok(pending("")),
-        (None, _) if controller.level() < REPLICA_PLACEMENT_LEVEL => {
-            return refuse("not all nodes run a version that can split ranges");
-        }
         (None, ReshapeKind::Allow) => {
             ranges.write_system(now, consent(descriptors.ranges.keys().copied()));
             tracing::info!(target: "audit", event = "sharding enabled", what = "");
@@ -163,8 +157,7 @@ impl Controller {
     /// Whether no open plan holds up a new one on other ranges.
     pub(super) fn may_begin_plan(&self, ranges: &impl Store) -> bool {
         let open = || ranges.descriptors().open_plans();
-        open().count() < OPEN_PLANS_MAX
-            && open().all(|plan| self.level() >= RANGE_FAULT_ISOLATION_LEVEL && self.timers.may_pass(plan, ranges))
+        open().count() < OPEN_PLANS_MAX && open().all(|plan| self.timers.may_pass(plan, ranges))
     }
 }
 

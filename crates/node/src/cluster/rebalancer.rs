@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_placement::{Cluster, NodeState, RangeState, Step};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{REPLICA_PLACEMENT_LEVEL, RangeCommand, SYSTEM_RANGE, unsplittable_span};
+use dstore_range::{RangeCommand, SYSTEM_RANGE, unsplittable_span};
 use dstore_storage::RangeId;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -77,7 +77,7 @@ pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &
 impl Controller {
     /// Whether the cluster places its ranges.
     pub(crate) fn is_placing(&self, ranges: &impl Store) -> bool {
-        self.level() >= REPLICA_PLACEMENT_LEVEL && ranges.descriptors().plan.is_some()
+        ranges.descriptors().plan.is_some()
     }
 
     /// The cluster as this node sees it: the planner's input.

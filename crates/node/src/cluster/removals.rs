@@ -11,7 +11,7 @@
 //! The system range's log decides between a cancellation and the mark: each is written only if the log lacks the other.
 
 use dstore_raft::NodeId;
-use dstore_range::{RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::system;
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::Now;
@@ -68,8 +68,7 @@ impl Controller {
         ranges: &mut impl Store,
     ) -> Result<(), Failure> {
         let node = NodeId(drain.node);
-        let mut may_drain =
-            wanted.id != 0 && !wanted.force && self.level() >= RANGE_FAULT_ISOLATION_LEVEL && self.is_up(now, node);
+        let mut may_drain = wanted.id != 0 && !wanted.force && self.is_up(now, node);
         if drain.since_ms.is_none() {
             if !wanted.force {
                 self.check_dispensable(now, node, ranges)?;
@@ -114,7 +113,7 @@ impl Controller {
 
     /// The answer about a removal that has `left` ranges to go.
     fn removal_progress(&self, node: NodeId, left: usize, wanted: &Remove, ranges: &impl Store) -> Answer {
-        // A pod or an older tool would take an error for a refusal, and shows no note.
+        // A pod would take an error for a refusal, and shows no note.
         let is_operator = wanted.accepts_fewer_copies.is_some();
         if left == 0 {
             let note = if is_operator { self.shortage_of_nodes(ranges)? } else { String::new() };

@@ -2,7 +2,7 @@
 
 use dstore_placement::{SwitchStep, switch_site, with_sites_exchanged};
 use dstore_raft::NodeId;
-use dstore_range::{SITE_SWITCH_LEVEL, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
 use dstore_wire::placement::{Policy, is_label};
@@ -18,8 +18,6 @@ impl Controller {
     pub(super) fn switch_site(&self, now: Now, site: &str, ranges: &mut impl Store) -> Answer {
         if !is_label(site) {
             return refuse("a site is one label, such as site=b");
-        } else if self.level() < SITE_SWITCH_LEVEL {
-            return refuse("a switch needs a finished upgrade of all nodes: see `dstore cluster upgrade`");
         } else if let Some(range) = ranges.descriptors().ranges.keys().find(|id| ranges.is_stalled(**id)) {
             return refuse(format!("range {range} has no leader: see `dstore cluster status`"));
         }

@@ -5,7 +5,7 @@
 //! 1. Each range deletes its expired keys, which only its time hides. That time stands still meanwhile, so no further key expires.
 //! 2. Each range begins the new era. A transaction may carry it to other ranges sooner, so the first visit must be complete.
 
-use dstore_range::{RangeCommand, ReplicaStatus, TIME_RESET_LEVEL};
+use dstore_range::{RangeCommand, ReplicaStatus};
 use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
 use dstore_wire::dates::{RangeTime, ResetTime};
@@ -14,6 +14,7 @@ use dstore_wire::{NodeLimits, Now};
 
 use super::admin::{Answer, done, key_behind, pending, refuse, served_range};
 use super::store::Store;
+use crate::level_20;
 
 /// The remains of deleted values become due for the sweep within this time.
 const REMAINS_DUE_MS: u64 = 200;
@@ -29,8 +30,8 @@ pub(crate) fn time_of(now: Now, replica: &ReplicaStatus<'_>, limits: &NodeLimits
 /// Takes one step for one range, at the cluster's feature level `level`.
 pub(super) fn step(now: Now, wanted: &ResetTime, level: u32, ranges: &mut impl Store) -> Answer {
     let Some(range) = served_range(RangeId(wanted.range), &wanted.key, ranges)? else { return Ok(pending("")) };
-    if level < TIME_RESET_LEVEL {
-        return refuse("the time can be reset once the upgrade is final: see `dstore cluster upgrade`");
+    if let Some(why) = level_20::objection_to_time_reset(level) {
+        return refuse(why);
     }
     let Some(first) = Stamp::first_of_era(wanted.era) else {
         return refuse(format!(

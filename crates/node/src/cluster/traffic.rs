@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::FORWARDED_REQUESTS_LEVEL;
 use dstore_wire::traffic::{CROSSINGS_MAX, TRAFFIC, Traffic};
 
 use super::Controller;
@@ -70,10 +69,8 @@ impl Controller {
     /// Tells this node's traffic to all others. To be called once a second, with the crossings since the last call.
     pub(crate) fn report_traffic(&mut self, totals: Totals, crossings: Traffic, out: &mut Outbox) {
         let (report, registry) = (self.traffic.add(totals, crossings), self.membership.registry());
-        if self.level() >= FORWARDED_REQUESTS_LEVEL {
-            let (method, body) = (TRAFFIC.number, TRAFFIC.encode(&report));
-            out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
-        }
+        let (method, body) = (TRAFFIC.number, TRAFFIC.encode(&report));
+        out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
         self.traffic.hear(totals.at, NodeId(registry.own().node), report);
         self.traffic.heard.retain(|_, (at, _)| totals.at.since(*at).as_secs() < SECONDS as u64);
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_wire::{AppliedEntry, Touched};
 
-/// After this time the clients hear what is known. The missing range may be down, or led by an older release.
+/// After this time the clients hear what is known. The missing range may be down.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// The changes of further transactions are passed on range by range.

@@ -167,8 +167,6 @@ impl Streams {
             let entry = AppliedEntry { index: LogIndex(index), touched: changes, finished };
             self.pass(now, RangeId(message.range), entry, &mut touched);
         }
-        // A leader below feature level 10 names no entries.
-        touched.keys.extend(keys);
         touched.all |= has_gap && self.note_gap(now, from.node);
         touched
     }

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::{ProgressState, Time};
-use dstore_range::Range;
+use dstore_raft::Time;
 use dstore_rpc::{Identity, Incarnation, NodeId};
-use dstore_storage::{Engine, Position, RangeId};
+use dstore_storage::{Position, RangeId};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, INVALIDATION, Invalidation, Subscription, Writers};
 use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched};
 
@@ -35,14 +34,12 @@ struct Subscriber {
     sent: u64,
     /// None once the subscription has ended. The numbers go on with the next one.
     until: Option<Time>,
-    /// See [`Subscription::wants_all`].
-    wants_all: bool,
 }
 
 impl Subscriber {
     fn post(&mut self, to: NodeId, is_split: bool, message: Invalidation, out: &mut Outbox) {
         self.sent += 1;
-        let is_whole = is_split && self.wants_all && self.until.is_some();
+        let is_whole = is_split && self.until.is_some();
         let body = INVALIDATION.encode(&Invalidation { number: self.sent, is_whole, ..message });
         out.push_back(Output::Send { to, method: INVALIDATION.number, body });
     }
@@ -69,11 +66,10 @@ impl Subscribers {
         if subscriber.incarnation < incarnation {
             *subscriber = Subscriber { incarnation, ..Subscriber::default() };
         }
-        subscriber.wants_all = wanted.wants_all;
         let was_subscribed = subscriber.until.replace(now + SUBSCRIBED_FOR).is_some();
         if wanted.renews && !was_subscribed {
             subscriber.post(from.node, self.is_split, Invalidation { all: true, ..Invalidation::default() }, out);
-        } else if !wanted.renews && wanted.wants_all {
+        } else if !wanted.renews {
             let settled_us = Some(now.since(self.took_office_at).as_micros() as u64);
             subscriber.post(from.node, self.is_split, Invalidation { settled_us, ..Invalidation::default() }, out);
         }
@@ -88,18 +84,10 @@ impl Subscribers {
     }
 
     /// Passes on the changes of a range that is led here, or was when they were committed.
-    pub(crate) fn publish(
-        &mut self,
-        range: RangeId,
-        changes: &AppliedChanges,
-        replica: Option<&Range<impl Engine>>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn publish(&mut self, range: RangeId, changes: &AppliedChanges, out: &mut Outbox) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
-            if subscriber.wants_all || !replica.is_some_and(|replica| applies_entries(*node, replica)) {
-                for message in messages(*node, range, changes) {
-                    subscriber.post(*node, self.is_split, message, out);
-                }
+            for message in messages(*node, range, changes) {
+                subscriber.post(*node, self.is_split, message, out);
             }
         }
     }
@@ -128,11 +116,6 @@ impl Subscribers {
             subscriber.post(*node, self.is_split, Invalidation { is_flush: true, ..Invalidation::default() }, out);
         }
     }
-}
-
-/// Whether a node finds the changes in its own replica. A voter that waits for a snapshot applies nothing.
-fn applies_entries(node: NodeId, leader: &Range<impl Engine>) -> bool {
-    leader.raft_status().peers.iter().any(|it| it.id == node && it.is_voter && it.state == ProgressState::Replicate)
 }
 
 /// The messages with these changes for one node.

@@ -1,7 +1,6 @@
 //! What the web console needs of a node: its measurements and events, a session, and the range of a key.
 
 use dstore_gateway::{TurnedAway, Viewer, Visitor};
-use dstore_range::REPLICATED_METRICS_LEVEL;
 use dstore_rpc::NodeId;
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, RangeId};
@@ -27,8 +26,7 @@ impl<E: Engine> Node<E> {
     pub(super) fn tick_console(&mut self, now: Now) -> Result<(), NodeError> {
         let sample = self.gateway.tick(at!(self, now));
         let observed = self.observer.observe(now, &self.cluster, &self.ranges)?;
-        let is_shared = self.cluster.level() >= REPLICATED_METRICS_LEVEL;
-        let peers = if is_shared { self.cluster.registry().peers() } else { Vec::new() };
+        let peers = self.cluster.registry().peers();
         self.history.tick(now, sample, observed, &peers, &mut self.outputs);
         self.sync_times.tick(now.mono, &self.process.host().log());
         self.processor_use.tick(now.mono, self.process.host().usage());

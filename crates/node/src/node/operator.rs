@@ -248,7 +248,6 @@ impl<E: Engine> Node<E> {
         let own = recent.filter(|sample| sample.node == self.ranges.me().0 && !sample.is_partial);
         overview.samples = own.map(|sample| Sample::clone(sample)).collect();
         overview.samples.reverse();
-        overview.samples_slow_commands = true;
         let sync = self.sync_times.median();
         overview.sync_us = sync.map(|sync| sync.us);
         overview.sync_run_delay_us = sync.map_or(0, |sync| sync.run_delay_us);

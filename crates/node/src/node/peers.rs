@@ -22,7 +22,7 @@ use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, 
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
 use dstore_wire::upgrade::FENCED;
-use dstore_wire::{Batch, Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Routing};
+use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Routing};
 use prost::Message as _;
 
 use super::Node;
@@ -33,7 +33,7 @@ use crate::cluster::migration::is_too_old;
 use crate::cluster::store::Store;
 use crate::output::{Caller, Output};
 use crate::ranges::snapshots::IncomingSnapshot;
-use crate::{NodeError, users};
+use crate::{NodeError, level_20};
 
 impl<E: Engine> Node<E> {
     fn admits(&self, peer: NodeId) -> bool {
@@ -48,7 +48,10 @@ impl<E: Engine> Node<E> {
     /// Handles a one-way message. The connection has authenticated `peer`. Invalid messages and messages from non-members are ignored.
     pub fn handle_message(&mut self, now: Now, peer: Identity, method: u32, body: Bytes) -> Result<(), NodeError> {
         let from = peer.node;
-        if !self.admits(from) || self.cluster.rollback.witness.has_refuted(peer) || is_too_old(peer, self.cluster.registry()) {
+        if !self.admits(from)
+            || self.cluster.rollback.witness.has_refuted(peer)
+            || is_too_old(peer, self.cluster.registry())
+        {
             return Ok(());
         }
         match method {
@@ -274,9 +277,7 @@ impl<E: Engine> Node<E> {
         request: RequestId,
         mut execute: Execute,
     ) -> Result<(), NodeError> {
-        if execute.users_version == 0 && !users::names_version(self.cluster.registry().get(from.node)) {
-            execute.users_version = Batch::ANY_USERS;
-        }
+        execute.users_version = level_20::users_version(execute.users_version, self.cluster.registry().get(from.node));
         let range = RangeId(execute.range);
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
         let replica_term = execute.replica_term.map(Term);

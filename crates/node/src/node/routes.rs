@@ -175,7 +175,7 @@ impl<E: Engine> Node<E> {
     /// Passes on the keys that a replica has changed.
     fn tell_changes(&mut self, now: Now, range: RangeId, changes: AppliedChanges) {
         if changes.are_led && !self.ranges.is_everywhere(range) {
-            self.subscribers.publish(range, &changes, self.ranges.get(range), &mut self.outputs);
+            self.subscribers.publish(range, &changes, &mut self.outputs);
         }
         self.gateway.hear_changes(self.streams.take_own(now.mono, range, changes));
     }

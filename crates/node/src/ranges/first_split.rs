@@ -24,10 +24,7 @@ impl<E: Engine> Ranges<E> {
     pub(super) fn freeze_first_split(&mut self) {
         if self.archived_index(USER_RANGE).is_some() {
             let replicas = [USER_RANGE, METADATA_RANGE].into_iter().filter_map(|id| self.get(id));
-            // If the engine fails, the node stops anyway.
-            let has_receipts = dstore_range::may_have_receipts(USER_RANGE, self.engine()).unwrap_or(true);
-            let ranges = replicas
-                .map(|it| (it.id(), it.applied_state(), backup_spans_of(it.id(), it.descriptor(), has_receipts)));
+            let ranges = replicas.map(|it| (it.id(), it.applied_state(), backup_spans_of(it.id(), it.descriptor())));
             let view = self.engine().freeze(Caching::Pass).into();
             self.first_split = Some(FirstSplit { view, ranges: ranges.collect() });
         }

@@ -64,15 +64,6 @@ impl<'a> Offers<'a> {
         self.has_candidates |= has_candidates;
         self.steps.push(steps);
     }
-
-    fn add_told(&mut self, quota: &Quota, reported: &'a ReportedRange) {
-        if reported.report.database_bytes.is_empty() {
-            // A leader below feature level 9 takes a share by its size, and more if an excess remains.
-            self.has_candidates |= reported.report.bytes > 0 && !reported.report.is_exhausted;
-        } else {
-            self.add(quota, &reported.size(), &reported.report.scores);
-        }
-    }
 }
 
 fn scores_for<'a>(quota: &Quota, all: &'a [Scores]) -> Option<&'a Scores> {
@@ -161,7 +152,7 @@ impl<E: Engine> Ranges<E> {
             |reported: &ReportedRange| led.binary_search_by_key(&reported.report.range, |led| led.range.0).is_ok();
         for reported in self.reports().iter().filter(|it| !is_led(it) && self.sizes.has(RangeId(it.report.range))) {
             if reported.is_current && now.mono.since(reported.heard_at) <= age_max {
-                offers.add_told(quota, reported);
+                offers.add(quota, &reported.size(), &reported.report.scores);
             } else {
                 // The range may have shrunk since, so no other range evicts for it.
                 offers.add(quota, &reported.size(), &[]);

@@ -77,7 +77,6 @@ pub(super) fn report_of<E: Engine>(
                 ranges.descriptors().policy.as_ref(),
             )
         }),
-        is_exhausted: scores.iter().any(|scores| scores.is_exhausted),
         keys,
         reads,
         writes,

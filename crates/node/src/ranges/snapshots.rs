@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
 use dstore_range::{
-    LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, is_receipt_span, may_have_receipts, spans_of,
-    to_raft_entry_id,
+    LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, is_receipt_span, spans_of, to_raft_entry_id,
 };
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::tag;
@@ -35,7 +34,7 @@ pub(super) fn produce(
 
     let spans = spans_of(range, shape.as_ref());
     let has_sections = has_sections(&spans, ranges.engine())? && !planted!(ranges, SectionsStayBehind);
-    let has_receipts = may_have_receipts(range, ranges.engine())? && !planted!(ranges, ReceiptsStayBehind);
+    let has_receipts = !planted!(ranges, ReceiptsStayBehind);
     let export = Export::begin(ranges.engine(), id, sent_spans(&spans, has_sections, has_receipts));
     let applied = metadata::applied(export.reader(), range)?;
     let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
@@ -135,7 +134,7 @@ fn has_sections(spans: &Spans, data: &dyn Reader) -> Result<bool, EngineError> {
     Ok(data.scan(&manifests.start..&manifests.end, Direction::Forward)?.entry().is_some())
 }
 
-/// The spans that the chunks name. A node below feature level 13 neither sends nor accepts those of indexes, and one below 18 that of receipts.
+/// The spans that the chunks name. The snapshot's opening says whether those of indexes and of receipts are among them.
 fn sent_spans(spans: &Spans, has_sections: bool, has_receipts: bool) -> Spans {
     let sent = spans.iter().filter(|span| has_sections || !span.start.starts_with(&[tag::INDEX]));
     let sent = sent.filter(|span| has_receipts || !is_receipt_span(span));

@@ -48,10 +48,8 @@ impl Totals {
 
     /// Takes the sizes that the leader of the only range has just told, if this node has none.
     pub(super) fn take_sizes(&mut self, told: &RangeTold) {
-        if self.database_bytes.is_none() && (told.bytes > 0 || !told.database_bytes.is_empty()) {
-            // A leader below feature level 9 tells one size. There is one limit for all then, and any database will do.
-            let sizes = if told.database_bytes.is_empty() { &[told.bytes][..] } else { &told.database_bytes };
-            self.database_bytes = Some(per_database(sizes));
+        if self.database_bytes.is_none() && !told.database_bytes.is_empty() {
+            self.database_bytes = Some(per_database(&told.database_bytes));
             self.bytes = told.bytes;
         }
     }

@@ -163,9 +163,6 @@ fn malformed_requests_and_too_many_archives_are_refused() {
     (0..4).for_each(|number| drop(keep(cluster, &format!("/other{number}"))));
     assert!(ask(cluster, 1, "KV.BACKUP KEEP /fifth 1 5 1").contains("4 archives already"));
     assert!(ask(cluster, 1, "KV.BACKUP LEASE /b").starts_with("*3 $1 1"), "the nodes' own archive finds room");
-
-    let older = &mut start(NodeLimits { level_max: 17, ..limits() }, &[]);
-    assert!(ask(older, 1, "KV.BACKUP KEEP /b 1 5 1").contains("until every node is upgraded"));
 }
 
 #[test]

@@ -218,17 +218,6 @@ fn further_databases_work_like_the_first_sixteen() {
 }
 
 #[test]
-fn further_databases_wait_for_their_feature_level() {
-    let mut driver = Driver::with_limits(NodeLimits { level_max: 19, ..limits() });
-    let client = driver.connect();
-    assert_eq!(driver.settle(client, "CONFIG SET databases 16"), "+OK");
-    for line in ["CONFIG SET databases 17", "KV.USER CONFIG x databases 17"] {
-        assert!(driver.settle(client, line).starts_with("-ERR"), "{line}");
-    }
-    assert_eq!(driver.settle(client, "SELECT 16"), NO_SUCH_DATABASE);
-}
-
-#[test]
 fn a_node_that_has_missed_the_new_number_does_not_refuse_a_further_database() {
     let mut cluster = Cluster::of_three();
     cluster.machine(3).away = true;

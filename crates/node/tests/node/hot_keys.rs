@@ -1,8 +1,5 @@
 //! HOTKEYS. The errors and the shapes of replies are those of Redis 8.8.
 
-use dstore_storage::Engine;
-use dstore_storage::layout::system;
-
 use crate::discovery::{ask, assert_has, start};
 use crate::driver::Driver;
 use crate::driver::cluster::Cluster;
@@ -105,17 +102,4 @@ fn a_node_that_has_restarted_answers_for_the_others() {
     assert_has(&mut cluster, node, "HOTKEYS RESET", "stop tracking first");
     assert_eq!(ask(&mut cluster, node, "HOTKEYS STOP"), "+OK");
     assert_has(&mut cluster, leader, "HOTKEYS GET", "tracking-active :0");
-}
-
-#[test]
-fn it_is_refused_until_every_node_is_upgraded() {
-    let (mut cluster, [_, node, _]) = start();
-    cluster.flush_all(node);
-    let engine = &cluster.machine(node).engine;
-    engine.write(&[dstore_range::level_write_op(system::level_key(), dstore_range::QUOTAS_LEVEL - 1)]).unwrap();
-    engine.flush().unwrap();
-    restart(&mut cluster, node);
-    assert_has(&mut cluster, node, "HOTKEYS START METRICS 1 CPU", "cannot be used yet");
-    assert_has(&mut cluster, node, "HOTKEYS START METRICS 1 CPU", "dstore cluster upgrade --finalize");
-    assert_eq!(ask(&mut cluster, node, "DELEX k"), ":0");
 }

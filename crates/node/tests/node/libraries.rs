@@ -1,8 +1,6 @@
 //! What single client libraries rely on. The requests are those of their sources.
 
 use dstore_node::{NodeLimits, Policy, SessionId};
-use dstore_storage::Engine;
-use dstore_storage::layout::system;
 
 use crate::cut_off::cut_off;
 use crate::discovery::{ask, assert_has, start};
@@ -30,24 +28,6 @@ fn redisson_waits_for_no_more_replicas_than_a_write_has() {
         assert_eq!(reply, format!("*2 :1 :{replicas}"));
         cut_off(&mut cluster, primary % 3 + 1);
         cluster.pass(300);
-    }
-}
-
-#[test]
-fn the_version_is_that_of_redis_8_only_when_its_commands_work() {
-    let (mut cluster, [leader, node, _]) = start();
-    cluster.flush_all(node);
-    let engine = &cluster.machine(node).engine;
-    engine.write(&[dstore_range::level_write_op(system::level_key(), dstore_range::REDIS_8_LEVEL - 1)]).unwrap();
-    engine.flush().unwrap();
-    cluster.restart(node, ["one:1", "two:1", "three:1"][node as usize - 1], node == 1);
-    cluster.back(node);
-    cluster.pass(200);
-    for (node, version, works) in [(node, "7.2.4", false), (leader, "8.8.0", true)] {
-        assert_eq!(ask(&mut cluster, node, "DELEX lock IFEQ token") == ":0", works);
-        for request in ["HELLO", "INFO server", "LOLWUT"] {
-            assert_has(&mut cluster, node, request, version);
-        }
     }
 }
 

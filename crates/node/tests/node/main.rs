@@ -28,6 +28,7 @@ mod long_reads;
 mod long_writes;
 mod lost_ranges;
 mod membership;
+mod migration;
 mod non_members;
 mod notifications;
 mod operations;

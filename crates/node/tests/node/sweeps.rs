@@ -80,13 +80,7 @@ fn keys_that_expire_together_leave_at_a_hundred_thousand_a_second() {
 
 #[test]
 fn members_that_were_removed_in_bulk_are_swept_after_a_restart_unnoticed_by_watch() {
-    // From level 16 on, members share records.
-    sweep_after_a_bulk_removal(15, 1_000);
-    sweep_after_a_bulk_removal(16, 200);
-}
-
-fn sweep_after_a_bulk_removal(level_max: u32, unswept_records_min: usize) {
-    let mut driver = Driver::with_limits(NodeLimits { level_max, ..limits() });
+    let mut driver = Driver::with_limits(limits());
     let client = driver.connect();
     let pairs: String = (0..2_000).map(|number| format!(" {number} member{number}")).collect();
     assert_eq!(driver.run(client, &format!("ZADD z{pairs}")), ":2000");
@@ -94,7 +88,7 @@ fn sweep_after_a_bulk_removal(level_max: u32, unswept_records_min: usize) {
     let mut driver = driver.restart_with(limits());
     let client = driver.connect();
     assert_eq!(driver.run(client, "ZADD z 7 member7"), ":1");
-    assert!(driver.records() > unswept_records_min);
+    assert!(driver.records() > 200);
     driver.run(client, "WATCH z");
     sweep_for_a_while(&mut driver);
     assert!(driver.records() < 20, "{}", driver.records());

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use dstore_node::{
-    Administer, Finalize, HandOver, Join, LEVEL_MAX, SYSTEM_RANGE, USER_RANGE, UpgradeState, UpgradeStatus,
-    decode_level,
+    Administer, Finalize, Join, LEVEL_MAX, SYSTEM_RANGE, USER_RANGE, UpgradeState, UpgradeStatus, decode_level,
 };
 use dstore_storage::Reader;
 use dstore_storage::layout::local;
@@ -13,7 +12,7 @@ use dstore_wire::upgrade::FENCED;
 use crate::discovery::ask;
 use crate::driver::cluster::Cluster;
 
-const OLD: u32 = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
+const OLD: u32 = dstore_node::LEVEL_MIN;
 const FOUNDERS: [(u64, &str); 3] = [(1, "node1:1"), (2, "node2:1"), (3, "node3:1")];
 
 fn start_founder(cluster: &mut Cluster, node: u64, level: u32) {
@@ -33,7 +32,7 @@ fn found(levels: &[u32]) -> Cluster {
 }
 
 /// Restarts nodes with a program of this level.
-fn run_at_once(cluster: &mut Cluster, nodes: &[u64], level: u32) {
+pub(crate) fn run_at_once(cluster: &mut Cluster, nodes: &[u64], level: u32) {
     cluster.limits.level_max = level;
     for &node in nodes {
         cluster.flush_all(node);
@@ -60,13 +59,13 @@ fn follower(cluster: &Cluster) -> u64 {
     cluster.leader(SYSTEM_RANGE).unwrap() % 3 + 1
 }
 
-fn status(cluster: &Cluster, node: u64) -> UpgradeStatus {
+pub(crate) fn status(cluster: &Cluster, node: u64) -> UpgradeStatus {
     cluster.machines[&node].node.status().unwrap().upgrade
 }
 
 /// Lets three seconds pass, and checks the level of the cluster and of the user range at each node that runs.
 #[track_caller]
-fn assert_level(cluster: &mut Cluster, level: u32) {
+pub(crate) fn assert_level(cluster: &mut Cluster, level: u32) {
     cluster.pass(300);
     for (node, machine) in cluster.machines.iter().filter(|(_, machine)| !machine.away) {
         machine.node.write_back_all().unwrap();
@@ -80,7 +79,7 @@ fn finalization() -> Administer {
 }
 
 /// Returns the error.
-fn set_delay(cluster: &mut Cluster, delay_ms: Option<u64>) -> String {
+pub(crate) fn set_delay(cluster: &mut Cluster, delay_ms: Option<u64>) -> String {
     let finalize = Some(Finalize { is_immediate: false, delay_ms, id: cluster.now.wall_us });
     cluster.have(&Administer { finalize, ..Administer::default() }).error
 }
@@ -190,29 +189,6 @@ fn a_new_cluster_has_the_lowest_level_of_its_founders() {
 }
 
 #[test]
-fn a_new_cluster_holds_commands_back_until_it_knows_its_level() {
-    for (request, reply) in [
-        ("ARSET a 0 x", ":1"),
-        ("KV.ONCE id BF.ADD f x", ":1"),
-        ("CONFIG SET databases 64", "+OK"),
-        ("CONFIG SET ts-duplicate-policy last", "+OK"),
-    ] {
-        for node in [1, 2] {
-            let mut cluster = found(&[LEVEL_MAX; 2]);
-            let session = cluster.connect(node);
-            cluster.send(node, session, request);
-            cluster.pass(5);
-            assert!(cluster.take_replies(node).is_empty(), "{request}");
-            start_founder(&mut cluster, 3, LEVEL_MAX);
-            cluster.pass(300);
-            assert_eq!(cluster.take_replies(node), [reply], "{request}");
-        }
-    }
-    let reply = ask(&mut found(&[LEVEL_MAX; 2]), 1, "ARSET a 0 x");
-    assert!(reply.contains("cannot be used yet"), "a founder stays away: {reply}");
-}
-
-#[test]
 fn a_founding_that_an_old_leader_has_completed_finalizes_no_later_upgrade() {
     let mut cluster = found(&[LEVEL_MAX; 2]);
     run_at_once(&mut cluster, &[1, 2], OLD);
@@ -236,31 +212,4 @@ fn a_single_node_with_all_data_in_its_log_is_not_taken_for_a_new_one() {
     assert_level(&mut cluster, OLD);
     assert_eq!(cluster.have(&finalization()).error, "");
     assert_level(&mut cluster, LEVEL_MAX);
-}
-
-#[test]
-fn a_transaction_with_a_command_beyond_the_level_changes_nothing() {
-    let mut cluster = open_upgrade();
-    // The gateway does not look into a script, so only the leader refuses this command.
-    let reply = ask(&mut cluster, 1, "MULTI|SET a 1|EVAL redis.call('bf.add','z','item') 0|SET b 1|EXEC");
-    assert!(reply.starts_with("-EXECABORT") && reply.contains("cannot be used yet"), "{reply}");
-    assert_eq!(ask(&mut cluster, 1, "EXISTS a b z"), ":0");
-}
-
-#[test]
-fn a_former_leader_coordinates_the_commands_of_a_later_level() {
-    let mut cluster = open_upgrade();
-    assert_eq!(cluster.split("m").error, "");
-    for to in [1, 2, 3] {
-        let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
-        for from in (1..=3).filter(|from| *from != to) {
-            cluster.administer(from, &hand_over);
-        }
-        cluster.pass(150);
-    }
-    assert_eq!(cluster.have(&finalization()).error, "");
-    assert_level(&mut cluster, LEVEL_MAX);
-    for node in 1..=3 {
-        assert_eq!(ask(&mut cluster, node, &format!("MULTI|INCR a|BF.ADD z {node}|EXEC")), format!("*2 :{node} :1"));
-    }
 }

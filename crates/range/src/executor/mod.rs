@@ -120,18 +120,6 @@ impl Executor {
         self.level = level;
     }
 
-    pub(crate) fn supports_forwarding(&self) -> bool {
-        self.level >= level::FORWARDED_REQUESTS_LEVEL
-    }
-
-    pub(crate) fn has_logged_receipt_level(&self) -> bool {
-        level::features_at_level(self.level).has_receipts
-    }
-
-    pub(crate) fn supports_stored_search_indexes(&self) -> bool {
-        self.level >= level::STORED_SEARCH_INDEXES_LEVEL
-    }
-
     pub(crate) fn node_resources(&self) -> &NodeResources {
         &self.pool
     }

@@ -27,9 +27,8 @@ pub fn metadata_span() -> Range<Bytes> {
 
 /// Returns the spans of engine keys that a backup copies from a user data range. The spans exclude change feeds, search index data, and the
 /// records about replicas, nodes and connections. After a merge, they include the part of the expiry index that is still stored under the
-/// absorbed range's id. Older programs cannot read a backup with the span of receipts, so a range with a shape lists it only if it
-/// [may have some](super::level::may_have_receipts).
-pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>, has_receipts: bool) -> Spans {
+/// absorbed range's id.
+pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let level = local::level_key(range);
@@ -38,7 +37,7 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>, has_rece
     match shape {
         Some(shape) => {
             spans.push(shape.span.clone());
-            if has_receipts && key::is_users(&shape.span.start) {
+            if key::is_users(&shape.span.start) {
                 spans.push(receipt::span(&shape.span.start..&shape.span.end));
             }
         }

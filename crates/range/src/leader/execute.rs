@@ -98,10 +98,9 @@ impl Leader {
                 self.proposals.answer_when_applied(PendingResult { begun, task, done }, context)
             }
             BatchOutcome::Refused(reason) => context.scheduler.refuse(task, reason),
-            BatchOutcome::ToCoordinator if context.executor.supports_forwarding() => {
+            BatchOutcome::ToCoordinator => {
                 self.forwarded_requests.forward_to_coordinator(context.now, task, context.scheduler)
             }
-            BatchOutcome::ToCoordinator => context.scheduler.refuse(task, Refused::Unbatched),
             BatchOutcome::Redirect(hint) => context.scheduler.refuse_with_hint(task, Refused::Contended, hint),
             BatchOutcome::BlockedOnKeys(on_timeout) => {
                 waking::block_client(task, on_timeout, &mut self.proposals, &mut self.concurrency, context)
@@ -157,11 +156,7 @@ impl Leader {
     ) -> Option<BatchOutcome> {
         if record.is_some_and(|record| record.covers_sequence_number(task.batch().first)) {
             return None;
-        } else if self.forwarded_requests.should_join_cross_range_batch(
-            &task.request,
-            context.executor.supports_forwarding(),
-            &self.concurrency,
-        ) {
+        } else if self.forwarded_requests.should_join_cross_range_batch(&task.request, &self.concurrency) {
             return Some(BatchOutcome::ToCoordinator);
         }
         let (key, home) = forwarded_requests::find_key_with_forwarded_waiter(

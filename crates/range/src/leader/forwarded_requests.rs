@@ -103,21 +103,12 @@ impl ForwardedRequests {
 
     /// Whether the leader should forward a request to the transaction coordinator, which runs it together with other requests for the same
     /// keys. Otherwise the request runs in this range, or waits here for locks.
-    pub(super) fn should_join_cross_range_batch(
-        &self,
-        request: &Request,
-        supports_forwarding: bool,
-        concurrency: &ConcurrencyManager,
-    ) -> bool {
+    pub(super) fn should_join_cross_range_batch(&self, request: &Request, concurrency: &ConcurrencyManager) -> bool {
         request.routing == Routing::ToHome
-            || self
-                .joinable_batch
-                .filter(|_| supports_forwarding)
-                .and_then(|owner| concurrency.locks_of(owner))
-                .is_some_and(|locks| {
-                    let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
-                    commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
-                })
+            || self.joinable_batch.and_then(|owner| concurrency.locks_of(owner)).is_some_and(|locks| {
+                let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
+                commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
+            })
     }
 
     /// Forwards a client's commands to this node's transaction coordinator, stopping before the first one that cannot share a cross-range

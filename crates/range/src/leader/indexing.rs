@@ -218,11 +218,7 @@ impl Leader {
         let waits = indexing.job.is_some()
             || context.now.mono < indexing.polls_at
             || state.applied().position.index < indexing.logged;
-        if waits
-            || !serves
-            || !may_hold_documents(context.replica)
-            || !context.executor.supports_stored_search_indexes()
-        {
+        if waits || !serves || !may_hold_documents(context.replica) {
             return;
         }
         // A new leader may not know the key of a running split yet. It must keep the index data that was built for that split.

@@ -16,7 +16,6 @@ use dstore_wire::planted;
 use super::proposals::Proposals;
 use crate::context::Context;
 use crate::executor::prefetch::PrefetchState;
-use crate::format::level;
 use crate::job::{JobOutput, Token};
 use crate::replica::Replica;
 
@@ -98,8 +97,8 @@ impl ReceiptSweeper {
     /// Creates the sweeper of a new leader, all of whose entries are applied.
     pub(super) fn new(replica: &Replica<impl Engine>) -> Result<ReceiptSweeper, EngineError> {
         let (engine, index) = (replica.state().engine(), receipt::index_span(replica.id()));
-        let may_have_receipts = level::may_have_receipts(replica.id(), engine)?
-            && !engine.try_scan(&index.start..&index.end, Direction::Forward).is_ok_and(|it| it.entry().is_none());
+        let may_have_receipts =
+            !engine.try_scan(&index.start..&index.end, Direction::Forward).is_ok_and(|it| it.entry().is_none());
         let inherited =
             if may_have_receipts { InheritedCount::Due(engine.freeze(Caching::Pass)) } else { InheritedCount::Done };
         Ok(ReceiptSweeper { inherited, ..ReceiptSweeper::default() })

@@ -11,11 +11,10 @@
 use bytes::Bytes;
 use dstore_kv::ViewError;
 use dstore_raft::NodeId;
-use dstore_storage::layout::{Stamp, receipt};
+use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::{
-    Action, Answer, Followers, Id, Part, Participant, Record, Refusal, RefusalReason, Step, Subject, Verdict, Versions,
-    WireKeys,
+    Action, Answer, Id, Part, Participant, Record, Refusal, RefusalReason, Step, Subject, Verdict, Versions, WireKeys,
 };
 use dstore_transaction::{KeySet, Locks};
 use prost::Message as _;
@@ -69,11 +68,6 @@ fn author_of(subject: Subject) -> ChangeAuthor {
     subject.origin().map_or(ChangeAuthor::Batch(subject.id), ChangeAuthor::Client)
 }
 
-fn follower_progress(replica: &Replica<impl Engine>) -> Followers {
-    let matched = replica.raft().status().peers.iter().map(|peer| peer.matched.0).collect();
-    Followers { last: replica.raft().last().index.0, matched }
-}
-
 impl Leader {
     /// Handles a message of a cross-range transaction, such as a Prepare. This leader must be ready to execute commands, and the key space
     /// must be split into ranges.
@@ -114,7 +108,6 @@ impl Leader {
                 concurrency.keep_wait_queue_priority(now.mono, subject, KeySet::from(&*keys));
                 Response::Nothing
             }
-            Action::Followers(()) => Response::Now(Verdict::Followers(follower_progress(context.replica))),
             Action::Lock(request) if concurrency.can_accept_lock_request(id) => {
                 self.handle_lock_request(subject, &request, context)
             }
@@ -321,13 +314,7 @@ fn refuse_changes(part: &Part, proposals: &Proposals, executor: &Executor) -> Op
     {
         return Some(Response::Now(RefusalReason::OverQuota(quota_state).into()));
     }
-    if versions::has_stale_versions(part, proposals) {
-        return Some(Response::Now(RefusalReason::Overtaken(()).into()));
-    }
-    // The coordinator's node may learn of an upgrade before this range has logged the level that its receipts need.
-    let lacks_level =
-        !executor.has_logged_receipt_level() && part.changes.iter().any(|it| receipt::name_of(&it.key).is_some());
-    lacks_level.then_some(CONFLICT_RESPONSE)
+    versions::has_stale_versions(part, proposals).then(|| Response::Now(RefusalReason::Overtaken(()).into()))
 }
 
 /// Builds the record that a range stores for a prepared transaction. It omits what was needed only to accept the Prepare, such as the

@@ -38,10 +38,7 @@ pub enum RangeCommand {
     FollowLevel(u32),
     /// Leader: start a consistency check if one is due, store the set of diverged replicas, and delete outdated deduplication records. The
     /// replica gets this command once a second.
-    Maintain {
-        /// The cluster's feature level: the number that decides which features its nodes may use.
-        level: u32,
-    },
+    Maintain,
     /// Leader: advance the range's clock beyond this timestamp. It enters a later era only once no expired key can come back.
     AdvanceClock(Stamp),
     /// Leader: start a consistency check of the replicas, unless one is running.
@@ -153,8 +150,8 @@ impl<E: Engine> Range<E> {
             C::RecordRemoval(node) => self.record_node_removal(now, node)?,
             C::ForgetNode(node) => self.delete_node_dedup_records(now, node)?,
             C::FollowLevel(level) => self.raise_feature_level(now, level)?,
-            C::Maintain { level } => {
-                self.store_suspect_replicas(now, level)?;
+            C::Maintain => {
+                self.store_suspect_replicas(now)?;
                 self.poll_consistency_check(now)?;
                 self.delete_stale_dedup_records(now)?;
             }

@@ -373,17 +373,13 @@ impl<E: Engine> Range<E> {
         Ok(suspects)
     }
 
-    /// On the leader: stores which replicas have failed a consistency check, if that set has changed. Does nothing until all nodes are
-    /// upgraded to a release that supports this record.
+    /// On the leader: stores which replicas have failed a consistency check, if that set has changed.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn store_suspect_replicas(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
-        if cluster_level < level::SUSPECT_REPLICAS_LEVEL
-            || self.consistency_check().is_none()
-            || self.serving_term().is_none()
-        {
+    pub(super) fn store_suspect_replicas(&mut self, now: Now) -> Result<(), NodeError> {
+        if self.consistency_check().is_none() || self.serving_term().is_none() {
             return Ok(());
         }
         let suspects = self.suspect_replicas()?;

@@ -62,10 +62,9 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// Whether any client is blocked on a key of this range. Returns `None` if this node is not the range's serving leader, or if the
-    /// cluster does not yet support sending conflicting cross-range requests to one leader.
+    /// Whether any client is blocked on a key of this range. Returns `None` if this node is not the range's serving leader.
     pub fn has_blocked_clients(&self) -> Option<bool> {
-        Some(self.serving_leader().filter(|_| self.executor.supports_forwarding())?.has_blocked_clients())
+        Some(self.serving_leader()?.has_blocked_clients())
     }
 
     /// On the leader: returns the clients that are blocked on `data_key`. The callback `forwarded` looks up a client whose command was

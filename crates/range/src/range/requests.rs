@@ -24,7 +24,6 @@ use crate::error::NodeError;
 use crate::eval::Attempt;
 use crate::eval::decided::DecidedTransactions;
 use crate::executor::{Executor, prefetch, searches};
-use crate::format::level::RECEIPTS_LEVEL;
 use crate::job::{FinishedJob, JobOutput, PrefetchedReply, Token};
 use crate::leader::Leader;
 use crate::leader::gateways::delete_client_dedup_records;
@@ -54,11 +53,6 @@ impl<E: Engine> Range<E> {
         self.executor.record_batch_accesses(now, task.batch(), &self.replica);
         self.executor.sample_pipeline_bounds(now, &task.request);
         if !task.batch().only_reads() || task.request.routing == Routing::ToHome {
-            // A gateway sends KV.ONCE only at its feature level, of which this node may hear a moment later.
-            if !self.executor.has_logged_receipt_level() && task.batch().items.iter().any(|it| it.work.once().is_some())
-            {
-                self.raise_feature_level(now, RECEIPTS_LEVEL)?;
-            }
             self.write(now, task, None)
         } else if self.has_valid_lease(now) || self.replica.is_confirmed_by(task.origin().node, replica_term) {
             self.read(now, task, None)

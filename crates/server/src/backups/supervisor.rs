@@ -21,7 +21,7 @@ const LEASE_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// A holder that cannot reach the place for this long lets another node try, since the fault may be in its own network.
 const STORE_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Refusals are not logged for this time after the start, since a new cluster has yet to reach its feature level.
+/// Refusals are not logged for this time after the start, since the cluster may have no leader yet.
 const QUIET_START: Duration = Duration::from_secs(5);
 /// The interval at which an eligible node checks that it still is.
 const ELIGIBILITY_INTERVAL: Duration = Duration::from_secs(30);

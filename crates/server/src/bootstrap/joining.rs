@@ -121,8 +121,6 @@ pub fn join(
     tracing::info!("joined cluster {} as node {}, beside {others} others", plan.cluster, node_text(node));
     dir.set_identity(Identity { node, membership: Membership::Joined(plan.clone()) })?;
     let (dir, bootstrapped) = start_joined(dir, plan, config)?;
-    // Clusters of older versions have no pass.
-    let pass = if pass.is_empty() { bootstrapped.pass.clone() } else { pass };
     Ok((dir, Bootstrapped { pass, ..bootstrapped }))
 }
 

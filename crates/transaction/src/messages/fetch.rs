@@ -7,7 +7,7 @@ use dstore_storage::layout::{key, tag};
 
 use super::{Id, Subject};
 
-/// From feature level 13 on: a key with this prefix is an encoded [`ShardRequest`](dstore_kv::ShardRequest), and its value is the answer. No record has such a key.
+/// A key with this prefix is an encoded [`ShardRequest`](dstore_kv::ShardRequest), and its value is the answer. No record has such a key.
 pub const SHARD_REQUEST_PREFIX: [u8; 2] = [tag::INDEX, 0xFF];
 
 /// Asks the leader of a range for records. Answer: a [`Page`].
@@ -43,13 +43,13 @@ pub struct Fetch {
     /// Whether the page may show the changes of parts that are committed, but not finished. One from a pinned state never does.
     #[prost(bool, tag = "12")]
     pub is_for_batch: bool,
-    /// For each key, whether a [`Stub`] is enough. An older leader ignores this, and sends whole records.
+    /// For each key, whether a [`Stub`] is enough.
     #[prost(bool, repeated, tag = "13")]
     pub takes_stubs: Vec<bool>,
     /// Whether the evaluation runs a script, which often reads a key after it has tested for it. Short values of single keys then come anyway.
     #[prost(bool, tag = "14")]
     pub is_for_script: bool,
-    /// From feature level 13 on: the number of another evaluation of the same node, whose pin the fetch reads.
+    /// The number of another evaluation of the same node, whose pin the fetch reads.
     #[prost(uint64, optional, tag = "15")]
     pub pinned_by: Option<u64>,
 }
@@ -73,7 +73,7 @@ pub enum Purpose {
     /// It is the point of a backup.
     #[prost(message, tag = "11")]
     Point(()),
-    /// From feature level 13 on: it freezes or reads a shared snapshot of searches.
+    /// It freezes or reads a shared snapshot of searches.
     #[prost(message, tag = "16")]
     SharedSnapshot(()),
 }

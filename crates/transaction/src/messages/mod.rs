@@ -42,7 +42,7 @@ pub struct Envelope {
     pub pauses: Vec<Pause>,
 }
 
-/// From feature level 13 on: asks when searches may next pause the writers of an index. Answer: Yes, at that time.
+/// Asks when searches may next pause the writers of an index. Answer: Yes, at that time.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Pause {
     /// That of the answer.
@@ -70,7 +70,7 @@ pub struct Step {
     #[prost(uint64, optional, tag = "7")]
     pub replica_term: Option<u64>,
     /// What to do; none if this version does not know it.
-    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34, 35, 36, 37")]
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 35, 36, 37")]
     pub action: Option<Action>,
 }
 
@@ -119,9 +119,6 @@ pub enum Action {
     /// Keep a woken client's turn at these keys: only unreplicated locks may pass it. It is renewed and released like a lock. No answer.
     #[prost(message, tag = "33")]
     KeepTurn(Box<WireKeys>),
-    /// Only from older releases: tell how far the followers are. Answer: Followers.
-    #[prost(message, tag = "34")]
-    Followers(()),
     /// Evaluate commands that only read, and confirm that their keys are unchanged. Answer: Replies.
     #[prost(message, tag = "35")]
     Read(Reads),
@@ -140,7 +137,7 @@ pub struct Answer {
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
     /// None if this version does not know it.
-    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33, 34, 35, 36")]
+    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 34, 35, 36")]
     pub verdict: Option<Verdict>,
     /// The leader has applied the entries up to this stamp.
     #[prost(uint64, tag = "2")]
@@ -177,9 +174,6 @@ pub enum Verdict {
     /// So many portions of the unreplicated lock are committed.
     #[prost(uint64, tag = "32")]
     Staged(u64),
-    /// The state of the range's replication.
-    #[prost(message, tag = "33")]
-    Followers(Followers),
     /// What became of each command.
     #[prost(message, tag = "34")]
     Replies(Replies),
@@ -248,13 +242,13 @@ pub struct Part {
     /// With `served`: that home.
     #[prost(uint64, optional, tag = "22")]
     pub home: Option<u64>,
-    /// From feature level 11 on: whether its coordinator may revoke it.
+    /// Whether its coordinator may revoke it.
     #[prost(bool, tag = "23")]
     pub is_revocable: bool,
     /// Whether the part's evaluation has served a blocked client.
     #[prost(bool, tag = "24")]
     pub has_woken: bool,
-    /// In a change of the metadata: the locks that stay after Prepare, which needs all keys. Older releases ignore it, and keep all keys locked.
+    /// In a change of the metadata: the locks that stay after Prepare, which needs all keys.
     #[prost(message, optional, boxed, tag = "25")]
     pub held: Option<Box<WireLocks>>,
     /// The scripts, functions and indexes that the evaluation has used. Without it, the part conflicts with any prepared change of the metadata.
@@ -262,7 +256,7 @@ pub struct Part {
     pub used_code: Option<WireKeys>,
 }
 
-/// Asks for an unreplicated lock. To a node below feature level 10 it looks like [`WireLocks`].
+/// Asks for an unreplicated lock.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LockRequest {
     /// The keys that are read.
@@ -277,10 +271,10 @@ pub struct LockRequest {
     /// Whether this range is the home of the batch, and writes of these keys should join the next one.
     #[prost(bool, tag = "4")]
     pub invites: bool,
-    /// From feature level 11 on: whether it takes the single keys that are free, and waits for no others.
+    /// Whether it takes the single keys that are free, and waits for no others.
     #[prost(bool, tag = "5")]
     pub is_reservation: bool,
-    /// From feature level 13 on: whether all ranges are asked at once. Then a lock that may be in a circle of waits gets Waiting at once.
+    /// Whether all ranges are asked at once. Then a lock that may be in a circle of waits gets Waiting at once.
     #[prost(bool, tag = "6")]
     pub is_parallel: bool,
 }
@@ -303,17 +297,6 @@ pub struct Portion {
     /// The records.
     #[prost(message, repeated, tag = "5")]
     pub changes: Vec<WireChange>,
-}
-
-/// How far the followers of a range are.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Followers {
-    /// The last entry of the leader's log.
-    #[prost(uint64, tag = "1")]
-    pub last: u64,
-    /// The last durable entry of each other member.
-    #[prost(uint64, repeated, tag = "2")]
-    pub matched: Vec<u64>,
 }
 
 /// What an evaluation has assumed besides the values of its keys.
@@ -389,7 +372,7 @@ pub struct Wait {
     /// For XREADGROUP CLAIM: it gets a turn after this time, also without a write.
     #[prost(uint32, optional, tag = "5")]
     pub claim_interval_ms: Option<u32>,
-    /// From feature level 10 on: the wait has no evaluation. The leader queues it, and then looks whether its keys have data.
+    /// The wait has no evaluation. The leader queues it, and then looks whether its keys have data.
     #[prost(bool, tag = "6")]
     pub is_unchecked: bool,
     /// If it waits as a forwarded request: its home. Writes of its keys are cheaper there.
@@ -502,7 +485,7 @@ pub struct InDoubt {
 /// Which commands a range refuses for lack of space.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct QuotaState {
-    /// Some database is full. From a node below feature level 9, it means all of them.
+    /// Some database is full.
     #[prost(bool, tag = "1")]
     pub is_full: bool,
     /// See [`Growth::why`].

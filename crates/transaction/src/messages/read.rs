@@ -1,4 +1,4 @@
-//! The messages with which reads travel to their leaders as commands. From feature level 10 on.
+//! The messages with which reads travel to their leaders as commands.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ pub struct Reads {
     /// Each is answered or refused by itself.
     #[prost(message, repeated, tag = "2")]
     pub commands: Vec<Read>,
-    /// From feature level 18 on, the keys of GET and MGET travel here instead of in commands.
+    /// The keys of GET and MGET travel here instead of in commands.
     #[prost(message, optional, boxed, tag = "3")]
     pub strings: Option<Box<StringKeys>>,
 }

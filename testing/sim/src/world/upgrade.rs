@@ -1,4 +1,4 @@
-//! A rolling upgrade under faults. The nodes begin at an older feature level, so later writes meet data in the older formats.
+//! A rolling upgrade under faults. The nodes begin at the feature level of the last release.
 
 use dstore_node::Administer;
 use dstore_wire::upgrade::Finalize;

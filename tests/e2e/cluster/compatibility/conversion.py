@@ -49,10 +49,7 @@ def check(program: Program, release: Path) -> None:
     expected = {key: members(client, key, kind) for key, kind in kinds.items()}
     sizes = {key: client("MEMORY USAGE", key) for key in kinds}
 
-    until("the level is 14", lambda: "raft_feature_level:14\r" in client("INFO raft"))
-    check_searches(client, "before the finalization")
-    program.run(f"cluster upgrade --finalize --connect {node.address()}")
-    check_searches(client, "right after the finalization")
+    check_searches(client, "right after the migration")
     for key, kind in kinds.items():
         for line in COMMANDS[kind][1:] * ROUNDS:
             assert client(line.format(key)) == 1, line

@@ -2,11 +2,10 @@
 
 import http.client
 import json
-import tomllib
 from pathlib import Path
 
 import stored
-from nodes import PATIENCE, Cluster, Process, Program, until
+from nodes import LEVEL_MIN, PATIENCE, Cluster, Process, Program, level_of, until
 
 REMEDY = "dstore cluster upgrade --finalize"
 
@@ -15,12 +14,6 @@ def page(address: str, path: str) -> str:
     connection = http.client.HTTPConnection(address, timeout=PATIENCE)
     connection.request("GET", path)
     return connection.getresponse().read().decode()
-
-
-def level_of(directory: str) -> int:
-    """The feature level that a program needs for a directory. Programs at level 14 open only format 2."""
-    identity = tomllib.loads(Path(directory, "IDENTITY").read_text())
-    return 14 if identity["format"] == 2 else identity["level"]
 
 
 def restored_level(program: Program, connect: str, name: str) -> int:
@@ -43,8 +36,7 @@ def check(program: Program, release: Path) -> None:
     def state() -> dict:
         return json.loads(program.run(f"cluster upgrade --json {connect}"))
 
-    # Up to 14, the level rises by itself.
-    until("the level is 14", lambda: state()["feature_level"] == 14)
+    until("the cluster has migrated", lambda: state()["feature_level"] == LEVEL_MIN)
     assert cluster.status()["upgrade"]["state"] == "open"
     assert all(REMEDY in program.run(f"cluster {name} {connect}") for name in ("status", "upgrade"))
     until("the metric says so", lambda: "dstore_upgrade_open 1" in page(cluster.admin(0), "/metrics"))
@@ -53,7 +45,7 @@ def check(program: Program, release: Path) -> None:
     until("the delay is set", lambda: (state()["finalizes_in_seconds"] or 0) > 6 * 86_400)
     program.run(f"cluster upgrade --keep-open {cluster.access}")
     until("the delay is withdrawn", lambda: state()["finalizes_in_seconds"] is None)
-    assert {restored_level(program, connect, "open"), *map(level_of, stored.NODES)} == {14}
+    assert {restored_level(program, connect, "open"), *map(level_of, stored.NODES)} == {LEVEL_MIN}
 
     # The level waits for a node that cannot replace its identity.
     obstacle = Path("node1/IDENTITY.new")
@@ -61,7 +53,7 @@ def check(program: Program, release: Path) -> None:
     finalizer = Process(program, "finalizer", f"cluster upgrade --finalize {connect}")
     cluster.nodes[1].wait_for("cannot record feature level")
     waiting = state()
-    assert (waiting["state"], waiting["feature_level"]) == ("finalizing", 14), waiting
+    assert (waiting["state"], waiting["feature_level"]) == ("finalizing", LEVEL_MIN), waiting
     obstacle.rmdir()
     assert finalizer.child.wait(PATIENCE) == 0, finalizer.output.read_text()
     newest = waiting["feature_level_max"]

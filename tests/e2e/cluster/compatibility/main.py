@@ -7,6 +7,7 @@ from pathlib import Path
 import conversion
 import finalization
 import interface
+import migration
 import sharded
 import stored
 from nodes import Program
@@ -27,6 +28,8 @@ STEPS = {
     **{name: [check] for name, check in CHECKS.items()},
     "sharding": [stored.check_sharding],
     "finalization": [finalization.check],
+    "migration": [migration.check_node, migration.check_cluster],
+    "migration-and-back": [migration.check_last_release],
     "receipts": [stored.check_receipts],
     "conversion": [conversion.check],
     "docs": [docs.check],

@@ -6,12 +6,15 @@ import os
 import socket
 import subprocess
 import time
+import tomllib
 from pathlib import Path
 
 # Seconds after which something that hangs fails the check.
 PATIENCE = 90
 SMALL = "--value-bytes-max 1MiB --log-segment-bytes 10MiB --memory-bytes-max 64MiB --ballast-bytes 0"
 SECRET = "--cluster-secret-file secret"
+# Older data needs a migration.
+LEVEL_MIN = 20
 
 
 def until(what, look):
@@ -20,6 +23,11 @@ def until(what, look):
         assert time.monotonic() < deadline, f"waited in vain until {what}"
         time.sleep(0.05)
     return found
+
+
+def level_of(directory):
+    """The feature level that a program needs for a data directory; 0 if it names none."""
+    return tomllib.loads(Path(directory, "IDENTITY").read_text()).get("level", 0)
 
 
 class Client:
@@ -151,6 +159,11 @@ class Cluster:
         return f"{self.host}:{13_420 + node}"
 
     def node(self, node, entry):
+        """Starts a node, and lets it migrate if its data needs that."""
+        is_old = Path(f"node{node}/IDENTITY").exists() and level_of(f"node{node}") < LEVEL_MIN
+        return self.node_with(node, f"{entry} --migrate" if is_old else entry)
+
+    def node_with(self, node, entry):
         listen = (
             f"--listen {self.host}:{13_430 + node} --peer-listen {self.peer(node)} --admin-listen {self.admin(node)}"
         )

@@ -241,14 +241,8 @@ def check_sharding(program, release):
     node = cluster.followers()[0]
     connect = f"--connect {node.address()}"
     connect_when_swept(node)
-
-    def asks_for_consent():
-        refused = program.attempt(f"cluster split logged:m {connect}")
-        assert refused.returncode == 1, refused
-        return "enable-sharding" in refused.stderr
-
-    # The cluster's feature level rises a moment after the start.
-    until("all nodes run this version", asks_for_consent)
+    refused = program.attempt(f"cluster split logged:m {connect}")
+    assert refused.returncode == 1 and "enable-sharding" in refused.stderr, refused
     consent = program.attempt(f"cluster enable-sharding {connect}").stdout
     assert "unique only within a range" in consent, consent
     cuts = ["flushed:l", "logged:", "logged:m"]

@@ -321,9 +321,6 @@ impl AdminClient {
             }
             Ok(())
         })?;
-        if answer.policy.is_some() {
-            bail!("a node runs an older version, which cannot switch sites: upgrade all nodes");
-        }
         success_message_or_error(&answer)
     }
 
@@ -564,9 +561,9 @@ fn is_waiting_for_leader(answer: &Administered) -> bool {
     answer.check == 0 && !answer.done.is_empty()
 }
 
-/// Whether a consistency check has skipped unreachable replicas. Older releases report that only in the message text.
+/// Whether a consistency check has skipped unreachable replicas.
 fn has_skipped_replicas(answer: &Administered) -> bool {
-    answer.replicas_missing.map_or_else(|| answer.done.contains("did not answer"), |missing| missing > 0)
+    answer.replicas_missing.is_some_and(|missing| missing > 0)
 }
 
 /// Wraps a progress callback so that it gets each distinct line once. A restarted consistency check repeats its lines.
@@ -582,17 +579,6 @@ fn deduplicate_lines(mut report: impl FnMut(&str)) -> impl FnMut(&str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_text_of_an_older_node_is_searched_for_missing_replicas() {
-        let lacks = |replicas_missing: Option<u64>, text: &str| {
-            has_skipped_replicas(&Administered { replicas_missing, done: text.to_owned(), ..Administered::default() })
-        };
-        assert!(lacks(Some(1), "node 3 is silent"));
-        assert!(!lacks(Some(0), "node 3 did not answer at first"));
-        assert!(lacks(None, "node 3 did not answer"));
-        assert!(!lacks(None, "node 3 has 7 records"));
-    }
 
     #[test]
     fn a_line_of_progress_is_told_once() {

@@ -15,9 +15,7 @@ use bytes::Bytes;
 use dstore_backup::{Manifest, RangeBackup, Store, try_map_in_parallel};
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_node::offline::NewRange;
-use dstore_node::{
-    Entry, LEVEL_MAX, LocalDescriptor, SplitMergePhase, USER_RANGE, decode_level,
-};
+use dstore_node::{Entry, LEVEL_MAX, LocalDescriptor, SplitMergePhase, USER_RANGE, decode_level};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local, receipt, tag};
 use dstore_storage::snapshot::Spans;

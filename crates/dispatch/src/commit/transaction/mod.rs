@@ -517,7 +517,7 @@ impl Transaction {
             (Verdict::No(refusal), _) => self.report_aborted_attempt(refusal, context),
             (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(StallCause::Range(range))),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
-            (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
+            (Verdict::Staged(_) | Verdict::Replies(_), _) => {}
             (Verdict::Confirmed(()) | Verdict::Reserved(_), _) => {}
         }
     }

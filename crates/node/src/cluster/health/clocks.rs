@@ -89,7 +89,7 @@ impl Clocks {
         })
     }
 
-    /// Takes in the date fields of a node's report; older versions send none. True if the node should get a report at
+    /// Takes in the date fields of a node's report. True if the node should get a report at
     /// once: one of the two has just started, and an offset is known only after each has heard the other.
     pub(super) fn handle_report(&mut self, now: Now, from: NodeId, report: &Report) -> bool {
         let Report { date_ms, sent_ms, heard_ms, .. } = *report;

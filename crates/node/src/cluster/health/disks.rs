@@ -232,7 +232,7 @@ impl Disks {
             // While writes wait for this disk, a peer that has acknowledged more than this disk has a working one.
             let moves = !stalled || status.durable == status.last.index || peer.matched > status.durable;
             let has_log = peer.matched >= status.commit || status.last.index.0 - peer.matched.0 <= LACKING_MAX;
-            // An older version may not report. That is good enough to escape a stall.
+            // A peer may have sent no report lately. That is good enough to escape a stall.
             let is_healthy =
                 self.peer(now, peer.id).map_or(stalled, |disk| !disk.stalled && disk.space == Space::Ample);
             peer.is_voter && moves && has_log && is_healthy && eligible(peer)

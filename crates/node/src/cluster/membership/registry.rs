@@ -123,11 +123,6 @@ impl Registry {
         self.nodes.get(&node).is_some_and(|record| record.is_lost)
     }
 
-    /// Whether all members have reported at least this feature level.
-    pub(crate) fn all_support(&self, level: u32) -> bool {
-        self.members().all(|record| record.level >= level)
-    }
-
     /// All nodes, including removed ones.
     pub(crate) fn all(&self) -> impl Iterator<Item = &NodeRecord> {
         self.nodes.values()

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{RANGE_FAULT_ISOLATION_LEVEL, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::RangeId;
 use dstore_wire::Now;
 use dstore_wire::operations::{Inspect, Recover, Revival};
@@ -119,10 +119,6 @@ impl Controller {
 
     /// The nodes that a request may mean.
     fn find_named(&self, wanted: &Recover) -> Result<NamedNodes, Failure> {
-        // After a restart, the entry that raised the level may wait for the very majority that is lost.
-        if self.level() < RANGE_FAULT_ISOLATION_LEVEL && !self.registry().all_support(RANGE_FAULT_ISOLATION_LEVEL) {
-            return refuse("not all nodes run a version that can recover while it serves: use `dstore debug recover`");
-        }
         NamedNodes::find(wanted, self.registry()).map_err(Failure::Refused)
     }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_rpc::{Code, Identity, NodeId, Status};
+use dstore_rpc::{Identity, NodeId, Status};
 use dstore_storage::{Log, RangeId};
 use dstore_wire::rollback::{DiskPoint, Starts, TESTIFY, Testimony};
 
@@ -219,14 +219,9 @@ impl RollbackGuard {
         out: &mut Outbox,
     ) {
         let Some(peer) = self.calls.remove(&call) else { return };
-        let testimony = match TESTIFY.decode_reply(result) {
-            Ok(testimony) => testimony,
-            // The peer runs an earlier release.
-            Err(status) if status.code == Code::UnknownMethod => Testimony::default(),
-            Err(_) => {
-                self.unanswered.insert(peer);
-                return;
-            }
+        let Ok(testimony) = TESTIFY.decode_reply(result) else {
+            self.unanswered.insert(peer);
+            return;
         };
         let log_offset = ranges.log().durable_offset();
         if testimony.seen.is_some_and(|seen| !has_passed(&self.starts, log_offset, seen)) {

@@ -135,13 +135,9 @@ fn hashes_that_are_written_whole_are_changed_from_other_nodes() {
 
 #[test]
 fn few_pages_and_bytes_are_fetched() {
-    // From level 16 on, a member comes with those that share its record.
-    assert_little_is_fetched(15, 1_000);
-    assert_little_is_fetched(16, 3_500);
-}
-
-fn assert_little_is_fetched(level_max: u32, member_bytes_max: usize) {
-    let cluster = &mut cut_cluster_with(NodeLimits { level_max, ..limits() });
+    // A member comes with those that share its record.
+    let member_bytes_max = 3_500;
+    let cluster = &mut cut_cluster_with(limits());
     fill(cluster);
     let sum = "EVAL local\ts=0\tfor\ti=0,999\tdo\ts=s+redis.call('get','b'..i)end\treturn(s) 2 a z";
     for (lines, reply, pages_max, bytes_max) in [

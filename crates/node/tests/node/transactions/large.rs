@@ -279,13 +279,11 @@ fn parts_that_congest_their_common_leader_commit() {
 }
 
 #[test]
-fn a_coordinator_that_leads_nothing_writes_pages_only_if_the_level_allows_them() {
-    for (level_max, has_pages) in [(14, false), (15, false), (16, true)] {
-        let cluster = &mut cut_cluster_with(NodeLimits { level_max, ..limits() });
-        cluster.pass(ELECTION_TIMEOUT);
-        let members = Vec::from_iter((0..MEMBERS).map(|number| format!("m{number}"))).join(" ");
-        assert_eq!(run(cluster, 3, &format!("MULTI; SADD a {members}; SET z 1; EXEC")), "*2 :300 +OK");
-        cluster.pass(10);
-        assert_eq!(user_records(cluster) < MEMBERS, has_pages, "level {level_max}");
-    }
+fn a_coordinator_that_leads_nothing_writes_pages() {
+    let cluster = &mut cut_cluster_with(limits());
+    cluster.pass(ELECTION_TIMEOUT);
+    let members = Vec::from_iter((0..MEMBERS).map(|number| format!("m{number}"))).join(" ");
+    assert_eq!(run(cluster, 3, &format!("MULTI; SADD a {members}; SET z 1; EXEC")), "*2 :300 +OK");
+    cluster.pass(10);
+    assert!(user_records(cluster) < MEMBERS);
 }

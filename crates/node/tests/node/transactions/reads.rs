@@ -52,14 +52,12 @@ fn sizes(steps: &[Step]) -> Vec<(usize, usize)> {
 }
 
 #[test]
-fn the_keys_of_get_and_mget_travel_in_one_list_once_all_nodes_take_that() {
-    for (level_max, expected) in [(14, [(2, 0), (3, 0)]), (dstore_node::LEVEL_MAX, [(0, 3), (1, 2)])] {
-        let cluster = &mut cut_cluster_with(NodeLimits { level_max, ..crate::driver::limits() });
-        let steps = steps_of(cluster, "MGET a z b; GET z; GET a; STRLEN z");
-        assert_eq!(sizes(&steps), expected);
-        deliver(cluster, 1, &steps);
-        assert_eq!(cluster.take_replies(3), ["*3 $1 0 $1 0 $-1", "$1 0", "$1 0", ":1"]);
-    }
+fn the_keys_of_get_and_mget_travel_in_one_list() {
+    let cluster = &mut cut_cluster();
+    let steps = steps_of(cluster, "MGET a z b; GET z; GET a; STRLEN z");
+    assert_eq!(sizes(&steps), [(0, 3), (1, 2)]);
+    deliver(cluster, 1, &steps);
+    assert_eq!(cluster.take_replies(3), ["*3 $1 0 $1 0 $-1", "$1 0", "$1 0", ":1"]);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 
 use crate::format::feeds::{LocalFeeds, prefix_overlaps_span};
-use crate::format::level::{decode_level, features_at_level, level_write_op};
 use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 use crate::format::stored_size::read_counters;
 use crate::tally::KeyStats;
@@ -63,12 +62,6 @@ pub(super) fn merge_ops(
         (Some(_), None) => Some(WriteOp::Delete { key: local::expiring_key(left) }),
         (None, _) => None,
     });
-    // Snapshots and backups have a range's receipts only if its stored level allows them.
-    let level =
-        |range| Ok::<_, ViewError>(view.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)));
-    if level(right)? > level(left)? && features_at_level(level(right)?).has_receipts {
-        ops.push(level_write_op(local::level_key(left), level(right)?));
-    }
     if let Some(theirs) = view.get(&local::suspects_key(right))? {
         let ours = view.get(&local::suspects_key(left))?.unwrap_or_default();
         let nodes: BTreeSet<&[u8]> = ours.chunks(size_of::<u64>()).chain(theirs.chunks(size_of::<u64>())).collect();
