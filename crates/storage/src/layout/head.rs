@@ -17,8 +17,6 @@ use super::{chunk, collection};
 use crate::join::join;
 
 /// The type of a key's value.
-///
-/// Later versions add variants at the end, so a `match` outside of this project needs a catch-all arm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {

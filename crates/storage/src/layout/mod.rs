@@ -30,7 +30,6 @@ pub mod key;
 pub mod library;
 pub mod local;
 pub mod receipt;
-mod released;
 mod stamp;
 pub mod system;
 pub mod tag;
@@ -38,8 +37,6 @@ pub mod tag;
 pub use generation::{Form, Generation};
 pub use head::{Chunked, HeadError};
 pub use key::{KeyBuf, KeyError, UserKey};
-#[allow(deprecated, reason = "released programs use them")]
-pub use released::{Head, Kind};
 pub use stamp::Stamp;
 
 pub use dstore_ids::RangeId;

@@ -8,8 +8,6 @@ pub const SYSTEM: u8 = 0x02;
 pub const USER: u8 = 0x03;
 /// The receipts of KV.ONCE.
 pub const RECEIPT: u8 = 0x04;
-/// The former name of [`RECEIPT`].
-pub const TRANSACTION: u8 = RECEIPT;
 /// Scripts, functions and settings.
 pub const LIBRARY: u8 = 0x05;
 /// Changes, for clients that watch prefixes.

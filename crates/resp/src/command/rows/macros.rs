@@ -40,8 +40,6 @@ macro_rules! commands {
         $(tips($($tip:literal),*))?;
     )* })*) => {
         /// The id of a command or subcommand, which dispatch matches on.
-        ///
-        /// Later versions add variants at the end, so a `match` outside of this project needs a catch-all arm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum CommandId {
             $($(#[doc = concat!("`", $name, "`: ", $summary)] $id,)*)*

@@ -21,7 +21,6 @@ use super::group::{Answerer, Group};
 use super::key_positions::KeyPositions;
 use super::table::{CommandSpec, PARENTS};
 
-// Ids are numbered in this order, and released ids keep their numbers. So a new group goes to the end, and a released one gets no new rows.
 groups! {
     basic,
     server,
