@@ -15,14 +15,14 @@ const MODULES: [(&str, &str); 8] = [
     ("@tdigest", "tdigest."),
 ];
 
-/// The words before a comment, without rules about those parts of modules that DSTORE or the cluster lacks.
-pub(crate) fn words(line: &[u8], has_level: &dyn Fn(u32) -> bool) -> Vec<Bytes> {
+/// The words before a comment, without rules about those parts of modules that DSTORE lacks.
+pub(crate) fn words(line: &[u8]) -> Vec<Bytes> {
     let line = line.trim_ascii();
     let words = as_listed(line).unwrap_or(line).split(|byte| *byte == b' ').flat_map(split_at_other_spaces);
     let words = words.filter(|word| !word.is_empty()).enumerate();
     // The second word is the name, which may be anything.
     let words = words.take_while(|(at, word)| *at == 1 || *word != b"#");
-    let words = words.map(|(at, word)| if at > 1 { without_module(word, has_level) } else { word.to_vec() });
+    let words = words.map(|(at, word)| if at > 1 { without_module(word) } else { word.to_vec() });
     words.filter(|word| !word.is_empty()).map(Bytes::from).collect()
 }
 
@@ -44,7 +44,7 @@ fn split_at_other_spaces(word: &[u8]) -> Vec<&[u8]> {
 }
 
 /// Of such a rule, only the parentheses of a selector stay.
-fn without_module(word: &[u8], has_level: &dyn Fn(u32) -> bool) -> Vec<u8> {
+fn without_module(word: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(word).to_ascii_lowercase();
     let name = text.trim_matches(['(', ')']).strip_prefix(['+', '-']).unwrap_or_default();
     let is_module = MODULES.iter().any(|(category, prefix)| name == *category || name.starts_with(prefix));
@@ -54,6 +54,6 @@ fn without_module(word: &[u8], has_level: &dyn Fn(u32) -> bool) -> Vec<u8> {
             .and_then(|category| CommandSpec::all().iter().find(|spec| spec.own_categories.has(category))),
         None => name.split('|').next().and_then(|command| CommandSpec::lookup_full(command.as_bytes())),
     };
-    let is_known = first_command.is_some_and(|spec| has_level(spec.level()));
+    let is_known = first_command.is_some();
     word.iter().copied().filter(|byte| !is_module || is_known || b"()".contains(byte)).collect()
 }

@@ -53,21 +53,13 @@ impl Users {
     /// # Errors
     /// Redis's description of everything that is wrong, without `ERR`.
     pub fn parse(text: &[u8]) -> Result<Users, String> {
-        Users::parse_for(text, &|_| true)
-    }
-
-    /// The same for a cluster that lacks some feature levels. Rules about the modules of those levels are dropped, as its older nodes drop them.
-    ///
-    /// # Errors
-    /// As [`Users::parse`].
-    pub fn parse_for(text: &[u8], has_level: &dyn Fn(u32) -> bool) -> Result<Users, String> {
         if text.starts_with(b"\xFF\xFE") || text.starts_with(b"\xFE\xFF") {
             return Err(format!("{FILE} is in UTF-16. Save it as UTF-8"));
         }
         let (mut users, mut errors) = (Users::default(), String::new());
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         for (line, number) in text.split(|byte| *byte == b'\n').zip(1..) {
-            let words = words(line, has_level);
+            let words = words(line);
             let (name, modifiers) = match &words[..] {
                 [] => continue,
                 [first, ..] if first.starts_with(b"#") => continue,

@@ -157,7 +157,7 @@ pub(crate) struct Evaluation {
     /// The new values that are too large for the transaction's Prepare message. Their ranges must replicate them in separate Raft log
     /// entries first.
     pub(crate) staged: Option<StagedRecords>,
-    /// The key spans that the transaction read through search indexes. Empty until the cluster stores its indexes (feature level 13).
+    /// The key spans that the transaction read through search indexes.
     pub(crate) searched: KeySet,
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_dispatch::Dispatcher;
 use dstore_kv::Shared;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_resp::{CommandId, Reply};
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;
@@ -78,22 +78,6 @@ pub trait LocalNode {
 
     /// Those of this gateway's batches that a range on this node works on. They do not time out.
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited;
-
-    /// Whether all nodes know the fences between messages, and PUBLISH within a block.
-    fn orders_messages(&self) -> bool;
-
-    /// Whether the cluster is known to have a feature level below this one.
-    fn lacks_level(&self, level: u32) -> bool;
-
-    /// Whether this node may soon learn of that level: the cluster is new or finalizes its upgrade, or the node has just restarted.
-    fn expects_level(&self, _level: u32) -> bool {
-        false
-    }
-
-    /// Whether the cluster is known to have a level from before the commands of Redis 8.
-    fn lacks_redis_8(&self) -> bool {
-        self.lacks_level(CommandSpec::of(CommandId::DelEx).level())
-    }
 
     /// The time of the last stored backup in milliseconds since the Unix epoch, or 0. None unless the nodes take backups by themselves.
     fn last_backup_ms(&self) -> Option<u64> {
@@ -189,8 +173,6 @@ pub struct ClientStats<'a> {
     pub replica_of: Option<(String, u16)>,
     /// Whether this node is cut off from its cluster.
     pub is_cut_off: bool,
-    /// The version of Redis whose commands work.
-    pub redis_version: &'static str,
     /// The lines of the section Modules.
     pub module_lines: Vec<String>,
     /// The hosts and ports of as many other nodes as WAIT can count, if this node calls itself the primary.

@@ -65,7 +65,7 @@ pub(crate) fn leader_publishes_for(env: Env<'_>, multi: &Multi) -> bool {
             && (multi.once().is_some() || multi.any(|spec| spec.is_evaluated() && spec.writes()))
             && !multi.any(changes_subscriptions)
     };
-    env.node.orders_messages() && (multi.any(|spec| leader_may_publish(env, spec)) || goes_with_writes())
+    multi.any(|spec| leader_may_publish(env, spec)) || goes_with_writes()
 }
 
 /// A node has opened a fence. A session that waits at it goes on if that node was the last.
@@ -147,7 +147,7 @@ impl Fences {
         };
         let me = sender.origin(session.id().first_lane()).node;
         let is_one_path = sender.ranges().leaders().all(|(_, leader)| leader == me) && !pubsub.has_deferred();
-        if is_one_path || !env.node.orders_messages() || planted!(self, SkipFences) {
+        if is_one_path || planted!(self, SkipFences) {
             None
         } else if by_leader {
             paths.published.then(|| vec![me])

@@ -87,16 +87,8 @@ impl LocalNode for Alone {
         Awaited::default()
     }
 
-    fn lacks_level(&self, _: u32) -> bool {
-        false
-    }
-
     fn processor_us(&self) -> [u64; 2] {
         [0, 0]
-    }
-
-    fn orders_messages(&self) -> bool {
-        true
     }
 }
 

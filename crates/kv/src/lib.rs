@@ -57,15 +57,15 @@ pub use dstore_call::{
 };
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use dstore_search::RowSpool;
-pub use dstore_search::{SegmentCache, SegmentFormat};
+pub use dstore_search::SegmentCache;
 pub use eval::arena::Arena;
 pub use eval::block::Block;
 pub use eval::change::{Change, Changes, Owner, expiring_counts, key_count, settle};
-pub use eval::context::{Context, Features, Mode, Outcome, RangeState};
+pub use eval::context::{Context, Mode, Outcome, RangeState};
 pub use eval::cursors::{CursorTable, Cursors};
 pub use eval::databases::{DatabaseSet, PerDatabase};
 pub use eval::error::{CorruptReason, ViewError};
-pub use eval::errors::{NO_REDIS_8, TOO_MANY_PAGES};
+pub use eval::errors::TOO_MANY_PAGES;
 pub use eval::events::{Events, KeyspaceEvent};
 pub use eval::growth::Growth;
 pub use eval::key_sample::KeySample;
@@ -94,8 +94,7 @@ pub use keyspace::eviction::{Evicted, EvictedKey, Wanted, evict};
 pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
 pub use keyspace::glob::literal_prefix;
 pub use keyspace::receipts::{
-    RECEIPT_LEVEL_UNKNOWN, ReceiptSweep, add_receipt, describe_receipt, receipt_budget_refusal, replay_receipt,
-    sweep_receipts,
+    ReceiptSweep, add_receipt, describe_receipt, receipt_budget_refusal, replay_receipt, sweep_receipts,
 };
 pub use keyspace::sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use keyspace::waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};

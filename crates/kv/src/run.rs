@@ -35,10 +35,6 @@ pub(crate) fn run(
     if !spec.arity_allows(command.args.len()) {
         return Ok(Outcome::unchanged(spec.arity_error()));
     }
-    if !context.state.features.has_commands_of(spec.needed_level(command.args)) {
-        let error = OwnError::FeatureLevel;
-        return Ok(Outcome { own_error: Some(error), ..Outcome::unchanged(errors::constant(error.text())) });
-    }
     let mut evaluation = Evaluation::new(view, context.borrowed());
     let result = catch_unwind(AssertUnwindSafe(|| {
         let reply = handler(&mut evaluation, command)?;

@@ -121,25 +121,3 @@ fn the_keys_of_a_request_are_where_the_table_says() {
     assert_eq!(keys("sort a limit 0 1 store b"), ["a", "b"]);
     assert_eq!(keys("georadius a 1 2 3 km storedist b"), ["a", "b"]);
 }
-
-#[test]
-fn a_request_needs_the_level_of_its_group() {
-    for (line, level, needed) in [
-        ("GET k", 0, 0),
-        ("XINFO STREAM s", 0, 0),
-        ("ZRANK z m", 0, 0),
-        ("ZRANK z m WITHSCORE", 0, 8),
-        ("WAITAOF 1 1 1", 8, 0),
-        ("DELEX k", 8, 8),
-        ("KV.CLUSTER CHECK x", 8, 0),
-        ("HOTKEYS GET", 9, 9),
-        ("BGSAVE", 18, 0),
-        ("SYNC", 18, 0),
-    ] {
-        let args = args(line);
-        let spec = resolve(&args).expect("a request");
-        assert_eq!((spec.level(), spec.needed_level(&args)), (level, needed), "{line}");
-        assert_eq!(spec.needs_redis_8(&args), needed == 8, "{line}");
-    }
-    assert!(CommandSpec::all().is_sorted_by_key(CommandSpec::level), "a new group goes to the end");
-}

@@ -16,7 +16,7 @@ use crate::segment::format::{
     WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table_number, term_value, value_table_number,
 };
 use crate::segment::postings::PostingBlock;
-use crate::segment::{Page, Segment, SegmentFormat, SegmentWriter, VectorBuffer, VectorField, codes_in};
+use crate::segment::{Page, Segment, SegmentWriter, VectorBuffer, VectorField, codes_in};
 use crate::tokenizer::{Folding, word_ranges};
 
 /// The size limit for a document's tags, numbers and points, and for each of its words. A document above a limit is *oversized*: it gets no
@@ -50,8 +50,6 @@ pub struct SegmentBuilder<'a> {
     writer: SegmentWriter,
     rows: u32,
     length: u64,
-    /// The size limit for all indexed values of a document.
-    document_bytes_max: usize,
 }
 
 impl<'a> SegmentBuilder<'a> {
@@ -71,17 +69,10 @@ impl<'a> SegmentBuilder<'a> {
             other_postings: Vec::new(),
             row_values: vec![Vec::new(); tables],
             vectors: vector_fields(index).map(VectorBuffer::new).collect(),
-            writer: SegmentWriter::new(file, tables, index.format()),
+            writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
-            document_bytes_max: INDEXED_BYTES_PER_DOCUMENT_MAX,
         })
-    }
-
-    /// Lets texts, shapes and vectors take a document beyond [`INDEXED_BYTES_PER_DOCUMENT_MAX`]. Nodes below feature level 17 can search
-    /// such a row, but their check of the index expects an oversized one.
-    pub fn allow_long_values(&mut self) {
-        self.document_bytes_max = LONG_VALUES_BYTES_MAX;
     }
 
     /// Returns the total size of a document's indexed values; indexing the document takes at most a small multiple of this in memory. The
@@ -152,7 +143,7 @@ impl<'a> SegmentBuilder<'a> {
     }
 
     fn index_document(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<(), Error> {
-        if indexed_bytes(self.index, field_values) > self.document_bytes_max
+        if indexed_bytes(self.index, field_values) > LONG_VALUES_BYTES_MAX
             || is_too_large_to_index(self.index, field_values)
         {
             return unsupported("The document is too large for a segment");
@@ -180,7 +171,7 @@ impl<'a> SegmentBuilder<'a> {
                 score: field_values.score,
                 version: document.version,
             }
-            .encode(self.index.format()),
+            .encode(),
         );
         self.length += u64::from(length);
         Ok(())
@@ -195,7 +186,7 @@ impl<'a> SegmentBuilder<'a> {
             loaded => loaded.as_ref().map_or(SortValue::Missing, OwnedSortValue::as_sort_value),
         };
         let entry = SortEntry { value, original: original_value(field, document, value) };
-        entry.encode(self.index.format(), &mut self.row_values[sort_table_number(at)]);
+        entry.encode(&mut self.row_values[sort_table_number(at)]);
         Ok(())
     }
 
@@ -221,9 +212,7 @@ impl<'a> SegmentBuilder<'a> {
                         buffer.push_copy(&blob);
                     }
                 }
-                (&FieldValue::Text(text), &FieldKind::Shape(coordinates))
-                    if self.index.format() >= SegmentFormat::V3 =>
-                {
+                (&FieldValue::Text(text), &FieldKind::Shape(coordinates)) => {
                     let Some(code) = indexed_box(text, coordinates, self.budget)? else { continue };
                     format::encode_shape(text, items);
                     self.other_postings
@@ -245,10 +234,10 @@ impl<'a> SegmentBuilder<'a> {
             })?;
             Ok::<_, Error>(start)
         };
-        let folded = add(TermKind::Tag, self.index.tag_folding())?;
+        let folded = add(TermKind::Tag, Folding::Case)?;
         let is_folded =
             matches!(&self.index.schema.fields[at].kind, FieldKind::Tag(options) if !options.case_sensitive);
-        if self.index.format() < SegmentFormat::V3 || !is_folded || field_values.texts(at).all(<[u8]>::is_ascii) {
+        if !is_folded || field_values.texts(at).all(<[u8]>::is_ascii) {
             return Ok(());
         }
         let spelled = add(TermKind::TagSpelling, Folding::Lowercase)?;
@@ -274,7 +263,7 @@ impl<'a> SegmentBuilder<'a> {
         }
         write_postings(&self.other_postings[words_at..], &mut self.writer);
         for buffer in self.vectors {
-            buffer.finish(self.index.format(), step_bytes, &mut self.writer);
+            buffer.finish(step_bytes, &mut self.writer);
         }
         (self.rows > 0).then(|| self.writer.finish(self.length, written))
     }
@@ -330,10 +319,10 @@ fn exceeds_term_limits(index: &IndexDefinition, field_values: &FieldValues<'_>) 
                     field_values.values(at).iter().map(|item| indexed_value_bytes(field, item)).sum::<usize>();
             }
             // Each shape has two postings: for its box, and for its presence.
-            FieldKind::Shape(_) if index.format() >= SegmentFormat::V3 => {
+            FieldKind::Shape(_) => {
                 other_bytes += 2 * INDEXED_VALUE_OVERHEAD_BYTES * field_values.values(at).len();
             }
-            FieldKind::Vector(_) | FieldKind::Shape(_) => {}
+            FieldKind::Vector(_) => {}
         }
     }
     other_bytes > INDEXED_BYTES_PER_DOCUMENT_MAX

@@ -84,7 +84,6 @@ pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 pub use rdb::{check_rdb_can_store_index, commands_from_ft_info, commands_from_rdb, save_dictionaries, save_indexes};
 pub use schema::{DIMENSIONS_MAX, DocumentType, FIELDS_MAX, TEXT_FIELDS_MAX};
 pub use segment::{
-    FileMeta, LaterVersions, Page, PageSource, Segment, SegmentCache, SegmentFormat, SegmentMerger, StoredSegment,
-    VectorField,
+    FileMeta, LaterVersions, Page, PageSource, Segment, SegmentCache, SegmentMerger, StoredSegment, VectorField,
 };
 pub use tokenizer::{COMBINING_DOT_ABOVE, fold_lower_case, letters_folding_to};

@@ -60,7 +60,6 @@ impl MemoryDocuments {
         let (documents, mut result) =
             (self.index_view(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
         let built = SegmentBuilder::new(index, self.next_file(), &documents).and_then(|mut builder| {
-            builder.allow_long_values();
             documents.visit(&mut |document| {
                 if takes(document.key) && builder.add(document, None).is_ok() {
                     result.covered.insert(document.key.to_vec());

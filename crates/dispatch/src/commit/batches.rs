@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_range::{FORWARDED_REQUESTS_LEVEL, STRING_KEY_LISTS_LEVEL};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, RefusalReason, TransactionName};
 use dstore_wire::{Hint, Refused, Request, Routing};
@@ -85,8 +84,6 @@ pub(super) struct Batches {
     /// Requests that have left their batch, and will each run as a separate transaction.
     alone: VecDeque<BatchMember>,
     count: u64,
-    /// The cluster's feature level.
-    pub(super) level: u32,
 }
 
 impl Batches {
@@ -153,12 +150,10 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) -> Option<(TransactionName, ScatterGatherRound)> {
         let reads = self.gathered.get_mut(&BatchKind::Reads).filter(|reads| !reads.is_empty())?;
-        if self.level < FORWARDED_REQUESTS_LEVEL
-            || outbox.ranges.read_states().all(|(_, replica)| replica.applied.is_some())
-        {
+        if outbox.ranges.read_states().all(|(_, replica)| replica.applied.is_some()) {
             return None;
         }
-        let mut scatter = ScatterGatherRound::new(now, self.level >= STRING_KEY_LISTS_LEVEL, outbox);
+        let mut scatter = ScatterGatherRound::new(now, outbox);
         let evaluated = Vec::from_iter(
             take_batch(reads, BATCH_REQUESTS_MAX).into_iter().filter_map(|member| scatter.add(member, outbox.ranges)),
         );
@@ -324,7 +319,7 @@ impl Batches {
             met.extend(conflicting_key_per_member(&batch.members, keys, outbox).into_iter().flatten());
             is_refused = true;
         }
-        let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { batch.size - met.len() } else { 0 };
+        let spared = if is_refused || !met.is_empty() { batch.size - met.len() } else { 0 };
         let (tolerance, keys) = (ConflictTolerance::of(batch.size, context), met.iter().map(|(_, key)| key));
         self.conflicts.record_batch_conflicts(batch.size, spared, tolerance, keys);
     }
@@ -450,9 +445,7 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) {
         let request = &member.inner.request;
-        if member.inner.ticket.is_some()
-            || (self.level >= FORWARDED_REQUESTS_LEVEL && request.routing == Routing::Direct)
-        {
+        if member.inner.ticket.is_some() || request.routing == Routing::Direct {
             mark!(MemberSentHome);
             let is_crowded = member.inner.ticket.is_none() && self.conflicts.is_contention_widespread();
             outbox.refuse(

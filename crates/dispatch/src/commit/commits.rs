@@ -219,7 +219,7 @@ impl Commits {
             let timeout = timeout + Duration::from_millis(bytes / ASSUMED_BYTES_PER_MS);
             (part.participants, part.timeout_ms) =
                 (commit.participants.clone(), (timeout + extension).as_millis() as u64);
-            part.is_revocable = outbox.has_isolation && commit.participants.len() > 1;
+            part.is_revocable = commit.participants.len() > 1;
             commit.vote_time = part.is_revocable.then_some(timeout);
             (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.assumptions.is_batch);
             let held = part.held.as_deref().map_or_else(|| locks.clone(), Locks::from);

@@ -37,8 +37,6 @@ pub(super) enum ConflictTolerance {
 impl ConflictTolerance {
     pub(super) fn of(members: usize, context: &Context<'_>) -> ConflictTolerance {
         match members > 2 * BATCH_REQUESTS_MIN {
-            // Without try-locks, only a home keeps writes from aborting each other.
-            _ if !context.outbox.has_isolation => ConflictTolerance::Few,
             true => ConflictTolerance::All,
             false if context.are_votes_slow() => ConflictTolerance::Most,
             false => ConflictTolerance::Few,

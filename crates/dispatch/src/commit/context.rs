@@ -20,7 +20,6 @@ pub(super) struct CoordinatorState {
     /// If a leader hears nothing about a transaction for this long, it releases the transaction's locks, or begins recovery if the
     /// transaction is prepared.
     pub(super) election_timeout: Duration,
-    pub(super) has_isolation: bool,
     pub(super) last_id: Id,
     pub(super) outputs: VecDeque<Output>,
     pub(super) commits: Commits,
@@ -67,7 +66,7 @@ impl CoordinatorState {
     }
 
     pub(super) fn outbox<'a>(&'a mut self, ranges: &'a mut RangeCache) -> Outbox<'a> {
-        Outbox { ranges, last_id: &mut self.last_id, outputs: &mut self.outputs, has_isolation: self.has_isolation }
+        Outbox { ranges, last_id: &mut self.last_id, outputs: &mut self.outputs }
     }
 
     pub(super) fn context<'a>(&'a mut self, now: Time, ranges: &'a mut RangeCache) -> Context<'a> {
@@ -76,12 +75,7 @@ impl CoordinatorState {
             request_timeout: self.request_timeout,
             election_timeout: self.election_timeout,
             interval: self.retry_interval(),
-            outbox: Outbox {
-                ranges,
-                last_id: &mut self.last_id,
-                outputs: &mut self.outputs,
-                has_isolation: self.has_isolation,
-            },
+            outbox: Outbox { ranges, last_id: &mut self.last_id, outputs: &mut self.outputs },
             commits: &mut self.commits,
             counts: &mut self.counts,
             crossings: &mut self.crossings,

@@ -108,10 +108,9 @@ impl Coordinator {
         }
     }
 
-    /// Updates what the coordinator knows about the cluster. `has_isolation` means that every node runs a version that can work around
-    /// unavailable ranges (feature level 11). `hears_majority` means that this node is in contact with a majority of the nodes.
-    pub(crate) fn set_fault_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
-        (self.shared.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
+    /// Tells the coordinator whether this node is in contact with a majority of the nodes.
+    pub(crate) fn set_hears_majority(&mut self, hears_majority: bool) {
+        self.may_skip = hears_majority;
     }
 
     /// Takes a request of a local client. Its result follows as [`Output::Outcome`].
@@ -145,9 +144,9 @@ impl Coordinator {
     }
 
     /// Groups the queued requests into transactions and begins them, or returns false if nothing is queued. Call it late in an event loop
-    /// iteration, so that the batches are large. `level` is the cluster's feature level.
+    /// iteration, so that the batches are large.
     #[inline]
-    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, level: u32) -> bool {
+    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache) -> bool {
         if !self.batches.has_work() && !self.shared.shared_snapshots.can_start_snapshot() {
             return false;
         }
@@ -155,7 +154,6 @@ impl Coordinator {
             let (name, deadline) = (self.batches.next_transaction_name(), now + self.shared.request_timeout);
             self.begin_transaction(now, ranges, ActiveTransaction::for_shared_snapshot(name, snapshot, work, deadline));
         }
-        self.batches.level = level;
         while let Some((number, mut scatter)) = self.batches.build_scatter_read(now, &mut self.shared.outbox(ranges)) {
             scatter.send(number, &mut self.shared.outbox(ranges));
             self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));

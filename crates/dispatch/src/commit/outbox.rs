@@ -42,8 +42,6 @@ pub(super) struct Outbox<'a> {
     pub(super) ranges: &'a mut RangeCache,
     pub(super) last_id: &'a mut Id,
     pub(super) outputs: &'a mut VecDeque<Output>,
-    /// Whether every node runs a version that supports try-locks and lets a coordinator abort its prepared transactions (feature level 11).
-    pub(super) has_isolation: bool,
 }
 
 impl Outbox<'_> {

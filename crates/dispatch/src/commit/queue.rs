@@ -158,7 +158,7 @@ impl BatchQueue {
             .iter()
             .filter(|(_, (_, is_repeated))| *is_repeated)
             .for_each(|(key, _)| add_key_lock(&mut wanted, key, outbox));
-        let is_reservation = id == QueueId::Reserving && outbox.has_isolation;
+        let is_reservation = id == QueueId::Reserving;
         let is_locked =
             |range: &RangeId| id == QueueId::Home(*range) || (is_reservation && outbox.ranges.leader(*range).is_some());
         for command in members.iter().flat_map(|member| member.inner.request.batch.commands()) {

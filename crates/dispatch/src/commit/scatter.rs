@@ -100,8 +100,6 @@ struct RangeRequest {
 pub(super) struct ScatterGatherRound {
     pub(super) id: Id,
     pub(super) began: Time,
-    /// Whether all nodes take lists of keys.
-    lists_keys: bool,
     /// The client requests that are being read together. An entry becomes `None` when its request ends.
     readers: Vec<Option<PendingRead>>,
     /// The requests to the ranges, sorted by range id. Once they are sent, only the ranges that have yet to answer remain.
@@ -118,7 +116,7 @@ struct Located {
 }
 
 impl ScatterGatherRound {
-    pub(super) fn new(now: Time, lists_keys: bool, outbox: &mut Outbox<'_>) -> ScatterGatherRound {
+    pub(super) fn new(now: Time, outbox: &mut Outbox<'_>) -> ScatterGatherRound {
         let asked = |range: &RangeId| {
             Some(RangeRequest {
                 participant: outbox.ranges.participant(*range)?,
@@ -134,7 +132,6 @@ impl ScatterGatherRound {
         ScatterGatherRound {
             id: outbox.next_transaction_id(),
             began: now,
-            lists_keys,
             readers: Vec::new(),
             ranges,
             pieces: Vec::new(),
@@ -150,7 +147,7 @@ impl ScatterGatherRound {
         let (reader, mut divided) = (self.readers.len(), divided.into_iter());
         let (mut items, mut key_count, mut share_count) = (Vec::with_capacity(batch.items.len()), 0, 0);
         for item in &batch.items {
-            if let Some(Command { spec, args, db, .. }) = self.listed_command(item) {
+            if let Some(Command { spec, args, db, .. }) = Self::listed_command(item) {
                 items.push(if spec.id == CommandId::Get { Assembly::Get } else { Assembly::MGet(args.len() - 1) });
                 for name in &args[1..] {
                     let asked = &mut self.ranges[key_ranges[key_count]];
@@ -182,10 +179,10 @@ impl ScatterGatherRound {
 
     /// The command of an item, if its keys go into the ranges' lists.
     #[inline]
-    fn listed_command<'a>(&self, item: &'a Item) -> Option<&'a Command> {
+    fn listed_command(item: &Item) -> Option<&Command> {
         let Work::One(command) = &item.work else { return None };
         let reads_strings = matches!(command.spec.id, CommandId::Get | CommandId::MGet);
-        (self.lists_keys && reads_strings && !item.no_touch && command.user.is_none()).then_some(command)
+        (reads_strings && !item.no_touch && command.user.is_none()).then_some(command)
     }
 
     /// Finds the ranges of a request. None if it cannot be divided by range, or needs only local replicas.
@@ -195,7 +192,7 @@ impl ScatterGatherRound {
         let key_count = batch.commands().map(|command| command.args.len() - 1).sum();
         let mut located = Located { key_ranges: Vec::with_capacity(key_count), divided: Vec::new() };
         for item in &batch.items {
-            let Some(command) = self.listed_command(item) else {
+            let Some(command) = Self::listed_command(item) else {
                 located.divided.push(split_read_by_range(item, range_of)?);
                 continue;
             };

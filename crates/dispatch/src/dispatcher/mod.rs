@@ -98,11 +98,9 @@ impl Dispatcher {
     }
 
     /// Starts transactions for the queued client requests, which run in batches. Returns false if there is no batch to start.
-    /// `level` is the cluster's feature level.
     #[inline]
-    pub fn begin_batches(&mut self, now: Time, level: u32) -> bool {
-        self.sender.set_feature_level(level);
-        self.coordinator.begin_batches(now, self.sender.ranges_mut(), level)
+    pub fn begin_batches(&mut self, now: Time) -> bool {
+        self.coordinator.begin_batches(now, self.sender.ranges_mut())
     }
 
     /// Starts recovery of a transaction that has stayed unfinished for too long in a range that this node leads. `is_orphan` means that the
@@ -156,10 +154,9 @@ impl Dispatcher {
         }
     }
 
-    /// Tells the transaction coordinator about the cluster. `has_isolation` means that all nodes are new enough (feature level 11) for
-    /// transactions to work around unavailable ranges. `hears_majority` means that this node can reach a majority of nodes.
-    pub fn set_fault_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
-        self.coordinator.set_fault_isolation_and_quorum(has_isolation, hears_majority);
+    /// Tells the transaction coordinator whether this node can reach a majority of the nodes.
+    pub fn set_hears_majority(&mut self, hears_majority: bool) {
+        self.coordinator.set_hears_majority(hears_majority);
     }
 
     /// Runs the retries and transaction timers that are due.

@@ -195,9 +195,6 @@ impl View for ClusterView<'_> {
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
-        if !self.sources.settings.state.features.has_sections {
-            return Ok(false);
-        }
         self.searched.borrow_mut().add_span(span.start, span.end);
         for source in self.overlapping_sources(&span) {
             source.decided_transactions().overlay_on(self.local).read_indexed(span.clone(), changed)?;

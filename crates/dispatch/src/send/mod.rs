@@ -35,7 +35,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_raft::{NodeId, Time};
-use dstore_range::PIPELINED_BLOCKING_POPS_LEVEL;
 use dstore_rpc::{Cause, Code, Execution, Incarnation, Status};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::EXECUTE;
@@ -149,17 +148,6 @@ impl Sender {
     #[inline]
     pub fn ranges_mut(&mut self) -> &mut RangeCache {
         &mut self.router.ranges
-    }
-
-    /// Takes the cluster's feature level.
-    #[inline]
-    pub(crate) fn set_feature_level(&mut self, level: u32) {
-        self.router.feature_level = level;
-    }
-
-    /// The cluster's feature level, as of the end of the last turn.
-    pub fn feature_level(&self) -> u32 {
-        self.router.feature_level
     }
 
     #[inline]
@@ -431,8 +419,7 @@ impl Sender {
     pub fn may_extend_blocking_pop(&self, id: SessionId) -> bool {
         let idle = self.queues.own.get(id).filter(|queue| queue.sub_batch().is_none());
         let Some((Item { work, .. }, _)) = idle.and_then(|queue| queue.unsent().back()) else { return false };
-        self.router.feature_level >= PIPELINED_BLOCKING_POPS_LEVEL
-            && matches!(work, Work::One(command) if is_blocking_pop(command.spec))
+        matches!(work, Work::One(command) if is_blocking_pop(command.spec))
             && self.router.target_of(work) != Target::Coordinator
     }
 

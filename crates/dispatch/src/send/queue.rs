@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::Wait;
 use dstore_raft::{NodeId, Time};
-use dstore_range::PIPELINED_BLOCKING_POPS_LEVEL;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
@@ -283,7 +282,7 @@ impl Queue {
     #[inline]
     fn measure_sub_batch(&self, router: &Router, target: Target, joined: usize) -> (usize, usize) {
         let (mut count, mut bytes, mut has_watch, mut has_lone) = (0, 0, false, false);
-        let pipelines_pops = router.feature_level >= PIPELINED_BLOCKING_POPS_LEVEL && target != Target::Coordinator;
+        let pipelines_pops = target != Target::Coordinator;
         for (Item { work, .. }, transaction) in self.unsent.iter().take(BATCH_ITEMS_MAX) {
             let more = work.bytes();
             let is_full = bytes > 0 && bytes + more > BATCH_BYTES_MAX;
@@ -517,7 +516,6 @@ pub(super) mod tests {
     /// at the key `h`, and range 3 at the key `p`.
     fn sub_batches(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
         let mut router = Router::new(crate::cache::RangeCache::new(RangeId(1)));
-        router.feature_level = PIPELINED_BLOCKING_POPS_LEVEL;
         let (mut queue, mut sub_batches) = (Queue::default(), Vec::new());
         for (range, name) in [(2, b"h"), (3, b"p")] {
             router.ranges.update_span(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);

@@ -30,15 +30,13 @@ pub(crate) enum Target {
 pub(super) struct Router {
     pub(super) ranges: RangeCache,
     pub(super) homes: ContentionRoutes,
-    /// The cluster's feature level, which tells what all leaders take.
-    pub(super) feature_level: u32,
     /// The version of the users by which the gateway admits requests.
     pub(super) users_version: u64,
 }
 
 impl Router {
     pub(super) fn new(ranges: RangeCache) -> Router {
-        Router { ranges, homes: ContentionRoutes::default(), feature_level: 0, users_version: 0 }
+        Router { ranges, homes: ContentionRoutes::default(), users_version: 0 }
     }
 
     /// The range that owns all keys of a command or MULTI block; else the coordinator. A search is routed by the key

@@ -138,7 +138,7 @@ impl ClientQueries {
         nodes: impl Iterator<Item = NodeId>,
         out: &mut Outbox,
     ) -> Option<Reply> {
-        let query = Query::ask(command, here, nodes, out);
+        let query = Query { needs_all: true, ..Query::ask(command, here, nodes, out) };
         if query.calls.is_empty() {
             return Some(query.reply());
         }
@@ -178,11 +178,6 @@ impl ClientQueries {
             (_, reply) => return Some(reply),
         }
         None
-    }
-
-    /// Makes this session's query fail if it must reach all nodes, and some node does not confirm it.
-    pub(crate) fn need_all(&mut self, id: SessionId) {
-        self.0.entry(id).and_modify(|query| query.needs_all = true);
     }
 
     pub(crate) fn awaits(&self, token: u64) -> bool {

@@ -3,21 +3,13 @@
 //! `default`. All other settings are fixed at the node's start; setting one to its current value is not an error.
 
 use bytes::Bytes;
-use dstore_acl::PasswordHash;
-use dstore_kv::{Features, NO_REDIS_8, Shared};
-use dstore_resp::{CommandId, CommandSpec, Reply, glob_matches_nocase};
+use dstore_resp::{Reply, glob_matches_nocase};
 use dstore_wire::Command;
 
-use crate::auth::{Auth, password_change, settings_change};
+use crate::auth::{Auth, settings_change};
 use crate::env::Env;
 use crate::reply::{OrError, SYNTAX, fail, one_line};
 use crate::settings::{Config, Settings};
-
-/// The errors while some node runs an older release, which has no protected mode for a running node.
-const NO_EMPTY_PASSWORD: &str =
-    "an empty password would let everybody in; if that is what you want, say ACL SETUSER default nopass";
-const ALONE: &str = "it cannot be set together with other settings of the whole cluster";
-const NOT_IN_BLOCK: &str = "it holds for the whole cluster, and cannot be set inside a transaction";
 
 const IMMUTABLE: &str = "can't set immutable config";
 const HAS_PASSWORD: &str = "a node's settings have a password; remove it from the settings of all nodes first";
@@ -29,7 +21,7 @@ fn failed(name: &str, why: &str) -> Reply {
 /// Whether an error of [`set`] refuses a change that Redis may make.
 pub(crate) fn is_unsupported(error: &Reply) -> bool {
     let text = String::from_utf8_lossy(crate::reply::error_text(error).unwrap_or_default());
-    [IMMUTABLE, NO_REDIS_8, NOT_IN_BLOCK].iter().any(|why| text.contains(why))
+    text.contains(IMMUTABLE)
 }
 
 /// The error of CONFIG REWRITE.
@@ -51,7 +43,6 @@ pub(crate) fn set(
     settings: &Settings,
     auth: &Auth,
     pairs: &[Bytes],
-    in_block: bool,
 ) -> OrError<(Config, Option<Command>)> {
     if pairs.len() % 2 == 1 {
         return fail(SYNTAX);
@@ -73,14 +64,7 @@ pub(crate) fn set(
         named.push((name, current));
     }
     for (pair, (name, current)) in pairs.chunks_exact(2).zip(named) {
-        if name == Shared::DATABASES && env.node.lacks_level(Features::MORE_DATABASES_LEVEL) {
-            if pair[1] == current {
-                continue;
-            }
-            return fail(NO_REDIS_8);
-        }
-        let is_shared = !env.node.lacks_redis_8() || Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str());
-        if let Some(checked) = shared.set(&name, &pair[1]).filter(|_| is_shared) {
+        if let Some(checked) = shared.set(&name, &pair[1]) {
             checked.map_err(|why| failed(&name, &why))?;
             stored.push((name, pair[1].clone()));
         } else if let Some(checked) = config.set(&name, &pair[1]) {
@@ -93,35 +77,8 @@ pub(crate) fn set(
             return Err(failed(&name, &why_fixed(&name)));
         }
     }
-    let command = match stored.first() {
-        None => None,
-        Some(_) if !env.node.lacks_redis_8() => Some(settings_change(auth.initial_password(), stored)),
-        Some((name, _)) if in_block => return Err(failed(name, NOT_IN_BLOCK)),
-        Some(_) => Some(for_older_nodes(stored)?),
-    };
+    let command = (!stored.is_empty()).then(|| settings_change(auth.initial_password(), stored));
     Ok((config, command))
-}
-
-/// The command that stores settings while some node runs an older release.
-fn for_older_nodes(stored: Vec<(String, Bytes)>) -> OrError<Command> {
-    match stored.iter().find(|(name, _)| name == "requirepass") {
-        Some((name, password)) if password.is_empty() => Err(failed(name, NO_EMPTY_PASSWORD)),
-        Some((name, _)) if stored.len() > 1 => Err(failed(name, ALONE)),
-        Some((_, password)) => Ok(password_change(PasswordHash::of(password))),
-        None => {
-            let spec = CommandSpec::of(CommandId::KvSetting);
-            let pairs = stored.into_iter().flat_map(|(name, value)| [name.into(), value]);
-            Ok(Command::new(spec, std::iter::once(spec.full_name.into()).chain(pairs).collect(), 0))
-        }
-    }
-}
-
-/// Whether this node has the values that these arguments of KV.SETTING store.
-pub(crate) fn is_in_force(env: Env<'_>, args: &[Bytes]) -> bool {
-    let known = env.node.shared();
-    let mut wanted = known.clone();
-    args[1..].chunks_exact(2).for_each(|pair| _ = wanted.set(&String::from_utf8_lossy(&pair[0]), &pair[1]));
-    wanted.list() == known.list()
 }
 
 /// Why a setting cannot be changed.

@@ -12,23 +12,16 @@ use crate::session::Session;
 
 /// The Redis version whose behaviour we reproduce, as reported by HELLO and INFO.
 pub const REDIS_VERSION: &str = dstore_resp::REDIS_VERSION;
-/// The version that nodes from before the commands of Redis 8 report.
-const REDIS_7_VERSION: &str = "7.2.4";
 /// The error for a wrong password.
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 /// Maximum length of a client's name, which every CLIENT LIST shows.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// The version that clients are told. They choose their commands by it, so it rises only when all nodes have those of Redis 8.
-pub(crate) fn redis_version(env: Env<'_>) -> &'static str {
-    if env.node.lacks_redis_8() { REDIS_7_VERSION } else { REDIS_VERSION }
-}
-
 /// The version that JSON, search, the sketches and time series have in Redis 8.8.
 const MODULE_VERSION: i64 = 80_800;
 
 /// The modules of Redis whose commands work, with their versions. Libraries look for them before they use JSON or search.
-fn modules(env: Env<'_>) -> impl Iterator<Item = (&'static str, i64)> {
+fn modules() -> impl Iterator<Item = (&'static str, i64)> {
     let all = [
         (CommandId::FtSearch, MODULE_VERSION),
         (CommandId::JsonSet, MODULE_VERSION),
@@ -36,14 +29,11 @@ fn modules(env: Env<'_>) -> impl Iterator<Item = (&'static str, i64)> {
         (CommandId::TsAdd, MODULE_VERSION),
         (CommandId::VAdd, 1),
     ];
-    all.into_iter().filter_map(move |(id, version)| {
-        let spec = CommandSpec::of(id);
-        spec.module().filter(|_| !env.node.lacks_level(spec.level())).map(|name| (name, version))
-    })
+    all.into_iter().filter_map(|(id, version)| Some((CommandSpec::of(id).module()?, version)))
 }
 
 /// MODULE LIST
-pub(crate) fn module_list(env: Env<'_>) -> Reply {
+pub(crate) fn module_list() -> Reply {
     let describe = |(name, version)| {
         let fields = [
             ("name", Reply::bulk_static(name)),
@@ -53,12 +43,12 @@ pub(crate) fn module_list(env: Env<'_>) -> Reply {
         ];
         Reply::Map(fields.map(|(field, value)| (Reply::bulk_static(field), value)).into())
     };
-    Reply::Array(modules(env).map(describe).collect())
+    Reply::Array(modules().map(describe).collect())
 }
 
 /// The section Modules of INFO.
-pub(crate) fn module_lines(env: Env<'_>) -> Vec<String> {
-    modules(env)
+pub(crate) fn module_lines() -> Vec<String> {
+    modules()
         .map(|(name, version)| {
             format!("module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]")
         })
@@ -157,12 +147,12 @@ fn hello(
     let field = |name: &'static str, value: Reply| (Reply::bulk_static(name), value);
     let mut fields = vec![
         field("server", Reply::bulk_static("redis")),
-        field("version", Reply::bulk_static(redis_version(env))),
+        field("version", Reply::bulk_static(REDIS_VERSION)),
         field("proto", Reply::Integer(if wanted == ProtocolVersion::Resp3 { 3 } else { 2 })),
         field("id", Reply::Integer(session.id().client().cast_signed())),
         field("mode", Reply::bulk_static("standalone")),
         field("role", Reply::bulk_static(if is_replica { "replica" } else { "master" })),
-        field("modules", module_list(env)),
+        field("modules", module_list()),
     ];
     if !zone.is_empty() {
         fields.push(field("availability_zone", Reply::Bulk(zone.to_owned().into())));

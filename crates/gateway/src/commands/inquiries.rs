@@ -1,6 +1,6 @@
 //! [`Inquiries`]: questions to other nodes that must be answered before a request starts.
 //!
-//! The request waits, starts again, and then takes the answers. The questions travel as calls about clients. An older node answers them with nothing.
+//! The request waits, starts again, and then takes the answers. The questions travel as calls about clients.
 
 use std::collections::BTreeMap;
 

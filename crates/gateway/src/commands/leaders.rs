@@ -1,6 +1,6 @@
 //! [`Leaders`]: asks the leaders of ranges for what only they know, so that INFO and WAIT give the same at every node.
 //!
-//! The questions travel as calls about clients. An older node answers them with nothing.
+//! The questions travel as calls about clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_dispatch::RangeCache;
-use dstore_resp::{Reply, parse_i64, wrong_subcommand};
+use dstore_resp::{REDIS_VERSION, Reply, parse_i64, wrong_subcommand};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
 use dstore_wire::dates::{ArchiveGap, ArchiveGaps, BackupTimes};
@@ -176,7 +176,7 @@ pub(crate) fn replica_of(args: &[Bytes]) -> OrError {
 }
 
 /// LOLWUT [VERSION version]
-pub(crate) fn lolwut(args: &[Bytes], version: &str, redis_version: &str) -> Reply {
+pub(crate) fn lolwut(args: &[Bytes], version: &str) -> Reply {
     if let [_, option, number, ..] = args
         && option.eq_ignore_ascii_case(b"VERSION")
         && parse_i64(number).is_none()
@@ -184,7 +184,7 @@ pub(crate) fn lolwut(args: &[Bytes], version: &str, redis_version: &str) -> Repl
         return Reply::error(NOT_AN_INTEGER);
     }
     let picture = "   o---o---o\n   |\\ /|\\ /|\n   | X | X |    three nodes, or five, and one answer\n   |/ \\|/ \\|\n   o---o---o\n\n";
-    Reply::Text(Bytes::from(format!("{picture}dstore {version}. Redis ver. {redis_version}\n")))
+    Reply::Text(Bytes::from(format!("{picture}dstore {version}. Redis ver. {REDIS_VERSION}\n")))
 }
 
 /// TIME

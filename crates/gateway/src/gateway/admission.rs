@@ -35,15 +35,12 @@ impl Objection {
 pub(super) fn check_command(
     user: Option<&User>,
     (spec, args, db): (&CommandSpec, &[Bytes], u8),
-    lacks_level: impl FnOnce(u32) -> bool,
 ) -> Result<(), Objection> {
     if let Some(user) = user {
         user.check(spec, args, db).map_err(Objection::Denied)?;
         user.refuses_options(spec, args, db).map_or(Ok(()), |reply| Err(Objection::Error(reply)))?;
     }
-    // An older leader would refuse the whole batch, with the connection's other commands.
-    let level = spec.needed_level(args);
-    if level > 0 && lacks_level(level) { Err(Objection::Error(Reply::error(dstore_kv::NO_REDIS_8))) } else { Ok(()) }
+    Ok(())
 }
 
 impl Gateway {
@@ -64,8 +61,7 @@ impl Gateway {
         let (user, mut refusal) = (session.user(), None);
         let mut check = |command: &mut Command, in_multi: bool| {
             let Command { spec, args, db, .. } = &*command;
-            let checked =
-                check_command(Some(&**user).filter(|_| !needs_no_right(session, spec)), (spec, args, *db), |_| false);
+            let checked = check_command(Some(&**user).filter(|_| !needs_no_right(session, spec)), (spec, args, *db));
             if let Err(Objection::Denied(denied)) = checked {
                 refusal = Some(Refusal::new(denied, (spec, args), user.name(), in_multi));
             }

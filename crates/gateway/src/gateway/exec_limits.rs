@@ -70,7 +70,7 @@ impl Gateway {
                 let mut names = args.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"SETNAME"));
                 names.try_for_each(|pair| connection::check_name_size(&pair[1], "a client's name"))
             }
-            CommandId::ConfigSet => match config::set(env, &self.settings, &self.auth, &args[2..], true) {
+            CommandId::ConfigSet => match config::set(env, &self.settings, &self.auth, &args[2..]) {
                 Err(error) if config::is_unsupported(&error) => Err(error),
                 _ => Ok(()),
             },

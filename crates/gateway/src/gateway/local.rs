@@ -93,9 +93,6 @@ impl Gateway {
                     None => self.sessions.block(id, Blocked::ClientQuery, now + ANSWER_WITHIN),
                     reply => return Ok(reply),
                 }
-                if !env.node.lacks_redis_8() {
-                    self.queries.need_all(id);
-                }
             }
             CommandId::Subscribe | CommandId::PSubscribe | CommandId::SSubscribe => {
                 self.pubsub.subscribe(id, name, &args[1..], &self.settings.limits().commands)?;
@@ -225,7 +222,6 @@ impl Gateway {
         let (settings, ranges) = (&self.settings, self.dispatcher.ranges().ids_in_key_order());
         let Some(session @ Session { client, .. }) = self.sessions.get(id) else { return Ok(Reply::Null) };
         let topology = Topology::new(env, settings, &self.pubsub, &self.primary, self.cut_off());
-        let redis_version = connection::redis_version(env);
         Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Info | CommandId::Memory => {
                 let (replica_of, told) = (topology.replica_of(client), self.leaders.figures().clone());
@@ -233,10 +229,10 @@ impl Gateway {
                 let (is_cut_off, stats) = (self.is_cut_off(), self.stats.report(self.client_view(), settings, id));
                 let stats = ClientStats {
                     hot_key_lines: self.hot_keys.info_lines(),
-                    module_lines: connection::module_lines(env),
+                    module_lines: connection::module_lines(),
                     ..stats
                 };
-                let stats = ClientStats { replica_of, is_cut_off, redis_version, replicas, told, ..stats };
+                let stats = ClientStats { replica_of, is_cut_off, replicas, told, ..stats };
                 env.node.describe(env.now, spec.id, args, &stats)
             }
             // It takes a server that answers for a Sentinel, and sends it no data, until INFO says otherwise.
@@ -256,7 +252,7 @@ impl Gateway {
             }
             CommandId::Role => topology.role(ranges, client),
             CommandId::ReplicaOf | CommandId::SlaveOf => server::replica_of(args)?,
-            CommandId::Module if spec.id == CommandId::ModuleList => connection::module_list(env),
+            CommandId::Module if spec.id == CommandId::ModuleList => connection::module_list(),
             CommandId::Module => help(CommandId::Module),
             // Without backups, the last save is now: every acknowledged write is on disk.
             CommandId::LastSave => {
@@ -268,7 +264,7 @@ impl Gateway {
             CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking => Reply::OK,
             CommandId::Time if client.is_internal => server::time(super::internal::agreed_time(env)),
             CommandId::Time => server::time(env.now),
-            CommandId::Lolwut => server::lolwut(args, settings.info().version, redis_version),
+            CommandId::Lolwut => server::lolwut(args, settings.info().version),
             CommandId::Wait | CommandId::WaitAof => Wait::parse(env.now.mono, spec.id, args)?.reply(env, ranges, 0),
             CommandId::Debug => Reply::error(NO_DEBUG),
             _ => answer_command(spec.id, args)
@@ -377,17 +373,16 @@ impl Gateway {
 
     /// CONFIG SET. If the range must store something, the reply follows.
     fn set_config(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes], in_exec: bool) -> OrError<Option<Reply>> {
-        let (config, stored) = config::set(env, &self.settings, &self.auth, &args[2..], in_exec)?;
+        let (config, stored) = config::set(env, &self.settings, &self.auth, &args[2..])?;
         self.settings.set_config(config, &mut self.out);
-        let mut expects = Expects::Setting;
-        if stored.as_ref().is_some_and(|stored| stored.spec.id == CommandId::KvUser) {
-            expects = Expects::Users { what: text_of(args) };
-        } else if let Some(session) = self.sessions.get(id) {
+        if stored.is_none()
+            && let Some(session) = self.sessions.get(id)
+        {
             audit(session, "changed", || text_of(args));
         }
         // A transaction has stored them already.
         let Some(stored) = stored.filter(|_| !in_exec) else { return Ok(Some(Reply::OK)) };
-        self.submit(env, id, Work::One(stored), None, expects);
+        self.submit(env, id, Work::One(stored), None, Expects::Users { what: text_of(args) });
         Ok(None)
     }
 
@@ -424,7 +419,7 @@ impl Gateway {
                 commands.push(change);
                 Step::Users { what: text_of(args) }
             } else if spec.id == CommandId::ConfigSet
-                && let Ok((_, Some(change))) = config::set(env, &self.settings, &self.auth, &args[2..], true)
+                && let Ok((_, Some(change))) = config::set(env, &self.settings, &self.auth, &args[2..])
             {
                 commands.push(change);
                 Step::Settings(command)

@@ -23,7 +23,6 @@ impl Gateway {
     /// Queues the commands that may go ahead, if the session's last queued command is a blocking pop.
     #[inline(never)]
     pub(super) fn send_ahead(&mut self, now: Time, id: SessionId) {
-        let level = self.dispatcher.sender.feature_level();
         let may_go_ahead = |session| self.may_skip_checks(now, session) && session.is_ordinary_behind_barrier();
         if !self.dispatcher.sender.may_extend_blocking_pop(id) || !self.sessions.get(id).is_some_and(may_go_ahead) {
             return;
@@ -35,7 +34,7 @@ impl Gateway {
         for _ in 0..COMMANDS_MAX {
             let may_go = |args: &[Bytes]| {
                 let spec = resolve(args).ok().filter(|_| args.len() <= CHANGED_KEYS_MAX)?;
-                let is_admitted = check_command(Some(&*user), (spec, args, db), |needed| needed > level).is_ok();
+                let is_admitted = check_command(Some(&*user), (spec, args, db)).is_ok();
                 let is_simple = is_plain(spec) || is_blocking_pop(spec);
                 (is_simple && is_admitted && bytes_of(args) <= bytes_left).then_some(spec)
             };

@@ -11,7 +11,6 @@ mod cursor_reads;
 mod discovery;
 mod exec_limits;
 mod internal;
-mod level;
 mod local;
 mod lookahead;
 mod migration;
@@ -113,8 +112,6 @@ pub struct Gateway {
     maintenance: Maintenance,
     out: Outbox,
     next_check: Time,
-    /// Since when requests have waited for their feature level.
-    expects_level_since: Option<Time>,
 }
 
 impl Gateway {
@@ -149,7 +146,6 @@ impl Gateway {
             settings: Settings::new(identity, facts, limits),
             out: Outbox::new(replies),
             next_check: now.mono + CHECK_INTERVAL,
-            expects_level_since: None,
         }
     }
 

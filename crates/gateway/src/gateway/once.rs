@@ -33,12 +33,12 @@ struct OnceRequest {
 }
 
 impl Gateway {
-    /// Starts a request of KV.ONCE, whose own arity and level are checked.
+    /// Starts a request of KV.ONCE, whose own arity is checked.
     #[inline(never)]
     pub(super) fn start_once(&mut self, env: Env<'_>, id: SessionId, mut args: Vec<Bytes>) {
         let OnceRequest { options, inner } = match self.admit_once(env, id, &args) {
             Ok(request) => request,
-            Err(refusal) => return self.reject_or_await_level(env, id, args, refusal),
+            Err(refusal) => return self.reject(id, &args[0], refusal),
         };
         if let Some((reason, until)) = self.once_must_wait(env, id, inner, &args) {
             return self.sessions.defer(id, args, reason, until, &mut self.out);

@@ -22,8 +22,6 @@ use crate::reply::{WRONG_OUTCOME, error_text};
 use crate::session::{Blocked, Expects, Invalidation, Pending, Ready, Session, Wait};
 use crate::tracking::Invalidations;
 
-const SETTING_POLL_INTERVAL: Duration = Duration::from_millis(2);
-
 impl Gateway {
     /// A range on this node returns the result of a session's batch, which begins with number `first`.
     pub fn handle_outcome(&mut self, env: Env<'_>, id: SessionLane, first: u64, result: Result<Vec<Done>, Refused>) {
@@ -203,15 +201,7 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let Pending { expects, version, .. } = session.pop_pending();
         let reply = match (expects, outcome) {
-            (Expects::Setting, Done::Reply(reply)) if error_text(&reply).is_none() => {
-                let change = Box::new((work.commands()[0].args.clone(), env.now.mono + ACK_TIMEOUT));
-                let Some(reply) = self.poll_setting(env, id, change) else { return };
-                reply
-            }
-            (
-                Expects::Reply | Expects::Unblocked | Expects::Ahead | Expects::Exec(_) | Expects::Setting,
-                Done::Reply(reply),
-            ) => reply,
+            (Expects::Reply | Expects::Unblocked | Expects::Ahead | Expects::Exec(_), Done::Reply(reply)) => reply,
             (Expects::Chunk(mut deletion), Done::Reply(reply)) => {
                 let Some(reply) = deletion.handle_reply(reply) else { return self.submit_chunk(env, id, deletion) };
                 reply
@@ -342,26 +332,15 @@ impl Gateway {
                 None
             }
             Blocked::UserChange => self.auth.take_reply(id),
-            Blocked::Setting(change) => self.poll_setting(env, id, change),
             Blocked::ClientQuery => self.queries.finish(id),
             Blocked::CursorRead => self.poll_cursor_read(env, id),
-            Blocked::CursorPrefetch | Blocked::Rdb { .. } | Blocked::LevelExpected => None,
+            Blocked::CursorPrefetch | Blocked::Rdb { .. } => None,
             Blocked::Migration => None,
             Blocked::Sleep => Some(Reply::OK),
             Blocked::Wait(wait) => self.poll_wait(env, id, wait),
         };
         reply.into_iter().for_each(|reply| self.answer(id, reply));
         self.resume(env, id);
-    }
-
-    /// The reply to a CONFIG SET that the cluster has stored, once this node has the new values too. Else the session is blocked.
-    fn poll_setting(&mut self, env: Env<'_>, id: SessionId, change: Box<(Vec<Bytes>, Time)>) -> Option<Reply> {
-        // Another client may have changed them again.
-        if config::is_in_force(env, &change.0) || env.now.mono >= change.1 {
-            return Some(Reply::OK);
-        }
-        self.sessions.block(id, Blocked::Setting(change), env.now.mono + SETTING_POLL_INTERVAL);
-        None
     }
 
     /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.

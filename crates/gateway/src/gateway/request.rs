@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_acl::Denied;
-use dstore_kv::Features;
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, resolve};
 use dstore_storage::RangeId;
@@ -77,7 +76,7 @@ impl Gateway {
         let spec = match self.admit(env, id, &args) {
             Ok(spec) if spec.id == CommandId::KvOnce => return self.start_once(env, id, args),
             Ok(spec) => spec,
-            Err(refusal) => return self.reject_or_await_level(env, id, args, refusal),
+            Err(refusal) => return self.reject(id, &args[0], refusal),
         };
         let Some(session) = self.sessions.get_mut(id) else { return };
         let gate =
@@ -138,13 +137,11 @@ impl Gateway {
     /// Submits a command as a whole, or else its first chunk.
     #[inline]
     fn submit_command(&mut self, env: Env<'_>, id: SessionId, command: Command, expects: Expects) {
-        // A node that does not know the cluster's level yet lacks none, not even the highest.
-        let has_level = |level| env.node.lacks_level(u32::MAX) && !env.node.lacks_level(level);
         if command.args.len() > 1 + CHANGED_KEYS_MAX && Deletion::takes(command.spec) {
             self.submit_chunk(env, id, Box::new(ChunkedRequest::Keys(Deletion::new(command))));
         } else if many_items(command.spec, &command.args).is_some() {
             self.submit_chunk(env, id, Box::new(ChunkedRequest::Items(Addition::new(command))));
-        } else if IndexDrop::takes(&command) && has_level(Features::SEARCH_OF_REDIS_8_LEVEL) {
+        } else if IndexDrop::takes(&command) {
             self.submit_chunk(env, id, Box::new(ChunkedRequest::Index(IndexDrop::new(command))));
         } else {
             self.submit(env, id, Work::One(command), None, expects);
@@ -201,8 +198,7 @@ impl Gateway {
         })?;
         let in_multi = session.transaction.is_open();
         let (user, needs_rights) = (session.user(), self.auth.admit(session, spec)? && !needs_no_right(session, spec));
-        let lacks_level = |level| env.node.lacks_level(level);
-        match check_command(needs_rights.then_some(&**user), (spec, args, session.next_db()), lacks_level) {
+        match check_command(needs_rights.then_some(&**user), (spec, args, session.next_db())) {
             Ok(()) => {}
             Err(Objection::Error(reply)) => return Err(reply),
             Err(Objection::Denied(denied)) => {
@@ -295,9 +291,6 @@ impl Gateway {
             && let Some(until) = self.inquire(env.now.mono, id, spec, args)
         {
             return Some((Blocked::ClientQuery, until));
-        }
-        if let Some(until) = self.await_level_of_settings(env, spec) {
-            return Some((Blocked::LevelExpected, until));
         }
         let (now, session) = (env.now.mono, self.sessions.get(id)?);
         if self.handover.as_ref().is_some_and(|handover| handover.holds(now, session, spec, &self.maintenance)) {

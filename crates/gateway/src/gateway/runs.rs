@@ -67,9 +67,7 @@ impl Gateway {
             let keeps_verdict = planted!(self.permits, RunKeepsRights)
                 && session.client.last_command.is_some_and(|last| last.id == command.spec.id);
             let user = (is_restricted && !keeps_verdict).then(|| &**session.user());
-            let lacks_level = |level| env.node.lacks_level(level);
-            if command.bytes > bytes_max || check_command(user, (command.spec, &command.args, db), lacks_level).is_err()
-            {
+            if command.bytes > bytes_max || check_command(user, (command.spec, &command.args, db)).is_err() {
                 refused = Some(command);
                 return None;
             }

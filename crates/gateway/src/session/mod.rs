@@ -74,12 +74,8 @@ pub(crate) enum Blocked {
     Backoff,
     /// No leader has confirmed this node's users yet: see [`crate::auth::Gate`].
     UsersUnknown,
-    /// This node expects the feature level that the next request needs.
-    LevelExpected,
     /// Its change of users is not in force on all nodes yet.
     UserChange,
-    /// This node lacks its change of the cluster's settings, which are these arguments of KV.SETTING. It waits until that time at most.
-    Setting(Box<(Vec<Bytes>, Time)>),
     /// Its subscription is not known to all nodes yet.
     Subscribing,
     /// Other nodes have not answered its command about all clients yet, or the inquiry before its next request.

@@ -48,8 +48,6 @@ pub(crate) enum Expects {
     Rows,
     /// The result of a change of users, and the request without its passwords, for the audit log.
     Users { what: String },
-    /// The result of a change of the cluster's settings.
-    Setting,
     /// The replies of an EXEC; some of its commands may run on the gateway.
     Exec(Vec<Step>),
     /// The versions of watched keys, for the transaction with this number.
@@ -65,7 +63,7 @@ impl Expects {
         match self {
             Expects::Reply | Expects::Versions { .. } => false,
             Expects::Rows | Expects::Unblocked | Expects::Ahead => true,
-            Expects::Users { .. } | Expects::Setting | Expects::Chunk(_) => true,
+            Expects::Users { .. } | Expects::Chunk(_) => true,
             Expects::Exec(steps) => steps.iter().any(|step| matches!(step, Step::Here(_) | Step::Users { .. })),
         }
     }

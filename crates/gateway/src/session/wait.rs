@@ -68,11 +68,7 @@ impl Wait {
             self.since.get_or_insert(last_question);
         }
         let reached = ranges.iter().map(|range| self.reached(*range, replication(*range))).min().unwrap_or(0);
-        // An older leader of the only range does not tell how far its followers are.
-        let learns = ranges.len() > 1
-            || !env.node.lacks_redis_8()
-            || ranges.iter().all(|it| replication(*it).0.matched.is_some());
-        if self.until <= env.now.mono || (self.since.is_some() && (reached >= self.replicas || !learns)) {
+        if self.until <= env.now.mono || (self.since.is_some() && reached >= self.replicas) {
             return Ok(self.reply(env, ranges, reached));
         }
         Err((env.now.mono + WAIT_INTERVAL).min(self.until))

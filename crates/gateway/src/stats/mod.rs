@@ -306,7 +306,6 @@ impl Stats {
             is_sentinel: sessions.get(asker).is_some_and(|asker| asker.client.library == Library::SentinelClient),
             replica_of: None,
             is_cut_off: false,
-            redis_version: dstore_resp::REDIS_VERSION,
             module_lines: Vec::new(),
             replicas: Vec::new(),
             hot_key_lines: Vec::new(),

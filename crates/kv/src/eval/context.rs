@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_acl::User;
 use dstore_call::{Limits, Message};
 use dstore_resp::{CommandFlags, CommandSpec, Reply};
-use dstore_search::{SegmentCache, SegmentFormat};
+use dstore_search::SegmentCache;
 use dstore_storage::layout::Stamp;
 
 use crate::eval::change::Changes;
@@ -90,8 +90,6 @@ pub enum Mode {
 /// The state of a range that commands depend on, besides its data.
 #[derive(Clone, Debug, Default)]
 pub struct RangeState {
-    /// What the cluster's level allows.
-    pub features: Features,
     /// The cluster-wide settings.
     pub shared: Shared,
     /// The databases that have reached their limit, and in which nothing can be evicted.
@@ -113,113 +111,6 @@ impl RangeState {
             return Some(errors::FULL.to_owned());
         }
         self.growth.as_ref()?.refusal(spec)
-    }
-}
-
-/// The features that every node of the cluster supports. By default, all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Features {
-    /// Whether collections are enabled. They are not while a node of the cluster does not support them.
-    pub has_collections: bool,
-    /// The same for streams, scripts and functions.
-    pub has_streams: bool,
-    /// The same for users.
-    pub has_users: bool,
-    /// The same for members of sorted sets that are counted late.
-    pub has_late_counts: bool,
-    /// The same for SCAN cursors of 53 bits.
-    pub has_short_cursors: bool,
-    /// What the commands and options of Redis 8 store.
-    pub has_redis_8: bool,
-    /// Quotas for single databases, counts of the keys with an expiry, HOTKEYS, and users that are limited to databases.
-    pub has_quotas: bool,
-    /// The setting `order-by-key`.
-    pub has_default_order: bool,
-    /// JSON and search.
-    pub has_documents: bool,
-    /// The stored sections of indexes, suggestions and dictionaries.
-    pub has_sections: bool,
-    /// Vector sets and FT.HYBRID.
-    pub has_vector_sets: bool,
-    /// Pages for the short members of hashes, sets and sorted sets.
-    pub has_member_pages: bool,
-    /// Indexes of the attributes of vector sets.
-    pub has_attribute_indexes: bool,
-    /// Centres in the indexes of dense vector sets.
-    pub has_vector_centres: bool,
-    /// One chunk for all fields of a hash that is written whole.
-    pub has_hash_chunks: bool,
-    /// KV.XMERGE.
-    pub has_stream_merges: bool,
-    /// The receipts of KV.ONCE.
-    pub has_receipts: bool,
-    /// Bloom filters and the other sketches, with their settings and ACL categories.
-    pub has_sketches: bool,
-    /// Arrays and time series, with their settings and ACL categories.
-    pub has_arrays_and_time_series: bool,
-    /// The setting `databases`, and with it the databases from 16 on.
-    pub has_more_databases: bool,
-    /// Patches for the chunks of strings, and pending bits of Bloom filters.
-    pub has_patches: bool,
-    /// The records, requests and settings of search that level 17 adds.
-    pub has_search_of_redis_8: bool,
-    /// The format in which indexes are built, and by whose rules they are searched.
-    pub segment_format: SegmentFormat,
-}
-
-impl Features {
-    /// The feature level of [`Features::has_search_of_redis_8`].
-    pub const SEARCH_OF_REDIS_8_LEVEL: u32 = 17;
-
-    /// The feature level of [`Features::has_more_databases`].
-    pub const MORE_DATABASES_LEVEL: u32 = 20;
-
-    /// Whether every node knows the commands that this feature level adds.
-    #[inline]
-    pub fn has_commands_of(&self, level: u32) -> bool {
-        match level {
-            0 => true,
-            8 => self.has_redis_8,
-            9 => self.has_quotas,
-            12 => self.has_documents,
-            13 => self.has_sections,
-            14 => self.has_vector_sets,
-            18 => self.has_stream_merges,
-            19 => self.has_sketches,
-            20 => self.has_arrays_and_time_series,
-            // A group of commands with another level needs its arm here.
-            _ => false,
-        }
-    }
-}
-
-impl Default for Features {
-    fn default() -> Features {
-        Features {
-            has_collections: true,
-            has_streams: true,
-            has_users: true,
-            has_late_counts: true,
-            has_short_cursors: true,
-            has_redis_8: true,
-            has_quotas: true,
-            has_default_order: true,
-            has_documents: true,
-            has_sections: true,
-            has_vector_sets: true,
-            has_member_pages: true,
-            has_attribute_indexes: true,
-            has_vector_centres: true,
-            has_hash_chunks: true,
-            has_stream_merges: true,
-            has_receipts: true,
-            has_sketches: true,
-            has_arrays_and_time_series: true,
-            has_more_databases: true,
-            has_patches: true,
-            has_search_of_redis_8: true,
-            segment_format: SegmentFormat::default(),
-        }
     }
 }
 

@@ -33,8 +33,7 @@ impl<T: Copy + Default + PartialEq> PerDatabase<T> {
         self.0.resize(usize::from(db) + 1, T::default());
     }
 
-    /// The values of the first 16 databases, and of further ones up to the last that does not have the default. Messages carry this form,
-    /// so older nodes get the 16 values that they expect.
+    /// The values of the first 16 databases, and of further ones up to the last that does not have the default. Messages carry this form.
     #[inline]
     pub fn values(&self) -> &[T] {
         let further = self.0[INLINE..].iter().rposition(|value| *value != T::default()).map_or(0, |last| last + 1);

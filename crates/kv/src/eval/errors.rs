@@ -3,19 +3,6 @@
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-pub(crate) const NO_COLLECTIONS: &str = "ERR hashes, lists, sets and sorted sets cannot be written yet: some node of the \
-    cluster runs a version that does not know them";
-pub(crate) const NO_SCRIPTS: &str =
-    "ERR scripts and functions cannot be kept yet: some node of the cluster runs a version that does not know them";
-pub(crate) const NO_SETTINGS: &str =
-    "ERR settings of the whole cluster cannot be kept yet: some node runs a version that does not know them";
-pub(crate) const NO_USERS: &str =
-    "ERR users cannot be changed yet: some node of the cluster runs a version that does not know them";
-pub(crate) const NO_STREAMS: &str =
-    "ERR streams cannot be written yet: some node of the cluster runs a version that does not know them";
-/// The error for a command or option that needs a higher feature level than the cluster's.
-pub const NO_REDIS_8: &str = "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it, \
-    or the upgrade is still open. Upgrade all nodes, then run `dstore cluster upgrade --finalize`";
 /// The error for work that would change too much of a sketch. A gateway may then send the items in several commands.
 pub const TOO_MANY_PAGES: &str =
     "ERR too many items: one command, MULTI or script may change 20 MiB of a sketch's pages. Send fewer at a time";

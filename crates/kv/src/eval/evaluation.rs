@@ -348,12 +348,6 @@ impl Evaluation<'_> {
 
     /// Stores a value, given in two parts, behind its head record.
     pub(crate) fn put_whole(&mut self, slot: Slot, head: Head, value: [&[u8]; 2]) -> Result<(), Stop> {
-        let features = self.context.state.features;
-        match head.kind {
-            Kind::Stream if !features.has_streams => return Err(Stop::own(OwnError::FeatureLevel, errors::NO_STREAMS)),
-            _ if !features.has_collections => return Err(Stop::own(OwnError::FeatureLevel, errors::NO_COLLECTIONS)),
-            _ => {}
-        }
         self.check_key(&slot)?;
         self.put_head(&slot, head, value);
         Ok(())

@@ -47,11 +47,6 @@ impl Events {
         })
     }
 
-    /// Whether a value of the setting has letters that nodes from before Redis 8 cannot parse.
-    pub(crate) fn needs_redis_8(text: &[u8]) -> bool {
-        text.iter().any(|letter| b"aocSTIV".contains(letter))
-    }
-
     /// The setting in Redis's canonical form.
     pub fn text(self) -> String {
         let is_all = self.0 & ALL == ALL;

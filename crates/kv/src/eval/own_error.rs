@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use dstore_call::Limits;
 
-use crate::eval::errors::{FULL, NO_REDIS_8, STRING_TOO_LONG, TOO_MANY_PAGES};
+use crate::eval::errors::{FULL, STRING_TOO_LONG, TOO_MANY_PAGES};
 
 /// Declares the enum, with the text of each variant and the list of all variants.
 macro_rules! own_errors {
@@ -35,8 +35,6 @@ macro_rules! own_errors {
 own_errors! {
     /// A command has panicked, or has met a state that cannot be.
     Bug => "ERR this command has met a bug of this server, and changed nothing; the log of the node tells where",
-    /// Some node does not know the command, option or type yet.
-    FeatureLevel => NO_REDIS_8,
     /// A database has reached a quota that Redis lacks, or the disks are full.
     Space => FULL,
     /// The log's time is far ahead of the date, and the command would store a time.

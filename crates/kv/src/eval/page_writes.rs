@@ -37,6 +37,11 @@ impl PageWrites {
     pub(crate) fn try_convert(&self) -> bool {
         self.conversions.replace(self.conversions.get().saturating_add(1)) < CONVERSIONS_MAX
     }
+
+    /// Leaves the work no step of conversion.
+    pub(crate) fn forbid_conversions(&self) {
+        self.conversions.set(CONVERSIONS_MAX);
+    }
 }
 
 #[cfg(test)]

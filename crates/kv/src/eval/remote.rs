@@ -1,4 +1,4 @@
-//! [`RemoteRanges`]: lets a search ask the leaders of the ranges that its node lacks. From feature level 13 on.
+//! [`RemoteRanges`]: lets a search ask the leaders of the ranges that its node lacks.
 
 use std::ops::Range;
 
@@ -49,13 +49,13 @@ pub struct ShardRequest {
     /// Keys expire as of this time. The view sets it.
     #[prost(uint64, tag = 7)]
     pub time_ms: u64,
-    /// Asks an aggregation for rows instead of keys. From feature level 17 on.
+    /// Asks an aggregation for rows instead of keys.
     #[prost(message, optional, tag = 8)]
     pub page: Option<RowPage>,
-    /// Whether the search follows the rules of segment format 3. A range's own feature level may rise a moment earlier or later.
+    /// Always true from this release. A node of 0.2.0 that has yet to hear of its level sends false, and its request is declined.
     #[prost(bool, tag = 9)]
     pub has_segment_format_3: bool,
-    /// Whether the search orders ties by key, because another range still reads segments of format 2.
+    /// Whether the search orders ties by key, because a node of 0.2.0 still reads segments of format 2.
     #[prost(bool, tag = 10)]
     pub ties_by_key: bool,
 }

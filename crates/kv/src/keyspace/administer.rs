@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use dstore_acl::{USERS_MAX, User, Users, is_name, objection_to_loading};
-use dstore_resp::{CommandSpec, Reply};
+use dstore_resp::Reply;
 use dstore_storage::layout::library::{Table, key};
 
 use crate::eval::change::Change;
-use crate::eval::context::Features;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
-use crate::eval::events::Events;
 use crate::eval::own_error::OwnError;
 use crate::eval::settings::replaced_passwords::ReplacedPasswords;
 use crate::eval::settings::search::{CONFIGURED_MARKER, DEFAULT_DIALECT, SearchSetting};
@@ -21,26 +19,8 @@ use crate::eval::stop::Stop;
 /// The longest record of a user.
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// Commands that came with feature level 8 or later, but that earlier versions accept in rules.
-const KNOWN_BY_NAME: [&str; 11] = [
-    "bgrewriteaof",
-    "bgsave",
-    "lastsave",
-    "module",
-    "replconf",
-    "replicaof",
-    "restore-asking",
-    "slaveof",
-    "swapdb",
-    "sync",
-    "waitaof",
-];
-
-/// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET, while a node lacks KV.USER CONFIG.
+/// `KV.SETTING name value [name value ...]`: stores cluster-wide settings. CONFIG SET uses KV.USER CONFIG, which all nodes confirm.
 pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if !evaluation.context.state.features.has_streams {
-        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_SETTINGS));
-    }
     if command.args[1..].iter().step_by(2).any(|name| name.eq_ignore_ascii_case(Shared::DATABASES.as_bytes())) {
         // Gateways take the number of databases with the users, whose count of changes only KV.USER raises.
         return Err(Stop::error("ERR only CONFIG SET changes the number of databases"));
@@ -61,35 +41,8 @@ pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, shared: &mut Shared, 
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     let checked = shared.set(&name, value);
     checked.ok_or_else(|| Stop::error("ERR this is no setting of the whole cluster"))?.map_err(refuse)?;
-    let has_new_events = name == "notify-keyspace-events" && Events::needs_redis_8(value);
-    if !evaluation.context.state.features.has_redis_8
-        && (has_new_events || !Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str()))
-    {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
-    if !evaluation.context.state.features.has_quotas && Shared::needs_quotas(&name, value) {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
-    let features = evaluation.context.state.features;
-    if (name == "order-by-key" && !features.has_default_order) || (name == DEFAULT_DIALECT && !features.has_documents) {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
-    if (name == "receipts-max-bytes" && !features.has_receipts)
-        || (name == Shared::DATABASES && !features.has_more_databases)
-    {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
-    if (name.starts_with("bf-") || name.starts_with("cf-")) && !features.has_sketches {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
-    if name.starts_with("ts-") && !features.has_arrays_and_time_series {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
     if let Some(setting) = SearchSetting::named(&name) {
         let marker = (name != DEFAULT_DIALECT).then(|| (CONFIGURED_MARKER, "yes".to_owned()));
-        if marker.is_some() && !features.has_search_of_redis_8 {
-            return Err(Stop::from(OwnError::FeatureLevel));
-        }
         for (name, value) in [(setting.record, setting.parse(value).map_err(refuse)?)].into_iter().chain(marker) {
             let key = key(Table::Settings, name.as_bytes());
             evaluation.changes.push(Change::Sub { key, record: Some(value.into()) });
@@ -122,9 +75,6 @@ fn configure(evaluation: &mut Evaluation<'_>, password: &Bytes, pairs: &[Bytes])
 /// `KV.USER SET password-hash name [rule ...]`, `KV.USER DEL name ...`, `KV.USER LOAD text`, `KV.USER CONFIG password-hash name value ...`:
 /// returns the reply for the client, and how often users were changed. By that count a gateway learns when all nodes have the change.
 pub(crate) fn user(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if !evaluation.context.state.features.has_users {
-        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_USERS));
-    }
     let rest = &command.args[2..];
     let reply = match command.args[1].to_ascii_lowercase().as_slice() {
         b"set" if rest.len() >= 2 => set(evaluation, &rest[0], &rest[1], &rest[2..])?,
@@ -143,32 +93,8 @@ fn refuse(why: String) -> Stop {
     Stop::Reply(Reply::error(format!("ERR {why}")))
 }
 
-/// Whether some node would not understand this word of a user's record. It would drop the word, its selector, or the whole user.
-fn is_new_rule(word: &str, features: &Features) -> bool {
-    if word == "resetdbs" || word.starts_with("db=") {
-        return !features.has_quotas;
-    }
-    let Some(name) = word.strip_prefix(['+', '-']) else { return false };
-    let command = name.split_once('|').map_or(name, |(command, _)| command);
-    let is_new = |name: &str| {
-        CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| !features.has_commands_of(spec.level()))
-    };
-    (name == "@array" && !features.has_redis_8)
-        || (matches!(name, "@json" | "@search") && !features.has_documents)
-        || (matches!(name, "@bloom" | "@cuckoo" | "@cms" | "@topk" | "@tdigest") && !features.has_sketches)
-        || (name == "@timeseries" && !features.has_arrays_and_time_series)
-        || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
-}
-
 fn put(evaluation: &mut Evaluation<'_>, user: &User) -> Result<(), Stop> {
     let record = user.record();
-    let text = String::from_utf8_lossy(&record);
-    let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
-    if let Some(rule) = words.find(|word| is_new_rule(word, &evaluation.context.state.features)) {
-        let why =
-            format!("ERR the rule '{rule}' cannot be used until every node is upgraded: see `dstore cluster upgrade`");
-        return Err(Stop::own(OwnError::FeatureLevel, why));
-    }
     if record.len() > RECORD_BYTES_MAX {
         return Err(Stop::own(
             OwnError::UsersSize,
@@ -235,8 +161,7 @@ fn delete(evaluation: &mut Evaluation<'_>, names: &[Bytes]) -> Result<Reply, Sto
 
 /// Replaces all users. If the text has no `default`, that user stays as it is: nobody is let in, or locked out, by a line that is missing.
 fn load(evaluation: &mut Evaluation<'_>, text: &Bytes) -> Result<Reply, Stop> {
-    let new =
-        Users::parse_for(text, &|level| evaluation.context.state.features.has_commands_of(level)).map_err(refuse)?;
+    let new = Users::parse(text).map_err(refuse)?;
     let stored = read(&Users::default(), evaluation.context.state.shared.databases, evaluation.view)?;
     if let Some(why) = objection_to_loading(text, &stored, &new) {
         return Err(refuse(why));

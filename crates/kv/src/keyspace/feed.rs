@@ -84,9 +84,6 @@ pub fn feed_cursor(args: &[Bytes]) -> Option<u64> {
 
 /// `KV.WATCH prefix [FROM version] [COUNT n] [BLOCK ms]`
 pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if !evaluation.context.state.features.has_streams {
-        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_STREAMS));
-    }
     let request = Request::parse(command.args)?;
     let prefix = &command.args[1];
     if prefix.len() > evaluation.context.limits.pattern_bytes_max {

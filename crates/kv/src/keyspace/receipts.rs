@@ -34,9 +34,6 @@ const KEY_BYTES_MAX: usize = 512;
 /// One sweep deletes receipts until their names have about this size.
 const SWEPT_BYTES_MAX: usize = 128 << 10;
 
-/// The error of a node that has not yet heard that the cluster has the feature level of KV.ONCE.
-pub const RECEIPT_LEVEL_UNKNOWN: &str = "NOQUORUM not executed: a node still waits for the feature level of KV.ONCE";
-
 const OTHER_REQUEST: &str = "ERR not executed: this id of KV.ONCE was used for another request on the same key";
 const REPLY_TOO_LARGE: &str = "ERR not executed: KV.ONCE stores replies of up to 1 MiB, and this one would be larger";
 const BUDGET_FULL: &str = "OOM not executed: the receipts of KV.ONCE have reached 'receipts-max-bytes'";

@@ -17,7 +17,7 @@ use crate::eval::number::parse_i64;
 use crate::eval::scan_options::{ScanOptions, check_pattern, parse_cursor, pattern_matches};
 use crate::eval::stop::Stop;
 use crate::eval::walk::{Entry, walk};
-use crate::keyspace::position::{CursorForm, Path, Start};
+use crate::keyspace::position::{Path, Start};
 use crate::keyspace::{glob, position};
 
 /// The span of the keys that can match a pattern: its literal prefix narrows it.
@@ -110,10 +110,9 @@ fn next_cursor(
     end: Vec<u8>,
 ) -> Result<u64, Stop> {
     let db = evaluation.context.db;
-    let form = CursorForm::of(evaluation.context.state.features);
     let (last_wanted, counted_max) = (batch.last.clone(), batch.counted + EXTRA_KEYS_MAX);
     loop {
-        let anchor = form.encode(evaluation.view, db, (&batch.last, &next), Some(batch.start))?;
+        let anchor = position::encode(evaluation.view, db, (&batch.last, &next), Some(batch.start))?;
         if !batch.last.starts_with(&anchor.prefix) {
             return Ok(anchor.cursor);
         }
@@ -128,13 +127,13 @@ fn next_cursor(
         next = after;
     }
     // Without the start, a path has room for smaller groups. A cursor that every node knows is worth more than the start.
-    let anchor = form.encode(evaluation.view, db, (&batch.last, &next), None)?;
+    let anchor = position::encode(evaluation.view, db, (&batch.last, &next), None)?;
     if !last_wanted.starts_with(&anchor.prefix) {
         batch.found.retain(|user_key| !user_key.starts_with(&anchor.prefix));
         return Ok(anchor.cursor);
     }
     let stored = [&[batch.start.level()], &key::encode(db, &next)[..]].concat();
-    Ok(evaluation.context.cursors.advance(form.stored(), db, cursor, stored.into()))
+    Ok(evaluation.context.cursors.advance(position::stored, db, cursor, stored.into()))
 }
 
 /// The result of one SCAN.

@@ -143,7 +143,7 @@ fn read(evaluation: &mut Evaluation<'_>, source: &[u8]) -> Result<(Library, Stri
 
 /// Adds a library, replacing one with the same name if `replaces` is set. If it is refused, nothing is changed.
 fn add(evaluation: &mut Evaluation<'_>, source: &Bytes, replaces: bool) -> Result<String, Stop> {
-    store::check(evaluation, source)?;
+    store::check_size(source)?;
     let (Library { name, functions: new }, sha) = read(evaluation, source)?;
     if new.iter().map(|function| &function.name).chain([&name]).any(|name| name.len() > NAME_BYTES_MAX) {
         return Err(Stop::own(OwnError::ScriptSize, "ERR names of libraries and functions may have 255 bytes"));

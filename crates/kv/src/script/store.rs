@@ -37,13 +37,6 @@ pub(super) fn text(evaluation: &Evaluation<'_>, sha: &str) -> Result<Option<Byte
 }
 
 /// Checks whether a text may be stored.
-pub(super) fn check(evaluation: &Evaluation<'_>, text: &[u8]) -> Result<(), Stop> {
-    if !evaluation.context.state.features.has_streams {
-        return Err(Stop::own(OwnError::FeatureLevel, errors::NO_SCRIPTS));
-    }
-    check_size(text)
-}
-
 pub(super) fn check_size(text: &[u8]) -> Result<(), Stop> {
     if text.len() > TEXT_BYTES_MAX { Err(Stop::from(OwnError::ScriptSize)) } else { Ok(()) }
 }
@@ -61,7 +54,7 @@ fn put_evaluated(evaluation: &mut Evaluation<'_>, count: u32) {
 /// Stores a script that a client ran, so that EVALSHA finds it unless too many others follow.
 pub(super) fn remember(evaluation: &mut Evaluation<'_>, sha: &str, source: &Bytes) -> Result<(), Stop> {
     let at = key(Table::Scripts, sha.as_bytes());
-    if !evaluation.context.state.features.has_streams || evaluation.view.get(&at)?.is_some() {
+    if evaluation.view.get(&at)?.is_some() {
         return Ok(());
     }
     let count = evaluated(evaluation)?;
@@ -97,7 +90,7 @@ fn next_evaluated(evaluation: &Evaluation<'_>, from: &[u8]) -> Result<Option<Byt
 
 /// SCRIPT LOAD: stores a script until SCRIPT FLUSH.
 pub(super) fn keep(evaluation: &mut Evaluation<'_>, sha: &str, source: &Bytes) -> Result<(), Stop> {
-    check(evaluation, source)?;
+    check_size(source)?;
     let at = key(Table::Scripts, sha.as_bytes());
     match evaluation.view.get(&at)?.as_deref() {
         Some([1]) => return Ok(()),

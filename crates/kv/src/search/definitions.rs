@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use dstore_resp::{CommandId, Reply};
-use dstore_search::{Documents, Error, IndexDefinition, SegmentFormat};
+use dstore_search::{Documents, Error, IndexDefinition};
 use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::StoredDocuments;
@@ -37,21 +37,15 @@ fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Arc<IndexD
         stored = catalog::get(evaluation, target)?;
     }
     let Some([INDEX, definition @ ..]) = stored.as_deref() else { return Ok(None) };
-    decode(evaluation, definition, evaluation.context.state.features.segment_format).map(Some)
+    decode(evaluation, definition).map(Some)
 }
 
 /// A stored definition, from the node's cache if possible.
-pub(super) fn decode(
-    evaluation: &Evaluation<'_>,
-    stored: &[u8],
-    format: SegmentFormat,
-) -> Result<Arc<IndexDefinition>, Stop> {
+pub(super) fn decode(evaluation: &Evaluation<'_>, stored: &[u8]) -> Result<Arc<IndexDefinition>, Stop> {
     let charge = || evaluation.spend(stored.len() * DECODING_WORK).map_err(|_| Error::Stopped);
-    IndexDefinition::decode_cached(stored, format, &evaluation.context.state.segments, charge).map_err(|error| {
-        match error {
-            Error::Stopped => ViewError::TooMuch.into(),
-            Error::Refused(_) | Error::Unsupported(_) => refusal(error),
-        }
+    IndexDefinition::decode_cached(stored, &evaluation.context.state.segments, charge).map_err(|error| match error {
+        Error::Stopped => ViewError::TooMuch.into(),
+        Error::Refused(_) | Error::Unsupported(_) => refusal(error),
     })
 }
 
@@ -90,11 +84,7 @@ fn dividing_version(evaluation: &mut Evaluation<'_>) -> u64 {
 }
 
 fn store(evaluation: &mut Evaluation<'_>, mut index: IndexDefinition) -> Result<Reply, Stop> {
-    if evaluation.context.state.features.has_sections {
-        index.set_initial_scan_cutoff(|| dividing_version(evaluation)).map_err(refusal)?;
-    } else if index.has_shapes_or_chinese() {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
+    index.set_initial_scan_cutoff(|| dividing_version(evaluation)).map_err(refusal)?;
     catalog::put(evaluation, index.name(), INDEX, &index.encode())?;
     Ok(Reply::OK)
 }
@@ -219,9 +209,9 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     Ok(Reply::OK)
 }
 
-/// Names a definition in the steps of a drop. It does not change with the feature level.
+/// Names a definition in the steps of a drop.
 fn printed_fingerprint(index: &IndexDefinition) -> Bytes {
-    u128::from_be_bytes(index.fingerprint_in(SegmentFormat::V3)).to_string().into()
+    u128::from_be_bytes(index.fingerprint()).to_string().into()
 }
 
 /// One string with the fingerprint of an index and then its documents in the order of their keys, each behind its length as a `u32`.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_search::{
     Budget, CorpusStatistics, DocumentVisitor, Documents, Error, FieldsToLoad, INDEXED_BYTES_PER_DOCUMENT_MAX,
-    IndexDefinition, IndexingBacklog, PageSource, PartialResult, Segment, SegmentCache, SegmentFormat,
+    IndexDefinition, IndexingBacklog, PageSource, PartialResult, Segment, SegmentCache,
 };
 
 use super::contents::{Contents, Role, Unindexed};
@@ -222,13 +222,12 @@ impl Documents for StoredDocuments<'_, '_> {
             (Role::Asks(_), _) if self.partial_result.get().is_some() => Ok(self.partial_result.get().cloned()),
             (Role::Asks(args), Some(remote)) if !remote_shards.is_empty() => {
                 let (definition, user) = (reader.index.encode().into(), self.rights.record(reader.index));
-                let has_segment_format_3 = reader.index.format() == SegmentFormat::V3;
                 let shard_request = ShardRequest {
                     args: args.to_vec(),
                     definition,
                     user,
-                    has_segment_format_3,
-                    ties_by_key: has_segment_format_3 && self.orders_ties_by_key()?,
+                    has_segment_format_3: true,
+                    ties_by_key: self.orders_ties_by_key(),
                     ..ShardRequest::default()
                 };
                 let partial_result =
@@ -242,12 +241,11 @@ impl Documents for StoredDocuments<'_, '_> {
         }
     }
 
-    fn orders_ties_by_key(&self) -> Result<bool, Error> {
-        let is_demanded = match self.role {
+    fn orders_ties_by_key(&self) -> bool {
+        match self.role {
             Role::Answers(share) => share.ties_by_key,
             Role::Asks(_) | Role::Fetches => self.partial_result.get().is_some_and(|remote| remote.ties_by_key),
-        };
-        Ok(is_demanded || !self.segments()?.iter().all(Segment::has_versions))
+        }
     }
 
     fn shard_rows(&self, address: &Bytes) -> Result<Bytes, Error> {

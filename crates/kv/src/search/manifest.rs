@@ -50,12 +50,11 @@ pub(super) struct Manifest {
     /// Whether segments may have visible rows from `filled` on.
     #[prost(bool, tag = 9)]
     pub(super) is_clipped: bool,
-    /// The name of its index, if the section was created at feature level 17 or later. Such a section stores its definition, and has
-    /// head segments.
+    /// The name of its index. A section from before feature level 17 has none, and stores no definition. It is never searched, only removed.
     #[prost(bytes = "bytes", optional, tag = 10)]
     pub(super) index_name: Option<Bytes>,
     /// Segments with the deadlines and versions from the heads of keys, without fields. Each document with a deadline has a row,
-    /// so a new deadline leaves its own row as it is. From segment format 3 on, they also have a row for each document whose version is later
+    /// so a new deadline leaves its own row as it is. They also have a row for each document whose version is later
     /// than that in its own row.
     #[prost(message, repeated, tag = 11)]
     pub(super) head_segments: Vec<StoredSegment>,
@@ -93,11 +92,6 @@ impl Manifest {
     pub(super) fn next_file(&mut self) -> u64 {
         self.last_file += 1;
         self.last_file
-    }
-
-    /// Whether deadlines are in [`Manifest::head_segments`]. Otherwise they are terms in the documents' rows.
-    pub(super) fn has_head_segments(&self) -> bool {
-        self.index_name.is_some()
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &FileMeta> {

@@ -1,11 +1,11 @@
-//! A *predecessor* is a filled section of an index's earlier definition or segment format. It serves searches until the new sections are filled.
+//! A *predecessor* is a filled section of an index's earlier definition. It serves searches until the new sections are filled.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_resp::CommandId;
-use dstore_search::{DocumentVisitor, Error, IndexDefinition, SegmentFormat};
+use dstore_search::{DocumentVisitor, Error, IndexDefinition};
 use dstore_storage::layout::index::SectionId;
 
 use super::definitions;
@@ -49,8 +49,7 @@ impl<'a, 'e> Predecessors<'a, 'e> {
     pub(super) fn find(&mut self, span: Range<&Bytes>) -> Result<Option<Serving>, Stop> {
         let (reader, view) = (self.reader, self.reader.evaluation.view);
         // FT.INFO reports the progress of the new sections.
-        if self.command.spec.id == CommandId::FtInfo || !reader.evaluation.context.state.features.has_search_of_redis_8
-        {
+        if self.command.spec.id == CommandId::FtInfo {
             return Ok(None);
         }
         for section in
@@ -98,10 +97,7 @@ impl<'a, 'e> Predecessors<'a, 'e> {
         if manifest.index_name.as_ref().is_some_and(|name| name != index.name()) {
             return Ok(None);
         }
-        let unchanged = Some(index).filter(|index| index.fingerprint_in(SegmentFormat::V2) == section.index);
-        former_definition(evaluation.view, section, unchanged, index.format(), |stored, format| {
-            definitions::decode(evaluation, stored, format).map(Some)
-        })
+        former_definition(evaluation.view, section, |stored| definitions::decode(evaluation, stored).map(Some))
     }
 }
 
@@ -113,20 +109,12 @@ fn show_unexpired(reader: &Reader<'_, '_>, key: &[u8], each: &mut DocumentVisito
     loaded.filter(is_unexpired).map_or(Ok(()), |loaded| each(loaded.named(key)))
 }
 
-/// The definition that a section was built for, if the section can be a predecessor while `format` is the current one.
-///
-/// `unchanged` is the current definition whose fingerprint in format 2 names the section, if any. A section from before feature level 17
-/// stores no definition, so it can be recognized only in this way.
+/// The definition that a section was built for. None for a section of an older segment format, whose id is another fingerprint.
 pub(super) fn former_definition<E: From<ViewError>>(
     view: &dyn View,
     section: &SectionId,
-    unchanged: Option<&IndexDefinition>,
-    format: SegmentFormat,
-    decode: impl Fn(&[u8], SegmentFormat) -> Result<Option<Arc<IndexDefinition>>, E>,
+    decode: impl Fn(&[u8]) -> Result<Option<Arc<IndexDefinition>>, E>,
 ) -> Result<Option<Arc<IndexDefinition>>, E> {
-    let old = match unchanged {
-        Some(index) => decode(&index.encode(), SegmentFormat::V2)?,
-        None => view.get(&definition_key(section))?.map_or(Ok(None), |stored| decode(&stored, format))?,
-    };
+    let old = view.get(&definition_key(section))?.map_or(Ok(None), |stored| decode(&stored))?;
     Ok(old.filter(|old| old.fingerprint() == section.index))
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, resolve};
-use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage, SegmentFormat};
+use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage};
 use prost::Message as _;
 
 use super::contents::{Role, Share};
@@ -48,11 +48,13 @@ pub fn answer_shard_request(
     let ShardRequest {
         args, definition, user, left_out, sums, listed, page, has_segment_format_3, ties_by_key, ..
     } = shard_request;
-    let format = if has_segment_format_3 { SegmentFormat::V3 } else { SegmentFormat::V2 };
+    if !has_segment_format_3 {
+        return Ok(ShardResponse::default());
+    }
     let page = page.map(|page| RowPage { bytes_max: listed_bytes_max as u64, ..page });
     let (Some(Ok(spec)), Ok(index)) = (
         (args.len() >= 2).then(|| resolve(&args)),
-        IndexDefinition::decode_cached(&definition, format, &context.state.segments, || Ok(())),
+        IndexDefinition::decode_cached(&definition, &context.state.segments, || Ok(())),
     ) else {
         return Ok(ShardResponse::default());
     };
@@ -110,7 +112,7 @@ pub(super) fn search(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 pub(super) fn aggregate(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let context = &evaluation.context;
     answer(evaluation, command, |index, args, protocol, documents| {
-        let spool = context.meter.new_spool().filter(|_| context.state.features.has_search_of_redis_8);
+        let spool = context.meter.new_spool();
         dstore_search::aggregate_with_spool(index, args, protocol, documents, spool)
     })
 }

@@ -38,7 +38,7 @@ pub(super) fn collect(
 ) -> Result<Option<PartialResult>, Stop> {
     let may_aggregate =
         resolve(&shard_request.args).is_ok_and(|spec| matches!(spec.id, CommandId::FtAggregate | CommandId::FtProfile));
-    if may_aggregate && reader.evaluation.context.state.features.has_search_of_redis_8 {
+    if may_aggregate {
         shard_request.page = Some(RowPage::default());
     }
     let Some(mut first) = ask_all(reader, remote, ranges, &shard_request)? else { return Ok(None) };

@@ -34,7 +34,7 @@ pub(crate) struct Descriptor {
     pub(crate) dump: Dump,
     /// Whether a payload holds this type. At most one type recognizes a payload.
     pub(crate) recognizes: fn(&Dumped<'_>) -> bool,
-    /// Replaces a slot's value with a recognized payload and an expiry time. It must fail below the type's feature level.
+    /// Replaces a slot's value with a recognized payload and an expiry time.
     pub(crate) restore: Restore,
     /// Visits the elements that DUMP would encode. None for strings and the types of modules.
     pub(crate) each_element: Option<EachElement>,

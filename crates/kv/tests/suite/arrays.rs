@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_kv::{Meter, Mode, NO_REDIS_8, ViewError};
+use dstore_kv::{Meter, Mode, ViewError};
 use dstore_rdb::seal_payload;
 use dstore_resp::{Reply, resolve};
 use dstore_testkit::requests::Random;
@@ -205,15 +205,6 @@ fn an_expression_with_many_states_is_matched_within_the_meter() {
     let mode = Mode::Read { applied: store.applied };
     let outcome = store.evaluate_metered(resolve(&request).unwrap(), &request, mode, &Meter::new(1 << 20));
     assert!(matches!(outcome, Err(ViewError::TooMuch)));
-}
-
-#[test]
-fn arrays_wait_for_their_feature_level() {
-    let (payload, store) = (dump(&mut filled(3, 1), "k"), &mut Store::new(1_000));
-    store.state.features.has_arrays_and_time_series = false;
-    converse(store, &format!("ARSET k 0 a => {NO_REDIS_8}\nARLEN k => {NO_REDIS_8}"));
-    assert_eq!(restore(store, "k", payload), Reply::error(NO_REDIS_8));
-    assert!(store.data.0.is_empty());
 }
 
 #[test]

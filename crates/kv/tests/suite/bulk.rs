@@ -7,6 +7,7 @@ use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{Stamp, collection, key, local};
 use dstore_testkit::requests::Random;
 
+use crate::older_forms::remove_member_pages;
 use crate::support::{Store, owner, words};
 
 fn run(store: &mut Store, line: &str) -> Reply {
@@ -85,14 +86,14 @@ fn name(number: u64) -> String {
 
 #[test]
 fn members_that_were_removed_in_bulk_stay_gone_and_may_return_before_the_sweep() {
-    for (seed, has_redis_8, pages_from) in [(1, true, 0), (2, true, 10), (3, true, 60), (4, false, 60)] {
+    for (seed, has_pages) in [(1, true), (2, false), (3, false)] {
         let (mut store, mut random, mut model) = (Store::new(1_000), Random(seed), Model::default());
-        store.state.features.has_redis_8 = has_redis_8;
-        store.state.features.has_member_pages = pages_from == 0;
         model.add(&mut store, (0..MEMBERS).map(|number| (number / 2, number)));
+        if !has_pages {
+            remove_member_pages(&mut store);
+        }
         let mut has_detached = false;
         for step in 0..60 {
-            store.state.features.has_member_pages = step >= pages_from;
             store.limits.rewritten_page_bytes_max = if step % 5 == 0 { 1_000 } else { usize::MAX };
             let (from, count, mut order) = (random.below(MEMBERS - 300), 1 + random.below(600), model.in_order());
             let mut gone = Vec::new();
@@ -130,7 +131,7 @@ fn members_that_were_removed_in_bulk_stay_gone_and_may_return_before_the_sweep()
             model.check(&mut store, &mut random);
             has_detached |= !table(&store, collection::DETACHED_TABLE).is_empty();
         }
-        assert_eq!(has_detached, has_redis_8, "older nodes do not know detached pages");
+        assert!(has_detached);
         model.add(&mut store, (0..50).map(|number| (0, number)));
         let heads = store.data.heads();
         while sweep_once(&mut store, 300) {}

@@ -313,34 +313,21 @@ fn a_scan_returns_all_of_a_compact_collection_at_once() {
 }
 
 #[test]
-fn a_compact_hash_keeps_the_order_of_insertion_once_all_nodes_can_read_it() {
-    for has_redis_8 in [true, false] {
-        let mut store = Store::new(1_000);
-        store.state.features.has_redis_8 = has_redis_8;
-        let mut names: Vec<String> = (0..60).map(|number| format!("f{}", number * 7 % 60)).collect();
-        for name in &names {
-            run(&mut store, &format!("hset h {name} {}", "v".repeat(40)));
-        }
-        for line in ["hset h f7 changed", "hdel h f0", "hset h f0 again", "rename h moved"] {
-            run(&mut store, line);
-        }
-        names.rotate_left(1);
-        for line in ["hkeys moved", "hgetall moved", "hscan moved 0 count 5"] {
-            let reply = run(&mut store, line);
-            let found: Vec<&str> = reply.split('"').filter(|text| text.starts_with('f')).collect();
-            assert_eq!((found.len(), found == names), (60, has_redis_8), "{line}");
-        }
+fn a_compact_hash_keeps_the_order_of_insertion() {
+    let mut store = Store::new(1_000);
+    let mut names: Vec<String> = (0..60).map(|number| format!("f{}", number * 7 % 60)).collect();
+    for name in &names {
+        run(&mut store, &format!("hset h {name} {}", "v".repeat(40)));
     }
-}
-
-#[test]
-fn new_commands_and_events_wait_for_all_nodes() {
-    let mut store = store();
-    store.state.features.has_redis_8 = false;
-    for line in ["delex string", "swapdb 0 1", "zrank zset member withscore", "kv.setting notify-keyspace-events Ko"] {
-        assert_eq!(store.run(&words(line)), Reply::error(dstore_kv::NO_REDIS_8), "{line}");
+    for line in ["hset h f7 changed", "hdel h f0", "hset h f0 again", "rename h moved"] {
+        run(&mut store, line);
     }
-    assert_eq!(store.run(&words("zrank zset member")), Reply::Integer(0));
+    names.rotate_left(1);
+    for line in ["hkeys moved", "hgetall moved", "hscan moved 0 count 5"] {
+        let reply = run(&mut store, line);
+        let found: Vec<&str> = reply.split('"').filter(|text| text.starts_with('f')).collect();
+        assert_eq!(found, names, "{line}");
+    }
 }
 
 #[test]
@@ -361,39 +348,4 @@ fn swapdb_exchanges_keys_of_all_types_or_nothing() {
     store.run(&["hset".into(), "wide".into(), "field".into(), vec![1; 1 << 20].into()]);
     assert!(run(&mut store, "swapdb 0 1").contains("SWAPDB rewrites"));
     assert_eq!(all(&mut store), before);
-}
-
-#[test]
-fn rules_about_new_commands_wait_for_all_nodes() {
-    let mut store = store();
-    let refuses = |store: &mut Store, rule: &'static str| {
-        matches!(store.run(&["kv.user", "set", "", "ann", "+@all", rule].map(Into::into)), Reply::Error(_))
-    };
-    for has_redis_8 in [false, true] {
-        store.state.features.has_redis_8 = has_redis_8;
-        for rule in ["-get", "-replicaof", "-module|list", "~-delex"] {
-            assert!(!refuses(&mut store, rule), "{rule}");
-        }
-        for rule in ["-DELEX", "-@array", "-client|capa", "(~* +get +digest)", "(+delex|key)"] {
-            assert_eq!(refuses(&mut store, rule), !has_redis_8, "{rule}");
-        }
-    }
-}
-
-#[test]
-fn rules_about_databases_and_hotkeys_wait_for_all_nodes() {
-    let mut store = store();
-    for has_quotas in [false, true] {
-        store.state.features.has_quotas = has_quotas;
-        let mut refuses = |args: &[&'static str]| {
-            matches!(store.run(&Vec::from_iter(args.iter().map(|arg| (*arg).into()))), Reply::Error(_))
-        };
-        for rule in ["alldbs", "-delex", "-@admin", "~db=1"] {
-            assert!(!refuses(&["kv.user", "set", "", "ann", "reset", "+@all", rule]), "{rule}");
-        }
-        for rule in ["db=1", "resetdbs", "(+get DB=0,1)", "-hotkeys", "(+hotkeys|get)"] {
-            assert_eq!(refuses(&["kv.user", "set", "", "ann", "reset", "+@all", rule]), !has_quotas, "{rule}");
-        }
-        assert_eq!(refuses(&["kv.user", "load", "user ann on db=1 +@all"]), !has_quotas);
-    }
 }

@@ -102,16 +102,6 @@ fn cursors_of_members_fit_53_bits() {
 }
 
 #[test]
-fn a_scan_goes_on_when_the_form_of_cursors_changes() {
-    for keys in families().into_iter().chain([comb()]) {
-        let mut store = store_of(&keys);
-        store.state.features.has_short_cursors = false;
-        let found = scan(&mut store, "scan", |store, _| store.state.features.has_short_cursors ^= true);
-        assert!(found.iter().eq(&keys), "{:?}", keys.last());
-    }
-}
-
-#[test]
 fn a_cursor_skips_nothing_in_the_lower_part_of_a_split() {
     for keys in families() {
         let keys: Vec<Bytes> = keys.into_iter().collect();

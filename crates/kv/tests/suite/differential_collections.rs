@@ -6,6 +6,7 @@ use dstore_resp::ProtocolVersion;
 use dstore_testkit::collections::{Collections, KEYS, without_chance};
 use dstore_testkit::requests::Random;
 
+use crate::older_forms::remove_member_pages;
 use crate::redis::{Answer, RedisServer, answer_of};
 use crate::support::{Store, setting};
 
@@ -28,7 +29,9 @@ fn compare(members: u64, seed: u64, requests: u64) {
             version = next;
         }
         // Collections in the older form arise again and again, and are converted.
-        ours.state.features.has_member_pages = !(number / TURN).is_multiple_of(3);
+        if (number / TURN).is_multiple_of(3) {
+            remove_member_pages(&mut ours);
+        }
         ours.limits.rewritten_page_bytes_max = if number.is_multiple_of(4) { 0 } else { usize::MAX };
         let request = generator.request();
         let name = std::str::from_utf8(&request[0]).unwrap().to_owned();

@@ -229,6 +229,4 @@ fn a_set_with_its_own_matrix_moves_in_parts() {
 
     pair.store.limits.reply_bytes_max = 2 << 20;
     assert!(pair.ours(&words("DUMP k")).is_error());
-    pair.store.state.features.has_vector_sets = false;
-    assert!(pair.ours(&restore("old", first.bulk())).is_error());
 }

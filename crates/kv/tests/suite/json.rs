@@ -5,8 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Change, Context, Direction, Events, Meter, Mode, NO_REDIS_8, View, ViewError, Visitor, evaluate, size_of_record,
-    sweep,
+    Change, Context, Direction, Events, Meter, Mode, View, ViewError, Visitor, evaluate, size_of_record, sweep,
 };
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::head::Head;
@@ -254,7 +253,7 @@ fn documents_are_keys_like_all_others() {
 }
 
 #[test]
-fn restore_checks_the_level_the_encoding_and_the_text() {
+fn restore_checks_the_encoding_and_the_text() {
     let store = &mut Store::new(1_000);
     let restore =
         |store: &mut Store, payload: Vec<u8>| flat(&store.run(&[words("RESTORE k 0"), vec![payload.into()]].concat()));
@@ -270,10 +269,6 @@ fn restore_checks_the_level_the_encoding_and_the_text() {
     }
     restore(store, binary(b"\x04\x05\x03\x82\x01\xf6\0"));
     assert_eq!(said(store, &["JSON.GET", "k"]), "[1,null]");
-    said(store, &["DEL", "k"]);
-    store.state.features.has_documents = false;
-    assert_eq!(restore(store, dstore_rdb::dump_json(b"1")), NO_REDIS_8);
-    assert_eq!(said(store, &["JSON.SET", "k", "$", "1"]), NO_REDIS_8);
 }
 
 #[test]

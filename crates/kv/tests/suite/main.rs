@@ -7,6 +7,7 @@
 
 mod arrays;
 mod block;
+mod bloom_model;
 mod bulk;
 mod collections;
 mod counts;
@@ -27,6 +28,7 @@ mod loops;
 mod member_pages;
 mod meter;
 mod model;
+mod older_forms;
 mod partial_reads;
 mod patches;
 mod recorded;

@@ -6,6 +6,7 @@ use dstore_kv::sweep;
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{collection, key};
 
+use crate::older_forms::remove_member_pages;
 use crate::support::{Store, owner, words};
 
 const SINGLE: u8 = 1;
@@ -46,12 +47,11 @@ fn writes_convert_an_old_collection_in_small_steps() {
         [("hset", "m# v#", "hdel", "hscan"), ("sadd", "m#", "srem", "sscan"), ("zadd", "# m#", "zrem", "zscan")]
     {
         let mut store = Store::new(1_000);
-        store.state.features.has_member_pages = false;
         run(&mut store, &format!("{add} k {}", listed(member, 0..900)));
+        remove_member_pages(&mut store);
         assert_eq!((records(&store, SINGLE), records(&store, PAGES)), (900, 0));
         let before = scanned(&mut store, &format!("{scan} k"));
 
-        store.state.features.has_member_pages = true;
         for _ in 0..20 {
             let single = records(&store, SINGLE);
             run(&mut store, &format!("{add} k {}", listed(member, 900..901)));
@@ -67,11 +67,11 @@ fn writes_convert_an_old_collection_in_small_steps() {
 }
 
 #[test]
-fn the_sweep_writes_no_page_before_the_level_allows_it() {
+fn the_sweep_converts_no_old_hash() {
     let mut store = Store::new(1_000);
-    store.state.features.has_member_pages = false;
     run(&mut store, &format!("hset k {}", listed("m# v#", 0..900)));
     run(&mut store, "hexpire k 1 fields 1 m1");
+    remove_member_pages(&mut store);
     sweep_all(&mut store);
     assert_eq!((records(&store, SINGLE), records(&store, PAGES)), (899, 0));
 }

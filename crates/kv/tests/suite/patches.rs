@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::{Reply, resolve};
 use dstore_storage::WriteOp;
+use dstore_storage::layout::{chunk, key};
 use dstore_testkit::requests::Random;
 
 use crate::support::{Store, setting, words};
@@ -21,21 +22,17 @@ fn mean_logged_bytes(store: &mut Store, lines: impl Iterator<Item = String>) -> 
 
 #[test]
 fn setbit_and_pfadd_log_a_few_hundred_bytes() {
-    for has_patches in [false, true] {
-        let (store, mut random) = (&mut Store::new(1_000), Random(1));
-        store.state.features.has_patches = has_patches;
-        let mut means = Vec::new();
-        for len in [10_000, 60_000, 1 << 20] {
-            store.run(&["set".into(), "bits".into(), Bytes::from(vec![0; len])]);
-            let lines = (0..20_000).map(|_| format!("setbit bits {} 1", random.below(8 * len as u64)));
-            means.push(mean_logged_bytes(store, lines));
-        }
-        means.push(mean_logged_bytes(store, (0..50_000).map(|bit| format!("setbit growing {} 1", 40_000 + 5 * bit))));
-        mean_logged_bytes(store, (0..5_000).map(|item| format!("pfadd visitors {item}")));
-        means.push(mean_logged_bytes(store, (5_000..50_000).map(|item| format!("pfadd visitors {item}"))));
-        println!("with patches: {has_patches}, mean bytes: {means:?}");
-        assert!(means.iter().all(|mean| if has_patches { *mean < 500 } else { *mean > 10_000 }), "{means:?}");
+    let (store, mut random) = (&mut Store::new(1_000), Random(1));
+    let mut means = Vec::new();
+    for len in [10_000, 60_000, 1 << 20] {
+        store.run(&["set".into(), "bits".into(), Bytes::from(vec![0; len])]);
+        let lines = (0..20_000).map(|_| format!("setbit bits {} 1", random.below(8 * len as u64)));
+        means.push(mean_logged_bytes(store, lines));
     }
+    means.push(mean_logged_bytes(store, (0..50_000).map(|bit| format!("setbit growing {} 1", 40_000 + 5 * bit))));
+    mean_logged_bytes(store, (0..5_000).map(|item| format!("pfadd visitors {item}")));
+    means.push(mean_logged_bytes(store, (5_000..50_000).map(|item| format!("pfadd visitors {item}"))));
+    assert!(means.iter().all(|mean| *mean < 500), "{means:?}");
 }
 
 #[test]
@@ -86,18 +83,31 @@ fn draw(random: &mut Random) -> String {
     }
 }
 
+/// Writes all patches into their chunks.
+fn fold_patches(store: &mut Store) {
+    let patch_index = |key: &[u8]| chunk::decode(key::decode(key).ok()?.sub)?.1.checked_sub(chunk::PATCH_INDEX);
+    for (key, patch) in Vec::from_iter(store.data.0.extract_if(.., |key, _| patch_index(key).is_some())) {
+        let chunk_key = [&key[..key.len() - 4], &patch_index(&key).unwrap().to_be_bytes()].concat();
+        let mut chunk = store.data.0.get(&chunk_key).map_or_else(Vec::new, |chunk| chunk.to_vec());
+        for entry in patch.chunks(3) {
+            let offset = usize::from(u16::from_be_bytes([entry[0], entry[1]]));
+            chunk.resize(chunk.len().max(offset + 1), 0);
+            chunk[offset] = entry[2];
+        }
+        store.data.0.insert(chunk_key, chunk.into());
+    }
+}
+
 #[test]
 fn patches_change_no_reply_and_leave_nothing_behind() {
     let seed = setting("KV_SEED", 1);
     let (mut patched, mut plain, mut random) = (Store::new(1_000), Store::new(1_000), Random(seed));
-    plain.state.features.has_patches = false;
     for step in 1..=20_000 {
-        // A node that lags behind the level must respect the patches of others.
-        patched.state.features.has_patches = random.below(100) > 0;
         patched.is_watched = random.below(50) == 0;
         let line = draw(&mut random);
         let reply = patched.run(&words(&line));
         assert!(reply == plain.run(&words(&line)), "KV_SEED={seed}, step {step}: {line}");
+        fold_patches(&mut plain);
         assert!(!matches!(&reply, Reply::Error(_)) || line.starts_with("copy"), "{line}: {reply:?}");
         if step % 2_000 == 0 {
             let values =

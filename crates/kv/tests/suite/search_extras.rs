@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dstore_kv::{Meter, Mode, NO_REDIS_8};
+use dstore_kv::{Meter, Mode};
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::library::{Table, key};
 
@@ -145,8 +145,6 @@ fn suggestions_are_dumped_as_redis_dumps_them() {
     assert!((0..value.len()).all(|len| !restore(store, len)) && restore(store, value.len()));
     converse(store, "FT.SUGGET s h WITHPAYLOADS => Hello pl hé Null\nPTTL s => 9");
     assert!(matches!(store.run(&words("DUMP s")), Reply::Bulk(dumped) if dumped.starts_with(value)));
-    store.state.features.has_sections = false;
-    assert!(!restore(store, value.len()));
 }
 
 #[test]
@@ -180,26 +178,4 @@ fn a_skipped_scan_leaves_out_no_later_write_if_the_clock_goes_back() {
         FT.AGGREGATE i * LOAD 1 @__key FILTER @__key>'a' GROUPBY 0 REDUCE FIRST_VALUE 1 @__key AS k => 1 k c
         FT.AGGREGATE i * SORTBY 2 @__key DESC GROUPBY 0 REDUCE FIRST_VALUE 1 @__key AS k => 1 k c",
     );
-}
-
-#[test]
-fn nothing_is_stored_that_an_older_node_cannot_read() {
-    let store = &mut Store::new(1_000);
-    store.state.features.has_sections = false;
-    for line in ["FT.CREATE i SCHEMA s GEOSHAPE", "FT.CREATE i LANGUAGE chinese SCHEMA t TEXT", "FT.DICTADD d x"] {
-        converse(store, &format!("{line} => {NO_REDIS_8}"));
-    }
-    converse(store, "HSET a t x => 1\nFT.CREATE i SKIPINITIALSCAN SCHEMA t TEXT => OK\nFT.SEARCH i x => 1 a");
-}
-
-#[test]
-fn an_acl_file_with_rules_about_modules_loads_at_every_level() {
-    let (store, rules) = (&mut Store::new(1_000), ["-@json", "-ft.search", "-ft.sugadd"]);
-    for kept in [[false; 3], [true, true, false], [true; 3]] {
-        store.state.features.has_documents = kept[0];
-        store.state.features.has_sections = kept[2];
-        assert!(said(store, &["KV.USER", "LOAD", &format!("user a on +@all {}", rules.join(" "))]).starts_with("OK"));
-        let record = String::from_utf8_lossy(&store.data.0[&key(Table::Users, b"a")[..]]);
-        assert_eq!(rules.map(|rule| record.contains(rule)), kept);
-    }
 }

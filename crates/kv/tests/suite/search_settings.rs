@@ -1,6 +1,6 @@
 //! The settings of search: their values under both names, their effects, and their feature level.
 
-use dstore_kv::{NO_REDIS_8, Shared};
+use dstore_kv::Shared;
 
 use crate::json::{converse, said};
 use crate::support::Store;
@@ -84,25 +84,19 @@ fn settings_change_the_answers_of_queries() {
 }
 
 #[test]
-fn only_the_dialect_can_change_while_a_node_is_older() {
+fn the_dialect_is_stored_as_a_plain_integer() {
     let store = &mut Store::new(1_000);
-    store.state.features.has_search_of_redis_8 = false;
-    assert!(run(store, "FT.CONFIG SET MINPREFIX 1").contains(NO_REDIS_8));
-    assert_eq!(run(store, "FT.CONFIG SET TIMEOUT 0"), "OK");
     assert_eq!(run(store, "FT.CONFIG SET DEFAULT_DIALECT 2.0"), "OK");
-    assert!(
-        !run(store, "FT.CONFIG GET DEFAULT_DIALECT").contains("2.0"),
-        "an older node must be able to parse the value"
-    );
+    assert!(!run(store, "FT.CONFIG GET DEFAULT_DIALECT").contains("2.0"));
 }
 
 #[test]
 fn another_spelling_of_the_current_value_is_no_change() {
     let store = &mut Store::new(1_000);
-    // Any change of these settings is refused at this feature level.
-    store.state.features.has_search_of_redis_8 = false;
     for unchanged in ["NOGC false", "NOGC NO", "MINSTEMLEN 4.0", "MINPREFIX 2.0", "DEFAULT_SCORER bm25std"] {
         assert_eq!(run(store, &format!("FT.CONFIG SET {unchanged}")), "OK", "{unchanged}");
     }
-    assert!(run(store, "FT.CONFIG SET NOGC true").contains(NO_REDIS_8));
+    assert!(store.data.0.is_empty());
+    assert_eq!(run(store, "FT.CONFIG SET NOGC true"), "OK");
+    assert!(!store.data.0.is_empty());
 }

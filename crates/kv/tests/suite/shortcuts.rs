@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use dstore_resp::Reply;
 use dstore_testkit::powerloss::{Choose, Seeded};
 
+use crate::older_forms::remove_member_pages;
 use crate::support::{Store, words};
 
 /// The numbers of the names in a reply.
@@ -22,10 +23,12 @@ fn short_ranges_and_the_ends_of_a_deep_sorted_set_are_those_of_a_model() {
     const MEMBERS: usize = 8_000;
     for (by_name, has_pages) in [(false, true), (true, true), (false, false)] {
         let (mut store, mut random, mut model) = (Store::new(1_000), Seeded::new(1), BTreeSet::from_iter(0..MEMBERS));
-        store.state.features.has_member_pages = has_pages;
-        let mut run = |line: String| store.run(&words(&line));
         let pair = |number: usize| format!(" {} m{number:05}", if by_name { 0 } else { number });
-        run(format!("zadd k{}", String::from_iter((0..MEMBERS).map(pair))));
+        store.run(&words(&format!("zadd k{}", String::from_iter((0..MEMBERS).map(pair)))));
+        if !has_pages {
+            remove_member_pages(&mut store);
+        }
+        let mut run = |line: String| store.run(&words(&line));
         for step in 0..600 {
             let (from, count) = (random.choose(MEMBERS), 1 + random.choose(if step % 50 == 0 { 600 } else { 40 }));
             let to = from + count;

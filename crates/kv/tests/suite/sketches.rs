@@ -1,7 +1,7 @@
 //! Sketches: their promised errors, their cost, their limits, and what they share with all types. `recorded` compares replies with Redis's.
 
 use bytes::Bytes;
-use dstore_kv::{Meter, Mode, NO_REDIS_8};
+use dstore_kv::{Meter, Mode};
 use dstore_rdb::seal_payload;
 use dstore_resp::{Reply, resolve};
 use dstore_storage::WriteOp;
@@ -184,59 +184,12 @@ fn sizes_beyond_the_limits_are_refused_before_anything_is_stored() {
 
 #[test]
 fn a_write_of_too_many_pages_is_refused_and_changes_nothing() {
-    for (has_patches, too_many, allowed) in [(false, 12_000, 10_000), (true, 400_000, 200_000)] {
-        let store = &mut Store::new(1_000);
-        store.state.features.has_patches = has_patches;
-        converse(store, "BF.RESERVE k 0.01 500000000 => OK\nBF.RESERVE small 0.01 1000000 => OK");
-        let items = joined(0..too_many, "");
-        converse(
-            store,
-            &format!("BF.MADD k {items} => ERR too many items\nBF.CARD k => 0\nBF.MADD small {items} => 1 1"),
-        );
-        assert_eq!(claimed(store, "BF.MADD k", 0..allowed), allowed as usize);
-    }
-}
-
-#[test]
-fn pending_bits_change_no_reply_and_no_dump() {
-    // Without levels; growing through the first ones; and with all five.
-    for (capacity, steps) in [("4000 NONSCALING", 400), ("30 EXPANSION 3", 6_000), ("400000000", 6_000)] {
-        let (mut stores, mut random) = ([(); 2].map(|()| Store::new(1_000)), Random(5));
-        stores[1].state.features.has_patches = false;
-        let mut run = |args: &[Bytes], has_patches: bool| {
-            stores[0].state.features.has_patches = has_patches;
-            let [pending, plain] = stores.each_mut().map(|store| store.run(args));
-            assert!(pending == plain, "{capacity}: {:?}", &args[..3]);
-            plain
-        };
-        run(&words(&format!("BF.RESERVE k 0.01 {capacity}")), true);
-        for step in 1..=steps {
-            let items = joined((0..=random.below(40)).map(|_| random.below(30 * step)), "");
-            // A node that lags behind the level must respect the pending bits of others.
-            run(
-                &words(&format!("{} k {items}", ["BF.MADD", "BF.MADD", "BF.MEXISTS"][step as usize % 3])),
-                !random.one_in(20),
-            );
-            if step % 100 == 0 {
-                let Reply::Array(chunk) = run(&words(&format!("BF.SCANDUMP k {}", 1 + random.below(step))), true)
-                else {
-                    panic!()
-                };
-                let Reply::Integer(end @ 200..) = chunk[0] else { continue };
-                // Zeros must also overwrite the bits that are pending.
-                run(
-                    &[words(&format!("BF.LOADCHUNK k {end}")), vec![vec![0; (end as usize / 4).min(40_000)].into()]]
-                        .concat(),
-                    true,
-                );
-            }
-        }
-        run(&words("COPY k copy REPLACE"), true);
-        run(&words(&format!("BF.MEXISTS copy {}", joined(0..30 * steps, ""))), true);
-        assert!(stores[0].run(&words("DUMP copy")) == stores[1].run(&words("DUMP k")));
-        converse(&mut stores[0], "DEL k copy => 2");
-        stores[0].data.check(true);
-    }
+    let (too_many, allowed) = (400_000, 200_000);
+    let store = &mut Store::new(1_000);
+    converse(store, "BF.RESERVE k 0.01 500000000 => OK\nBF.RESERVE small 0.01 1000000 => OK");
+    let items = joined(0..too_many, "");
+    converse(store, &format!("BF.MADD k {items} => ERR too many items\nBF.CARD k => 0\nBF.MADD small {items} => 1 1"));
+    assert_eq!(claimed(store, "BF.MADD k", 0..allowed), allowed as usize);
 }
 
 #[test]
@@ -364,15 +317,6 @@ fn settings_give_the_parameters_of_new_filters() {
         CF.DEBUG c => bktsize:4 buckets:16
         CF.ADD c a => Maximum expansions reached",
     );
-}
-
-#[test]
-fn sketches_wait_for_their_feature_level() {
-    let (payload, store) = (dump(&mut filled(FILLS[0]), "k"), &mut Store::new(1_000));
-    store.state.features.has_sketches = false;
-    converse(store, &format!("BF.ADD k a => {NO_REDIS_8}\nTDIGEST.INFO k => {NO_REDIS_8}"));
-    assert_eq!(restore(store, "k", payload), Reply::error(NO_REDIS_8));
-    assert!(store.data.0.is_empty());
 }
 
 #[test]

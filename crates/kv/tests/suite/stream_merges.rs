@@ -138,8 +138,6 @@ fn bad_requests_change_nothing() {
     }
     assert_eq!(run(&mut store, "kv.xmerge s group g 0; exists s"), "0");
     assert!(run(&mut store, "set k v; kv.xmerge k stream 1 0").starts_with("WRONGTYPE"));
-    store.state.features.has_stream_merges = false;
-    assert_eq!(run(&mut store, "kv.xmerge s stream 1 0"), dstore_kv::NO_REDIS_8);
 }
 
 /// Runs a command on the key `k`. Returns the elements that its records show as removed; acknowledged ones have a `!`.

@@ -12,6 +12,7 @@ use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::{Generation, key};
 
+use crate::older_forms::remove_turns;
 use crate::support::{Data, Store, words};
 
 /// Counts the records that are read, and notes where scans begin.
@@ -260,16 +261,6 @@ fn the_highest_numbers_of_a_payload_do_no_harm() {
 }
 
 #[test]
-fn streams_are_not_written_while_a_node_does_not_know_them() {
-    let mut store = Store::new(1_000);
-    store.state.features.has_streams = false;
-    for line in ["xadd x * a 1", "xgroup CREATE x g $ MKSTREAM"] {
-        assert!(run(&mut store, line).contains("streams cannot be written yet"), "{line}");
-    }
-    run(&mut store, "hset hash field value");
-}
-
-#[test]
 fn a_trim_costs_nodes_and_a_few_scans() {
     let mut store = stream(5_000);
     run(&mut store, "xgroup CREATE x g $");
@@ -306,11 +297,11 @@ fn producers_that_have_ended_leave_no_records() {
 }
 
 #[test]
-fn groups_keep_their_old_records_until_all_nodes_know_the_new() {
+fn a_group_with_the_records_of_an_earlier_release_gains_a_claim_order() {
     let mut store = stream(2);
-    store.state.features.has_redis_8 = false;
     run(&mut store, "xgroup CREATE x g 0");
     run(&mut store, "xreadgroup GROUP g c STREAMS x >");
+    remove_turns(&mut store);
     let lengths: Vec<usize> = store.data.0.values().map(Bytes::len).collect();
     assert!(lengths.ends_with(&[64, 32, 25, 25, 0, 0]), "{lengths:?}");
     let new = [
@@ -319,8 +310,6 @@ fn groups_keep_their_old_records_until_all_nodes_know_the_new() {
         "xnack x g FAIL IDS 1 1-2",
         "xreadgroup GROUP g d CLAIM 0 STREAMS x >",
     ];
-    new.iter().for_each(|line| assert!(run(&mut store, line).starts_with("Error"), "{line}"));
-    store.state.features.has_redis_8 = true;
     let [.., claimed] = new.map(|line| run(&mut store, line));
     assert!(claimed.find("1-2").unwrap() < claimed.find("1-1").unwrap(), "{claimed}");
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_kv::{Meter, Mode, NO_REDIS_8, sweep};
+use dstore_kv::{Meter, Mode, sweep};
 use dstore_rdb::{TimeSeriesValue, seal_payload};
 use dstore_resp::{ProtocolVersion, Reply, encode, resolve};
 use dstore_storage::WriteOp;
@@ -417,15 +417,6 @@ fn settings_give_the_options_and_rules_of_new_series() {
         TS.QUERYINDEX kind=cpu => k k_AVG_60000_5 k_MAX_1000
         TS.MGET FILTER aggregation=MAX time_bucket=1000 => k_MAX_1000  0 5",
     );
-}
-
-#[test]
-fn time_series_wait_for_their_feature_level() {
-    let (payload, store) = (dump(&mut with_rules(), "k"), &mut Store::new(1_000));
-    store.state.features.has_arrays_and_time_series = false;
-    converse(store, &format!("TS.ADD k 1 1 => {NO_REDIS_8}\nKV.SETTING ts-encoding compressed => {NO_REDIS_8}"));
-    assert_eq!(restore(store, "k", payload), Reply::error(NO_REDIS_8));
-    assert!(store.data.0.is_empty());
 }
 
 #[test]

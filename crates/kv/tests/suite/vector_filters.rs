@@ -13,6 +13,7 @@ use dstore_storage::layout::{collection, key};
 use dstore_testkit::requests::Random;
 
 use crate::json::{call, converse, parts};
+use crate::older_forms::remove_attribute_indexes;
 use crate::support::{Data, Store, words};
 
 /// The table of the postings.
@@ -189,10 +190,10 @@ fn the_index_misses_no_match_whatever_the_types() {
 #[test]
 fn a_narrow_filter_reads_what_it_matches_and_a_broad_one_reads_no_postings() {
     let (store, older) = (&mut Store::new(1_000), &mut Store::new(1_000));
-    older.state.features.has_attribute_indexes = false;
     for names in [0..1_000, 1_000..4_000] {
-        add(store, names.clone(), product);
-        add(older, names.clone(), product);
+        add(store, names, product);
+        older.data = store.data.clone();
+        remove_attribute_indexes(older);
         for filter in [
             ".n == 7",
             ".shop == 's3'",
@@ -291,47 +292,35 @@ fn restored_postings(store: &mut Store) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_set_far_from_the_origin_is_searched_in_few_reads_from_feature_level_18_on() {
+fn a_set_far_from_the_origin_is_searched_in_few_reads() {
     const LEN: usize = 800;
     let random = &mut Random(1);
     let vectors = Vec::from_iter((0..LEN).map(|_| {
         Vec::from_iter((0..16).map(|at| (f64::from(7 * at - 50) + random.below(1000) as f64 / 2e3).to_string()))
             .join(" ")
     }));
-    let reads = [false, true].map(|has_centres| {
-        let store = &mut Store::new(1_000);
-        for (name, vector) in vectors.iter().enumerate() {
-            // The level that the set's index began with decides its form.
-            store.state.features.has_vector_centres = has_centres || name > 200;
-            store.run(&words(&format!("VADD k VALUES 16 {vector} {name} NOQUANT")));
-        }
-        store.state.features.has_vector_centres = false;
-        let reads = (0..LEN).step_by(80).map(|name| {
-            let (found, cost) = measure(store, &format!("VSIM k ELE {name} WITHSCORES COUNT"), "10");
-            assert_eq!(found, measure(store, &format!("VSIM k ELE {name} WITHSCORES TRUTH COUNT"), "10").0);
-            cost.reads
-        });
-        let reads = reads.max().unwrap();
-        if has_centres {
-            for name in (1..LEN).rev() {
-                store.run(&words(&format!("VREM k {name}")));
-            }
-            assert_eq!(crate::json::parts(store).len(), 2, "the centre goes with the last list");
-        }
-        reads
-    });
-    assert!(reads[0] > LEN && reads[1] < LEN / 4, "{reads:?}");
+    let store = &mut Store::new(1_000);
+    for (name, vector) in vectors.iter().enumerate() {
+        store.run(&words(&format!("VADD k VALUES 16 {vector} {name} NOQUANT")));
+    }
+    for name in (0..LEN).step_by(80) {
+        let (found, cost) = measure(store, &format!("VSIM k ELE {name} WITHSCORES COUNT"), "10");
+        assert_eq!(found, measure(store, &format!("VSIM k ELE {name} WITHSCORES TRUTH COUNT"), "10").0);
+        assert!(cost.reads < LEN / 4, "{cost:?}");
+    }
+    for name in (1..LEN).rev() {
+        store.run(&words(&format!("VREM k {name}")));
+    }
+    assert_eq!(crate::json::parts(store).len(), 2, "the centre goes with the last list");
 }
 
 #[test]
-fn a_set_of_an_earlier_level_keeps_its_form_and_then_gains_the_index_in_small_steps() {
+fn a_set_of_an_earlier_level_gains_the_index_in_small_steps() {
     let store = &mut Store::new(1_000);
-    store.state.features.has_attribute_indexes = false;
     add(store, 0..700, |name| if name % 7 == 3 { String::new() } else { product(name) });
     converse(store, "VREM k 5 => 1\nVSETATTR k 6 {\"n\":1} => 1");
-    assert_eq!((store.data.heads()[0].3.len(), postings(store).len()), (46, 0), "the form of feature level 14");
+    remove_attribute_indexes(store);
 
-    store.state.features.has_attribute_indexes = true;
     let filter = ".n < 30 or .n > 680";
     assert_eq!(search(store, "COUNT 100", filter).scans, 0);
     for step in 0..45 {
@@ -346,8 +335,6 @@ fn a_set_of_an_earlier_level_keeps_its_form_and_then_gains_the_index_in_small_st
         }
     }
     assert!(search(store, "COUNT 10", ".n == 1").reads < 200);
-    // A node that does not know the new level yet must keep an existing index current.
-    store.state.features.has_attribute_indexes = false;
     add(store, 700..702, product);
     converse(store, "VREM k 8 => 1");
     assert!(postings(store) == restored_postings(store));
@@ -356,9 +343,8 @@ fn a_set_of_an_earlier_level_keeps_its_form_and_then_gains_the_index_in_small_st
 #[test]
 fn removals_index_nothing_while_space_is_short() {
     let store = &mut Store::new(1_000);
-    store.state.features.has_attribute_indexes = false;
     add(store, 0..9, product);
-    store.state.features.has_attribute_indexes = true;
+    remove_attribute_indexes(store);
     store.state.full = DatabaseSet::of(0);
     converse(store, "VREM k 0 => 1");
     store.state.full = DatabaseSet::NONE;

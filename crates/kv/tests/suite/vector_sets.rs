@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
-use dstore_kv::{Context, Direction, Events, Meter, Mode, NO_REDIS_8, View, ViewError, Visitor, evaluate, sweep};
+use dstore_kv::{Context, Direction, Events, Meter, Mode, View, ViewError, Visitor, evaluate, sweep};
 use dstore_resp::{ProtocolVersion, Reply, resolve};
 use dstore_storage::layout::{collection, key};
 use dstore_testkit::requests::Random;
@@ -319,14 +319,6 @@ fn resp3_gives_a_map_of_scores_and_attributes() {
         let outcome = store.evaluate_metered(resolve(&args).unwrap(), &args, mode, &meter).unwrap();
         assert_eq!(outcome.reply, Reply::Map(vec![(Reply::bulk_static("a"), value)]));
     }
-}
-
-#[test]
-fn vector_sets_wait_for_their_feature_level() {
-    let store = &mut Store::new(1_000);
-    store.state.features.has_vector_sets = false;
-    converse(store, &format!("VADD k VALUES 1 1 a => {NO_REDIS_8}\nVCARD k => {NO_REDIS_8}"));
-    assert!(store.data.0.is_empty());
 }
 
 #[test]

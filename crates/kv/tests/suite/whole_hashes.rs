@@ -90,18 +90,21 @@ fn a_deadline_logs_only_the_head() {
 #[test]
 fn a_small_change_moves_the_fields_to_members_once() {
     for line in ["hincrby k views 1", "hset k new 1", "hdel k draft", "hexpire k 50 fields 1 draft", "hdel k text"] {
-        let [mut store, mut older] = [true, false].map(|has_hash_chunks| {
+        let [mut store, mut in_members] = [true, false].map(|is_whole| {
             let mut store = Store::new(1_000);
-            store.state.features.has_hash_chunks = has_hash_chunks;
             run(&mut store, &document("k", 3_000));
-            assert_eq!(sub_records(&store), if has_hash_chunks { (1, 0) } else { (0, 2) });
+            if !is_whole {
+                run(&mut store, "hset k other 1");
+                run(&mut store, "hdel k other");
+            }
+            assert_eq!(sub_records(&store), if is_whole { (1, 0) } else { (0, 2) });
             run(&mut store, "expire k 100");
             logged(&mut store, line);
             store
         });
-        assert_eq!(sub_records(&store), sub_records(&older), "{line}");
+        assert_eq!(sub_records(&store), sub_records(&in_members), "{line}");
         for read in ["hmget k views draft text new", "hlen k", "httl k fields 1 draft", "ttl k", "object encoding k"] {
-            assert_eq!(run(&mut store, read), run(&mut older, read), "{line}");
+            assert_eq!(run(&mut store, read), run(&mut in_members, read), "{line}");
         }
         assert!(logged(&mut store, "hincrby k views 1").1 < 200, "{line}");
     }

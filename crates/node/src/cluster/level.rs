@@ -85,11 +85,6 @@ impl FeatureLevel {
         self.stored.unwrap_or(self.assumed)
     }
 
-    /// Whether the cluster may have this level already, or is about to reach it. After a crash, only the fence may show that.
-    pub(crate) fn is_expected(&self, level: u32) -> bool {
-        self.stored.is_none() || self.upgrade.is_founding || self.fence >= level
-    }
-
     pub(super) fn is_restored(&self) -> bool {
         self.is_restored
     }

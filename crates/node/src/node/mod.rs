@@ -238,7 +238,7 @@ impl<E: Engine> Node<E> {
             self.follow_ranges(now)?;
             self.gateway.dispatcher.deliver_buffered_answers(now.mono);
             self.drain_transactions(now)?;
-            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level()) {
+            while self.gateway.dispatcher.begin_batches(now.mono) {
                 self.drain_transactions(now)?;
             }
             let has_more = self.gateway.end_turn(at!(self, now));

@@ -4,7 +4,7 @@
 //! of a client is routed by a source itself.
 
 use dstore_dispatch::Route;
-use dstore_range::{LocalDescriptor, METADATA_RANGE, RANGE_FAULT_ISOLATION_LEVEL, RangeCommand, SYSTEM_RANGE};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::messages::Descriptor;
@@ -73,9 +73,7 @@ impl<E: Engine> Node<E> {
     /// Once a second: passes on which ranges are down, and hands over those that this node cannot serve.
     pub(super) fn tick_outages(&mut self, now: Now) {
         let hears_majority = metadata_replicas::hears_majority(now.mono, &self.ranges);
-        self.gateway
-            .dispatcher
-            .set_fault_isolation_and_quorum(self.cluster.level() >= RANGE_FAULT_ISOLATION_LEVEL, hears_majority);
+        self.gateway.dispatcher.set_hears_majority(hears_majority);
         self.ranges.leaderless().into_iter().for_each(|range| self.update_route(now, range));
         if let Err(error) = metadata_replicas::use_unfinished_change(now, &mut self.ranges) {
             self.process.fail(error);

@@ -294,7 +294,7 @@ fn cpu_lines(info: &Info<'_>) -> Vec<String> {
 fn server_lines(info: &Info<'_>) -> Vec<String> {
     let (facts, now, uptime) = (info.clients.facts, info.now, info.uptime_s);
     let mut lines = vec![
-        format!("redis_version:{}", info.clients.redis_version),
+        format!("redis_version:{}", dstore_resp::REDIS_VERSION),
         "redis_git_sha1:00000000".to_owned(),
         "redis_git_dirty:0".to_owned(),
         "redis_build_id:0".to_owned(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Lookups, MetadataContact, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
-use dstore_range::{ORDERED_PUBSUB_LEVEL, Range, RangeCounts, SYSTEM_RANGE};
+use dstore_range::{Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
@@ -159,19 +159,6 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {
         let replica = self.ranges.get(RangeId(awaited.range));
         replica.map(|replica| replica.batches_in_progress(now, self.ranges.me(), awaited)).unwrap_or_default()
-    }
-
-    fn orders_messages(&self) -> bool {
-        self.cluster.level() >= ORDERED_PUBSUB_LEVEL
-    }
-
-    fn lacks_level(&self, level: u32) -> bool {
-        // A node that has just joined or founded its cluster knows no level yet.
-        (1..level).contains(&self.cluster.level())
-    }
-
-    fn expects_level(&self, level: u32) -> bool {
-        self.cluster.level.is_expected(level)
     }
 
     fn last_backup_ms(&self) -> Option<u64> {

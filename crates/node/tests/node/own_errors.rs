@@ -77,7 +77,6 @@ fn case_of(error: OwnError) -> Case {
     let long = |bytes: usize| "x".repeat(bytes);
     match error {
         OwnError::Bug => fails("GET bug"),
-        OwnError::FeatureLevel => fails("BF.ADD k a").with(|it| it.state.features.has_sketches = false),
         OwnError::Space => fails("MOVE keep 1").with(full_quota),
         OwnError::TimeAhead => fails("SET k v EX 10").with(|it| it.limits.commands.time_ahead_ms_max = 0),
         OwnError::KeySize => fails(&format!("SET {} v", long(65 << 10))),

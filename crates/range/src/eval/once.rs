@@ -3,7 +3,7 @@
 //! The receipt comes before every other reason to refuse the request, such as a changed WATCH or a full database. Otherwise a repeat would
 //! be told "not executed" about a request that has run.
 
-use dstore_kv::{Mode, Once, Outcome, RECEIPT_LEVEL_UNKNOWN, View, ViewError};
+use dstore_kv::{Mode, Once, Outcome, View, ViewError};
 use dstore_resp::Reply;
 use dstore_wire::Work;
 
@@ -21,9 +21,6 @@ impl Evaluator<'_> {
     ) -> Result<Outcome, ViewError> {
         let Mode::Write { stamp, .. } = mode else { panic!("a request with a receipt writes") };
         let (settings, is_multi) = (self.settings, matches!(work, Work::Block { .. }));
-        if !settings.state.features.has_receipts {
-            return Ok(Outcome::unchanged(Reply::error(RECEIPT_LEVEL_UNKNOWN)));
-        }
         let reply = dstore_kv::replay_receipt(once, (is_multi, work.commands()[0].version), view, self.meter)?
             .or_else(|| once.has_failed_watch.then_some(Reply::NullArray))
             .or_else(|| settings.space_refusal(work))

@@ -19,8 +19,7 @@ pub(crate) mod uses;
 use std::sync::Arc;
 
 use dstore_kv::{
-    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, SegmentFormat, Shared, UseRecorder,
-    View, ViewError,
+    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, Shared, UseRecorder, View, ViewError,
 };
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
@@ -80,17 +79,8 @@ impl Executor {
     pub(crate) fn new(mut limits: NodeLimits, pool: NodeResources, seed: u64) -> Executor {
         // Reserves space for the deduplication record, which shares a log entry with the batch's writes.
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
-        let mut state =
+        let state =
             RangeState { segments: pool.segments.clone(), receipts: pool.receipts.clone(), ..RangeState::default() };
-        state.features.has_short_cursors = false;
-        state.features.has_member_pages = false;
-        state.features.has_attribute_indexes = false;
-        state.features.has_vector_centres = false;
-        state.features.has_hash_chunks = false;
-        state.features.has_receipts = false;
-        state.features.has_patches = false;
-        state.features.has_search_of_redis_8 = false;
-        state.features.segment_format = SegmentFormat::V2;
         Executor {
             settings: Arc::new(Settings { limits, state }),
             metadata_version: 0,
@@ -178,26 +168,6 @@ impl Executor {
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
-            let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
-            let has_led_below = (1..applied).contains(&self.level);
-            let state = &mut self.settings_mut().state;
-            if has_led_below {
-                // A former leader would keep the features of its term, and refuse new commands in the transactions that it coordinates.
-                state.features = level::features_at_level(applied);
-            }
-            // Followers need 53-bit cursors too: with `follower_reads` they serve SCAN.
-            state.features.has_short_cursors |=
-                level::features_at_level(applied).has_short_cursors || replica.state().span().is_some();
-            // Followers enable member pages too: a transaction coordinator may run writes with a follower's settings.
-            state.features.has_member_pages |= level::features_at_level(applied).has_member_pages;
-            state.features.has_attribute_indexes |= level::features_at_level(applied).has_attribute_indexes;
-            state.features.has_vector_centres |= level::features_at_level(applied).has_vector_centres;
-            state.features.has_hash_chunks |= level::features_at_level(applied).has_hash_chunks;
-            state.features.has_patches |= level::features_at_level(applied).has_patches;
-            state.features.has_receipts |= level::features_at_level(applied).has_receipts;
-            state.features.has_search_of_redis_8 |= level::features_at_level(applied).has_search_of_redis_8;
-            state.features.segment_format =
-                state.features.segment_format.max(level::features_at_level(applied).segment_format);
         }
         replica
             .state()

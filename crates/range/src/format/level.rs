@@ -30,7 +30,6 @@
 //! ```
 
 use bytes::Bytes;
-use dstore_kv::{Features, SegmentFormat};
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
@@ -40,24 +39,9 @@ pub const LEVEL_MAX: u32 = 21;
 /// The lowest feature level at which this build serves: that of release 0.2.0. A cluster below it migrates first.
 pub const LEVEL_MIN: u32 = 20;
 
-/// A cluster must be upgraded to this feature level before it can store collections, such as hashes and sets.
-const COLLECTIONS_LEVEL: u32 = 1;
-
-/// A cluster must be upgraded to this feature level before it can use streams, scripts and functions.
-const STREAMS_LEVEL: u32 = 2;
-
-/// A cluster must be upgraded to this feature level before it can store ACL users.
-const ACL_USERS_LEVEL: u32 = 3;
-
-/// Once a cluster is upgraded to this feature level, a large sorted set may defer updating its member counts.
-const DEFERRED_ZSET_COUNTS_LEVEL: u32 = 4;
-
 /// Once a cluster is upgraded to this feature level, PUBLISH works within MULTI. A client's Pub/Sub messages also stay in order when the
 /// client's node publishes some and the range's leader publishes others.
 pub const ORDERED_PUBSUB_LEVEL: u32 = 5;
-
-/// Once a cluster is upgraded to this feature level, SCAN cursors fit into 53 bits, so that clients can keep them in a double.
-const SHORT_SCAN_CURSORS_LEVEL: u32 = 5;
 
 /// Once a cluster is upgraded to this feature level, it stores a list of the replicas that have failed a consistency check.
 pub(crate) const SUSPECT_REPLICAS_LEVEL: u32 = 5;
@@ -88,9 +72,6 @@ pub const JSON_AND_SEARCH_LEVEL: u32 = 12;
 /// dictionaries.
 pub(crate) const STORED_SEARCH_INDEXES_LEVEL: u32 = 13;
 
-/// A cluster must be upgraded to this feature level before it can use vector sets and FT.HYBRID.
-pub(crate) const VECTOR_SETS_LEVEL: u32 = 14;
-
 /// The feature level from which log entries mark which deletions are evictions, and the cluster stores the time of its last backup.
 pub const BACKUP_RECORDS_LEVEL: u32 = 14;
 
@@ -99,9 +80,6 @@ pub const ARCHIVE_RETENTION_LEVEL: u32 = 18;
 
 /// Once a cluster is upgraded to this feature level, it replicates all nodes' metric samples for the web console.
 pub const REPLICATED_METRICS_LEVEL: u32 = 14;
-
-/// Once a cluster is upgraded to this feature level, hashes, sets and sorted sets pack several short members into one record (a page).
-const COLLECTION_MEMBER_PAGES_LEVEL: u32 = 16;
 
 /// Once a cluster is upgraded to this feature level, its main site and its second site can exchange their roles.
 pub const SITE_SWITCH_LEVEL: u32 = 18;
@@ -112,64 +90,11 @@ pub const STRING_KEY_LISTS_LEVEL: u32 = 18;
 /// The feature level from which a blocking pop is sent to a leader together with the other commands of its pipeline.
 pub const PIPELINED_BLOCKING_POPS_LEVEL: u32 = 18;
 
-/// Once a cluster is upgraded to this feature level, vector sets keep an index of their attributes.
-const ATTRIBUTE_INDEXES_LEVEL: u32 = 18;
-
-/// A cluster must be upgraded to this feature level before it can use KV.XMERGE.
-const STREAM_MERGES_LEVEL: u32 = 18;
-
 /// A cluster must be upgraded to this feature level before it can use KV.ONCE.
 pub(crate) const RECEIPTS_LEVEL: u32 = 18;
 
-/// Once a cluster is upgraded to this feature level, the index of a dense vector set may have a centre.
-const VECTOR_CENTRES_LEVEL: u32 = 18;
-
-/// Once a cluster is upgraded to this feature level, a hash that is written whole keeps all its fields in one chunk.
-const HASH_CHUNKS_LEVEL: u32 = 18;
-
-/// Once a cluster is upgraded to this feature level, its search indexes are rebuilt in segment format 3.
-const SEGMENT_FORMAT_3_LEVEL: u32 = 18;
-
-/// A cluster must be upgraded to this feature level before it can store sketches, such as Bloom filters.
-const SKETCHES_LEVEL: u32 = 19;
-
-/// A cluster must be upgraded to this feature level before it can store arrays and time series.
-const ARRAYS_AND_TIME_SERIES_LEVEL: u32 = 20;
-
-/// A cluster must be upgraded to this feature level before small changes of strings and Bloom filters are stored beside their chunks and pages.
-const PATCHES_LEVEL: u32 = 20;
-
 /// A cluster must be upgraded to this feature level before its time can be reset, which begins a new era of timestamps.
 pub const TIME_RESET_LEVEL: u32 = 21;
-
-/// Returns the features that commands may use at feature level `level`.
-pub(crate) fn features_at_level(level: u32) -> Features {
-    Features {
-        has_collections: level >= COLLECTIONS_LEVEL,
-        has_streams: level >= STREAMS_LEVEL,
-        has_users: level >= ACL_USERS_LEVEL,
-        has_late_counts: level >= DEFERRED_ZSET_COUNTS_LEVEL,
-        has_short_cursors: level >= SHORT_SCAN_CURSORS_LEVEL,
-        has_redis_8: level >= REDIS_8_LEVEL,
-        has_quotas: level >= QUOTAS_LEVEL,
-        has_default_order: level >= FORWARDED_REQUESTS_LEVEL,
-        has_documents: level >= JSON_AND_SEARCH_LEVEL,
-        has_sections: level >= STORED_SEARCH_INDEXES_LEVEL,
-        has_vector_sets: level >= VECTOR_SETS_LEVEL,
-        has_member_pages: level >= COLLECTION_MEMBER_PAGES_LEVEL,
-        has_attribute_indexes: level >= ATTRIBUTE_INDEXES_LEVEL,
-        has_vector_centres: level >= VECTOR_CENTRES_LEVEL,
-        has_hash_chunks: level >= HASH_CHUNKS_LEVEL,
-        has_stream_merges: level >= STREAM_MERGES_LEVEL,
-        has_receipts: level >= RECEIPTS_LEVEL,
-        has_sketches: level >= SKETCHES_LEVEL,
-        has_arrays_and_time_series: level >= ARRAYS_AND_TIME_SERIES_LEVEL,
-        has_more_databases: level >= Features::MORE_DATABASES_LEVEL,
-        has_patches: level >= PATCHES_LEVEL,
-        has_search_of_redis_8: level >= Features::SEARCH_OF_REDIS_8_LEVEL,
-        segment_format: if level >= SEGMENT_FORMAT_3_LEVEL { SegmentFormat::V3 } else { SegmentFormat::V2 },
-    }
-}
 
 /// The feature level in a range's applied state.
 pub(crate) fn read_applied_level(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {

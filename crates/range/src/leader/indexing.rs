@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use dstore_kv::{Catalog, IndexWork, Indexer, SegmentFormat, View, ViewError};
+use dstore_kv::{Catalog, IndexWork, Indexer, View, ViewError};
 use dstore_raft::Time;
 use dstore_storage::layout::index::SectionId;
 use dstore_storage::{Caching, Engine, LogIndex};
@@ -48,8 +48,6 @@ pub(super) struct IndexScheduler {
     /// The executor's metadata reload count when the index definitions were last loaded, and the time of their next periodic reload. They
     /// are loaded again once the count changes or that time has come.
     catalog: Option<(u64, Time)>,
-    /// The segment format for which the definitions were last loaded. It changes with the feature level.
-    segment_format: SegmentFormat,
     /// True from a reload of the index definitions until the next attempt to index. No further reload starts meanwhile, so that frequent
     /// metadata changes cannot starve indexing.
     is_catalog_new: bool,
@@ -130,16 +128,13 @@ impl IndexScheduler {
     /// built.
     fn maybe_reload_index_definitions(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
         let (now, reads, state) = (context.now.mono, context.executor.metadata_reload_count(), context.replica.state());
-        let format = context.executor.settings().state.features.segment_format;
         let is_due = !self.is_catalog_new
-            && (format != self.segment_format
-                || self.catalog.is_none_or(|(known, until)| known != reads || until <= now))
+            && self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
             && state
                 .ownership()
                 .is_none_or(|ownership| context.executor.has_metadata_version_at_least(ownership.metadata_version()));
         if is_due {
             self.is_catalog_new = true;
-            self.segment_format = format;
             let span = state.range_and_spans().span.clone();
             let settings = context.executor.settings().clone();
             self.catalog = Some((reads, now + CATALOG_RELOAD_INTERVAL));

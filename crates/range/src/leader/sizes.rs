@@ -98,7 +98,7 @@ impl Leader {
     #[inline]
     pub(super) fn maintain_size_counter(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);
-        let lacks_expiring = !sizes.has_expiring && state.features.has_quotas && !context.replica.is_system();
+        let lacks_expiring = !sizes.has_expiring && !context.replica.is_system();
         if lacks_expiring || (state.shared.has_limit() && sizes.stored.is_none()) {
             return self.count_sizes(lacks_expiring, context);
         }

@@ -319,7 +319,6 @@ impl<E: Engine> Range<E> {
         if cluster > written {
             self.put_local_record(now, level_write_op(key, cluster));
         }
-        self.executor.settings_mut().state.features = level::features_at_level(cluster.max(written));
         self.executor.set_feature_level(cluster.max(written));
         Ok(())
     }

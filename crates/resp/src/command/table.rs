@@ -3,15 +3,12 @@
 use super::flags::{Categories, CommandFlags, Traits};
 use super::group::{Answerer, Group};
 use super::key_positions::KeyPositions;
+use super::rows::NEEDED_RIGHTS;
 pub use super::rows::{COMMAND_COUNT, CommandId};
 pub(super) use super::rows::{COMMANDS, NAMES};
-use super::rows::{LEVELS, NEEDED_RIGHTS};
 
 /// The version of Redis whose core commands the table has. Nodes report it, and clients choose their commands by it.
 pub const REDIS_VERSION: &str = "8.8.0";
-
-/// The feature level that adds the commands and options of Redis 8.
-const REDIS_8: u32 = 8;
 
 /// One row of the command table.
 #[derive(Clone, Debug)]
@@ -129,30 +126,6 @@ impl CommandSpec {
     /// Whether it is executed on the data of a range.
     pub fn is_evaluated(&self) -> bool {
         self.answerer == Answerer::Range
-    }
-
-    /// The feature level of a cluster from which all its nodes know this command. It is 0 for the commands of the first release.
-    #[inline]
-    pub fn level(&self) -> u32 {
-        LEVELS[self.id as usize].into()
-    }
-
-    /// The feature level below which a cluster refuses this request; 0 if none does.
-    #[inline]
-    pub fn needed_level(&self, args: &[bytes::Bytes]) -> u32 {
-        match self.level() {
-            0 if matches!(self.id, CommandId::ZRank | CommandId::ZRevRank) && args.len() > 3 => REDIS_8,
-            // A node answers these without the help of others.
-            REDIS_8 if !self.is_evaluated() => 0,
-            _ if matches!(self.id, CommandId::BgSave | CommandId::Sync) => 0,
-            level => level,
-        }
-    }
-
-    /// Whether a range evaluates this request, and a node from before the commands of Redis 8 cannot even decode it.
-    #[inline]
-    pub fn needs_redis_8(&self, args: &[bytes::Bytes]) -> bool {
-        self.is_evaluated() && self.needed_level(args) >= REDIS_8
     }
 
     /// All access categories: those in the table and those that follow from the flags.

@@ -58,7 +58,7 @@ pub struct PartialResult {
     /// Only at the coordinator: the addresses of all shards' `rows`, in key order.
     #[prost(bytes = "bytes", repeated, tag = 12)]
     pub row_pages: Vec<Bytes>,
-    /// Whether a search of format 3 has ordered ties by key. All other shards and the coordinator must then do so too.
+    /// Whether a search has ordered ties by key. All other shards and the coordinator must then do so too.
     #[prost(bool, tag = 13)]
     pub ties_by_key: bool,
 }

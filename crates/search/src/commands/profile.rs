@@ -155,7 +155,7 @@ impl Documents for ProfiledDocuments<'_> {
         }))
     }
 
-    fn orders_ties_by_key(&self) -> Result<bool, Error> {
+    fn orders_ties_by_key(&self) -> bool {
         self.documents.orders_ties_by_key()
     }
 

@@ -11,7 +11,6 @@ use crate::documents::Documents;
 use crate::error::{Error, refuse};
 use crate::execute::indexed_keys;
 use crate::index::IndexDefinition;
-use crate::segment::SegmentFormat;
 
 /// Runs a search command on the `documents` of one key range, and returns a partial result for the coordinating node to merge. The command
 /// reports this range's scoring statistics through [`Documents::exchange`]. Set `has_global_stats` if `exchange` answers with the
@@ -49,6 +48,6 @@ pub fn execute_shard_request(
     };
     let orders_ties =
         command == CommandId::FtSearch || (command == CommandId::FtAggregate && aggregate::sorts_matches(args));
-    let ties_by_key = orders_ties && index.format() >= SegmentFormat::V3 && documents.orders_ties_by_key()?;
+    let ties_by_key = orders_ties && documents.orders_ties_by_key();
     Ok(PartialResult { segments: documents.segments()?.len() as u32, ties_by_key, ..partial_result })
 }

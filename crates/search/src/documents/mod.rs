@@ -103,10 +103,10 @@ pub trait Documents: PageSource {
     fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
-    /// Whether FT.SEARCH and a leading SORTBY of FT.AGGREGATE must order ties by key, because a segment in some shard has no versions.
-    /// The coordinator of a search knows this only after `exchange`.
-    fn orders_ties_by_key(&self) -> Result<bool, Error> {
-        Ok(!self.segments()?.iter().all(Segment::has_versions))
+    /// Whether FT.SEARCH and a leading SORTBY of FT.AGGREGATE must order ties by key, because a node of 0.2.0 still reads
+    /// segments of format 2, which have no versions. The coordinator of a search knows this only after `exchange`.
+    fn orders_ties_by_key(&self) -> bool {
+        false
     }
     /// Reads the encoded rows of an aggregation at one of the [`PartialResult::row_pages`] that `exchange` has returned.
     fn shard_rows(&self, _address: &Bytes) -> Result<Bytes, Error> {

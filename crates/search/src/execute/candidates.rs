@@ -122,11 +122,8 @@ impl CandidateFinder<'_> {
             Condition::Near { clause, radius } => {
                 Candidates { rows: self.rows_within_radius(clause, *radius, among)?, are_exact: false }
             }
-            Condition::Shape { field, clause } if self.segment.indexes_shapes() => {
+            Condition::Shape { field, clause } => {
                 Candidates::exact(rows_with_shape(self.segment, *field, clause, among, self.pages)?)
-            }
-            Condition::Shape { field, .. } => {
-                Candidates { rows: self.filter_by_column(*field, among, 10, |_| true)?, are_exact: false }
             }
             Condition::Missing { field } => {
                 Candidates::exact(among - self.filter_by_column(*field, among, 10, |_| true)?)

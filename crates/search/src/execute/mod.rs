@@ -293,8 +293,7 @@ fn list_indexed(
     };
     for segment in documents.segments()? {
         let mut column = segment.column(KEYS_TABLE, documents)?;
-        let has_versions = wants_versions && segment.has_versions();
-        let mut versions = has_versions.then(|| VersionReader::new(segment, documents)).transpose()?;
+        let mut versions = wants_versions.then(|| VersionReader::new(segment, documents)).transpose()?;
         for row in segment.searchable_rows(documents)?.iter() {
             let version = versions.as_mut().map_or(Ok(0), |versions| versions.get(row, u64::MAX))?;
             keep(column.get(row)?, version)?;
@@ -386,7 +385,7 @@ impl<'a> Searcher<'a> {
 fn update_tie_order(document_matcher: &mut DocumentMatcher<'_>) -> Result<(), Error> {
     // A search that reads no segment must not depend on them.
     if document_matcher.reads_versions && inkeys_to_load_directly(document_matcher).is_none() {
-        document_matcher.reads_versions = !document_matcher.documents.orders_ties_by_key()?;
+        document_matcher.reads_versions = !document_matcher.documents.orders_ties_by_key();
     }
     Ok(())
 }
@@ -430,7 +429,7 @@ fn expand_patterns<'a>(
     let mut is_needed = detail > HitDetail::None || selections.iter().any(|selection| !selection.candidates.are_exact);
     query.root.walk(&mut |node| is_needed |= matches!(node.condition, Condition::Near { .. }));
     // A document that is tokenized again finds its terms' frequencies by their texts.
-    let loads = selections.iter().any(|selection| needs_documents(query, selection.segment, true));
+    let loads = !selections.is_empty() && needs_documents(query, true);
     let detail = if detail == HitDetail::Scores && loads { HitDetail::Terms } else { detail };
     let expander = PatternExpander { query, documents, terms: &mut document_matcher.matcher.terms, detail, kept };
     if is_needed { expander.expand(&expansions, selections) } else { Ok(()) }

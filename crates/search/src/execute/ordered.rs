@@ -41,10 +41,10 @@ impl MatchedKey<'_> {
 }
 
 /// Whether all matches have versions to order their ties by. Remote shards must have answered already, as they have at the first match.
-pub(crate) fn has_versions(query: &Query, with_scores: bool, documents: &dyn Documents) -> Result<bool, Error> {
+pub(crate) fn has_versions(query: &Query, with_scores: bool, documents: &dyn Documents) -> bool {
     let needs_statistics = with_scores && score::required_term_detail(query) > TermDetail::Verdict;
     // A search that reads no segment must not depend on them.
-    Ok((query.options.in_keys.is_some() && !needs_statistics) || !documents.orders_ties_by_key()?)
+    (query.options.in_keys.is_some() && !needs_statistics) || !documents.orders_ties_by_key()
 }
 
 /// Calls `each` for the matches in key order. `wanted` must ask for that order. Returns how many matches it has left out because of
@@ -89,7 +89,7 @@ fn for_each_best_match(
     let scope = ScopedBudget::new(documents);
     let document_matcher = DocumentMatcher::new(index, query, score::required_term_detail(query), documents, &scope)?;
     let mut searcher = Searcher::new(document_matcher, &scope, wanted.hit_detail())?;
-    searcher.document_matcher.reads_versions = wanted.versions && has_versions(query, true, documents)?;
+    searcher.document_matcher.reads_versions = wanted.versions && has_versions(query, true, documents);
     let mut pruned = 0;
     // Score bounds cover only the terms with cursors.
     for selection in searcher.selections.iter_mut().filter(|selection| selection.copied.is_none()) {

@@ -74,15 +74,14 @@ impl<'a> SegmentCandidates<'a> {
 
     /// A reader of the rows' versions, if the search orders ties by them.
     pub(super) fn versions(&self, document_matcher: &DocumentMatcher<'_>) -> Result<Option<VersionReader<'a>>, Error> {
-        let is_needed = document_matcher.reads_versions && self.segment.has_versions();
-        is_needed.then(|| VersionReader::new(self.segment, self.documents)).transpose()
+        document_matcher.reads_versions.then(|| VersionReader::new(self.segment, self.documents)).transpose()
     }
 
     /// Whether all candidates match without a check, if the caller needs neither scores nor terms.
     pub(super) fn all_match(&self) -> bool {
         let mut ranges = Vec::new();
         collect_vector_ranges(&self.query.root, &mut ranges);
-        self.candidates.are_exact && ranges.is_empty() && !needs_documents(self.query, self.segment, false)
+        self.candidates.are_exact && ranges.is_empty() && !needs_documents(self.query, false)
     }
 
     /// Checks each candidate row against the query, and removes the rows that do not match.
@@ -107,15 +106,14 @@ pub(super) fn collect_vector_ranges<'q>(node: &'q Node, ranges: &mut Vec<(&'q Ve
     }
 }
 
-/// Whether rows can be matched only by loading their documents: for payloads, several vector ranges on one field, or shapes that the
-/// segment does not index.
-pub(super) fn needs_documents(query: &Query, segment: &Segment, needs_scoring_inputs: bool) -> bool {
+/// Whether rows can be matched only by loading their documents: for payloads, or several vector ranges on one field.
+pub(super) fn needs_documents(query: &Query, needs_scoring_inputs: bool) -> bool {
     let (mut vector_fields, mut needs) =
         (BTreeSet::new(), needs_scoring_inputs && query.options.scorer == Scorer::Hamming);
-    query.root.walk(&mut |node| match &node.condition {
-        Condition::Shape { .. } => needs |= !segment.indexes_shapes(),
-        Condition::Near { clause, .. } => needs |= !vector_fields.insert(clause.field),
-        _ => {}
+    query.root.walk(&mut |node| {
+        if let Condition::Near { clause, .. } = &node.condition {
+            needs |= !vector_fields.insert(clause.field);
+        }
     });
     needs
 }
@@ -178,7 +176,7 @@ impl<'a> RowMatcher<'a> {
             })
         };
         let column = |table| selection.segment.column(table, selection.documents);
-        if needs_documents(selection.query, selection.segment, needs_scoring_inputs) {
+        if needs_documents(selection.query, needs_scoring_inputs) {
             return Ok(RowMatcher::Documents(column(KEYS_TABLE)?));
         } else if selection.candidates.are_exact && !needs_scoring_inputs && ranges.is_empty() {
             return Ok(RowMatcher::AllMatch);

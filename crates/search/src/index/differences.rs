@@ -1,13 +1,10 @@
-//! [`Differences`]: decides when the segments of an earlier definition answer a command exactly, after FT.SYNUPDATE, FT.ALTER or a
-//! change of the segment format.
+//! [`Differences`]: decides when the segments of an earlier definition answer a command exactly, after FT.SYNUPDATE or FT.ALTER.
 //!
 //! | change | the old segments serve |
 //! |---|---|
 //! | synonyms | all commands. If a command may depend on a changed group, the rows with the changed words are outdated |
-//! | the segment format | all commands. The rows with a word or tag that is now folded differently are outdated |
-//! | the segment format, with Turkish texts | no command: the old terms do not tell `I` from `i` |
 //! | a new TAG field of hashes | the commands that do not name the field |
-//! | any other new field | the same, if the segments store versions. The rows that the field [affects](super::new_fields) are outdated |
+//! | any other new field | the same. The rows that the field [affects](super::new_fields) are outdated |
 //!
 //! A command may depend on a word or a field if any of its arguments contains that text. This test is conservative, and holds for every
 //! command, dialect and parameter without parsing them.
@@ -28,7 +25,7 @@ use crate::error::Error;
 use crate::schema::{DocumentType, FieldKind};
 use crate::segment::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, TermKind};
 use crate::segment::postings::collect_rows_with_term;
-use crate::segment::{PageSource, Segment, SegmentCache, SegmentFormat, digest_of};
+use crate::segment::{PageSource, Segment, SegmentCache, digest_of};
 use crate::tokenizer::{Folding, SYNONYM_TERM_PREFIX};
 
 /// The most bytes that are compared to find texts in a command. A longer command counts as containing them.
@@ -53,15 +50,9 @@ impl Differences {
             added.iter().flat_map(|field| [&field.name, &field.locator.identifier]).map(|name| needle(name)),
         );
         let skips_alike = |subject: &[Bytes]| old.skips.since(subject) == new.skips.since(subject);
-        let adds_only_hash_tags = added
-            .iter()
-            .all(|field| new.schema.source == DocumentType::Hash && matches!(field.kind, FieldKind::Tag(_)));
         let is_compatible = new.history.starts_with(&old.history)
-            && old.format <= new.format
-            && (old.format == new.format || !has_turkish_texts(new))
             && skips_alike(&[])
             && old.schema.fields.iter().all(|field| skips_alike(std::slice::from_ref(&field.name)))
-            && (old.format >= SegmentFormat::V3 || adds_only_hash_tags)
             && !new.options.filter.as_ref().is_some_and(|(text, _)| may_name(&normalize(text), &new_fields));
         if !is_compatible {
             return None;
@@ -91,10 +82,6 @@ impl Differences {
             },
         )
     }
-}
-
-fn has_turkish_texts(index: &IndexDefinition) -> bool {
-    index.word_folding() == Folding::Turkish && index.schema.text_fields().next().is_some()
 }
 
 /// Each word with one of its groups, and the lowest document version that this pair applies to.
@@ -175,9 +162,6 @@ impl IndexDefinition {
             if uses_synonyms {
                 rows = rows_with_words(segment, &differences.changed_words, pages)?;
             }
-            if old.format != self.format {
-                rows |= &*segment.refolded_rows(self.fingerprint(), |field, term| self.refolds(field, term), pages)?;
-            }
             if rows.is_empty() {
                 continue;
             }
@@ -187,17 +171,6 @@ impl IndexDefinition {
             }
         }
         Ok(Some(keys))
-    }
-
-    /// Whether case folding gives other terms to a document that has this word, or this tag of a field, in lower case.
-    fn refolds(&self, tag_field: Option<usize>, term: &[u8]) -> bool {
-        let differs = |folding: Folding| !term.is_ascii() && folding.fold(term) != term;
-        match tag_field.and_then(|field| self.schema.fields.get(field)) {
-            Some(field) => {
-                matches!(field.kind, FieldKind::Tag(tag) if !tag.case_sensitive) && differs(self.tag_folding())
-            }
-            None => differs(self.word_folding()) || self.vocabulary().refolded.contains(term),
-        }
     }
 }
 

@@ -39,7 +39,8 @@ use crate::index::skips::{DefinitionPartId, InitialScanSkips};
 use crate::index::vocabulary::Vocabulary;
 use crate::numbers::parse_float;
 use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
-use crate::segment::{SegmentCache, SegmentFormat, digest_of};
+use crate::segment::format::SEGMENT_FORMAT;
+use crate::segment::{SegmentCache, digest_of};
 use crate::tokenizer::{Folding, Language, StopWords, into_lowercase, lowercase_turkish_i};
 
 /// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
@@ -67,8 +68,6 @@ pub struct IndexDefinition {
     /// The index, fields or synonyms that the last command added with SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them to `skips` once
     /// it knows the version that separates existing documents from new ones.
     pending_skips: Option<Vec<DefinitionPartId>>,
-    /// It is not stored: the cluster's feature level decides it.
-    format: SegmentFormat,
     derived: Derived,
 }
 
@@ -202,37 +201,13 @@ impl IndexDefinition {
             synonyms: BTreeMap::new(),
             skips: InitialScanSkips::default(),
             pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPartId::new()]),
-            format: SegmentFormat::default(),
             derived: Derived::default(),
         })
     }
 
-    /// The same definition for segments of this format.
-    #[must_use]
-    pub fn with_format(self, format: SegmentFormat) -> IndexDefinition {
-        IndexDefinition { format, derived: Derived::default(), ..self }
-    }
-
-    /// The format of the segments that are built for this definition. It also decides how words and tags are compared.
-    pub fn format(&self) -> SegmentFormat {
-        self.format
-    }
-
     /// How the words of TEXT fields are compared. It is the same for all documents and queries, whatever their own language.
     pub(crate) fn word_folding(&self) -> Folding {
-        match self.format {
-            SegmentFormat::V2 => Folding::Lowercase,
-            SegmentFormat::V3 if self.options.language.is_turkish() => Folding::Turkish,
-            SegmentFormat::V3 => Folding::CaseAndWidth,
-        }
-    }
-
-    /// How tags are compared, unless their field is case-sensitive.
-    pub(crate) fn tag_folding(&self) -> Folding {
-        match self.format {
-            SegmentFormat::V2 => Folding::Lowercase,
-            SegmentFormat::V3 => Folding::Case,
-        }
+        if self.options.language.is_turkish() { Folding::Turkish } else { Folding::CaseAndWidth }
     }
 
     pub(crate) fn vocabulary(&self) -> &Vocabulary {
@@ -254,13 +229,6 @@ impl IndexDefinition {
             self.skips.add(subject, version);
         }
         check_definition_size(self.encode().len())
-    }
-
-    /// Whether the index has a GEOSHAPE field or its language is Chinese. This matters during upgrades: the first release that supported
-    /// search cannot read such a definition.
-    pub fn has_shapes_or_chinese(&self) -> bool {
-        self.options.language == Language::Chinese
-            || self.schema.fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_)))
     }
 
     /// Applies FT.ALTER, which adds fields to the schema.
@@ -421,29 +389,24 @@ impl IndexDefinition {
 
     /// A hash of everything that the index's segments depend on: the definition, and its segment format.
     pub fn fingerprint(&self) -> [u8; 16] {
-        *self.derived.fingerprint.get_or_init(|| self.fingerprint_in(self.format))
+        *self
+            .derived
+            .fingerprint
+            .get_or_init(|| digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode())))
     }
 
-    /// The fingerprint that this definition has with a segment format.
-    pub fn fingerprint_in(&self, format: SegmentFormat) -> [u8; 16] {
-        digest_of(Sha256::new_with_prefix([format as u8]).chain_update(self.encode()))
-    }
-
-    /// As [`IndexDefinition::decode`] for a segment format, but parses only a definition that is not in the cache. `before_parsing` may charge for that.
+    /// As [`IndexDefinition::decode`], but parses only a definition that is not in the cache. `before_parsing` may charge for that.
     ///
     /// # Errors
     ///
     /// If `before_parsing` or the parser fails.
     pub fn decode_cached(
         stored: &[u8],
-        format: SegmentFormat,
         cache: &SegmentCache,
         before_parsing: impl Fn() -> Result<(), Error>,
     ) -> Result<Arc<IndexDefinition>, Error> {
-        let parse = || {
-            before_parsing().and_then(|()| IndexDefinition::decode(stored)).map(|it| Arc::new(it.with_format(format)))
-        };
-        let hash = u128::from(FixedState::default().hash_one(stored)) | u128::from(format as u8) << 64;
+        let parse = || before_parsing().and_then(|()| IndexDefinition::decode(stored)).map(Arc::new);
+        let hash = u128::from(FixedState::default().hash_one(stored));
         let cached = cache.get_or_derive(hash.to_le_bytes(), || {
             let index = parse()?;
             let parts = 1 + index.schema.fields.len() + index.synonyms.len();
@@ -454,7 +417,7 @@ impl IndexDefinition {
         if source == stored { Ok(index.clone()) } else { parse() }
     }
 
-    /// Deserializes a definition that [`IndexDefinition::encode`] wrote. It gets the latest segment format.
+    /// Deserializes a definition that [`IndexDefinition::encode`] wrote.
     ///
     /// # Errors
     ///

@@ -2,7 +2,7 @@
 //!
 //! The definition keeps them in lower case, because replies show them, and because its stored form must not depend on the segment format.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -14,8 +14,6 @@ pub(crate) struct Vocabulary {
     pub(crate) stop_words: StopWords,
     /// The synonym groups of each word, each with the lowest document version that it applies to.
     synonyms: BTreeMap<Vec<u8>, BTreeMap<Bytes, u64>>,
-    /// The folded stop words and synonyms that differ from their lower case.
-    pub(super) refolded: BTreeSet<Vec<u8>>,
 }
 
 impl Vocabulary {
@@ -29,16 +27,13 @@ impl Vocabulary {
                 *lowest = since.min(*lowest);
             }
         }
-        let mut lowercase = Vec::from_iter(index.synonyms.keys().map(|word| &word[..]));
         let stop_words = match &index.options.stop_words {
             StopWords::English => StopWords::English,
-            StopWords::Custom(words) => {
-                lowercase.extend(words.iter().map(Vec::as_slice));
+            StopWords::Custom(_) => {
                 StopWords::Custom(index.options.given_stop_words.iter().map(|word| folding.fold(&word[..])).collect())
             }
         };
-        let refolded = lowercase.into_iter().filter_map(|word| Some(folding.fold(word)).filter(|it| it != word));
-        Vocabulary { stop_words, synonyms, refolded: refolded.collect() }
+        Vocabulary { stop_words, synonyms }
     }
 
     /// The synonym groups of a folded word in a document of this version.

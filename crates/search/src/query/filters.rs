@@ -13,7 +13,7 @@ use crate::geo::shape::{Relation, ShapeClause};
 use crate::geo::{Circle, Point};
 use crate::numbers::{format_significant, parse_float};
 use crate::schema::FieldKind;
-use crate::tokenizer::{Pattern, PatternKind};
+use crate::tokenizer::{Folding, Pattern, PatternKind};
 
 impl<'a> Parser<'a> {
     /// Consumes an `@name` token, and returns the name with its offset for error messages.
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
                 return refuse(NEEDS_INDEXEMPTY_MESSAGE);
             }
             if matches!(field.kind, FieldKind::Tag(options) if !options.case_sensitive) {
-                self.index.tag_folding().apply(&mut pattern.text);
+                Folding::Case.apply(&mut pattern.text);
             }
         }
         let patterns =

@@ -36,8 +36,6 @@ pub(super) enum CacheKey {
     /// Caches which term holds the earliest expiry time of the segment's live documents. Deleting documents can change the answer, so the
     /// cache key includes a hash of the live-row bitmap.
     FirstDeadline(ContentHash),
-    /// The rows whose terms differ under the case folding of the next segment format.
-    Refolded(ContentHash),
     /// A block of terms in the order of their endings, by the ordinal of its first term.
     Suffixes(u32),
     /// A value that is derived from index definitions, and belongs to no file.

@@ -1,4 +1,4 @@
-//! Exact *copies* of vectors. A segment of format 3 stores them for a field whose vectors are too close together for their 8-bit codes, and
+//! Exact *copies* of vectors. A segment stores them for a field whose vectors are too close together for their 8-bit codes, and
 //! for every field of JSON documents, whose numbers are slow to parse.
 //!
 //! A search takes a row's distance from its copy, and so reads no document. A merge builds lists from the copies' residuals. Copies are
@@ -7,7 +7,6 @@
 use dstore_vectors::{Centres, code_bytes, is_denser_than_codes};
 use roaring::RoaringBitmap;
 
-use super::format::SegmentFormat;
 use super::lists::{IvfGroupWriter, VectorField};
 use super::reader::Segment;
 use super::table::{Column, TableDirectory};
@@ -189,14 +188,14 @@ impl VectorBuffer {
     }
 
     /// Writes the copies if they are needed, and the lists if the field has enough vectors.
-    pub(crate) fn finish(self, format: SegmentFormat, step_bytes: usize, writer: &mut SegmentWriter) {
+    pub(crate) fn finish(self, step_bytes: usize, writer: &mut SegmentWriter) {
         let VectorBuffer { mut survey, codes, copies, starts } = self;
         let (vector_field, rows) = (survey.vector_field, 0..starts.len() as u32 - 1);
         let span = |row: u32, bytes: usize| starts[row as usize] * bytes..starts[row as usize + 1] * bytes;
         let codes_of = |row| &codes[span(row, code_bytes(vector_field.dimensions))];
         let copy_of = |row| &copies[span(row, vector_field.blob_bytes())];
         let mut centres = Centres::default();
-        if format >= SegmentFormat::V3 && !codes.is_empty() {
+        if !codes.is_empty() {
             for row in survey.rows_to_sample() {
                 survey.sample_row(codes_of(row), copy_of(row));
             }

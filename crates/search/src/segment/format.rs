@@ -6,12 +6,12 @@
 //!  0         term, sorted          kind | field:u16 | value; big-endian
 //!  1         term                  its postings
 //!  2         row, sorted           the document's key
-//!  3         row                   length:u32 | highest frequency:u32 | score:f32 | version:u64, from format 3 on; little-endian
+//!  3         row                   length:u32 | highest frequency:u32 | score:f32 | version:u64; little-endian
 //!  4 + 2f    row                   what field f sorts by: nothing if the field is missing, else a sort entry
 //!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points, shapes or codes of vectors
 //!
-//!  sort entry      = 00 | f64, 01 | text, 02 if the text is too long, or 03 if the value does not sort (format 2 has nothing then).
-//!                    From format 3 on, the first byte also has 4 times the number of an `Original`
+//!  sort entry      = 00 | f64, 01 | text, 02 if the text is too long, or 03 if the value does not sort.
+//!                    The first byte also has 4 times the number of an `Original`
 //!  text            = the bytes; with `Original::Text`, length:u16 | the bytes | the original
 //!  shape           = length:u32 | WKT
 //!  posting payload = frequency | mask length | field mask | position delta ...
@@ -28,17 +28,9 @@ use crate::collector::top_k::sortable_bits;
 use crate::error::{Error, damaged_segment_error};
 use crate::geo::Point;
 
-/// The layout of segments, and the rules that turn documents into terms. A change of either needs a new variant and a feature level. Indexes
-/// are rebuilt when that level is reached.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SegmentFormat {
-    /// Words and tags are in lower case.
-    V2 = 2,
-    /// Words and tags are case-folded, shapes are indexed, dense vectors have exact copies, ties are ordered by the last write, and sort
-    /// columns tell the original values.
-    #[default]
-    V3 = 3,
-}
+/// Names the layout of segments, and the rules that turn documents into terms. It is part of every index's fingerprint, so a section of
+/// another format is never read: the index is built again. A new format needs a feature level.
+pub(crate) const SEGMENT_FORMAT: u8 = 3;
 
 pub(crate) const TERMS_TABLE: usize = 0;
 pub(crate) const POSTINGS_TABLE: usize = 1;
@@ -93,7 +85,7 @@ pub(super) struct Footer {
     pub(super) kinds: u32,
     #[prost(message, repeated, tag = 3)]
     pub(super) groups: Vec<StoredIvfGroup>,
-    /// A flag, so that a footer of format 2 keeps its bytes.
+    /// Always set. Nodes of 0.2.0 tell the format by it.
     #[prost(bool, tag = 4)]
     pub(super) has_format_3: bool,
     #[prost(message, repeated, tag = 5)]
@@ -103,7 +95,7 @@ pub(super) struct Footer {
 pub(crate) type Term = SmallVec<[u8; 32]>;
 
 /// The field number that a [`TermKind::Failed`] term uses when no single field is at fault, because the document as a whole exceeds the
-/// indexing limits. No real field has this number, so older versions ignore the term.
+/// indexing limits. No real field has this number.
 pub(crate) const WHOLE_DOCUMENT_PSEUDO_FIELD: usize = 0x7fff;
 
 /// The type of a term, stored as its first byte.
@@ -188,7 +180,7 @@ pub(crate) struct Norms {
     pub(crate) length: u32,
     pub(crate) frequency_max: u32,
     pub(crate) score: f32,
-    /// The version of the write that the row was built from; 0 in format 2.
+    /// The version of the write that the row was built from.
     pub(crate) version: u64,
 }
 
@@ -196,10 +188,9 @@ impl Norms {
     /// The length of the part before the version.
     pub(super) const STATISTICS_BYTES: usize = 12;
 
-    pub(crate) fn encode(self, format: SegmentFormat) -> impl Iterator<Item = u8> {
-        let version = (format >= SegmentFormat::V3).then_some(self.version.to_le_bytes());
+    pub(crate) fn encode(self) -> impl Iterator<Item = u8> {
         let words = [self.length, self.frequency_max, self.score.to_bits()];
-        words.into_iter().flat_map(u32::to_le_bytes).chain(version.into_iter().flatten())
+        words.into_iter().flat_map(u32::to_le_bytes).chain(self.version.to_le_bytes())
     }
 
     /// Decodes a row's norms. A document that was excluded from the index stores none, and decodes to zeros.
@@ -251,15 +242,13 @@ pub(crate) enum Original<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SortEntry<'a> {
     pub(crate) value: SortValue<'a>,
-    /// Means nothing in a segment of format 2.
     pub(crate) original: Original<'a>,
 }
 
 impl SortEntry<'_> {
     /// The value must be shorter than 64 KiB.
-    pub(crate) fn encode(self, format: SegmentFormat, out: &mut Vec<u8>) {
-        let original = if format >= SegmentFormat::V3 { self.original } else { Original::Unknown };
-        let high_bits = 4 * match original {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        let high_bits = 4 * match self.original {
             Original::Unknown => 0,
             Original::Same => 1,
             Original::Integer => 2,
@@ -267,7 +256,7 @@ impl SortEntry<'_> {
             Original::First => 4,
             Original::Text(_) => 5,
         };
-        match (self.value, original) {
+        match (self.value, self.original) {
             (SortValue::Number(number), _) => out.extend([high_bits].into_iter().chain(number.to_le_bytes())),
             (SortValue::Text(text), Original::Text(original)) => {
                 let [low, high] = (text.len() as u16).to_le_bytes();
@@ -275,7 +264,7 @@ impl SortEntry<'_> {
             }
             (SortValue::Text(text), _) => out.extend([high_bits | 1].iter().chain(text)),
             (SortValue::Unknown, _) => out.push(2),
-            (SortValue::Missing, Original::Unknown) if format >= SegmentFormat::V3 => out.push(3),
+            (SortValue::Missing, Original::Unknown) => out.push(3),
             (SortValue::Missing, _) => {}
         }
     }

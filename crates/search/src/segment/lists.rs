@@ -104,7 +104,7 @@ pub(super) struct StoredIvfGroup {
     /// were written. They are stored in small pages, because a search reads only a few.
     #[prost(message, repeated, tag = 7)]
     refinements: Vec<Extent>,
-    /// The point that was subtracted from all vectors, as little-endian `f64`s. Only format 3 has it.
+    /// The point that was subtracted from all vectors, as little-endian `f64`s.
     #[prost(message, optional, tag = 8)]
     centre: Option<Extent>,
 }

@@ -38,7 +38,7 @@ impl SegmentMerger {
         let fields = Vec::from_iter(vector_fields);
         let ivf_rebuilds = fields.iter().copied().filter(|field| field.has_lists).map(IvfRebuild::new).collect();
         let copy_merges = fields.iter().filter_map(|&field| CopyMerge::new(field, &inputs)).collect();
-        let writer = SegmentWriter::new(file, inputs[0].footer.tables.len(), inputs[0].format());
+        let writer = SegmentWriter::new(file, inputs[0].footer.tables.len());
         SegmentMerger {
             row_maps: vec![Vec::new(); inputs.len()],
             terms_read: vec![0; inputs.len()],

@@ -44,7 +44,7 @@ pub use cache::SegmentCache;
 pub(crate) use copies::{Copies, VectorBuffer};
 pub(crate) use file::digest_of;
 pub use file::{FileMeta, Page, PageSource};
-pub use format::{SegmentFormat, StoredSegment};
+pub use format::StoredSegment;
 pub use lists::VectorField;
 pub(crate) use lists::{IvfGroup, codes_in};
 pub use merge::SegmentMerger;

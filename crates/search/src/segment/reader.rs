@@ -15,8 +15,8 @@ use super::cache::CacheKey;
 use super::copies::{CENTRED_VECTORS_MIN, Copies, StoredCopies};
 use super::file::{FileReader, FileWriter, Page, PageSource, digest_of};
 use super::format::{
-    Footer, KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE, TermKind,
-    term_value, value_table_number,
+    Footer, KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, StoredSegment, TERMS_TABLE, TermKind, term_value,
+    value_table_number,
 };
 use super::lists::IvfGroup;
 use super::postings::{PostingsCursor, collect_rows_with_term, encode_bitmap, has_row_with_term, read_bitmap};
@@ -107,20 +107,6 @@ impl Segment {
 
     pub(crate) fn total_document_length(&self) -> u64 {
         self.length
-    }
-
-    pub(crate) fn format(&self) -> SegmentFormat {
-        if self.footer.has_format_3 { SegmentFormat::V3 } else { SegmentFormat::V2 }
-    }
-
-    /// Whether the rows store the versions of their documents.
-    pub fn has_versions(&self) -> bool {
-        self.format() >= SegmentFormat::V3
-    }
-
-    /// Whether shapes can be tested without their documents.
-    pub(crate) fn indexes_shapes(&self) -> bool {
-        self.format() >= SegmentFormat::V3
     }
 
     fn file_reader<'a>(&'a self, pages: &'a dyn PageSource) -> FileReader<'a> {
@@ -323,31 +309,6 @@ impl Segment {
             },
         )?;
         self.mark_rows_deleted(&forbidden, pages)
-    }
-
-    /// The rows, also hidden ones, with a word or tag that `is_changed` accepts. It gets the field of a tag, and the term's value. The result
-    /// is cached by `fingerprint`, so `is_changed` must depend on nothing else.
-    pub(crate) fn refolded_rows(
-        &self,
-        fingerprint: [u8; 16],
-        is_changed: impl Fn(Option<usize>, &[u8]) -> bool,
-        pages: &dyn PageSource,
-    ) -> Result<Arc<RoaringBitmap>, Error> {
-        self.file_reader(pages).get_or_load(CacheKey::Refolded(fingerprint), || {
-            let (mut terms, mut entries) = (self.column(TERMS_TABLE, pages)?, self.column(POSTINGS_TABLE, pages)?);
-            let mut rows = RoaringBitmap::new();
-            for ordinal in terms.rows_between_prefixes(&[TermKind::Tag as u8], &[TermKind::Word as u8])? {
-                let &[kind, high, low, ref value @ ..] = terms.get(ordinal)? else {
-                    return Err(damaged_segment_error());
-                };
-                pages.spend(20 + value.len())?;
-                if is_changed((kind == TermKind::Tag as u8).then_some(u16::from_be_bytes([high, low]).into()), value) {
-                    collect_rows_with_term(&mut entries, ordinal, &mut rows)?;
-                }
-            }
-            let bytes = rows.serialized_size();
-            Ok((rows, bytes))
-        })
     }
 
     /// The keys of the live documents that were too large to index. The segment stores only their keys.

@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use super::copies::{Density, StoredCopies};
 use super::file::{FileWriter, Page};
-use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, SegmentFormat, StoredSegment, TERMS_TABLE};
+use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, StoredSegment, TERMS_TABLE};
 use super::lists::{IvfGroupWriter, StoredIvfGroup};
 use super::postings::PostingsWriter;
 use super::reader::Segment;
@@ -17,21 +17,19 @@ pub(crate) struct SegmentWriter {
     tables: Vec<TableWriter>,
     postings: PostingsWriter,
     kinds: u32,
-    format: SegmentFormat,
     groups: Vec<StoredIvfGroup>,
     /// Each field that has copies, with the writer of their table.
     copies: Vec<(StoredCopies, TableWriter)>,
 }
 
 impl SegmentWriter {
-    pub(crate) fn new(file: u64, tables: usize, format: SegmentFormat) -> SegmentWriter {
+    pub(crate) fn new(file: u64, tables: usize) -> SegmentWriter {
         let tables = (0..tables).map(|table| TableWriter::new(matches!(table, TERMS_TABLE | KEYS_TABLE))).collect();
         SegmentWriter {
             file: FileWriter::new(file),
             tables,
             postings: PostingsWriter::default(),
             kinds: 0,
-            format,
             groups: Vec::new(),
             copies: Vec::new(),
         }
@@ -87,13 +85,7 @@ impl SegmentWriter {
         );
         let (rows, footer) = (
             tables[KEYS_TABLE].row_count(),
-            Footer {
-                tables,
-                kinds: self.kinds,
-                groups: self.groups,
-                has_format_3: self.format == SegmentFormat::V3,
-                copies,
-            },
+            Footer { tables, kinds: self.kinds, groups: self.groups, has_format_3: true, copies },
         );
         let tables = self.file.finish(&footer.encode_to_vec(), pages);
         Segment::without_deletions(

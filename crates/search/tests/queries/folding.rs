@@ -1,6 +1,6 @@
 //! Case folding of words and tags, and the rules of the older segment format.
 
-use dstore_search::{IndexDefinition, SegmentFormat, tag_values};
+use dstore_search::{IndexDefinition, tag_values};
 
 use crate::support::{Fixture, words};
 
@@ -72,15 +72,4 @@ fn listed_tags_are_only_in_lower_case() {
     assert_eq!(list(&["Straße,Ä", "οδος"]), "straße ä οδος");
     assert_eq!(list(&["Straße", "STRASSE"]), "strasse straße");
     assert_eq!(list(&["Straße,STRASSE"]), "strasse straße");
-}
-
-#[test]
-fn the_older_format_keeps_its_rules_and_the_stored_definition() {
-    let mut fixture = Fixture::with("SCHEMA t TEXT NOSTEM t AS g TAG", &["Straße", "STRASSE"]);
-    fixture.index.update_synonyms(&words("1 Fuß")).unwrap();
-    let latest = fixture.index.clone();
-    fixture.index = IndexDefinition::decode(&latest.encode()).unwrap().with_format(SegmentFormat::V2);
-    assert_eq!([fixture.keys("straße"), fixture.keys("@g:{strasse}")], ["1 a", "1 b"]);
-    assert_eq!(fixture.index.encode(), latest.encode());
-    assert_ne!(fixture.index.fingerprint(), latest.fingerprint());
 }

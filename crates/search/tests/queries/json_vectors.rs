@@ -1,7 +1,7 @@
 //! A search takes the distances of vectors in JSON from the segments, and reads no document for them.
 
 use dstore_resp::ProtocolVersion;
-use dstore_search::{SegmentFormat, profile};
+use dstore_search::profile;
 
 use crate::neighbours::{blob, noise};
 use crate::support::{Fixture, show, words};
@@ -70,13 +70,10 @@ fn the_candidates_of_the_lists_need_no_documents() {
 }
 
 #[test]
-fn format_2_and_rows_of_more_than_a_mebibyte_read_their_documents() {
-    let mut old = unindexed("FLAT", 40, 2);
-    old.index = old.index.with_format(SegmentFormat::V2);
-    for mut fixture in [old, unindexed("FLAT", 1, 11_000)] {
-        let exact = ask(&fixture, KNN, 5).0;
-        index_all(&mut fixture);
-        let (results, loaded) = ask(&fixture, KNN, 5);
-        assert!(results == exact && (1..20).contains(&loaded), "{results}, {loaded}");
-    }
+fn rows_of_more_than_a_mebibyte_read_their_documents() {
+    let mut fixture = unindexed("FLAT", 1, 11_000);
+    let exact = ask(&fixture, KNN, 5).0;
+    index_all(&mut fixture);
+    let (results, loaded) = ask(&fixture, KNN, 5);
+    assert!(results == exact && (1..20).contains(&loaded), "{results}, {loaded}");
 }

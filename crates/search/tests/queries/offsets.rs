@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dstore_resp::ProtocolVersion;
-use dstore_search::{Documents, SegmentFormat, profile, search};
+use dstore_search::{Documents, profile, search};
 
 use crate::neighbours::{blob, noise};
 use crate::support::{Fixture, indexed, show, words};
@@ -134,20 +134,6 @@ fn a_small_segment_does_not_spoil_the_scan_of_a_large_one() {
 }
 
 #[test]
-fn format_2_keeps_its_bytes() {
-    let mut fixture = FAR.fixture("HNSW", "L2", 300);
-    fixture.index = fixture.index.with_format(SegmentFormat::V2);
-    let Fixture { index, documents, .. } = merged(fixture);
-    let view = documents.index_view(&index);
-    let stored = prost::Message::encode_to_vec(view.segments().unwrap()[0].stored_metadata());
-    // The metadata has a digest of all pages.
-    assert_eq!(
-        stored.iter().fold(0u64, |hash, &byte| hash.wrapping_mul(257).wrapping_add(byte.into())),
-        2_206_819_318_483_982_947
-    );
-}
-
-#[test]
 fn flat_stays_exact_and_reads_no_document() {
     for (metric, radius) in [("L2", 0.02), ("COSINE", 1e-6), ("IP", 0.0)] {
         let cloud = Cloud { clusters: 3, ..FAR };
@@ -178,19 +164,17 @@ fn a_far_document_with_several_vectors_is_one_neighbour() {
 }
 
 #[test]
-fn only_dense_vectors_in_format_3_take_more_space() {
-    let bytes = |cloud: Cloud, metric, format| {
-        let mut fixture = cloud.fixture("HNSW", metric, 100);
-        fixture.index = fixture.index.with_format(format);
+fn only_dense_vectors_take_more_space() {
+    let bytes = |cloud: Cloud, metric| {
+        let fixture = cloud.fixture("HNSW", metric, 100);
         let Fixture { index, documents, .. } = merged(fixture);
         let view = documents.index_view(&index);
         view.segments().unwrap()[0].stored_metadata().tables.bytes
     };
     for metric in ["L2", "COSINE", "IP"] {
         let (far, near) = (Cloud { dimensions: 64, ..FAR }, Cloud { dimensions: 64, clusters: 0, ..FAR });
-        let [old, new] =
-            [SegmentFormat::V2, SegmentFormat::V3].map(|format| [near, far].map(|it| bytes(it, metric, format)));
-        // Format 3 adds a version of 8 bytes to each row. A copy has 256.
-        assert!(new[0] < old[0] + 1_000 && old[1] < old[0] + 1_000 && new[1] > old[1] + 25_000, "{old:?} {new:?}");
+        let [sparse, dense] = [near, far].map(|cloud| bytes(cloud, metric));
+        // The copies of 100 vectors take 25,600 bytes.
+        assert!(sparse < 25_600 && dense > sparse + 24_000, "{sparse} {dense}");
     }
 }

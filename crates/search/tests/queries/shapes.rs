@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dstore_search::{Documents, SHAPE_POINTS_MAX, SegmentBuilder, SegmentFormat, profile};
+use dstore_search::{Documents, SHAPE_POINTS_MAX, SegmentBuilder, profile};
 
 use crate::neighbours::noise;
 use crate::support::Fixture;
@@ -182,22 +182,19 @@ fn boxes_lose_no_shape_at_any_scale_or_place() {
 }
 
 #[test]
-fn shapes_combine_with_other_clauses_in_both_segment_formats() {
-    for format in [SegmentFormat::V2, SegmentFormat::V3] {
-        let mut fixture = Fixture::new("SCHEMA t GEOSHAPE FLAT INDEXMISSING w TEXT");
-        fixture.index = fixture.index.with_format(format);
-        for (at, key) in ('a'..='i').enumerate() {
-            fixture.set(&key.to_string(), &[("t", &square(at as f64, 0.0, 1.0)), ("w", ["cat", "dog"][at % 2])]);
-        }
-        fixture.set("j", &[("w", "dog")]);
-        fixture.set("k", &[("t", "POLYGON((50 50,52 52,52 50,50 52))")]);
-        for (query, expected) in [
-            ("@t:[INTERSECTS $p] do*", "1 b"),
-            ("-@t:[DISJOINT $p]", "4 a b j k"),
-            ("@t:[INTERSECTS $p] | ismissing(@t)", "3 a b j"),
-        ] {
-            assert_eq!(fixture.search(query, "NOCONTENT PARAMS 2 p POINT(1\t1)"), expected, "{query}");
-        }
+fn shapes_combine_with_other_clauses() {
+    let mut fixture = Fixture::new("SCHEMA t GEOSHAPE FLAT INDEXMISSING w TEXT");
+    for (at, key) in ('a'..='i').enumerate() {
+        fixture.set(&key.to_string(), &[("t", &square(at as f64, 0.0, 1.0)), ("w", ["cat", "dog"][at % 2])]);
+    }
+    fixture.set("j", &[("w", "dog")]);
+    fixture.set("k", &[("t", "POLYGON((50 50,52 52,52 50,50 52))")]);
+    for (query, expected) in [
+        ("@t:[INTERSECTS $p] do*", "1 b"),
+        ("-@t:[DISJOINT $p]", "4 a b j k"),
+        ("@t:[INTERSECTS $p] | ismissing(@t)", "3 a b j"),
+    ] {
+        assert_eq!(fixture.search(query, "NOCONTENT PARAMS 2 p POINT(1\t1)"), expected, "{query}");
     }
 }
 
@@ -215,11 +212,7 @@ fn indexing_gives_up_the_validation_of_a_long_jagged_shape() {
 fn the_postings_of_shapes_count_towards_the_limit_of_a_document() {
     let mut fixture = Fixture::new("ON JSON SCHEMA $.t AS t GEOSHAPE FLAT");
     fixture.set_json("a", &format!(r#"{{"t":[{}]}}"#, vec![r#""POINT(1.00000 1.00000)""#; 66_000].join(",")));
-    for (format, fits) in [(SegmentFormat::V2, true), (SegmentFormat::V3, false)] {
-        fixture.index = fixture.index.with_format(format);
-        let documents = fixture.documents.index_view(&fixture.index);
-        let mut builder = SegmentBuilder::new(&fixture.index, 0, &documents).unwrap();
-        builder.allow_long_values();
-        assert_eq!(documents.visit(&mut |document| builder.add(document, None)).is_ok(), fits, "{format:?}");
-    }
+    let documents = fixture.documents.index_view(&fixture.index);
+    let mut builder = SegmentBuilder::new(&fixture.index, 0, &documents).unwrap();
+    assert!(documents.visit(&mut |document| builder.add(document, None)).is_err());
 }

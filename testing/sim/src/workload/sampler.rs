@@ -142,8 +142,6 @@ impl Errand for Sample {
         self.owed -= 1;
         let checked = match reply {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
-            // A new cluster takes a moment to reach its feature level.
-            Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
             Reply::Array(_) if self.asked == Asked::Creation => Ok(()),
             Reply::Array(replies) => check(self.asked, replies),

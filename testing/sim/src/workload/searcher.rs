@@ -249,9 +249,9 @@ pub(super) fn encode_lines(lines: &[String]) -> Vec<u8> {
     lines.iter().flat_map(|line| encode(&words(line))).collect()
 }
 
-/// Whether a fault, or a feature level that is not reached yet, explains an error.
+/// Whether a fault explains an error.
 pub(super) fn is_refusal(text: &[u8]) -> bool {
-    refusal(text).is_some() || text.starts_with(b"EXECABORT ") || text == dstore_kv::NO_REDIS_8.as_bytes()
+    refusal(text).is_some() || text.starts_with(b"EXECABORT ")
 }
 
 pub(super) fn is_missing_index(reply: &Reply) -> bool {

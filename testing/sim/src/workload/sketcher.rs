@@ -125,8 +125,6 @@ impl Errand for Sketch {
         self.owed -= 1;
         let checked = match reply {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
-            // A new cluster takes a moment to reach its feature level.
-            Reply::Error(text) if text == dstore_kv::NO_REDIS_8 => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
             Reply::Array(replies) => check(replies.get(CREATIONS.len()..).unwrap_or_default()),
             _ => Err("a sketcher got an invalid reply"),

@@ -125,8 +125,6 @@ impl Errand for Tenancy {
                 return Err(format!("a write got OOM below the limit\n    {reply:?}"));
             }
             (_, Reply::Error(text)) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => {}
-            // The cluster has not reached the feature level yet.
-            (Asked::Quota, Reply::Error(text)) if text == dstore_kv::NO_REDIS_8 => {}
             (_, Reply::Status(_)) if self.owed > 0 => {}
             (Asked::Quota, Reply::Status(_)) => self.has_quota = true,
             (Asked::Write(group), Reply::Array(replies)) if replies.iter().all(|it| matches!(it, Reply::Status(_))) => {

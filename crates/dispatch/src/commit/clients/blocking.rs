@@ -181,11 +181,7 @@ impl BlockingClient {
     /// Running the command could pop an element that is due to a client that has waited longer.
     fn should_keep_waiting(&self, context: &Context<'_>) -> bool {
         let BlockingClient { has_found_nothing, was_woken, until, .. } = *self;
-        has_found_nothing
-            && !was_woken
-            && context.now < until
-            && context.outbox.has_isolation
-            && self.single.request.batch.blocking_pop().is_some()
+        has_found_nothing && !was_woken && context.now < until && self.single.request.batch.blocking_pop().is_some()
     }
 
     /// Registers the client in the leaders' wait queues again, at the position of its original arrival time.

@@ -57,9 +57,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// The settings that nodes of all releases know, by their names in Redis.
-    pub const NAMES_OF_ALL_RELEASES: [&str; 4] =
-        ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
+    /// The names of the settings of [`Shared::list`].
+    const BASIC_NAMES: [&str; 4] = ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
 
     /// The name of [`Shared::databases`].
     pub const DATABASES: &str = "databases";
@@ -80,7 +79,7 @@ impl Shared {
         let others = ["protected-mode", Shared::DATABASES, "maxmemory-db", "order-by-key"]
             .into_iter()
             .chain(TimeSeriesDefaults::NAMES);
-        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(others).chain(search) {
+        for name in Shared::BASIC_NAMES.into_iter().chain(Tuning::names()).chain(others).chain(search) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
                 let _ = shared.set(name, &value);
@@ -138,14 +137,6 @@ impl Shared {
         }
         self.databases = count;
         Ok(())
-    }
-
-    /// Whether nodes below feature level 9 would ignore this setting, or this value of it.
-    pub(crate) fn needs_quotas(name: &str, value: &[u8]) -> bool {
-        match name {
-            "maxmemory-policy" => matches!(Policy::named(value), Some(Policy::AllLrm | Policy::VolatileLrm)),
-            _ => matches!(name, "maxmemory-db" | "lfu-decay-time" | "lfu-log-factor"),
-        }
     }
 
     /// The quota that the databases without one of their own share.
@@ -232,7 +223,7 @@ impl Shared {
         SEARCH_SETTINGS.iter().map(|setting| (setting.name, self.search_setting(setting.name).to_owned()))
     }
 
-    /// The settings of [`Shared::NAMES_OF_ALL_RELEASES`] with their values, for CONFIG GET.
+    /// The basic settings with their values, for CONFIG GET.
     pub fn list(&self) -> [(&'static str, String); 4] {
         [
             ("notify-keyspace-events", self.events.text()),

@@ -22,7 +22,6 @@ use crate::eval::view::{Metered, View};
 use crate::search::reader::{Loaded, Reader, first_deadline_ms};
 
 /// The definition for head segments, which hold deadlines and later versions. A schema needs a field, but no row has this one.
-/// These segments always have format 3, also in a section of format 2, where no search reads their versions.
 pub(super) static HEADS: LazyLock<IndexDefinition> = LazyLock::new(|| {
     IndexDefinition::create(b"heads", &["SCHEMA", "none", "TAG"].map(Bytes::from)).expect("the schema is valid")
 });
@@ -77,23 +76,17 @@ enum Entry {
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
     entries: BTreeMap<Vec<u8>, Entry>,
-    /// Each key, if the section has head segments, with its head if it needs a row there for its deadline or its later version.
+    /// Each key, with its head if it needs a row in the head segments for its deadline or its later version.
     /// It also has the keys whose own rows still hold.
-    heads: Option<BTreeMap<Vec<u8>, Option<Head>>>,
+    heads: BTreeMap<Vec<u8>, Option<Head>>,
     bytes: u64,
     bytes_left: u64,
 }
 
 impl<'a, 'e> Batch<'a, 'e> {
     /// An empty batch that is full after about so many bytes were read, or are to be indexed.
-    pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64, has_head_segments: bool) -> Batch<'a, 'e> {
-        Batch {
-            reader,
-            entries: BTreeMap::new(),
-            heads: has_head_segments.then(BTreeMap::new),
-            bytes,
-            bytes_left: bytes,
-        }
+    pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
+        Batch { reader, entries: BTreeMap::new(), heads: BTreeMap::new(), bytes, bytes_left: bytes }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -105,16 +98,15 @@ impl<'a, 'e> Batch<'a, 'e> {
     }
 
     pub(super) fn keys_of_heads(&self) -> impl Iterator<Item = &[u8]> {
-        self.heads.iter().flatten().map(|(key, _)| key.as_slice())
+        self.heads.keys().map(Vec::as_slice)
     }
 
     /// Adds a key whose row still holds.
     pub(super) fn add_head(&mut self, key: Vec<u8>) -> Result<(), Stop> {
-        if let Some(heads) = self.heads.as_mut().filter(|heads| !heads.contains_key(&key)) {
-            let has_versions = self.reader.index.format() >= SegmentFormat::V3;
-            let head = self.reader.head(&key)?.filter(|head| has_versions || first_deadline_ms(head).is_some());
+        if !self.heads.contains_key(&key) {
+            let head = self.reader.head(&key)?;
             self.bytes_left = self.bytes_left.saturating_sub(RECORD_BYTES + key.len() as u64);
-            heads.insert(key, head);
+            self.heads.insert(key, head);
         }
         Ok(())
     }
@@ -153,12 +145,8 @@ impl<'a, 'e> Batch<'a, 'e> {
         };
         let weight = if let Entry::Document(loaded) = &entry { weigh(loaded).unwrap_or(0) as u64 } else { 0 };
         self.bytes_left = self.bytes_left.saturating_sub(weight.max(meter.spent() - before) + key.len() as u64);
-        if let Some(heads) = &mut self.heads {
-            heads.insert(
-                key.clone(),
-                if let Entry::Document(loaded) = &entry { loaded.deadline_ms().map(|_| loaded.head) } else { None },
-            );
-        }
+        let head = if let Entry::Document(loaded) = &entry { loaded.deadline_ms().map(|_| loaded.head) } else { None };
+        self.heads.insert(key.clone(), head);
         self.entries.insert(key, entry);
         Ok(())
     }
@@ -167,7 +155,7 @@ impl<'a, 'e> Batch<'a, 'e> {
     pub(super) fn build_heads(&self, file: u64, written: &mut Vec<Page>) -> Result<Option<Segment>, Stop> {
         let budget = Reader::new(self.reader.evaluation, &HEADS);
         let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
-        for (key, head) in self.heads.iter().flatten().filter_map(|(key, head)| Some((key, head.as_ref()?))) {
+        for (key, head) in self.heads.iter().filter_map(|(key, head)| Some((key, head.as_ref()?))) {
             let document = Document {
                 key,
                 version: head.version,
@@ -185,18 +173,12 @@ impl<'a, 'e> Batch<'a, 'e> {
         // A document that exhausts this budget must not fail the caller's other work.
         let budget = Reader::new(self.reader.evaluation, self.reader.index);
         let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
-        // Only sections of feature level 17 have head segments, so no older node checks this segment.
-        if self.heads.is_some() {
-            builder.allow_long_values();
-        }
         for (key, entry) in self.entries {
             // After a panic, each later leader would meet the same document.
             let is_added = match entry {
                 Entry::Absent => true,
                 Entry::Document(loaded) => {
-                    let deadline_ms = loaded.deadline_ms().filter(|_| self.heads.is_none());
-                    catch_unwind(AssertUnwindSafe(|| builder.add(loaded.named(&key), deadline_ms)))
-                        .is_ok_and(|it| it.is_ok())
+                    catch_unwind(AssertUnwindSafe(|| builder.add(loaded.named(&key), None))).is_ok_and(|it| it.is_ok())
                 }
                 Entry::Incomplete => false,
             };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Budget, Error, IndexDefinition, Page, PageSource, SegmentCache, SegmentFormat};
+use dstore_search::{Budget, Error, IndexDefinition, Page, PageSource, SegmentCache};
 use dstore_storage::layout::index::SectionId;
 
 use super::batch::{Batch, blame_section, with_reader};
@@ -58,10 +58,7 @@ impl IndexCheck {
     /// # Errors
     /// If the view fails.
     pub fn begin(view: &dyn View, span: &Range<Bytes>) -> Result<IndexCheck, ViewError> {
-        // The check knows no feature level. The catalog takes a later format by itself if a section has it.
-        let mut state = RangeState::default();
-        state.features.segment_format = SegmentFormat::V2;
-        let (catalog, mut left) = (Catalog::read(view, span, &state)?, Vec::new());
+        let (catalog, mut left) = (Catalog::read(view, span, &RangeState::default())?, Vec::new());
         for section in sections_in(view, &span.start..&span.end)? {
             let manifest = Manifest::get(view, &section)?.filter(|manifest| manifest.end > section.anchor);
             let Some((index, manifest)) = catalog.definition(&section.index).cloned().zip(manifest) else { continue };
@@ -144,7 +141,7 @@ impl Comparison {
         if self.rest.is_empty() {
             return Ok(ControlFlow::Break(()));
         }
-        let mut batch = Batch::new(reader, BATCH_BYTES as u64, self.manifest.has_head_segments());
+        let mut batch = Batch::new(reader, BATCH_BYTES as u64);
         batch.add_span(&mut self.rest, |key| !journaled.contains(key) && !self.oversized.contains(key))?;
         let mut pages = [Vec::new(), Vec::new()];
         let built = [batch.build_heads(0, &mut pages[0])?, batch.build(0, &mut pages[1])?];

@@ -1,11 +1,11 @@
 //! Which sections a range should have: a chain for each prefix of each index, and before a split one more that begins at the cut.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_search::{IndexDefinition, SegmentCache, SegmentFormat};
+use dstore_search::{IndexDefinition, SegmentCache};
 use dstore_storage::Direction;
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::library::catalog::{INDEX, SPAN};
@@ -24,10 +24,8 @@ const CHAIN_SECTIONS_MAX: usize = 3;
 #[derive(Debug, Default)]
 pub struct Catalog {
     pub(super) current: BTreeMap<IndexId, Arc<IndexDefinition>>,
-    /// Earlier definitions and segment formats whose sections can serve a current one, with the id of that one.
+    /// Earlier definitions whose sections can serve a current one, with the id of that one.
     predecessors: BTreeMap<IndexId, (Arc<IndexDefinition>, IndexId)>,
-    /// Whether the feature level allows new sections to have a [`Manifest::index_name`].
-    names_sections: bool,
     /// The cache that the searches of this node use.
     pub(super) cache: SegmentCache,
 }
@@ -38,38 +36,28 @@ impl Catalog {
     /// # Errors
     /// If the view fails.
     pub fn read(view: &dyn View, span: &Range<Bytes>, state: &RangeState) -> Result<Catalog, ViewError> {
-        let decode =
-            |stored: &[u8], format| IndexDefinition::decode_cached(stored, format, &state.segments, || Ok(())).ok();
-        let (mut format, mut current) = (state.features.segment_format, Vec::new());
+        let decode = |stored: &[u8]| IndexDefinition::decode_cached(stored, &state.segments, || Ok(())).ok();
+        let mut current = Vec::new();
         view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
-            let index = record.strip_prefix(&[INDEX]).and_then(|stored| decode(stored, format));
+            let index = record.strip_prefix(&[INDEX]).and_then(decode);
             current.extend(index.filter(|index| within(index, span).next().is_some()));
             ControlFlow::Continue(())
         })?;
         let sections = if current.is_empty() { Vec::new() } else { sections_in(view, &span.start..&span.end)? };
-        let ids = BTreeSet::from_iter(sections.iter().map(|section| section.index));
-        // A section of the later format proves that the level has risen. A leader that has not learned this yet must not remove it.
-        if format < SegmentFormat::V3 && current.iter().any(|it| ids.contains(&it.fingerprint_in(SegmentFormat::V3))) {
-            format = SegmentFormat::V3;
-            current = current.iter().filter_map(|index| decode(&index.encode(), format)).collect();
-        }
         let current = BTreeMap::from_iter(current.into_iter().map(|index| (index.fingerprint(), index)));
-        let names_sections = state.features.has_search_of_redis_8 || format == SegmentFormat::V3;
         let by_name = BTreeMap::from_iter(current.values().map(|index| (index.name(), index)));
-        let by_v2_id = BTreeMap::from_iter(current.values().map(|it| (it.fingerprint_in(SegmentFormat::V2), it)));
         let mut predecessors = BTreeMap::new();
-        for section in sections.iter().filter(|it| names_sections && !current.contains_key(&it.index)) {
-            let unchanged = by_v2_id.get(&section.index).map(|index| Arc::as_ref(index));
-            let decode = |stored: &[u8], format| Ok::<_, ViewError>(decode(stored, format));
+        for section in sections.iter().filter(|it| !current.contains_key(&it.index)) {
+            let decode = |stored: &[u8]| Ok::<_, ViewError>(decode(stored));
             if !predecessors.contains_key(&section.index)
-                && let Some(old) = former_definition(view, section, unchanged, format, decode)?
+                && let Some(old) = former_definition(view, section, decode)?
                 && let Some(new) = by_name.get(old.name())
                 && new.can_use_segments_of(&old, &state.segments)
             {
                 predecessors.insert(section.index, (old, new.fingerprint()));
             }
         }
-        Ok(Catalog { current, predecessors, names_sections, cache: state.segments.clone() })
+        Ok(Catalog { current, predecessors, cache: state.segments.clone() })
     }
 
     /// The definition of the sections with this id, if searches may use them.
@@ -110,7 +98,7 @@ impl Layout {
         unused.retain(|id, manifest| manifest.end > id.anchor);
         let mut layout = Layout::default();
         for (&index, definition) in &catalog.current {
-            let name = catalog.names_sections.then(|| definition.name());
+            let name = definition.name();
             for Range { start, end } in within(definition, &sections.span) {
                 let (mut next, end, mut chain) =
                     (SectionId { index, anchor: start }, SectionId { index, anchor: end }, Vec::new());
@@ -145,13 +133,13 @@ impl Layout {
     }
 
     /// Adds an empty section, unless there is one with this id, perhaps one that is being removed.
-    fn create(&mut self, sections: &Sections, id: &SectionId, end: &Bytes, name: Option<&Bytes>) {
+    fn create(&mut self, sections: &Sections, id: &SectionId, end: &Bytes, name: &Bytes) {
         if sections.get(id).is_none() {
             let manifest = Manifest {
                 filled: id.anchor.clone(),
                 end: end.clone(),
                 reach: end.clone(),
-                index_name: name.cloned(),
+                index_name: Some(name.clone()),
                 ..Manifest::default()
             };
             self.changed.push((id.clone(), manifest));

@@ -58,11 +58,9 @@ impl Section {
         // A comparison cannot save a row that is outdated already.
         let compares = !self.backlog_bytes.has_from(key_hash, self.flushed_keys);
         Some(match write.outdates(index, compares.then_some(meter))? {
-            Outdated::Head if self.manifest.has_head_segments() => (Outdated::Head, 0),
+            Outdated::Head => (Outdated::Head, 0),
             // A small write may outdate a large document. The comparison has read that twice.
-            Outdated::Head | Outdated::Document => {
-                (Outdated::Document, write.bytes.get().max((meter.spent() - spent_before) / 2))
-            }
+            Outdated::Document => (Outdated::Document, write.bytes.get().max((meter.spent() - spent_before) / 2)),
         })
     }
 

@@ -160,7 +160,7 @@ struct Draft {
 
 impl Draft {
     fn flush(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        let mut batch = Batch::new(reader, self.bytes, self.manifest.has_head_segments());
+        let mut batch = Batch::new(reader, self.bytes);
         let Manifest { unread, filled, .. } = &mut self.manifest;
         *unread = self.tail.read(reader.evaluation.view, &self.section, *unread, filled, |key, outdated| {
             match outdated {
@@ -174,10 +174,10 @@ impl Draft {
     }
 
     fn fill(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
-        if self.manifest.index_name.is_some() && self.manifest.filled == self.section.anchor {
+        if self.manifest.filled == self.section.anchor {
             self.definition = Some(reader.index.encode());
         }
-        let mut batch = Batch::new(reader, self.bytes, self.manifest.has_head_segments());
+        let mut batch = Batch::new(reader, self.bytes);
         self.hide(&batch, reader)?;
         let mut rest = self.manifest.filled.clone()..self.manifest.reach.clone();
         batch.add_span(&mut rest, |_| true)?;
@@ -212,10 +212,8 @@ impl Draft {
     }
 
     fn add(&mut self, batch: Batch<'_, '_>) -> Result<(), Stop> {
-        if self.manifest.has_head_segments() {
-            let built = batch.build_heads(self.manifest.next_file(), &mut self.pages)?;
-            self.manifest.head_segments.extend(built.map(|segment| segment.stored_metadata().clone()));
-        }
+        let heads = batch.build_heads(self.manifest.next_file(), &mut self.pages)?;
+        self.manifest.head_segments.extend(heads.map(|segment| segment.stored_metadata().clone()));
         let built = batch.build(self.manifest.next_file(), &mut self.pages)?;
         self.manifest.segments.extend(built.map(|segment| segment.stored_metadata().clone()));
         Ok(())

@@ -48,9 +48,6 @@ fn restore(
     dumped: Dumped<'_>,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
-    if !evaluation.context.state.features.has_arrays_and_time_series {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
     let (mut array, mut filler) = (Array::new(slot, expires_at_ms), Filler::default());
     let mut reader = ArrayReader::new(evaluation.context.limits.value_bytes_max);
     let mut rest = dumped.value();

@@ -103,7 +103,7 @@ fn add_items(
     let mut replies = Vec::with_capacity(items.len());
     'items: for items in items.chunks(PRELOADED_ITEMS) {
         for hashes in filter.hash_added(items)? {
-            match filter.add(hashes, evaluation.context.state.features.has_patches)? {
+            match filter.add(hashes)? {
                 Added::New => replies.push(Reply::Boolean(true)),
                 Added::Present => replies.push(Reply::Boolean(false)),
                 Added::Refused(error) => {

@@ -177,11 +177,7 @@ impl<'a> BloomFilter<'a> {
         Ok(hashes)
     }
 
-    /// `may_wait`: whether the feature level allows pending bits.
-    fn add(&mut self, hashes: Hashes, may_wait: bool) -> Result<Added, Stop> {
-        if !may_wait {
-            self.sketch.array.preload(self.last_bits(hashes).map(|position| position / 8))?;
-        }
+    fn add(&mut self, hashes: Hashes) -> Result<Added, Stop> {
         if self.has(hashes)? {
             return Ok(Added::Present);
         }
@@ -194,7 +190,7 @@ impl<'a> BloomFilter<'a> {
             }
         }
         self.sketch.array.spend(self.last().hashes as usize * BIT_COST)?;
-        self.sketch.array.set_bits(self.last_bits(hashes), may_wait)?;
+        self.sketch.array.set_bits(self.last_bits(hashes))?;
         self.header.items = self.header.items.saturating_add(1);
         self.header.sub_filters.last_mut().expect("a valid header has a sub-filter").items += 1;
         Ok(Added::New)

@@ -75,13 +75,13 @@ impl Late {
     }
 
     /// The changes as stored in a head. None if they cannot belong to counts of so many levels.
-    pub(crate) fn decode(stored: &[u8], levels: u8, is_on: bool) -> Option<Late> {
+    pub(crate) fn decode(stored: &[u8], levels: u8) -> Option<Late> {
         let levels = usize::from(levels);
         let is_whole = stored.is_empty() || stored.len().checked_rem(levels) == Some(0);
         is_whole.then(|| {
             let mut changes = Vec::with_capacity(stored.len() + 4 * levels);
             changes.extend_from_slice(stored);
-            Late { changes, levels, is_on }
+            Late { changes, levels, is_on: true }
         })
     }
 

@@ -112,22 +112,7 @@ pub(crate) fn copy_scanned<'a>(
     if members::has_layout(head.head.kind, head.behind_head()) {
         return Ok(records.copy_to(data_key, generation)?);
     }
-    copy_rehashed(&records, records.empty_at(data_key, generation))
-}
-
-/// Copies the records of a collection without a layout. Its members get new places, since their hashes depend on the generation.
-fn copy_rehashed<'a>(records: &Records<'_>, copies: Records<'a>) -> Result<Records<'a>, Stop> {
-    let mut table = MemberTable::empty(copies, false);
-    records.each(&mut |rest, record| {
-        match rest.strip_prefix(&[Table::Members as u8]) {
-            Some(place) => table.put_unpaged(members::split_place(place).1, record),
-            None => table.records.put_at(rest, record),
-        }
-        table.records.maybe_spill(&[]);
-        ControlFlow::Continue(())
-    })?;
-    table.records.maybe_spill_rest();
-    Ok(table.records)
+    members::copy_rehashed(&records, records.empty_at(data_key, generation))
 }
 
 impl<'a> Evaluation<'a> {

@@ -313,7 +313,7 @@ impl<'a> Hash<'a> {
         self.outgrown |=
             name.len().max(value.len()) > limits.hash_max_listpack_value || self.len > limits.hash_max_listpack_entries;
         self.written_bytes += name.len() + value.len();
-        self.enlarge_beyond(evaluation, SMALL_BYTES_MAX.max(self.chunk_bytes_max(evaluation)))?;
+        self.enlarge_beyond(evaluation, SMALL_BYTES_MAX.max(self.chunk_bytes_max()))?;
         if self.outgrown || self.len > RANKED_FIELDS_MAX || name.len() + value.len() > RANKED_FIELD_BYTES_MAX {
             self.next_rank = None;
         }
@@ -335,7 +335,7 @@ impl<'a> Hash<'a> {
         }
         let (mut table, mut builder) = (MemberTable::create(evaluation, &self.slot)?, Builder::default());
         self.version = Some(table.records.generation());
-        let mut next_rank = (!self.outgrown && evaluation.context.state.features.has_redis_8).then_some(0);
+        let mut next_rank = (!self.outgrown).then_some(0);
         self.each_stored(&mut |name, field| {
             move_deadline(&mut table.records, name, None, field.deadline_ms);
             Field { rank: take_rank(&mut next_rank), ..field }.encode(|data| builder.push(&table, name, data));
@@ -437,7 +437,7 @@ impl<'a> Hash<'a> {
         }
         // A hash does not return to its head, where a small change would log more than it does in a page.
         let head_bytes_max = if self.chunk_generation.is_some() { 0 } else { SMALL_BYTES_MAX };
-        let chunk_bytes_max = self.chunk_bytes_max(evaluation).min(2 * self.written_bytes);
+        let chunk_bytes_max = self.chunk_bytes_max().min(2 * self.written_bytes);
         self.enlarge_beyond(evaluation, head_bytes_max.max(chunk_bytes_max))?;
         let version = self.version.unwrap_or_else(|| evaluation.next_version());
         let outgrown = if self.outgrown { FLAG_OUTGROWN } else { 0 };

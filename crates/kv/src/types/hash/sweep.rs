@@ -9,7 +9,7 @@ use dstore_storage::layout::{Stamp, key};
 
 use super::{Fields, Hash};
 use crate::eval::change::Changes;
-use crate::eval::context::{Context, Features, Mode, RangeState};
+use crate::eval::context::{Context, Mode, RangeState};
 use crate::eval::cursors::Cursors;
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::evaluation::Evaluation;
@@ -41,14 +41,14 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
     let limits = Limits { key_bytes_max: usize::MAX, ..Limits::default() };
     let (mut cursors, meter) = (Cursors::new(0), Meter::new(u64::MAX));
     let mode = Mode::Write { stamp, ordinal: 0 };
-    // The sweep does not know the range's level, so it converts no hash to pages.
-    let features = Features { has_member_pages: false, ..Features::default() };
+    // A conversion to pages would write more than the room that the sweep counts.
+    meter.page_writes.forbid_conversions();
     let context = Context {
         db: name.db,
         mode,
         now_ms: stamp.ms(),
         limits: &limits,
-        state: &RangeState { features, ..RangeState::default() },
+        state: &RangeState::default(),
         cursors: &mut cursors,
         meter: &meter,
         user: None,

@@ -24,10 +24,10 @@ const CHUNK_BITS: u8 = 13;
 
 impl Hash<'_> {
     /// The size up to which its listpack may be in a chunk; 0 if it may have none.
-    pub(super) fn chunk_bytes_max(&self, evaluation: &Evaluation<'_>) -> usize {
+    pub(super) fn chunk_bytes_max(&self) -> usize {
         // The sweep removes expired fields one by one, and cannot begin a generation.
         let is_suitable = self.len <= FIELDS_MAX && self.expire_from_ms.is_none();
-        if is_suitable && evaluation.context.state.features.has_hash_chunks { LISTPACK_BYTES_MAX } else { 0 }
+        if is_suitable { LISTPACK_BYTES_MAX } else { 0 }
     }
 }
 

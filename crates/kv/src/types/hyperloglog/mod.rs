@@ -74,7 +74,7 @@ pub(crate) fn pfadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             raised.extend((was_dense && raised.len() <= PATCHED_REGISTERS_MAX).then_some(index));
         }
     }
-    if (1..=PATCHED_REGISTERS_MAX).contains(&raised.len()) && evaluation.context.state.features.has_patches {
+    if (1..=PATCHED_REGISTERS_MAX).contains(&raised.len()) {
         let bytes = sketch.0.into_owned();
         store_registers(evaluation, slot, &bytes, &raised)?;
     } else if has_changed {

@@ -27,9 +27,6 @@ fn restore(
     dumped: Dumped<'_>,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
-    if !evaluation.context.state.features.has_documents {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
     let bytes_max = evaluation.context.limits.value_bytes_max;
     let text = match json_cbor(dumped.bytes, bytes_max).map_err(refuse)? {
         Some(cbor) => Some(super::text_of_cbor(evaluation, &cbor)?),

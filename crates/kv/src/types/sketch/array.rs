@@ -286,12 +286,8 @@ impl<'a> PagedArray<'a> {
     }
 
     /// Sets bits. If they `may_wait`, an array that has pages only notes them as [pending](super::pending).
-    pub(crate) fn set_bits(
-        &mut self,
-        positions: impl ExactSizeIterator<Item = u64>,
-        may_wait: bool,
-    ) -> Result<(), Stop> {
-        let (Stored::Records(records), true) = (&mut self.stored, may_wait) else {
+    pub(crate) fn set_bits(&mut self, positions: impl ExactSizeIterator<Item = u64>) -> Result<(), Stop> {
+        let Stored::Records(records) = &mut self.stored else {
             return positions.into_iter().try_for_each(|position| self.set_in_page(&[position]));
         };
         let (meter, generation, key_bytes) = (self.meter, records.generation(), records.prefix_len());

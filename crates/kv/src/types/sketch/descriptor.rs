@@ -34,9 +34,6 @@ pub(crate) fn dumped_array(evaluation: &Evaluation<'_>, sketch: &StoredSketch<'_
 
 /// Decodes the payload of a RESTORE.
 pub(crate) fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<SketchValue, Stop> {
-    if !evaluation.context.state.features.has_sketches {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
     // A compressed payload may grow to the limit, which is too much work for the loop.
     let bytes_max = evaluation.context.limits.value_bytes_max;
     evaluation.context.meter.expect(dumped.unpacked_bytes_max(bytes_max) as u64)?;

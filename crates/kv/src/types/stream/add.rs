@@ -152,7 +152,6 @@ pub(crate) fn xadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     stream.set_up(evaluation)?;
     let id = choose_id(stream.totals.last_id, wanted, evaluation.date_ms());
     let id = if let Some((name, message)) = &options.producer {
-        stream.needs_redis_8()?;
         let message = message.clone().unwrap_or_else(|| id_of_content(fields));
         let mut producers = stream.producers(evaluation)?;
         let records = stream.records_mut(evaluation);

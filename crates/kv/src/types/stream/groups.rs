@@ -8,7 +8,7 @@
 //! table 9   consumer (u64) | id          = (empty)
 //! ```
 //!
-//! The parts in brackets are written once all nodes know the [`ClaimOrder`].
+//! The parts in brackets belong to the [`ClaimOrder`]. Records from before feature level 8 lack them, and are still read.
 //!
 //! Group and consumer numbers are versions and are never reused, so leftover records of a deleted group or consumer
 //! belong to no other. Entries are mostly acknowledged in order. A group stores its first pending id, so that searches
@@ -391,7 +391,7 @@ impl Group {
         Ok(())
     }
 
-    /// Marks an entry as pending without a consumer. All nodes must know the [`ClaimOrder`].
+    /// Marks an entry as pending without a consumer.
     pub(crate) fn release(
         &mut self,
         records: &mut Records<'_>,
@@ -428,7 +428,7 @@ impl Group {
         }
     }
 
-    /// Gives turns to further deliveries. All nodes must know the [`ClaimOrder`].
+    /// Gives turns to further deliveries.
     pub(super) fn count_turns(&mut self) {
         self.order.get_or_insert_default();
     }

@@ -71,8 +71,6 @@ pub(crate) struct Stream<'a> {
     pub(crate) expires_at_ms: Option<u64>,
     /// The version that it will get, if it was needed already.
     version: Option<u64>,
-    /// Whether all nodes know the records for the features of Redis 8.
-    has_redis_8: bool,
 }
 
 impl<'a> Stream<'a> {
@@ -85,7 +83,7 @@ impl<'a> Stream<'a> {
     /// The stream at a key, for changes; an empty one if there is none.
     pub(crate) fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Stream<'a>, Stop> {
         let slot = evaluation.open_as(Kind::Stream, key)?;
-        let Some(record) = slot.live() else { return Ok(Stream::new(evaluation, slot)) };
+        let Some(record) = slot.live() else { return Ok(Stream::new(slot)) };
         let (_, rest) = parts(&slot, record, evaluation)?;
         let generation = record.head.generation;
         let records = generation.map(|generation| Records::new(evaluation.view, slot.data_key(), generation));
@@ -93,16 +91,15 @@ impl<'a> Stream<'a> {
         let Some((totals, nodes, first_node, last)) = decode(&rest) else {
             return Err(Record::corrupt(slot.data_key()));
         };
-        let (found, has_redis_8) = (Found::default(), evaluation.context.state.features.has_redis_8);
-        Ok(Stream { slot, totals, nodes, first_node, last, records, found, expires_at_ms, version: None, has_redis_8 })
+        let found = Found::default();
+        Ok(Stream { slot, totals, nodes, first_node, last, records, found, expires_at_ms, version: None })
     }
 
     /// An empty stream that replaces the value in a slot.
-    pub(crate) fn new(evaluation: &Evaluation<'_>, slot: Slot) -> Stream<'a> {
-        let has_redis_8 = evaluation.context.state.features.has_redis_8;
+    pub(crate) fn new(slot: Slot) -> Stream<'a> {
         let (totals, found) = (Totals::default(), Found::default());
         let (last, records, expires_at_ms, version) = (None, None, None, None);
-        Stream { slot, totals, nodes: 0, first_node: MIN, last, records, found, expires_at_ms, version, has_redis_8 }
+        Stream { slot, totals, nodes: 0, first_node: MIN, last, records, found, expires_at_ms, version }
     }
 
     /// Whether the stream exists for clients already.
@@ -122,17 +119,13 @@ impl<'a> Stream<'a> {
     /// The group with this name.
     pub(crate) fn group(&self, name: &[u8]) -> Result<Option<Group>, Stop> {
         let mut group = self.records.as_ref().map_or(Ok(None), |records| Group::get(records, name))?;
-        group.iter_mut().filter(|_| self.has_redis_8).for_each(Group::count_turns);
+        group.iter_mut().for_each(Group::count_turns);
         Ok(group)
     }
 
     /// All groups, ordered by name.
     fn all_groups(&self) -> Result<Vec<Group>, Stop> {
         self.records.as_ref().map_or(Ok(Vec::new()), Group::all)
-    }
-
-    fn needs_redis_8(&self) -> Result<(), Stop> {
-        if self.has_redis_8 { Ok(()) } else { Err(Stop::from(OwnError::FeatureLevel)) }
     }
 
     fn producers(&self, evaluation: &Evaluation<'_>) -> Result<Producers, Stop> {
@@ -148,7 +141,7 @@ impl<'a> Stream<'a> {
     fn take_window_of_cluster(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         let limits = evaluation.context.limits;
         let window = Window { duration_s: limits.stream_idmp_duration_s, messages_max: limits.stream_idmp_maxsize };
-        if window == Window::default() || !self.has_redis_8 {
+        if window == Window::default() {
             return Ok(());
         }
         Producers::default().set_window(self.records_mut(evaluation), window)

@@ -94,7 +94,7 @@ pub(crate) struct Restoring<'a> {
 impl<'a> Restoring<'a> {
     /// Begins a stream that replaces the value in a slot.
     pub(crate) fn new(evaluation: &Evaluation<'_>, slot: Slot, expires_at_ms: Option<u64>) -> Restoring<'a> {
-        let stream = Stream { expires_at_ms, ..Stream::new(evaluation, slot) };
+        let stream = Stream { expires_at_ms, ..Stream::new(slot) };
         Restoring { stream, group: None, pending: BTreeMap::new(), consumer: None, ended: Vec::new() }
     }
 
@@ -160,10 +160,10 @@ impl<'a> Restoring<'a> {
 
     /// Stores the stream. False if the extras do not fit it.
     ///
-    /// While a node does not know the extras, producers are dropped, and released entries go to the consumer with the empty name.
+    /// Without extras, released entries go to the consumer with the empty name.
     pub(crate) fn end(mut self, evaluation: &mut Evaluation<'a>, extras: Option<StreamExtras>) -> Result<bool, Stop> {
         self.end_group()?;
-        match extras.filter(|_| self.stream.has_redis_8) {
+        match extras {
             Some(extras) if !self.take_extras(evaluation, &extras)? => return Ok(false),
             Some(_) => {}
             None => self.stream.take_window_of_cluster(evaluation)?,

@@ -215,7 +215,6 @@ fn read_for<'a>(
     let mut consumer = stream.consumer(evaluation, &mut group, consumer_name)?;
     let builds_order = request.claim_idle_ms.is_some() && !group.has_claim_order();
     if builds_order {
-        stream.needs_redis_8()?;
         group.build_claim_order(stream.of_groups())?;
     }
     let entries = if behind == MAX {

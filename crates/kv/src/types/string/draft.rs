@@ -25,8 +25,6 @@ pub(crate) struct Draft {
     /// The current length. It never decreases.
     len: usize,
     content: Content,
-    /// Whether the feature level allows patches.
-    may_patch: bool,
 }
 
 enum Content {
@@ -47,16 +45,15 @@ enum Changed {
 impl Draft {
     /// Starts with the current value of a slot; a missing key is an empty string.
     pub(crate) fn new(evaluation: &Evaluation<'_>, slot: Slot) -> Result<Draft, ViewError> {
-        let may_patch = evaluation.context.state.features.has_patches;
         let Some(record) = slot.live() else {
-            return Ok(Draft { slot, len: 0, content: Content::Whole(Vec::new()), may_patch });
+            return Ok(Draft { slot, len: 0, content: Content::Whole(Vec::new()) });
         };
         let len = record.len();
         let content = match record.chunks() {
             Some(Chunks { bits, .. }) => Content::Chunks { bits, changed: BTreeMap::new() },
             None => Content::Whole(record.value(evaluation.view)?.to_vec()),
         };
-        Ok(Draft { slot, len, content, may_patch })
+        Ok(Draft { slot, len, content })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -107,7 +104,7 @@ impl Draft {
         self.split();
         let Content::Chunks { bits, changed } = &mut self.content else { unreachable!("it has just been split") };
         let (bits, stored) = (*bits, self.slot.live().and_then(|record| record.chunks()));
-        let may_patch = self.may_patch && bits <= PATCHED_CHUNK_BITS_MAX;
+        let may_patch = bits <= PATCHED_CHUNK_BITS_MAX;
         for (index, part) in pieces(bits, at..end) {
             let (from, source) = (part.start - (index << bits), &bytes[part.start - at..part.end - at]);
             let before = match (changed.remove(&index), stored) {
@@ -164,7 +161,7 @@ impl Draft {
     /// Stores a bitmap or a HyperLogLog. More small changes will follow, so one that existed before is split although it is short.
     pub(crate) fn store_for_patches(mut self, evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
         let was_large = self.slot.live().is_some_and(|record| record.len() >= SPLIT_EARLY_BYTES_MIN);
-        let may_split = self.may_patch && !evaluation.context.meter.needs_whole(self.len);
+        let may_split = !evaluation.context.meter.needs_whole(self.len);
         if may_split && was_large && chunk_bits(self.slot.data_key()) <= PATCHED_CHUNK_BITS_MAX {
             self.split();
         }

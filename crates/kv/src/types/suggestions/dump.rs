@@ -47,10 +47,6 @@ pub(crate) fn restore(
     mut parts: ModuleParts<'_>,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
-    if !evaluation.context.state.features.has_sections {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
-
     let version = evaluation.next_version();
     let mut suggestions = Suggestions { expires_at_ms, ..Suggestions::new(evaluation, slot, version)? };
     let mut room = ReplyRoom::new(evaluation);

@@ -68,9 +68,6 @@ fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec
 }
 
 pub(super) fn decode(evaluation: &Evaluation<'_>, dumped: &Dumped<'_>) -> Result<TimeSeriesValue, Stop> {
-    if !evaluation.context.state.features.has_arrays_and_time_series {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
     let bytes_max = evaluation.context.limits.value_bytes_max;
     evaluation.context.meter.expect((dumped.unpacked_bytes_max(bytes_max) * PAYLOAD_BYTE_COST) as u64)?;
     let value = TimeSeriesValue::decode(dumped.bytes, bytes_max).map_err(refuse)?;

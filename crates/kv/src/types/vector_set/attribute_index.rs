@@ -1,4 +1,4 @@
-//! [`AttributeIndex`]: an inverted index of the attributes, which gives the candidates of a narrow filter. From feature level 18 on.
+//! [`AttributeIndex`]: an inverted index of the attributes, which gives the candidates of a narrow filter.
 //!
 //! ```text
 //! in the head       covered elements (u32) | postings (u64)

@@ -104,9 +104,6 @@ pub(crate) fn restore(
     mut payload: &[u8],
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
-    if !evaluation.context.state.features.has_vector_sets {
-        return Err(Stop::from(OwnError::FeatureLevel));
-    }
     let reader = begin(evaluation, &mut payload)?;
     let version = evaluation.next_version();
     let mut set = VectorSet::create(evaluation, slot, version, settings_of(reader.header()), expires_at_ms)?;

@@ -68,7 +68,7 @@ pub(crate) struct VectorSet<'a> {
     totals: Totals,
     elements: Elements<'a>,
     index: Index,
-    /// None until the set is first written at feature level 18. From then on, every change keeps it current.
+    /// None in a new set, and in one that was stored before feature level 18. From its next write on, every change keeps it current.
     attribute_index: Option<AttributeIndex>,
 }
 
@@ -81,7 +81,7 @@ impl<'a> VectorSet<'a> {
         let (fields, corrupt) = (&mut &value[..], || Record::corrupt(slot.data_key()));
         let settings = Settings::decode(fields).ok_or_else(corrupt)?;
         let totals = Totals::decode(fields).ok_or_else(corrupt)?;
-        let index = Index::decode(fields, evaluation.context.state.features.has_vector_centres).ok_or_else(corrupt)?;
+        let index = Index::decode(fields).ok_or_else(corrupt)?;
         let attribute_index =
             if fields.is_empty() { None } else { Some(AttributeIndex::decode(fields).ok_or_else(corrupt)?) };
         let records = Records::new(evaluation.view, slot.data_key(), record.head.generation.ok_or_else(corrupt)?);
@@ -117,7 +117,7 @@ impl<'a> VectorSet<'a> {
             expires_at_ms,
             totals: Totals::default(),
             elements,
-            index: Index::new(evaluation.context.state.features.has_vector_centres),
+            index: Index::default(),
             attribute_index: None,
         })
     }
@@ -292,9 +292,7 @@ impl<'a> VectorSet<'a> {
     /// As [`VectorSet::store`]. A set that the command has created may exceed a log entry.
     pub(super) fn store_loaded(mut self, evaluation: &mut Evaluation<'a>, version: u64) -> Result<(), Stop> {
         if self.elements.records.generation() == version {
-            if evaluation.context.state.features.has_attribute_indexes {
-                self.index_loaded_attributes()?;
-            }
+            self.index_loaded_attributes()?;
             self.elements.records.maybe_spill_rest();
         }
         self.store(evaluation, version)
@@ -314,11 +312,11 @@ impl<'a> VectorSet<'a> {
         Ok(())
     }
 
-    /// Takes one step towards an attribute index of all elements, if the feature level allows it. A MULTI or script takes only a few.
+    /// Takes one step towards an attribute index of all elements. A MULTI or script takes only a few.
     fn backfill(&mut self, evaluation: &Evaluation<'_>) -> Result<(), Stop> {
         let state = evaluation.context.state;
         // Removals still run while space is short, and must not grow the set then.
-        if !state.features.has_attribute_indexes || state.growth.is_some() || state.full.has(evaluation.context.db) {
+        if state.growth.is_some() || state.full.has(evaluation.context.db) {
             return Ok(());
         }
         let Totals { len, attributed, .. } = self.totals;

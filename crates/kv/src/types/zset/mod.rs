@@ -85,8 +85,7 @@ impl<'a> SortedSet<'a> {
                 (Members::Small(members), len)
             }
             Some(generation) => {
-                let counts_late = evaluation.context.state.features.has_late_counts;
-                let (mut large, len) = Large::open(evaluation.view, record, generation, counts_late)?;
+                let (mut large, len) = Large::open(evaluation.view, record, generation)?;
                 large.table.limit_rewrites(evaluation);
                 (Members::Large(large), len)
             }
@@ -219,8 +218,7 @@ impl<'a> SortedSet<'a> {
         {
             return Ok(());
         }
-        let has_pages = evaluation.context.state.features.has_member_pages;
-        let builder = if has_pages { Builder::spilling(evaluation) } else { Builder::default() };
+        let builder = Builder::spilling(evaluation);
         let mut large = Large::create(evaluation, &self.slot)?;
         self.version = Some(large.table.records.generation());
         large.fill(builder, |visit| members.iter().try_for_each(|(member, score)| visit(member, *score)))?;
@@ -244,7 +242,7 @@ impl<'a> SortedSet<'a> {
         match &mut self.members {
             _ if self.len == 0 => {}
             Members::Small(members) => drop(members.drain(span.start as usize..span.end as usize)),
-            Members::Large(large) => large.remove_span(span, evaluation.context.state.features.has_redis_8)?,
+            Members::Large(large) => large.remove_span(span)?,
         }
         self.store(evaluation)
     }
@@ -369,7 +367,7 @@ pub(crate) fn sweep(
         |record: &Record| record.head.kind == Kind::SortedSet && record.head.generation == Some(generation);
     // Otherwise all its records are orphans.
     let Some(head) = Record::get(view, data_key)?.filter(is_current) else { return Ok(true) };
-    let swept = Large::open(view, &head, generation, false).and_then(|(mut large, _)| {
+    let swept = Large::open(view, &head, generation).and_then(|(mut large, _)| {
         let is_done = large.sweep(data_key.len(), room)?;
         large.table.records.store(changes);
         Ok(is_done)

@@ -143,7 +143,7 @@ fn boundary(before: &[u8], behind: &[u8]) -> Vec<u8> {
 impl<'a> Large<'a> {
     /// Creates an empty one, in a new generation.
     pub(super) fn create(evaluation: &mut Evaluation<'a>, slot: &Slot) -> Result<Large<'a>, Stop> {
-        let counts = Counts { late: Late::new(evaluation.context.state.features.has_late_counts), ..Counts::default() };
+        let counts = Counts { late: Late::new(true), ..Counts::default() };
         Ok(Large { table: MemberTable::create(evaluation, slot)?, counts, detached: Detached::default() })
     }
 
@@ -172,19 +172,13 @@ impl<'a> Large<'a> {
         self.table.store(evaluation, slot, head, flags, [&fields, late.as_bytes()])
     }
 
-    /// The set of this generation with this head record, and the number of its members. With `counts_late`, changed members may wait
-    /// in the head before they are counted.
-    pub(super) fn open(
-        view: &'a dyn View,
-        head: &Record,
-        generation: u64,
-        counts_late: bool,
-    ) -> Result<(Large<'a>, u64), Stop> {
+    /// The set of this generation with this head record, and the number of its members.
+    pub(super) fn open(view: &'a dyn View, head: &Record, generation: u64) -> Result<(Large<'a>, u64), Stop> {
         let decode = |fields: &[u8]| {
             let (len, rest) = fields.split_first_chunk::<8>()?;
             let (levels, rest) = rest.split_first()?;
             let (nodes, late) = rest.split_first_chunk::<4>()?;
-            let late = Late::decode(late, *levels, counts_late)?;
+            let late = Late::decode(late, *levels)?;
             Some((u64::from_be_bytes(*len), Counts { levels: *levels, nodes: u32::from_be_bytes(*nodes), late }))
         };
         let (table, flags, fields) = MemberTable::open(view, head, generation)?;
@@ -241,11 +235,7 @@ impl<'a> Large<'a> {
         let (mut at, mut page, mut len, mut last) = (Vec::new(), Vec::new(), 0, SmallVec::new());
         each_member(&mut |member, score| {
             self.table.records.count_unread(member.len())?;
-            if self.table.has_pages() {
-                builder.push(&self.table, member, &[&score.to_be_bytes()]);
-            } else {
-                self.table.put_unpaged(member, &score.to_be_bytes());
-            }
+            builder.push(&self.table, member, &[&score.to_be_bytes()]);
             let place = short_place(score, member);
             let entry = encode(&place);
             if len > 0 && page.len() + entry.len() > NEW_PAGE_BYTES_MAX {
@@ -374,12 +364,12 @@ impl<'a> Large<'a> {
         Ok(())
     }
 
-    /// Removes the members at these positions. With `may_detach`, whole pages may be left to the sweep.
-    pub(super) fn remove_span(&mut self, mut span: Range<u64>, may_detach: bool) -> Result<(), Stop> {
+    /// Removes the members at these positions. Whole pages may be left to the sweep.
+    pub(super) fn remove_span(&mut self, mut span: Range<u64>) -> Result<(), Stop> {
         if span.end - span.start >= CUT_MEMBERS_MIN {
             let cut = self.counts.cut(&mut self.table.records, span.clone())?;
             span.end -= cut.elements;
-            if may_detach && cut.elements >= DETACHED_MEMBERS_MIN {
+            if cut.elements >= DETACHED_MEMBERS_MIN {
                 self.detached.extend(&mut self.table.records, &cut.places);
             } else {
                 cut.places.iter().try_for_each(|at| self.delete_page(at))?;

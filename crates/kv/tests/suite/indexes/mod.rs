@@ -11,9 +11,7 @@ mod writes;
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{
-    Catalog, IndexStepDone, Indexer, Meter, Mode, PriorData, SegmentCache, SegmentFormat, check_indexes, settle,
-};
+use dstore_kv::{Catalog, IndexStepDone, Indexer, Meter, Mode, PriorData, SegmentCache, check_indexes, settle};
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{key, tag};
 use dstore_testkit::requests::Random;
@@ -55,18 +53,23 @@ struct World {
     leaders: Vec<Leader>,
     random: Random,
     step_bytes: u64,
-    /// Whether sections of format 2 may still serve after an upgrade. A search that reads one orders its ties by key.
-    is_upgrading: bool,
 }
 
 impl World {
     fn new(seed: u64, step_bytes: u64) -> World {
         let (store, plain) = (Store::new(1_000), Store::new(1_000));
-        let mut world =
-            World { store, plain, leaders: Vec::new(), random: Random(seed), step_bytes, is_upgrading: false };
+        let mut world = World { store, plain, leaders: Vec::new(), random: Random(seed), step_bytes };
         world.store.state.segments = SegmentCache::new(16 << 20);
         world.leaders.push(world.elect(owner().span));
         world.write(CREATE);
+        world
+    }
+
+    /// A world whose index `i` has this definition.
+    fn of(definition: &str) -> World {
+        let mut world = World::new(1, 3_000);
+        world.write("FT.DROPINDEX i");
+        world.write(&format!("FT.CREATE i {definition}"));
         world
     }
 
@@ -76,25 +79,14 @@ impl World {
         Leader { span, indexer, done: None }
     }
 
-    fn set_format(&mut self, format: SegmentFormat) {
-        self.is_upgrading |= self.store.state.features.segment_format < format;
-        self.store.state.features.segment_format = format;
-        self.plain.state.features.segment_format = format;
-        for Leader { span, indexer, .. } in &mut self.leaders {
-            indexer.set_catalog(Catalog::read(&self.store.data, span, &self.store.state).unwrap());
-        }
-    }
-
     /// Runs a command in the log of both stores.
     fn write(&mut self, line: &str) -> Reply {
         let args = words(line);
         let (store, mut effects) = (&mut self.store, Vec::new());
         let stamp = store.next_stamp();
         let outcome = store.evaluate(resolve(&args).unwrap(), &args, Mode::Write { stamp, ordinal: 0 });
-        let by_key = (self.is_upgrading && line.to_uppercase().contains("FT.SEARCH"))
-            .then(|| Sharded { store: &self.plain, shards: Shards::EmptyAndOld }.reply(&args));
         let expected = self.plain.log(resolve(&args).unwrap(), &args).reply;
-        assert_eq!(outcome.reply, by_key.filter(|reply| *reply == outcome.reply).unwrap_or(expected), "{line}");
+        assert_eq!(outcome.reply, expected, "{line}");
         settle(outcome.changes.clone(), &owner(), stamp, &store.data, &mut effects).unwrap();
         for Leader { indexer, .. } in &mut self.leaders {
             let mut journaled = effects.clone();
@@ -144,7 +136,6 @@ impl World {
                 }
             }
         }
-        self.is_upgrading = false;
     }
 
     fn name(&mut self, count: u64) -> String {
@@ -256,16 +247,9 @@ fn searches_are_exact_in_every_state_of_the_sections_and_a_drop_leaves_nothing()
     for seed in 0..setting("KV_INDEXES", 6) {
         let (count, step_bytes, rarity) = [(12, 1_500, 3), (60, 9_000, 12), (700, 30_000, 60)][seed as usize % 3];
         let mut world = World::new(seed, step_bytes);
-        // Some worlds begin with the sections of an older feature level.
-        world.store.state.features.has_search_of_redis_8 = seed % 4 != 3;
-        world.set_format(if seed % 2 == 1 { SegmentFormat::V2 } else { SegmentFormat::V3 });
         world.merge(0, 1);
         (0..2 * count).for_each(|_| world.change(count));
         for round in 0..1_500 {
-            world.store.state.features.has_search_of_redis_8 |= round == 700;
-            if round == 1_000 {
-                world.set_format(SegmentFormat::V3);
-            }
             let (at, steps) = (world.random.below(world.leaders.len() as u64) as usize, world.random.below(12));
             let cut = key::encode_prefix(0, world.name(count).as_bytes()).into();
             match world.random.below(1_000) {

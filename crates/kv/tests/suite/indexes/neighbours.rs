@@ -11,11 +11,11 @@ fn write_equal_vectors(world: &mut World) {
 }
 
 /// Checks the neighbours with each set of ranges as the remote ones.
-fn assert_neighbours(world: &World, keys: &str) {
+fn assert_neighbours(world: &World, shards: fn(Vec<Range<Bytes>>) -> Shards, keys: &str) {
     let expected =
         Reply::Array([Reply::Integer(4)].into_iter().chain(words(keys).into_iter().map(Reply::Bulk)).collect());
     for remote in [0..0, 0..1, 1..2, 0..2] {
-        let shards = Shards::Ranges(world.leaders[remote.clone()].iter().map(|it| it.span.clone()).collect());
+        let shards = shards(world.leaders[remote.clone()].iter().map(|it| it.span.clone()).collect());
         assert_eq!(Sharded { store: &world.store, shards }.reply(&words(KNN)), expected, "{keys} {remote:?}");
     }
 }
@@ -32,25 +32,21 @@ fn knn_ties_follow_the_last_write_in_journals_segments_and_ranges() {
         ("HSET d39 v 4555", "d39 d1 d4 d5"),
     ] {
         world.write(line);
-        assert_neighbours(&world, keys);
+        assert_neighbours(&world, Shards::Ranges, keys);
         world.rest();
-        assert_neighbours(&world, keys);
+        assert_neighbours(&world, Shards::Ranges, keys);
     }
 }
 
 #[test]
 fn knn_ties_go_by_key_in_all_ranges_while_one_has_old_segments() {
-    for first_built in 0..2 {
-        let mut world = World::of_older_format("SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2");
-        write_equal_vectors(&mut world);
-        world.rest();
-        world.finalize_upgrade();
-        while world.advance(first_built) {}
-        assert_neighbours(&world, "d0 d1 d10 d11");
-        // The coordinator meets these before it learns the order from the other range.
-        world.write("EVAL for\tn=19,0,-1\tdo\tredis.call('hset','d'..n,'v','4555')end 0");
-        assert_neighbours(&world, "d0 d1 d10 d11");
-        world.rest();
-        assert_neighbours(&world, "d19 d18 d17 d16");
-    }
+    let mut world = World::of("SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 4 DISTANCE_METRIC L2");
+    write_equal_vectors(&mut world);
+    world.rest();
+    assert_neighbours(&world, Shards::WithOld, "d0 d1 d10 d11");
+    // The coordinator meets these before it learns the order from the other range.
+    world.write("EVAL for\tn=19,0,-1\tdo\tredis.call('hset','d'..n,'v','4555')end 0");
+    assert_neighbours(&world, Shards::WithOld, "d0 d1 d10 d11");
+    world.rest();
+    assert_neighbours(&world, Shards::Ranges, "d19 d18 d17 d16");
 }

@@ -10,8 +10,8 @@ use crate::support::as_received;
 
 pub(super) enum Shards {
     Ranges(Vec<Range<Bytes>>),
-    /// A range without keys that orders ties by key, as if it read a section of format 2.
-    EmptyAndOld,
+    /// These ranges, and one without keys that orders ties by key, as a node of 0.2.0 does while it reads a section of format 2.
+    WithOld(Vec<Range<Bytes>>),
 }
 
 pub(super) struct Sharded<'a> {
@@ -65,22 +65,20 @@ impl View for Sharded<'_> {
 
 impl RemoteRanges for Sharded<'_> {
     fn spans(&self, span: Range<&[u8]>) -> Vec<Range<Bytes>> {
-        match &self.shards {
-            Shards::Ranges(all) => {
-                all.iter().filter(|it| it.start < span.end && it.end > span.start).cloned().collect()
-            }
-            Shards::EmptyAndOld => Vec::from_iter([span.end].map(Bytes::copy_from_slice).map(|end| end.clone()..end)),
+        let (Shards::Ranges(all) | Shards::WithOld(all)) = &self.shards;
+        let mut spans = Vec::from_iter(all.iter().filter(|it| it.start < span.end && it.end > span.start).cloned());
+        if matches!(self.shards, Shards::WithOld(_)) {
+            spans.push(Bytes::copy_from_slice(span.end)..Bytes::copy_from_slice(span.end));
         }
+        spans
     }
 
     fn ask(&self, start: &[u8], mut shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
-        let span = match &self.shards {
-            Shards::Ranges(all) => all.iter().find(|it| it.start == start).unwrap().clone(),
-            Shards::EmptyAndOld => {
-                shard_request.ties_by_key = true;
-                Bytes::copy_from_slice(start)..Bytes::copy_from_slice(start)
-            }
-        };
+        let (Shards::Ranges(all) | Shards::WithOld(all)) = &self.shards;
+        let span = all.iter().find(|it| it.start == start).cloned().unwrap_or_else(|| {
+            shard_request.ties_by_key = true;
+            Bytes::copy_from_slice(start)..Bytes::copy_from_slice(start)
+        });
         let response =
             self.with_context(|context| answer_shard_request(shard_request, span, 1 << 20, &self.store.data, context))?;
         Ok(Some(response))

@@ -159,42 +159,20 @@ fn only_rows_that_can_enter_the_page_are_joined_with_later_versions() {
 }
 
 #[test]
-fn ties_go_by_key_at_the_old_cost_until_the_index_is_built_again() {
-    let mut world = World::of_older_format("SCHEMA n NUMERIC");
-    world.step_bytes = 1_000_000;
-    world.write("EVAL for\tn=0,999\tdo\tredis.call('hset','d'..n,'n',1)end 0");
-    world.rest();
-    let orders = |world: &mut World| [world.order("LIMIT 0 3"), world.order("SORTBY n DESC LIMIT 9 3")];
-    assert_eq!(orders(&mut world), ["0 1 10", "990 99 989"]);
-    let old = world.page_costs();
-    world.finalize_upgrade();
-    assert_eq!(orders(&mut world), ["0 1 10", "990 99 989"]);
-    let costs = world.page_costs();
-    assert!(costs[0] < old[0] + 20_000 && costs[1] < old[1] + 20_000, "{old:?} {costs:?}");
-    world.rest();
-    assert_eq!(orders(&mut world), ["0 1 2", "990 989 988"]);
-}
-
-#[test]
 fn all_ranges_order_ties_by_key_while_one_has_old_segments() {
-    for first_built in 0..2 {
-        let mut world = World::of_older_format("SCHEMA n NUMERIC");
-        world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
-        world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',1,'name',n)end 0");
-        world.rest();
-        world.finalize_upgrade();
-        for (built, first, last) in [(first_built, "0 1 10", "9 8 7"), (1 - first_built, "0 1 2", "39 38 37")] {
-            while world.advance(built) {}
-            let sorts = ["SORTBY 1 @n MAX 3", "SORTBY 2 @n DESC MAX 3", "ADDSCORES SORTBY 2 @__score DESC MAX 3"];
-            assert_eq!(sorts.map(|steps| world.aggregated_names(steps)), [first, last, last], "{first_built} {built}");
-            for remote in [0..0, 0..1, 1..2, 0..2] {
-                let shards = Shards::Ranges(world.leaders[remote.clone()].iter().map(|it| it.span.clone()).collect());
-                let view = Sharded { store: &world.store, shards };
-                let orders = ["", " SORTBY n", " SORTBY n DESC"].map(|options| {
-                    numbers(&view.reply(&words(&format!("FT.SEARCH i * NOCONTENT LIMIT 0 3{options}"))))
-                });
-                assert_eq!(orders, [first, first, last], "{first_built} {built} {remote:?}");
-            }
+    let mut world = World::of("SCHEMA n NUMERIC");
+    world.split(key::encode_prefix(0, b"d3").into(), u64::MAX);
+    world.write("EVAL for\tn=0,39\tdo\tredis.call('hset','d'..n,'n',1,'name',n)end 0");
+    world.rest();
+    for remote in [0..0, 0..1, 1..2, 0..2] {
+        let spans = Vec::from_iter(world.leaders[remote.clone()].iter().map(|it| it.span.clone()));
+        for (shards, first, last) in
+            [(Shards::WithOld(spans.clone()), "0 1 10", "9 8 7"), (Shards::Ranges(spans), "0 1 2", "39 38 37")]
+        {
+            let view = Sharded { store: &world.store, shards };
+            let orders = ["", " SORTBY n", " SORTBY n DESC"]
+                .map(|options| numbers(&view.reply(&words(&format!("FT.SEARCH i * NOCONTENT LIMIT 0 3{options}")))));
+            assert_eq!(orders, [first, first, last], "{remote:?}");
         }
     }
 }

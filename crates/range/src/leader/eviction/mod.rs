@@ -26,7 +26,6 @@ use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, unlimited_meter};
 use crate::executor::Executor;
 use crate::executor::prefetch::PrefetchState;
-use crate::format::level::BACKUP_RECORDS_LEVEL;
 use crate::job::Token;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
@@ -192,9 +191,7 @@ impl Eviction {
             Ok((Some(has_changed), mut done)) => {
                 if has_changed {
                     mark!(KeysEvicted);
-                    if settings.state.features.has_commands_of(BACKUP_RECORDS_LEVEL) {
-                        proposals.mark_ops_as_evictions(context.now, first_op, context.replica);
-                    }
+                    proposals.mark_ops_as_evictions(context.now, first_op, context.replica);
                 } else {
                     done.keys.clear();
                 }

@@ -1,8 +1,6 @@
 //! Rows for arrays. [`Group`](super::Group) is closed to new variants, so their category tells them from the generic commands.
 
 rows! {
-    level 20;
-
     ArCount "arcount" 2 [READONLY FAST] @[ARRAY] keys(1, 1, 1: RO ACCESS)
         in Generic("8.8.0", "O(1)", "Gives the number of elements in an array")
         args("key");

@@ -1,8 +1,6 @@
 //! Rows for strings, keys, transactions, publish/subscribe and the connection.
 
 rows! {
-    level 0;
-
     // Strings.
     Get "get" 2 [READONLY FAST] @[STRING] keys(1, 1, 1: RO ACCESS)
         in String("1.0.0", "O(1)", "Gives the value of a key")

@@ -1,8 +1,6 @@
 //! Rows for collections, and for HyperLogLog and geo commands.
 
 rows! {
-    level 0;
-
     // Hashes.
     HSet "hset" -4 [WRITE DENYOOM FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
         in Hash("2.0.0", "O(N) in the number of fields", "Sets fields of a hash")

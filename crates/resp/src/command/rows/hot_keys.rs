@@ -1,8 +1,6 @@
 //! Rows for HOTKEYS.
 
 rows! {
-    level 9;
-
     HotKeys "hotkeys" -2 [] @[]
         in Server("8.6.0", "Depends on the subcommand", "Holds the commands that find the most used keys");
     HotKeysGet "hotkeys|get" 2 [ADMIN NOSCRIPT] @[]

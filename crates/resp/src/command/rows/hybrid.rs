@@ -1,8 +1,6 @@
 //! The row for hybrid search.
 
 rows! {
-    level 14;
-
     FtHybrid "ft.hybrid" -7 [READONLY] @[SEARCH]
         in Generic("8.4.0", "O(N) in the documents of the index", "Ranks documents by both a query and a vector")
         args("index:string SEARCH=query:string scoring:string?* VSIM field:string vector:string option:string?*");

@@ -1,8 +1,6 @@
 //! Rows for JSON documents. Every write also counts as a read of its key, since a filter in its path can reveal any value.
 
 rows! {
-    level 12;
-
     JsonArrAppend "json.arrappend" -4 [WRITE DENYOOM] @[JSON] keys(1, 1, 1: RW ACCESS UPDATE)
         in Generic("1.0.0", "O(N) in the number of selected values", "Appends values to arrays")
         args("key path:string value:string*");

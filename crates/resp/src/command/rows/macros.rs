@@ -5,9 +5,9 @@
 
 /// Wraps the rows of one file.
 macro_rules! rows {
-    (level $level:literal; $($rows:tt)*) => {
+    ($($rows:tt)*) => {
         macro_rules! hand_over {
-            ($later:tt $earlier:tt) => { groups! { @add $later $earlier { $level $($rows)* } } };
+            ($later:tt $earlier:tt) => { groups! { @add $later $earlier { $($rows)* } } };
         }
         pub(super) use hand_over;
     };
@@ -24,9 +24,9 @@ macro_rules! groups {
     (@add $later:tt [$($earlier:tt)*] $group:tt) => { groups! { @next $later [$($earlier)* $group] } };
 }
 
-/// Builds the table from groups of rows, each with its feature level.
+/// Builds the table from groups of rows.
 macro_rules! commands {
-    ($({ $level:literal $(
+    ($({ $(
         $id:ident $name:literal $arity:literal [$($flag:ident)*] @[$($category:ident)*]
         $(keys($first:literal, $last:literal, $step:literal: $($key_flag:ident)* $(, $notes:literal)?))?
         $(then($first2:literal, $last2:literal, $step2:literal: $($key_flag2:ident)*))?
@@ -74,9 +74,6 @@ macro_rules! commands {
 
         pub(super) const NAMES: [&str; COMMAND_COUNT] = [$($($name,)*)*];
 
-        /// The feature level of each row's group.
-        pub(super) static LEVELS: [u8; COMMAND_COUNT] = [$($(commands!(@level $level $id),)*)*];
-
         /// The Redis commands whose job each row does.
         pub(super) static NEEDED_RIGHTS: [&[&str]; COMMAND_COUNT] = [$($(&[$($($needed),*)?],)*)*];
 
@@ -85,7 +82,6 @@ macro_rules! commands {
             pub const ALL: [CommandId; COMMAND_COUNT] = [$($(CommandId::$id,)*)*];
         }
     };
-    (@level $level:literal $id:ident) => { $level };
     (@answerer $group:ident) => { Group::$group.answerer() };
     (@answerer $group:ident $answerer:ident) => { Answerer::$answerer };
     (@deprecated) => { None };

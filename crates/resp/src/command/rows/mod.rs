@@ -1,4 +1,4 @@
-//! The rows of the command table, in groups. Each group is one file, which begins with the feature level that adds its commands.
+//! The rows of the command table, in groups. Each group is one file.
 //!
 //! A row consists of:
 //!

@@ -1,8 +1,6 @@
 //! Rows that came with the commands of Redis 8.
 
 rows! {
-    level 8;
-
     WaitAof "waitaof" 4 [BLOCKING] @[CONNECTION]
         by Gateway in Generic("7.2.0", "O(1)", "Waits until the writes of the connection are on disks, and counts these")
         args("numlocal:integer numreplicas:integer timeout:integer")

@@ -1,8 +1,6 @@
 //! Rows for scripts and functions.
 
 rows! {
-    level 0;
-
     Eval "eval" -3 [NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS MOVABLE_KEYS] @[SCRIPTING]
         counted(2: RW ACCESS UPDATE, "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE") does(MAY_WRITE)
         in Scripting("2.6.0", "Depends on the script", "Runs a Lua script")

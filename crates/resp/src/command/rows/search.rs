@@ -1,8 +1,6 @@
 //! Rows for search. The versions are those of the module in Redis.
 
 rows! {
-    level 12;
-
     FtList "ft._list" -1 [READONLY] @[SEARCH]
         in Generic("2.0.0", "O(N) in the number of indexes", "Lists the indexes");
     FtAggregate "ft.aggregate" -3 [READONLY] @[SEARCH]

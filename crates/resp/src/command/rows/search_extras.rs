@@ -1,8 +1,6 @@
 //! Rows for suggestions, dictionaries, and the commands for documents from the first version of search.
 
 rows! {
-    level 13;
-
     FtAdd "ft.add" -5 [WRITE DENYOOM] @[SEARCH] keys(2, 2, 1: RW UPDATE)
         in Generic("1.0.0", "O(N) in the number of fields", "Stores a document as a hash")
         instead("2.0.0", "`HSET`")

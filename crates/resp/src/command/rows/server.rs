@@ -1,8 +1,6 @@
 //! Rows for the server, the cluster, and DSTORE's own commands.
 
 rows! {
-    level 0;
-
     // The server.
     Acl "acl" -2 [] @[]
         in Server("6.0.0", "Depends on the subcommand", "Holds the commands about users");

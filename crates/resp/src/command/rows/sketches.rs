@@ -1,8 +1,6 @@
 //! Rows for the probabilistic types: Bloom and cuckoo filters, count-min sketches, top-k and t-digest.
 
 rows! {
-    level 19;
-
     BfAdd "bf.add" 3 [WRITE DENYOOM] @[BLOOM] keys(1, 1, 1: RW ACCESS UPDATE)
         in Generic("1.0.0", "O(K) in the number of hashes and sub-filters", "Adds an item to a Bloom filter")
         args("key item:string");

@@ -1,8 +1,6 @@
 //! Rows for streams.
 
 rows! {
-    level 0;
-
     XAdd "xadd" -5 [WRITE DENYOOM FAST] @[STREAM]
         keys(1, 1, 1: RW UPDATE, "UPDATE instead of INSERT because of the optional trimming feature")
         in Stream("5.0.0", "O(1), and O(N) in the number of entries that are removed", "Adds an entry to a stream")

@@ -1,8 +1,6 @@
 //! Rows for time series.
 
 rows! {
-    level 20;
-
     TsAdd "ts.add" -4 [WRITE DENYOOM] @[TIMESERIES] keys(1, 1, 1: RW ACCESS UPDATE)
         in Generic("1.0.0", "O(M) in the number of rules", "Adds a sample to a time series, which it may create")
         args("key timestamp:string value:double RETENTION=retention:integer? ENCODING=encoding:string? CHUNK_SIZE=size:integer? DUPLICATE_POLICY=policy:string? ON_DUPLICATE=override:string? IGNORE=ignored{time:integer difference:double}? LABELS=labels{label:string value:string}?*");

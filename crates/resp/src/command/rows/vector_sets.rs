@@ -1,8 +1,6 @@
 //! Rows for vector sets.
 
 rows! {
-    level 14;
-
     VAdd "vadd" -5 [WRITE DENYOOM] @[] keys(1, 1, 1: RW ACCESS UPDATE)
         in Generic("8.0.0", "O(log(N)) in the number of elements", "Adds an element to a vector set, or changes its vector")
         args("key REDUCE=dim:integer? format(FP32|VALUES) vector:string element:string CAS? quant_type(NOQUANT|BIN|Q8)? ",

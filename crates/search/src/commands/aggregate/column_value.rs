@@ -48,13 +48,12 @@ impl ColumnValue {
         Some((field, value))
     }
 
-    /// The value to compute with; `Unknown` if it needs the document. `has_originals` is false for a segment of format 2.
+    /// The value to compute with; `Unknown` if it needs the document.
     #[inline]
-    pub(super) fn read(self, SortEntry { value, original }: SortEntry<'_>, has_originals: bool) -> SortValue<'_> {
+    pub(super) fn read(self, SortEntry { value, original }: SortEntry<'_>) -> SortValue<'_> {
         match (self, original) {
             (ColumnValue::Sorted, _) => value,
             (ColumnValue::NumberWithoutText, _) if matches!(value, SortValue::Number(_)) => value,
-            _ if !has_originals => SortValue::Unknown,
             (_, Original::Unknown) | (ColumnValue::Scalar | ColumnValue::InArray, Original::First) => {
                 SortValue::Unknown
             }

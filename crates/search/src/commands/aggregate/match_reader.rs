@@ -21,8 +21,8 @@ use crate::execute::{CollectOptions, MatchedKey};
 use crate::expression::{Value, ValueRef};
 use crate::index::IndexDefinition;
 use crate::query::Query;
+use crate::segment::Column;
 use crate::segment::format::{SortEntry, SortValue};
-use crate::segment::{Column, SegmentFormat};
 
 /// Where an input value is found.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl<'a> MatchReader<'a> {
             _ => None,
         };
         // Neighbours arrive by distance, but versions can be read only in key order.
-        let has_ties = request.sorts_matches() && query.nearest.is_none() && index.format() >= SegmentFormat::V3;
+        let has_ties = request.sorts_matches() && query.nearest.is_none();
         let reads_versions = has(Origin::Version);
         let columns = origins.iter().filter_map(column_of).collect();
         MatchReader {
@@ -141,7 +141,7 @@ impl<'a> MatchReader<'a> {
         sink: &mut impl RowSink,
     ) -> Result<(), Error> {
         if self.orders_by_version.is_none() {
-            self.orders_by_version = Some(has_versions(self.query, self.reads_scores, self.loader.documents)?);
+            self.orders_by_version = Some(has_versions(self.query, self.reads_scores, self.loader.documents));
         }
         if self.always_loads || !self.read_columns(matched, budget, sink)? {
             self.read_document(matched, budget, sink)?;
@@ -166,9 +166,8 @@ impl<'a> MatchReader<'a> {
         let mut values = SmallVec::<[SortValue<'_>; 8]>::from_elem(SortValue::Missing, self.slots);
         let (mut is_complete, mut printed) = (true, Vec::new());
         if let Some((segment, row)) = segment_row {
-            let SegmentColumns { keys, values: columns, has_originals, versions: reader } =
-                self.columns.of_segment(segment)?;
-            is_complete = read_sort_columns(columns, row, *has_originals, &mut values, &mut printed)?;
+            let SegmentColumns { keys, values: columns, versions: reader } = self.columns.of_segment(segment)?;
+            is_complete = read_sort_columns(columns, row, &mut values, &mut printed)?;
             if self.reads_keys && key.is_none() {
                 key = Some(keys.get(row)?);
             } else {
@@ -248,14 +247,13 @@ fn key_of<'k>(matched: Match<'k>, columns: &'k mut OpenColumns<'_>) -> Result<&'
 fn read_sort_columns<'c>(
     columns: &'c mut [(ColumnInput, Column<'_>)],
     row: u32,
-    has_originals: bool,
     values: &mut [SortValue<'c>],
     printed: &mut Vec<(Slot, Bytes)>,
 ) -> Result<bool, Error> {
     let mut has_all_texts = true;
     for (input, column) in columns {
         let entry = SortEntry::decode(column.get(row)?);
-        values[input.slot] = input.value.read(entry, has_originals);
+        values[input.slot] = input.value.read(entry);
         if input.value == ColumnValue::InArray {
             printed.extend(print_in_array(entry).map(|text| (input.slot, text)));
         }

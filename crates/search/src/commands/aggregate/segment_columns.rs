@@ -5,7 +5,7 @@ use super::row::Slot;
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::segment::format::{KEYS_TABLE, sort_table_number};
-use crate::segment::{Column, SegmentFormat, VersionReader};
+use crate::segment::{Column, VersionReader};
 
 /// The estimated memory of an open column, which keeps one chunk.
 const OPEN_COLUMN_BYTES: usize = 8 << 10;
@@ -25,9 +25,7 @@ pub(super) struct ColumnInput {
 pub(super) struct SegmentColumns<'a> {
     pub(super) keys: Column<'a>,
     pub(super) values: Vec<(ColumnInput, Column<'a>)>,
-    /// Whether the sort columns tell the original values.
-    pub(super) has_originals: bool,
-    /// `None` if the plan needs no versions, or the segment has none.
+    /// `None` if the plan needs no versions.
     pub(super) versions: Option<VersionReader<'a>>,
 }
 
@@ -69,12 +67,10 @@ impl<'a> OpenColumns<'a> {
         self.charged_columns = self.charged_columns.max(self.open_columns);
         let segment = &documents.segments()?[position];
         let open_field = |input: &ColumnInput| Ok((*input, segment.column(sort_table_number(input.field), documents)?));
-        let has_versions = self.reads_versions && segment.has_versions();
         let columns = SegmentColumns {
             keys: segment.column(KEYS_TABLE, documents)?,
             values: self.fields.iter().map(open_field).collect::<Result<_, Error>>()?,
-            has_originals: segment.format() >= SegmentFormat::V3,
-            versions: has_versions.then(|| VersionReader::new(segment, documents)).transpose()?,
+            versions: self.reads_versions.then(|| VersionReader::new(segment, documents)).transpose()?,
         };
         if self.segments.len() <= position {
             self.segments.resize_with(position + 1, || None);

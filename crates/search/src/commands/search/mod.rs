@@ -31,7 +31,6 @@ use crate::numbers::format_significant;
 use crate::query::{Query, Scorer};
 use crate::schema::Field;
 use crate::schema::values::{OwnedSortValue, sort_value};
-use crate::segment::SegmentFormat;
 use crate::segment::format::SortValue;
 
 /// FT.SEARCH: the number of matches, and the requested page of hits.
@@ -193,7 +192,7 @@ fn collect_options(index: &IndexDefinition, request: &Request<'_>, query: &Query
     let (count, descends) = (request.offset + request.count, request.descending);
     let common = CollectOptions {
         scores: request.with_scores,
-        versions: index.format() >= SegmentFormat::V3,
+        versions: true,
         precision: order.precision(query),
         ..CollectOptions::default()
     };

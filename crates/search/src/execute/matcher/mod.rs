@@ -19,7 +19,7 @@ use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValue, FieldValues};
 use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, TextOptions};
-use crate::tokenizer::{Language, PatternKind};
+use crate::tokenizer::{Folding, Language, PatternKind};
 
 /// The cost of evaluating one node of a query, in budget units.
 const NODE_COST: usize = 20;
@@ -129,9 +129,8 @@ impl<'a> Matcher<'a> {
     pub(crate) fn analyze_tags(&mut self, field_values: &FieldValues<'_>) -> Result<(), Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
-            field_values.for_each_tag(self.index, field, self.index.tag_folding(), self.budget, |tag| {
-                self.terms.record_tag(field, tag)
-            })?;
+            field_values
+                .for_each_tag(self.index, field, Folding::Case, self.budget, |tag| self.terms.record_tag(field, tag))?;
         }
         Ok(())
     }

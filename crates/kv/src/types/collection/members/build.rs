@@ -82,7 +82,7 @@ impl<'a> Builder<'a> {
         let (mut pages, mut len, may_spill) = (PageWriter::new(Prefix::ALL), 0, self.sorter.is_some());
         let mut write = |entry: Entry<'_>| {
             len += 1;
-            if entry.is_short() && table.has_pages() {
+            if entry.is_short() {
                 pages.push(&mut table.records, entry);
                 table.layout.paged += 1;
             } else {

@@ -4,7 +4,7 @@
 //! flags, with 0x40 | seed (u64) | paged (u64) | single (u64) | depth (u8) | [converted (u64) | merged (u64), flag 0x20] | the type's fields
 //! ```
 //!
-//! A head without flag 0x40 has no layout: the generation is the seed, and every member has a record of its own.
+//! A head without flag 0x40 has no layout: see [`unpaged`](super::unpaged).
 
 use std::hash::Hasher;
 
@@ -20,14 +20,11 @@ const FLAG_LAYOUT: u8 = 0x40;
 const FLAG_CONVERTING: u8 = 0x20;
 const FLAG_TOMBSTONES: u8 = 0x10;
 
-/// The count of single members in a collection without a layout. No command removes or adds so many.
-const UNCOUNTED: u64 = u64::MAX / 2;
-
 /// See the [module](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
     /// Keys the hash, so members that collide in one collection do not collide in others. A copy keeps it.
-    seed: u64,
+    pub(super) seed: u64,
     /// The numbers of entries in pages, and of single members. For a sorted set they are upper bounds: its sweep leaves the head alone.
     pub(super) paged: u64,
     pub(super) single: u64,
@@ -58,16 +55,16 @@ fn has_members(kind: Kind) -> bool {
 
 impl Layout {
     /// The layout of a new, empty collection.
-    pub(super) fn new(generation: u64, has_pages: bool) -> Layout {
-        let (single, converted) = if has_pages { (0, HASHES) } else { (UNCOUNTED, 0) };
-        Layout { seed: generation, paged: 0, single, converted, merged: converted, has_tombstones: false, depth: 0 }
+    pub(super) fn new(generation: u64) -> Layout {
+        let (converted, merged) = (HASHES, HASHES);
+        Layout { seed: generation, paged: 0, single: 0, converted, merged, has_tombstones: false, depth: 0 }
     }
 
     /// Splits the bytes behind a head into the layout, the type's flags and the type's fields.
     pub(super) fn decode(generation: u64, behind_head: &[u8]) -> Option<(Layout, u8, &[u8])> {
         let (&flags, mut rest) = behind_head.split_first()?;
         if flags & FLAG_LAYOUT == 0 {
-            return Some((Layout::new(generation, false), flags, rest));
+            return Some((Layout::unpaged(generation), flags, rest));
         }
         let mut layout = Layout {
             seed: rest.try_get_u64().ok()?,

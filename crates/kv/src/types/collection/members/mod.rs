@@ -1,6 +1,6 @@
 //! [`MemberTable`]: the members of a large hash, set or sorted set, ordered by a 32-bit hash of their names.
 //!
-//! A record for each member would make every walk, copy and draw costly. So short members share [pages](page), from feature level 16 on.
+//! A record for each member would make every walk, copy and draw costly. So short members share [pages](page).
 //! Long members, and all members of an older collection, are *single*: each has its own record.
 //!
 //! A few megabytes of members can touch more pages than a log entry holds. So work that has rewritten too many pages leaves the others
@@ -17,7 +17,7 @@
 //! - [`layout`]: the fields in the head; [`trie`]: which page has a hash;
 //! - [`walk`]: all members, and the cursor of HSCAN; [`draw`]: random members;
 //! - [`build`]: new collections in bulk; [`loaded`]: many lookups in one command;
-//! - [`store`]: the end of a write, which also converts older collections.
+//! - [`store`]: the end of a write, which also converts older collections; [`unpaged`]: their stored form.
 
 mod build;
 mod draw;
@@ -29,6 +29,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod trie;
+mod unpaged;
 mod walk;
 
 use std::cell::Cell;
@@ -49,6 +50,7 @@ use self::loaded::Loaded;
 pub(crate) use self::loaded::Lookups;
 pub use self::offline::members_in_record;
 use self::page::{HEADER_BYTES, Page, Prefix, SHORT_BYTES_MAX};
+pub(crate) use self::unpaged::copy_rehashed;
 use super::records::{Records, Table};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Evaluation, Slot};
@@ -126,11 +128,10 @@ impl<'a> MemberTable<'a> {
     pub(crate) fn create(evaluation: &mut Evaluation<'a>, slot: &Slot) -> Result<MemberTable<'a>, Stop> {
         evaluation.check_key(slot)?;
         let records = Records::new(evaluation.view, slot.data_key(), evaluation.next_version());
-        Ok(MemberTable::empty(records, evaluation.context.state.features.has_member_pages))
+        Ok(MemberTable::with_layout(Layout::new(records.generation()), records))
     }
 
-    pub(crate) fn empty(records: Records<'a>, has_pages: bool) -> MemberTable<'a> {
-        let layout = Layout::new(records.generation(), has_pages);
+    fn with_layout(layout: Layout, records: Records<'a>) -> MemberTable<'a> {
         MemberTable { records, layout, last_page: Cell::new(None), loaded: None, rewritten_bytes_max: usize::MAX }
     }
 
@@ -143,7 +144,7 @@ impl<'a> MemberTable<'a> {
         let records = Records::new(view, head.data_key(), generation);
         let (layout, flags, fields) =
             Layout::decode(generation, head.behind_head()).ok_or_else(|| records.corruption())?;
-        Ok((MemberTable { layout, ..MemberTable::empty(records, false) }, flags, fields))
+        Ok((MemberTable::with_layout(layout, records), flags, fields))
     }
 
     /// Applies the evaluation's limit on rewritten pages. The head must then be stored with any change.
@@ -249,16 +250,12 @@ impl<'a> MemberTable<'a> {
         match (self.has_pages(), data) {
             (true, Some(data)) => self.put(&self.find(name)?, &[data])?,
             (true, None) => self.remove(&self.find(name)?)?,
-            (false, Some(data)) => self.put_unpaged(name, data),
+            (false, Some(data)) => {
+                self.records.put_parts(Table::Members, &place(self.layout.hash(name), name), &[data])
+            }
             (false, None) => self.records.remove(Table::Members, &place(self.layout.hash(name), name)),
         }
         Ok(())
-    }
-
-    /// Writes a member of a table without pages.
-    pub(crate) fn put_unpaged(&mut self, name: &[u8], data: &[u8]) {
-        assert!(!self.has_pages(), "the layout would not count the member");
-        self.records.put_parts(Table::Members, &place(self.layout.hash(name), name), &[data]);
     }
 
     fn remove_single(&mut self, found: &Found<'_>) {

@@ -23,7 +23,6 @@ impl<'a> MemberTable<'a> {
     /// Moves the next short members into pages, if any are left. A table without pages must have exactly `len` members.
     pub(crate) fn convert_some(&mut self, evaluation: &Evaluation<'_>, len: u64) -> Result<(), ViewError> {
         if self.layout.merged == HASHES
-            || !evaluation.context.state.features.has_member_pages
             || self.records.may_be_remote()
             || !evaluation.context.meter.page_writes.try_convert()
         {

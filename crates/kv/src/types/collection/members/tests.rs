@@ -23,8 +23,12 @@ struct Stored {
 impl Stored {
     fn of_numbers(count: u32, has_pages: bool) -> Stored {
         let model = Model::from_iter((0..count).map(|number| (number.to_string().into(), b"value".into())));
-        let mut stored = Stored { data: Data::default(), layout: Layout::new(7, has_pages), model: model.clone() };
+        let layout = if has_pages { Layout::new(7) } else { Layout::unpaged(7) };
+        let mut stored = Stored { data: Data::default(), layout, model: model.clone() };
         stored.write(|table| {
+            if !has_pages {
+                return model.iter().for_each(|(name, data)| table.set(name, Some(data)).unwrap());
+            }
             let mut builder = Builder::default();
             for (name, data) in model.iter().chain(model.iter().step_by(3)) {
                 builder.push(table, name, &[data]);
@@ -35,7 +39,7 @@ impl Stored {
     }
 
     fn table(&self) -> MemberTable<'_> {
-        MemberTable { layout: self.layout, ..MemberTable::empty(self.data.records(), false) }
+        MemberTable::with_layout(self.layout, self.data.records())
     }
 
     fn write(&mut self, change: impl FnOnce(&mut MemberTable<'_>)) {

@@ -38,23 +38,18 @@ const DISTANCE_ROUNDING: f32 = 2.0 * f32::EPSILON;
 pub(super) type Admission<'f> = dyn FnMut(u32) -> Result<ControlFlow<(), bool>, Stop> + 'f;
 
 /// See the [module](self).
+#[derive(Default)]
 pub(super) struct Index {
     tree: Tree,
-    /// Whether the feature level lets a new tree have a [`Centre`].
-    may_centre: bool,
 }
 
 impl Index {
-    pub(super) fn new(may_centre: bool) -> Index {
-        Index { tree: Tree::default(), may_centre }
-    }
-
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         self.tree.encode(out);
     }
 
-    pub(super) fn decode(fields: &mut &[u8], may_centre: bool) -> Option<Index> {
-        Tree::decode(fields).map(|tree| Index { tree, may_centre })
+    pub(super) fn decode(fields: &mut &[u8]) -> Option<Index> {
+        Tree::decode(fields).map(|tree| Index { tree })
     }
 
     /// The levels of centroids; 0 if the set has no index.
@@ -69,7 +64,7 @@ impl Index {
     /// Makes the first lists, of the elements `0..=last`.
     fn build(&mut self, elements: &mut Elements<'_>, last: u32) -> Result<(), Stop> {
         let members = Vec::from_iter(0..=last);
-        let centre = if self.may_centre { Centre::choose(elements, &members)? } else { Centre::default() };
+        let centre = Centre::choose(elements, &members)?;
         self.tree.has_centre = !centre.is_empty();
         divide(&mut self.tree, elements, &centre, &members)
     }

@@ -102,7 +102,7 @@ pub(super) struct Tree {
     root: u32,
     /// Lists and nodes share their ids.
     last_id: u32,
-    /// Whether the centroids and lists are relative to a [`Centre`](super::centre::Centre). From feature level 18 on.
+    /// Whether the centroids and lists are relative to a [`Centre`](super::centre::Centre).
     pub(super) has_centre: bool,
 }
 

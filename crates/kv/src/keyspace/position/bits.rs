@@ -15,10 +15,9 @@
 //! start          1 to 4 bits, or none           after a path: 2 more than the level of `start.rs`, without its leading 1
 //! ```
 //!
-//! The start is shorter than any step, so a node that does not know it reads the same path.
+//! The start is shorter than any step, which tells the two apart.
 //!
-//! That takes up to 51 bits. Two more are put in between: bit 8 of the cursor is 1, and bit 4 is 0. No long cursor below 2^53 has
-//! both, since its last step is either a byte (bit 8 is 0) or shared bytes (bit 4 is 1).
+//! That takes up to 51 bits. Two more are put in between: bit 8 of the cursor is 1, and bit 4 is 0.
 //!
 //! # Many ranges
 //!
@@ -131,12 +130,12 @@ pub(super) struct Parsed {
     pub(super) level: Option<u8>,
 }
 
-/// Whether a cursor has this form.
-pub(super) fn is_short(cursor: u64) -> bool {
+/// Whether a number has the length and the fixed bits of a cursor.
+pub(super) fn is_well_formed(cursor: u64) -> bool {
     cursor >> f64::MANTISSA_DIGITS == 0 && cursor & 0x110 == 0x100
 }
 
-/// Parses a cursor of this form; none if it is cut short.
+/// Parses a well-formed cursor; none if it is cut short.
 pub(super) fn parse(cursor: u64) -> Option<Parsed> {
     let mut reader = Reader::new(cursor)?;
     let mut nibbles = 0;
@@ -200,12 +199,12 @@ mod tests {
             for step in steps.clone() {
                 let writers = std::iter::successors(Some(Writer::new(range, false)), |writer| writer.with_step(step));
                 for (count, cursor) in writers.map(Writer::cursor).enumerate() {
-                    assert!(is_short(cursor), "{cursor}");
+                    assert!(is_well_formed(cursor), "{cursor}");
                     assert_eq!(parse(cursor), Some(Parsed { range, path: Some(vec![step; count]), level: None }));
                 }
             }
             for cursor in [0, u64::MAX].map(|random| stored(range, random)) {
-                assert!(is_short(cursor), "{cursor}");
+                assert!(is_well_formed(cursor), "{cursor}");
                 assert_eq!(parse(cursor), Some(Parsed { range, path: None, level: None }));
             }
         }
