@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_dispatch::Dispatcher;
 use dstore_kv::Shared;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Reply};
+use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;

@@ -9,7 +9,6 @@ use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
-use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Handler};
 use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;

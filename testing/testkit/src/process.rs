@@ -384,15 +384,6 @@ pub fn dstore_program() -> PathBuf {
     program
 }
 
-/// Starts Debian's `redis-server` on a free port, with its files in `directory`.
-///
-/// # Panics
-///
-/// If it does not start.
-pub fn start_redis(scratch: &Scratch, directory: &Path, arguments: &[&str]) -> Server {
-    start_redis_like(Path::new("redis-server"), scratch, directory, arguments)
-}
-
 /// Starts a server that accepts the flags of `redis-server` on a free port, with its files in `directory`.
 ///
 /// # Panics
@@ -480,7 +471,7 @@ mod tests {
     #[test]
     fn a_server_is_ready_when_this_returns_and_gone_when_it_was_told() {
         let scratch = Scratch::new("process");
-        let mut server = start_redis(&scratch, scratch.path(), &["--save", ""]);
+        let mut server = start_redis_like(Path::new("redis-server"), &scratch, scratch.path(), &["--save", ""]);
         let ping = |server: &Server| run_to_end(Command::new("redis-cli").args(["-p", &server.port(), "ping"]), b"");
         assert_eq!(ping(&server).stdout, b"PONG\n");
         assert!(server.is_running());

@@ -16,6 +16,15 @@ pub fn valkey_server(requirements: &Path) -> PathBuf {
     program_of("valkey-server ==9.1.0", "valkey-server", requirements)
 }
 
+/// The path of the Redis 7.0 server, which the first call installs. It has no modules, and its hash fields do not expire.
+///
+/// # Panics
+///
+/// As [`interpreter`].
+pub fn redis7_server() -> PathBuf {
+    installed("redis-server ==7.0.12", "redis-server-7", &requirements()).join("bin/redis-server")
+}
+
 /// The path of the Redis 8.8 server, which the first call installs.
 ///
 /// # Panics
@@ -63,16 +72,21 @@ pub fn seaweedfs(requirements: &Path) -> PathBuf {
 ///
 /// As [`interpreter`]. The requirements must list `py-rattler`, which installs packages of conda-forge.
 fn program_of(package: &str, program: &str, requirements: &Path) -> PathBuf {
+    installed(package, program, requirements).join("bin").join(program)
+}
+
+/// The directory called `name`, with a package of conda-forge installed in it.
+fn installed(package: &str, name: &str, requirements: &Path) -> PathBuf {
     let interpreter = interpreter(requirements);
     let script = include_str!("conda.py");
-    let directory = target_directory().join(program);
-    let _lock = lock(program);
+    let directory = target_directory().join(name);
+    let _lock = lock(name);
     let (done, wanted) = (directory.join("installed.txt"), format!("{package}\n{script}"));
     if std::fs::read_to_string(&done).ok().as_ref() != Some(&wanted) {
         run(Command::new(interpreter).args(["-c", script]).arg(&directory).arg(package), b"");
         std::fs::write(&done, wanted).expect("the target directory can be written");
     }
-    directory.join("bin").join(program)
+    directory
 }
 
 /// A directory for `PYTHONPATH` with `package`, such as `redis==5.3.1`, which then hides the version of the requirements. The first call

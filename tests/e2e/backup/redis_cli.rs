@@ -10,7 +10,7 @@ use dstore_e2e::connect;
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, run, run_to_end, start_redis_like, until};
-use dstore_testkit::python::{redis8_server, requirements, valkey_server};
+use dstore_testkit::python::{redis7_server, redis8_server, requirements, valkey_server};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -24,7 +24,11 @@ const HANDSHAKE: &str = "REPLCONF rdb-only 1\r\nSYNC\r\n";
 /// The programs of Redis 7.0, Redis 8.8 and Valkey.
 fn programs() -> [PathBuf; 3] {
     let [redis, valkey] = [redis8_server, valkey_server].map(|server| server(&requirements()));
-    ["redis-cli".into(), redis.with_file_name("redis-cli"), valkey.with_file_name("valkey-cli")]
+    [
+        redis7_server().with_file_name("redis-cli"),
+        redis.with_file_name("redis-cli"),
+        valkey.with_file_name("valkey-cli"),
+    ]
 }
 
 fn cli(program: impl AsRef<Path>, node: SocketAddr, flags: &[&str]) -> Command {

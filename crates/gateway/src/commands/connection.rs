@@ -88,7 +88,7 @@ pub(crate) fn authenticate(
         Ok(Reply::OK)
     };
     let reply = match args {
-        _ if command.spec.id == CommandId::Hello => hello(session, args, env, is_replica, zone, log_in),
+        _ if command.spec.id == CommandId::Hello => hello(session, args, is_replica, zone, log_in),
         [_, _] if needs_no_password => fail(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
@@ -107,7 +107,6 @@ pub(crate) fn authenticate(
 fn hello(
     session: &mut Session,
     args: &[Bytes],
-    env: Env<'_>,
     is_replica: bool,
     zone: &str,
     mut log_in: impl FnMut(&mut Session, &Bytes, &Bytes) -> OrError,

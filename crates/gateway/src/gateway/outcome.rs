@@ -2,11 +2,8 @@
 //!
 //! Most replies take the shorter way in `runs`. A new step that can concern them must be added there too.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dstore_dispatch::{FinishedSubBatch, LaneOutcome};
-use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::Status;
 use dstore_wire::channels::ACK_TIMEOUT;
@@ -15,7 +12,6 @@ use dstore_wire::{Command, Done, Item, Now, Refused, SessionId, SessionLane, Wor
 
 use super::Gateway;
 use crate::auth::{Refusal, audit, unpack_change};
-use crate::commands::config;
 use crate::env::Env;
 use crate::erasures::Erasures;
 use crate::reply::{WRONG_OUTCOME, error_text};

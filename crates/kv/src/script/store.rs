@@ -7,7 +7,6 @@ use dstore_storage::Direction;
 use dstore_storage::layout::library::{Table, key, name, span};
 
 use crate::eval::change::Change;
-use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;

@@ -69,7 +69,7 @@ impl Model {
         }
         assert!(expected == *dumped, "bytes {start} to {end}");
         let zeros = vec![0; dumped.len().div_ceil(4).min(40_000)];
-        self.bits.retain(|bit| !(end - zeros.len() as u64..end).contains(&(bit / 8)));
+        self.bits.extract_if(8 * (end - zeros.len() as u64)..8 * end, |_| true).for_each(drop);
         assert_eq!(store.run(&[words(&format!("BF.LOADCHUNK k {next}")), vec![zeros.into()]].concat()), Reply::OK);
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use dstore_kv::{Meter, Mode};
 use dstore_resp::{Reply, resolve};
-use dstore_storage::layout::library::{Table, key};
 
 use crate::json::{converse, said};
 use crate::support::{Store, words};

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use dstore_rdb::{Dialect, Event, FileReader, FileWriter, Packing, ScoreText};
 use dstore_testkit::client::{Client, Reply};
-use dstore_testkit::process::{PATIENCE, Server, start_redis, start_redis_like};
+use dstore_testkit::process::{PATIENCE, Server, start_redis_like};
 use dstore_testkit::python::valkey_server;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -28,7 +28,7 @@ struct Peer {
 impl Peer {
     fn redis() -> Peer {
         let scratch = Scratch::new("rdb-redis");
-        let server = start_redis(&scratch, scratch.path(), &FLAGS);
+        let server = start_redis_like(&redis7_server(), &scratch, scratch.path(), &FLAGS);
         // It knows no packed sets of strings.
         let packing = Packing { set_max_listpack_entries: 0, ..Packing::default() };
         Peer::new(scratch, server, Dialect::Common, packing)

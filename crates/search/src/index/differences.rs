@@ -22,7 +22,6 @@ use sha2::{Digest as _, Sha256};
 
 use super::IndexDefinition;
 use crate::error::Error;
-use crate::schema::{DocumentType, FieldKind};
 use crate::segment::format::{KEYS_TABLE, POSTINGS_TABLE, TERMS_TABLE, TermKind};
 use crate::segment::postings::collect_rows_with_term;
 use crate::segment::{PageSource, Segment, SegmentCache, digest_of};

@@ -38,7 +38,7 @@ use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexi
 use crate::index::skips::{DefinitionPartId, InitialScanSkips};
 use crate::index::vocabulary::Vocabulary;
 use crate::numbers::parse_float;
-use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
+use crate::schema::{DocumentType, FieldLocator, Schema};
 use crate::segment::format::SEGMENT_FORMAT;
 use crate::segment::{SegmentCache, digest_of};
 use crate::tokenizer::{Folding, Language, StopWords, into_lowercase, lowercase_turkish_i};

@@ -1,6 +1,6 @@
 //! Case folding of words and tags, and the rules of the older segment format.
 
-use dstore_search::{IndexDefinition, tag_values};
+use dstore_search::tag_values;
 
 use crate::support::{Fixture, words};
 

@@ -174,7 +174,7 @@ fn only_dense_vectors_take_more_space() {
     for metric in ["L2", "COSINE", "IP"] {
         let (far, near) = (Cloud { dimensions: 64, ..FAR }, Cloud { dimensions: 64, clusters: 0, ..FAR });
         let [sparse, dense] = [near, far].map(|cloud| bytes(cloud, metric));
-        // The copies of 100 vectors take 25,600 bytes.
-        assert!(sparse < 25_600 && dense > sparse + 24_000, "{sparse} {dense}");
+        // The copies of 100 vectors take 25,600 bytes, and their codes 6,400.
+        assert!(sparse < 25_600 && dense > 25_600 + 6_400, "{sparse} {dense}");
     }
 }

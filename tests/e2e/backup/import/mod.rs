@@ -33,9 +33,9 @@ use dstore_e2e::writes::write;
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{
-    PATIENCE, Server, Signal, dstore_program, run, send, start_redis, start_redis_like, until,
+    PATIENCE, Server, Signal, dstore_program, run, send, start_redis_like, until,
 };
-use dstore_testkit::python::{interpreter, redis8_server, valkey_server};
+use dstore_testkit::python::{redis7_server, interpreter, redis8_server, valkey_server};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -269,7 +269,7 @@ fn follow(source: SocketAddr, scratch: &Scratch, cluster: &mut Cluster) {
 #[test]
 fn a_redis_is_followed_and_left() {
     let scratch = Scratch::new("import-redis");
-    let redis = start_redis(&scratch, scratch.path(), &["--save", ""]);
+    let redis = start_redis_like(&redis7_server(), &scratch, scratch.path(), &["--save", ""]);
     let mut cluster = Plan::new("import-redis-nodes").start();
     follow(redis.address(), &scratch, &mut cluster);
 }
@@ -285,7 +285,7 @@ fn a_valkey_is_followed_and_left() {
 #[test]
 fn a_continued_import_repairs_what_was_changed_unless_applications_may_have_moved() {
     let scratch = Scratch::new("import-changed");
-    let redis = start_redis(&scratch, scratch.path(), &["--save", "", "--repl-diskless-sync-delay", "0"]);
+    let redis = start_redis_like(&redis7_server(), &scratch, scratch.path(), &["--save", "", "--repl-diskless-sync-delay", "0"]);
     let cluster = Plan::new("import-changed-nodes").nodes(1).start();
     let set = |address, value: &[u8]| Client::connect(address, PATIENCE).unwrap().call(&[b"SET", b"key", value]);
     set(redis.address(), b"of the source").unwrap();
@@ -318,7 +318,7 @@ fn a_continued_import_repairs_what_was_changed_unless_applications_may_have_move
 #[test]
 fn a_file_is_loaded() {
     let scratch = Scratch::new("import-file");
-    let redis = start_redis(&scratch, scratch.path(), &["--save", ""]);
+    let redis = start_redis_like(&redis7_server(), &scratch, scratch.path(), &["--save", ""]);
     let mut client = Client::connect(redis.address(), PATIENCE).unwrap();
     let mut random = Random(seed());
     (0..5_000).for_each(|_| write(&mut client, &mut random));
@@ -339,7 +339,7 @@ fn a_file_is_loaded() {
 #[test]
 fn a_source_with_more_databases_changes_no_other_one() {
     let scratch = Scratch::new("import-databases");
-    let redis = start_redis(&scratch, scratch.path(), &["--save", "", "--databases", "512"]);
+    let redis = start_redis_like(&redis7_server(), &scratch, scratch.path(), &["--save", "", "--databases", "512"]);
     let cluster = Plan::new("import-databases-nodes").start();
     let mut client = Client::connect(redis.address(), PATIENCE).unwrap();
     client.call(&[b"SELECT", b"256"]).unwrap();

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Content, Document, IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache, SegmentFormat};
+use dstore_search::{Content, Document, IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key};
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_json::{Number, Value};
-use dstore_search::{Content, IndexDefinition, SegmentCache, SegmentFormat, SelectedJson};
+use dstore_search::{Content, IndexDefinition, SegmentCache, SelectedJson};
 use dstore_storage::Direction;
 use dstore_storage::layout::Generation;
 use dstore_storage::layout::head::{Head, Kind};
@@ -93,7 +93,7 @@ impl<'a> KeyWrite<'a> {
         match [&self.before, &self.after].map(|stored| stored.as_ref().filter(|(head, _)| head.kind == kind)) {
             [None, None] => None,
             [Some(before), Some(after)] if self.keeps_row(before, after, index, meter) => {
-                let is_reordered = index.format() >= SegmentFormat::V3 && before.0.version != after.0.version;
+                let is_reordered = before.0.version != after.0.version;
                 (is_reordered || first_deadline_ms(&before.0) != first_deadline_ms(&after.0)).then_some(Outdated::Head)
             }
             _ => Some(Outdated::Document),

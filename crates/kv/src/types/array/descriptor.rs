@@ -7,7 +7,6 @@ use dstore_rdb::{ArrayHeader, ArrayPart, ArrayReader, ArrayWriter};
 use super::{Array, ELEMENT_WORK, Filler, Span};
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
-use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::descriptor::Descriptor;

@@ -28,14 +28,11 @@ pub(crate) mod strings;
 #[cfg(test)]
 mod tests;
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use dstore_rdb::{Listpack, ListpackBuf};
 use dstore_storage::layout::head::Head;
 
-use self::members::MemberTable;
-use self::records::{Records, Table};
+use self::records::Records;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;

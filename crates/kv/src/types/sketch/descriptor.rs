@@ -7,7 +7,6 @@ use super::StoredSketch;
 use super::array::PAGE_BYTES;
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
-use crate::eval::own_error::OwnError;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;

@@ -37,7 +37,7 @@ fn restore(
     mut dumped: Dumped<'_>,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
-    let mut stream = Restoring::new(evaluation, slot, expires_at_ms);
+    let mut stream = Restoring::new(slot, expires_at_ms);
     dumped.reader.keep_stream_extras();
     while let Some(Element::Stream(part)) = dumped.reader.next().map_err(refuse)? {
         if let StreamPart::Node(node) = &part {

@@ -50,7 +50,6 @@ use self::last::{Found, Last};
 use self::producers::{Producers, Window};
 use self::totals::Totals;
 use crate::eval::evaluation::{Evaluation, Slot};
-use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::collection::parts;

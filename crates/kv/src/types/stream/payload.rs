@@ -93,7 +93,7 @@ pub(crate) struct Restoring<'a> {
 
 impl<'a> Restoring<'a> {
     /// Begins a stream that replaces the value in a slot.
-    pub(crate) fn new(evaluation: &Evaluation<'_>, slot: Slot, expires_at_ms: Option<u64>) -> Restoring<'a> {
+    pub(crate) fn new(slot: Slot, expires_at_ms: Option<u64>) -> Restoring<'a> {
         let stream = Stream { expires_at_ms, ..Stream::new(slot) };
         Restoring { stream, group: None, pending: BTreeMap::new(), consumer: None, ended: Vec::new() }
     }

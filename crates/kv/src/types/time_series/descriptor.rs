@@ -11,7 +11,6 @@ use super::samples::ALL_TIMES;
 use super::transfer::name_of;
 use super::{Series, index};
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
-use crate::eval::own_error::OwnError;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;

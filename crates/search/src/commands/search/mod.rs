@@ -96,7 +96,7 @@ pub(crate) fn shard_top_keys(
     let is_by_score = matches!(order, Order::Score);
     let with_scores = request.count > 0 && (request.with_scores || is_by_score);
     if query.nearest.is_some() {
-        let wanted = CollectOptions { scores: with_scores, ..collect_options(index, &request, &query, order) };
+        let wanted = CollectOptions { scores: with_scores, ..collect_options(&request, &query, order) };
         return list_shard_matching_keys(index, &query, wanted, documents);
     }
     let needs_counts = with_scores && score::required_term_detail(&query) > TermDetail::Verdict;
@@ -188,7 +188,7 @@ impl<T> Rank<T> {
     }
 }
 
-fn collect_options(index: &IndexDefinition, request: &Request<'_>, query: &Query, order: Order<'_>) -> CollectOptions {
+fn collect_options(request: &Request<'_>, query: &Query, order: Order<'_>) -> CollectOptions {
     let (count, descends) = (request.offset + request.count, request.descending);
     let common = CollectOptions {
         scores: request.with_scores,
@@ -216,7 +216,7 @@ fn collect_result_page(
     if request.count == 0 {
         return Ok((count_matches(index, query, documents)? as i64, Vec::new()));
     }
-    let wanted = collect_options(index, request, query, order);
+    let wanted = collect_options(request, query, order);
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = FieldsToLoad::default();
     if let Order::Field(_, field) = order {
