@@ -7,7 +7,7 @@
 //!
 //! | reason | difference before the first split |
 //! |---|---|
-//! | older peers | no range reports without consent to sharding; no streams of changed keys; the leader tells the sizes |
+//! | peers at feature level 20 | no range reports without consent to sharding; no streams of changed keys; the leader tells the sizes |
 //! | operators and their tools | backups without points; the texts of a handover; fewer fields in INFO and in the list of ranges |
 //! | the cost of a request | no stamps or shares of eviction pass between ranges; a route has no span; group commit and backpressure ignore other leaders |
 //! | safety | no keys count as garbage; no split begins while a node is being removed |

@@ -61,12 +61,7 @@ pub use executor::lease_reader::{LeaseReader, is_lease_readable};
 pub use executor::preload::warm_cpu_caches;
 pub use format::entry::{Entry, EntryError};
 pub use format::feeds::{LocalFeeds, prefix_overlaps_span, prefix_span};
-pub use format::level::{
-    ARCHIVE_RETENTION_LEVEL, BACKUP_RECORDS_LEVEL, FORWARDED_REQUESTS_LEVEL, JSON_AND_SEARCH_LEVEL, LEVEL_MAX,
-    LEVEL_MIN, ORDERED_PUBSUB_LEVEL, PIPELINED_BLOCKING_POPS_LEVEL, QUOTAS_LEVEL, RANGE_FAULT_ISOLATION_LEVEL,
-    REDIS_8_LEVEL, REPLICA_PLACEMENT_LEVEL, REPLICATED_METRICS_LEVEL, SITE_SWITCH_LEVEL, STRING_KEY_LISTS_LEVEL,
-    TIME_RESET_LEVEL, decode_level, level_write_op, may_have_receipts,
-};
+pub use format::level::{LEVEL_MAX, LEVEL_MIN, decode_level, level_write_op};
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{
     AbsorbedRange, FreezePoint, FrozenForMerge, LocalDescriptor, SplitChildState, SplitMergePhase,

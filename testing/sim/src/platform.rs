@@ -25,9 +25,6 @@ const SAID_MAX: usize = 8;
 /// A message is lost by giving it this method, which no node knows.
 const LOST_METHOD: u32 = 60_002;
 
-/// No node has this id, so messages to it are dropped.
-const NOBODY: NodeId = NodeId(u64::MAX);
-
 /// The first field of a consensus message.
 #[derive(prost::Message)]
 struct Addressed {

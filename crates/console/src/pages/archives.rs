@@ -16,7 +16,7 @@ const LOG_LEFT_S_MIN: u64 = 15 * 60;
 
 const NO_BACKUP: &str = "no backup, so a mistake cannot be undone. Start the nodes with `--backup-to`";
 
-/// What a node has told, as `dstore cluster status` reads it from INFO. None for an older release.
+/// What a node has told, as `dstore cluster status` reads it from INFO.
 pub(super) fn summary(node: &str, overview: &Overview) -> Option<BackupSummary> {
     let fields = overview.backup_fields.iter().filter_map(|line| line.split_once(':'));
     BackupSummary::parse(&fields.chain([("dstore_node_id", node)]).collect())

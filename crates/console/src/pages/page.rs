@@ -91,7 +91,7 @@ struct Figures {
     commands_per_second: u64,
     memory_bytes: u64,
     disk_free_bytes: Option<u64>,
-    /// The processor time that it uses, and that it may use, in thousandths of a core. An older node tells neither.
+    /// The processor time that it uses, and that it may use, in thousandths of a core.
     used_millicores: Option<u64>,
     allowed_millicores: Option<u64>,
     sync_us: Option<u64>,

@@ -4,9 +4,6 @@
 //! system range has [raised](super::upgrade) the cluster's level. The level never falls. Before it rises, each
 //! node *fences* its data directory: it durably marks it so that older programs refuse to open it.
 //!
-//! Each range also stores a level, which its leader writes before it uses a new format. So a later leader with an old
-//! copy of the system range still accepts what the range already holds.
-//!
 //! A cluster below [`LEVEL_MIN`] [migrates](super::migration) first. `docs/internals/node.md` lists the levels.
 
 use dstore_range::{LEVEL_MAX, LEVEL_MIN, SYSTEM_RANGE, decode_level};

@@ -362,7 +362,6 @@ impl Controller {
         self.level.refresh(ranges)?;
         self.level.maybe_fence(host, ranges);
         if self.level() > level_before {
-            // The gateway admits the commands of the new level from now on.
             for range in ranges.served() {
                 ranges.send(now, range, RangeCommand::FollowLevel(self.level()));
             }

@@ -38,7 +38,6 @@ use crate::eval::view::IoMode;
 use crate::eval::{
     Attempt, Evaluator, KeyVersions, Settings, event_loop_read_meter, finalize_script_calls, to_item_result,
 };
-use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::METADATA_RANGE;
 use crate::pool::NodeResources;
@@ -57,8 +56,6 @@ pub(crate) struct Executor {
     /// The version of the cluster metadata (users and settings) from which `settings` were loaded. Used only if the key space is split into
     /// ranges.
     metadata_version: u64,
-    /// The range's feature level, which gates new features during a rolling upgrade. Set only on the leader.
-    level: u32,
     pool: NodeResources,
     /// Counts the reloads of the cluster metadata. Callers compare it to detect that the metadata may have changed.
     metadata_reads: u64,
@@ -85,7 +82,6 @@ impl Executor {
             settings: Arc::new(Settings { limits, state }),
             metadata_version: 0,
             metadata_reads: 0,
-            level: 0,
             pool,
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
@@ -103,11 +99,6 @@ impl Executor {
 
     pub(crate) fn settings_mut(&mut self) -> &mut Settings {
         Arc::make_mut(&mut self.settings)
-    }
-
-    /// Sets the feature level, which keeps new features off until all nodes are upgraded. Only the leader calls this.
-    pub(crate) fn set_feature_level(&mut self, level: u32) {
-        self.level = level;
     }
 
     pub(crate) fn node_resources(&self) -> &NodeResources {

@@ -34,7 +34,7 @@ pub enum RangeCommand {
     RecordRemoval(NodeId),
     /// Leader: delete the deduplication records of a node that was removed long ago.
     ForgetNode(NodeId),
-    /// Leader: raise the range's feature level, the number that decides which features it may use, to this cluster-wide level.
+    /// Leader: raise the range's stored feature level to this one, which is the cluster's.
     FollowLevel(u32),
     /// Leader: start a consistency check if one is due, store the set of diverged replicas, and delete outdated deduplication records. The
     /// replica gets this command once a second.

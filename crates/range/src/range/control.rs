@@ -22,7 +22,6 @@ use super::{Range, serving_leader_mut};
 use crate::error::{NodeError, TransferLeaderError};
 use crate::eval::view::IoMode;
 use crate::executor::hot_keys::to_key_metric;
-use crate::format::level;
 use crate::format::level::{decode_level, level_write_op};
 use crate::format::shape::LocalDescriptor;
 use crate::leader::Leader;
@@ -304,8 +303,7 @@ impl<E: Engine> Range<E> {
         self.replica.unpublish_lease();
     }
 
-    /// On the leader: lets the range use the features that all nodes support, given by the feature level `cluster`. Stores that level in
-    /// the range if it is higher than the stored one.
+    /// On the leader: stores the cluster's feature level in the range, if it is higher than the stored one.
     ///
     /// # Errors
     ///
@@ -319,7 +317,6 @@ impl<E: Engine> Range<E> {
         if cluster > written {
             self.put_local_record(now, level_write_op(key, cluster));
         }
-        self.executor.set_feature_level(cluster.max(written));
         Ok(())
     }
 

@@ -262,7 +262,7 @@ impl<E: Engine> StateMachine<E> {
         index <= self.replays_until
     }
 
-    /// Whether the cluster's settings or the range's feature level (cluster format version) may have changed since the last call.
+    /// Whether the cluster's settings may have changed since the last call.
     pub(crate) fn take_settings_changed_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_new_settings)
     }
@@ -415,10 +415,9 @@ impl<E: Engine> StateMachine<E> {
             for op in &entry.ops {
                 match op {
                     WriteOp::DeleteRange { .. } => batch.has_range_deletion = true,
-                    WriteOp::Put { key, .. } => {
-                        batch.changes_settings |= is_setting_or_index_definition(key) || local::is_level(key)
+                    WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
+                        batch.changes_settings |= is_setting_or_index_definition(key);
                     }
-                    WriteOp::Delete { key } => batch.changes_settings |= is_setting_or_index_definition(key),
                 }
             }
             batch.applied = AppliedState { position: entry.position, stamp: entry.last_stamp };

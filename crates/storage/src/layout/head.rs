@@ -123,7 +123,7 @@ const HEAD_BYTES_MAX: usize = 43;
 pub struct Chunked {
     /// Bytes of the value.
     pub len: u64,
-    /// A chunk covers `1 << bits` bytes of the value. From feature level 20 on, a string may have [`Chunked::PATCHED`] added to this.
+    /// A chunk covers `1 << bits` bytes of the value. A string may have [`Chunked::PATCHED`] added to this.
     pub bits: u8,
 }
 

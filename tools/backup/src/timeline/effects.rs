@@ -23,7 +23,7 @@ pub enum RemovalCause {
     Deleted,
     /// The key has expired, or its last remaining field has expired.
     Expired,
-    /// The key was evicted from a full database. Until all nodes are upgraded to feature level 14, the log records evictions as ordinary
+    /// The key was evicted from a full database. A log from before feature level 14 records evictions as ordinary
     /// deletions.
     Evicted,
     /// FLUSHDB or FLUSHALL.

@@ -86,7 +86,7 @@ fn a_receipt_takes_no_log_entry_and_no_message() {
 }
 
 #[test]
-fn a_node_that_has_lost_the_feature_level_in_a_crash_lets_a_repeat_wait() {
+fn a_node_that_has_lost_unflushed_data_in_a_crash_lets_a_repeat_wait() {
     let cluster = &mut cut_cluster();
     assert_run_once(cluster, 2);
     cluster.lose_power(2, "two:1", true, 1);

@@ -1,6 +1,6 @@
 //! Reads that travel as commands. Node 3 has no replica, and node 1 leads all ranges.
 
-use super::spread::{cut_cluster, cut_cluster_with};
+use super::spread::cut_cluster;
 use super::*;
 
 /// Node 3 has heard the latest stamps when it begins this request. Returns its steps, which are withheld.
