@@ -119,6 +119,26 @@ fn a_reader_waits_for_a_slow_range_and_holds_no_writer_up() {
 }
 
 #[test]
+fn a_cursor_does_not_pass_the_later_changes_of_a_range_whose_clock_is_behind() {
+    let cluster = &mut cluster();
+    let ([(fast_key, fast), (slow_key, slow)], third) = apart(cluster);
+    let mut reader = Reader::at(third, cluster);
+    cluster.machine(fast).ahead = Duration::from_millis(900);
+    let mut seen = Vec::new();
+    for (key, leader) in [(fast_key, fast), (slow_key, slow)] {
+        Client::at(leader, cluster).call(cluster, &format!("SET {key} 1"));
+        seen.extend(reader.next(cluster, 9));
+    }
+    cluster.pass(100);
+    Client::at(third, cluster).call(cluster, &format!("SET {slow_key} 2"));
+    seen.extend(reader.next(cluster, 9));
+    seen.sort();
+    let mut expected = [format!("set {fast_key} 1"), format!("set {slow_key} 1"), format!("set {slow_key} 2")];
+    expected.sort();
+    assert_eq!(seen, expected);
+}
+
+#[test]
 fn a_multi_sees_feed_and_keys_at_one_moment() {
     let cluster = &mut cluster();
     let client = Client::at(1, cluster);

@@ -210,6 +210,20 @@ fn ask_to_remove(cluster: &mut Cluster, node: u64) {
 }
 
 #[test]
+fn a_new_leader_of_a_sealed_range_takes_no_write() {
+    let mut cluster = merge_undecided();
+    let hand_over = Some(HandOver { to: 1, names: Vec::new() });
+    cluster.administer(3, &Administer { hand_over, ..Administer::default() });
+    cluster.pass(10);
+    assert_eq!(status(&cluster, 1, RangeId(4)).leader, Some(1));
+    begin(&mut cluster, 1, "INCR z");
+    assert_eq!(cluster.take_replies(1), [""; 0]);
+    heal(&mut cluster);
+    assert_eq!(replies(&mut cluster, 1, 1), [":1"]);
+    assert_eq!(run(&mut cluster, 2, "GET z"), "$1 1");
+}
+
+#[test]
 fn a_merge_ends_although_the_leader_of_the_sealed_range_is_replaced() {
     let mut cluster = merge_undecided();
     cluster.join(4, "four:1");
@@ -277,4 +291,67 @@ fn a_split_does_not_wait_for_ever_for_a_long_write_which_then_runs_once() {
     stuck.into_iter().for_each(|reading| cluster.machine(1).node.handle_read(now, reading.run()).unwrap());
     assert_eq!(replies(&mut cluster, 1, 1), [":1"]);
     assert_eq!(run(&mut cluster, 1, "INCR m"), ":30001");
+}
+
+/// Begins a split or a merge, and lets the disks sync once in each step, while node 2 sends that step's requests. Returns the replies.
+fn write_at_every_step(cluster: &mut Cluster, kind: ReshapeKind, lines: impl Fn(u64) -> String) -> Vec<String> {
+    const STEPS: u64 = 60;
+    let mut count = 0;
+    cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = true);
+    cluster.ask_to_reshape(kind, "l", 0);
+    for step in 0..STEPS {
+        for line in lines(step).split("; ") {
+            let client = cluster.connect(2);
+            cluster.send(2, client, line);
+            count += 1;
+        }
+        (1..=3).for_each(|node| cluster.sync_once(node));
+        cluster.pass(1);
+    }
+    cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = false);
+    replies(cluster, 2, count)
+}
+
+#[test]
+fn writes_at_every_step_of_a_split_and_a_merge_are_kept_and_expire() {
+    let mut cluster = cut_cluster();
+    (0..12).for_each(|number| _ = run(&mut cluster, 1, &format!("SET m{number} v EX 20")));
+    let lines = |step| format!("INCR i; INCR n; SET m{} v PX {}", step % 12, 10_000 + step);
+    for (kind, sum, expected) in [
+        (ReshapeKind::Split, "$2 60", &[("", 0), ("h", 1), ("l", 1), ("p", 0)][..]),
+        (ReshapeKind::Merge, "$3 120", &[("", 0), ("h", 2), ("p", 0)]),
+    ] {
+        let replies = write_at_every_step(&mut cluster, kind, lines);
+        assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
+        assert_layout(&mut cluster, expected);
+        assert_eq!(run(&mut cluster, 3, "MGET i n"), format!("*2 {sum} {sum}"));
+    }
+}
+
+#[test]
+fn a_merge_waits_for_a_prepared_part_of_the_right_range() {
+    let mut cluster = cut_cluster();
+    withhold_steps(&mut cluster);
+    begin(&mut cluster, 3, "MSET a 1 z 2");
+    let prepares = take_steps(&mut cluster);
+    deliver(&mut cluster, 1, &prepares);
+    cluster.ask_to_reshape(ReshapeKind::Merge, "p", 0);
+    cluster.pass(20);
+    heal(&mut cluster);
+    assert_eq!(replies(&mut cluster, 3, 1), ["+OK"]);
+    assert_eq!(run(&mut cluster, 2, "MGET a z"), "*2 $1 1 $1 2");
+    // The first plan may have ended meanwhile, with or without a merge.
+    cluster.merge("p");
+    assert_layout(&mut cluster, &[("", 1), ("h", 1)]);
+}
+
+#[test]
+fn a_node_merges_only_after_it_has_applied_all_of_the_right_range() {
+    let mut cluster = cut_cluster();
+    cluster.machine(3).engine_stands_still = true;
+    (0..20).for_each(|number| _ = run(&mut cluster, 1, &format!("SET z{number} v")));
+    cluster.ask_to_reshape(ReshapeKind::Merge, "p", 0);
+    cluster.pass(30);
+    cluster.resume_engine(3);
+    assert_layout(&mut cluster, &[("", 0), ("h", 20)]);
 }
