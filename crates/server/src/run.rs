@@ -198,6 +198,7 @@ fn become_member(
         None => {
             if bootstrap::would_found(&dir, &config.cluster) {
                 check_founding()?;
+                bootstrap::check_no_member_calls(&dir, &config.cluster)?;
             }
             Ok((None, bootstrap::establish_membership(dir, &config.cluster)?))
         }

@@ -70,6 +70,34 @@ fn no_cluster_is_founded_on_a_used_place_and_a_restore_asks_which_cluster() {
 }
 
 #[test]
+fn two_clusters_in_one_place_are_searched_apart_and_described_by_their_archives() {
+    let clusters = plans("losses-two").map(|(plan, _)| plan.start());
+    let place = path(&clusters[0], "backups");
+    let nodes = [0, 1].map(|at| clusters[at].address(0).to_string());
+    let followers = nodes.each_ref().map(|node| Following(follow(&place, node)));
+    for (cluster, keys) in clusters.iter().zip([&["MSET", "a", "1"][..], &["MSET", "a", "1", "z", "1"]]) {
+        for command in [keys, &["FLUSHALL"], keys] {
+            query::<()>(cluster.address(0), command);
+        }
+    }
+    for following in followers {
+        following.stop();
+    }
+    let ids = clusters.each_ref().map(|cluster| cluster.info(0, "raft", "raft_cluster").unwrap());
+    let events = |more: &[&str]| tool(&[&["backup", "events", &place, "--allow-unarchived"], more].concat());
+    for (at, keys) in [(0, 1), (1, 2)] {
+        let choice = format!("--cluster {} ({keys} keys at ", ids[at]);
+        refused(&events(&[]), &choice);
+        refused(&tool(&["restore", &place, "--data-dir", &path(&clusters[0], "restored")]), &choice);
+        for flags in [["--cluster", &ids[at][..8]], ["--connect", &nodes[at]]] {
+            let listed = String::from_utf8(events(&flags).stdout).unwrap();
+            assert!(listed.contains(&format!("FLUSHALL removed {keys} keys")), "{listed}");
+            assert_eq!((listed.matches("FLUSHALL").count(), listed.matches("GAP").count()), (1, 0), "{listed}");
+        }
+    }
+}
+
+#[test]
 fn a_copy_without_the_end_of_the_archive_is_neither_verified_nor_restored() {
     for (plan, log) in plans("losses-tail") {
         let cluster = plan.start();
@@ -159,6 +187,7 @@ fn lose_files(cluster: &Cluster, names: Option<&[&str]>) {
     cluster.wait("the status promises it", |cluster| earliest_ms(cluster).filter(|ms| *ms > 0));
     let status = tool(&["cluster", "status", "--connect", &cluster.address(0).to_string()]);
     assert!(String::from_utf8_lossy(&status.stdout).contains("the place has lost files"), "{status:?}");
+    assert!(!status.status.success() && String::from_utf8_lossy(&status.stdout).contains("degraded: the backups"));
 }
 
 #[test]

@@ -123,7 +123,8 @@ fn a_redis_conf_is_translated_and_a_tilde_is_the_home_directory() {
     std::fs::write(scratch.path().join("redis.conf"), format!("bind 127.0.0.1 -::1\nport {port}\ndir ~\n")).unwrap();
     let listen = format!("listen = \"127.0.0.1:{port}\"");
     assert_refused(&run_to_end(&mut dstore("start --config redis.conf"), b""), &[&listen, "dstore convert redis.conf"]);
-    std::fs::write(scratch.path().join("d.toml"), run(&mut dstore("convert redis.conf"), b"")).unwrap();
+    std::fs::write(scratch.path().join("d.toml"), run(&mut dstore("convert redis.conf --skip-directives"), b""))
+        .unwrap();
     let _node = Starting::spawn(dstore("start --config d.toml --log-level INFO"), &scratch, "dstore.stderr");
     run(&mut dstore(&format!("cluster status --wait=30 --connect 127.0.0.1:{port}")), b"");
     assert!(home.join("dstore/IDENTITY").exists() && !scratch.path().join("~").exists());

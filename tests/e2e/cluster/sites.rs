@@ -76,6 +76,18 @@ fn after_the_loss_of_the_main_site_the_status_gives_a_command_that_recovers_the_
     let both = run_to_end(&mut command(&[rebuilt.address(0), cluster.address(1)], &["status"]), b"");
     let text = String::from_utf8(both.stdout).unwrap();
     assert!(text.contains(&format!("ANOTHER CLUSTER, with other data, answers at {};", cluster.address(1))), "{text}");
+    assert!(!both.status.success() && text.contains("\ndegraded: another cluster"), "{text}");
+}
+
+#[test]
+fn a_site_that_has_lost_its_disks_founds_no_cluster_while_the_other_site_calls_it() {
+    let plan = Plan::new("sites emptied").in_memory().flags(&SMALL).flags(&["--place", "site=a"]);
+    let mut cluster = plan.nodes(1).start();
+    cluster.join(0);
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.data(0)).unwrap();
+    let refusal = cluster.try_restart(0).unwrap_err().stderr;
+    assert!(refusal.contains("no new cluster is founded") && refusal.contains("--join"), "{refusal}");
 }
 
 #[test]

@@ -80,7 +80,10 @@ fn a_converted_configuration_listens_on_the_socket_alone_as_redis_does() {
     let expected = look(start(redis, &scratch));
     assert_eq!((expected.1, expected.2), (0o660, 0));
 
-    let toml = run(&mut dstore(&scratch, "convert redis.conf"), b"");
+    let lacking = run_to_end(&mut dstore(&scratch, "convert redis.conf"), b"");
+    let why = String::from_utf8_lossy(&lacking.stderr);
+    assert!(lacking.status.code() == Some(1) && why.contains("say: include. --skip-directives"), "{why}");
+    let toml = run(&mut dstore(&scratch, "convert redis.conf --skip-directives"), b"");
     assert!(toml.contains("unixsocket = ") && !toml.contains("listen = "), "{toml}");
     fs::write(scratch.path().join("dstore.toml"), toml).unwrap();
     assert_eq!(look(start(dstore(&scratch, "start --config dstore.toml"), &scratch)), expected);

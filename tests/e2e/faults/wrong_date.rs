@@ -6,11 +6,14 @@ use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use dstore_e2e::call;
+use dstore_storage::date::time;
 use dstore_testkit::client::Reply;
 use dstore_testkit::process::{Dstore, SMALL, Server, YEAR_AHEAD, dstore_program, run, run_to_end, until};
 use dstore_testkit::ranges::split;
 use dstore_testkit::scratch::Scratch;
 
+use crate::backup::follow;
+use crate::backup::ranges::Following;
 use crate::faults::space::client;
 
 fn tool(server: &Server, words: &[&str]) -> Command {
@@ -87,22 +90,102 @@ fn the_time_of_all_ranges_is_reset() {
     is_put_right(Some("m"));
 }
 
-#[test]
-fn the_archive_of_before_a_reset_is_not_continued() {
-    let scratch = Scratch::new("wrong-date-archive");
-    let dstore = Dstore::on(&scratch.directory("data")).flags(&SMALL);
-    let place = scratch.path().join("backups").display().to_string();
-    let mut server = dstore.start(&scratch).unwrap();
-    assert_eq!(number(&server, "INCR a"), 1);
-    run(&mut tool(&server, &["backup", &place]), b"");
+/// Starts a node on a directory that was last written a year ahead.
+fn start_after_wrong_date(dstore: &Dstore, scratch: &Scratch) -> Server {
+    let mut server = dstore.start_through(&YEAR_AHEAD, scratch).unwrap();
+    assert_eq!(number(&server, "INCR ahead"), 1);
     server.kill();
-    let mut server = dstore.start_through(&YEAR_AHEAD, &scratch).unwrap();
-    assert_eq!(number(&server, "INCR a"), 2);
+    let server = dstore.start(scratch).unwrap();
+    assert_eq!(number(&server, "INCR ahead"), 2);
+    server
+}
+
+fn reset_time(server: &Server) {
+    assert!(run(&mut tool(server, &["cluster", "reset-time"]), b"").contains("follows the date again"));
+}
+
+#[track_caller]
+fn assert_fails(server: &Server, words: &[&str], text: &str) {
+    let ended = run_to_end(&mut tool(server, words), b"");
+    let said = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+    assert!(ended.status.code() == Some(1) && said.contains(text), "{said}");
+}
+
+#[test]
+fn the_place_of_before_a_reset_takes_no_more_backups_and_knows_no_later_deletions() {
+    for cuts in [None, Some("m")] {
+        let scratch = Scratch::new("wrong-date-archive");
+        let dstore = Dstore::on(&scratch.directory("data")).flags(&SMALL);
+        let place = scratch.path().join("backups").display().to_string();
+        let mut server = dstore.start(&scratch).unwrap();
+        if let Some(cuts) = cuts {
+            split(server.address(), cuts);
+        }
+        assert_eq!(number(&server, "SADD set a"), 1);
+        let said = run(&mut tool(&server, &["backup", &place]), b"");
+        let (name, _) = said.split_once(": ").unwrap();
+        server.kill();
+
+        let server = start_after_wrong_date(&dstore, &scratch);
+        let following = Following(follow(&place, &server.address().to_string()));
+        assert_eq!(number(&server, "DEL set"), 1);
+        following.stop();
+        reset_time(&server);
+        assert_fails(&server, &["backup", &place], "a new place");
+        assert_fails(&server, &["backup", &place, "--follow"], "a new place");
+        assert_fails(&server, &["backup", "events", &place], "after the reset");
+        assert_fails(&server, &["undo", &place, "--at", name, "--merge"], "after the reset");
+        assert_eq!(number(&server, "EXISTS set"), 0);
+        run(&mut tool(&server, &["undo", &place, "--at", name]), b"");
+        assert_eq!(number(&server, "EXISTS set"), 1);
+    }
+}
+
+#[test]
+fn a_cluster_is_not_healthy_while_a_reset_has_ended_its_backups() {
+    let scratch = Scratch::new("wrong-date-status");
+    let place = |name: &str| scratch.path().join(name).display().to_string();
+    let dstore =
+        |name: &str| Dstore::on(&scratch.path().join("data")).flags(&SMALL).flags(&["--backup-to", &place(name)]);
+    let mut server = dstore("old").start(&scratch).unwrap();
+    run(&mut tool(&server, &["cluster", "status", "--wait=60"]), b"");
     server.kill();
 
-    let server = dstore.start(&scratch).unwrap();
-    assert_eq!(number(&server, "INCR a"), 3);
-    assert!(run(&mut tool(&server, &["cluster", "reset-time"]), b"").contains("follows the date again"));
-    let ended = run_to_end(&mut tool(&server, &["backup", &place, "--follow"]), b"");
-    assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("a new place"), "{ended:?}");
+    let mut server = start_after_wrong_date(&dstore("old"), &scratch);
+    reset_time(&server);
+    until("the status tells", || {
+        let said = String::from_utf8(run_to_end(&mut tool(&server, &["cluster", "status"]), b"").stdout).unwrap();
+        (said.contains("degraded: the backups") && said.contains("a new place")).then_some(())
+    });
+    server.kill();
+    let server = dstore("new").start(&scratch).unwrap();
+    run(&mut tool(&server, &["cluster", "status", "--wait=60"]), b"");
+}
+
+#[test]
+fn an_undo_from_another_cluster_keeps_later_deletions_whatever_the_eras() {
+    let [scratch, spare_scratch] = ["wrong-date-reset", "wrong-date-spare"].map(Scratch::new);
+    let place = scratch.path().join("backups").display().to_string();
+    let server = start_after_wrong_date(&Dstore::on(&scratch.directory("data")).flags(&SMALL), &scratch);
+    reset_time(&server);
+    assert_eq!(number(&server, "INCR deleted"), 1);
+    let said = run(&mut tool(&server, &["backup", &place]), b"");
+    let (name, _) = said.split_once(": ").unwrap();
+
+    let spare = Dstore::on(&spare_scratch.directory("data")).flags(&SMALL).start(&spare_scratch).unwrap();
+    let following = Following(follow(&place, &spare.address().to_string()));
+    let keep_after = time(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
+    until("that millisecond has passed", || {
+        (time(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64) > keep_after).then_some(())
+    });
+    assert_eq!([number(&spare, "INCR deleted"), number(&spare, "DEL deleted")], [1, 1]);
+    following.stop();
+    run(
+        &mut tool(
+            &spare,
+            &["undo", &place, "--at", name, "--other-cluster", "--skip-changed", "--keep-after", &keep_after],
+        ),
+        b"",
+    );
+    assert_eq!([number(&spare, "EXISTS ahead"), number(&spare, "EXISTS deleted")], [1, 0]);
 }

@@ -11,7 +11,7 @@ use anyhow::bail;
 use dstore_storage::date::time;
 
 use crate::archive_reporter::BackupTask;
-use crate::error::{StoreError, TimeWasReset};
+use crate::error::StoreError;
 use crate::files::{AccessMode, now_ms};
 use crate::first_split::FirstSplit;
 use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
@@ -44,10 +44,19 @@ pub fn archive_continuously(
     let mut archiver = ContinuousArchiver { place, cluster, retention, should_stop, show, has_archived: false };
     let mut ended = archiver.resume().transpose().unwrap_or_else(|| archiver.begin_new_archive(None));
     loop {
-        if let Some(error @ StoreError::Vanished { .. }) = ended.as_ref().err().and_then(anyhow::Error::downcast_ref) {
-            archiver.report_loss(error)?;
-            ended = archiver.begin_new_archive(None);
-            continue;
+        match ended.as_ref().err().and_then(anyhow::Error::downcast_ref) {
+            Some(error @ StoreError::Vanished { .. }) => {
+                archiver.report_loss(error)?;
+                ended = archiver.begin_new_archive(None);
+                continue;
+            }
+            Some(error @ StoreError::TimeWasReset) => {
+                cluster.reporter.set_failure(BackupTask::Archive, Some(&error.to_string()));
+                // Nothing watches the place from now on.
+                cluster.reporter.set_earliest_ms(0);
+                cluster.reporter.report_now();
+            }
+            _ => {}
         }
         let outcome = ended?;
         let why = match outcome {
@@ -57,11 +66,6 @@ pub fn archive_continuously(
             }
             ArchiverOutcome::Incomplete { covered_ms } => {
                 bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
-            }
-            ArchiverOutcome::TimeWasReset => {
-                cluster.reporter.set_failure(BackupTask::Archive, Some(&TimeWasReset.to_string()));
-                cluster.reporter.report_now();
-                return Err(TimeWasReset.into());
             }
             ArchiverOutcome::Lost => "the cluster does not have the next part of its log any more",
             ArchiverOutcome::Diverged => "a range was recovered or set back, and its log may not continue the archive",
@@ -116,9 +120,7 @@ impl ContinuousArchiver<'_> {
             (self.show)(&BackupProgress::ArchiverEnded);
             outcome = Some(ended);
             let needs_no_later_backup = match ended {
-                ArchiverOutcome::Stopped { .. }
-                | ArchiverOutcome::Incomplete { .. }
-                | ArchiverOutcome::TimeWasReset => true,
+                ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. } => true,
                 ArchiverOutcome::Sharded(split) => {
                     !is_last && split.is_some_and(|split| is_first_split_frozen(cluster, split))
                 }

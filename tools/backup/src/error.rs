@@ -118,6 +118,10 @@ pub enum StoreError {
         /// The location of the backup store.
         path: PathBuf,
     },
+    /// The cluster has begun a later era of timestamps than that of its backups here. The times of an archive never fall, so it would
+    /// label all further writes with the wrong date. A new backup would sort before those with that date.
+    #[error("the cluster's time was reset, and these backups cannot go back in time: give the backups a new place")]
+    TimeWasReset,
     /// There is no backup of this name.
     #[error("there is no backup {name} in {path}", path = .path.display())]
     NoBackup {
@@ -148,9 +152,3 @@ pub(crate) fn io_error_context(verb: &'static str, path: &Path) -> impl FnOnce(i
     let path = path.to_owned();
     move |error| StoreError::Io { verb, path, error }
 }
-
-/// The cluster has begun a later era of timestamps than the backup's. The times of an archive never fall, so it would label all further
-/// writes with the wrong date. A new backup in the same place would sort before those with that date.
-#[derive(Debug, thiserror::Error)]
-#[error("the cluster's time was reset, and this archive cannot go back in time: give the backups a new place")]
-pub(crate) struct TimeWasReset;

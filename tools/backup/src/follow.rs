@@ -27,7 +27,7 @@ use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code};
-use crate::error::{StoreError, TimeWasReset};
+use crate::error::StoreError;
 use crate::files::lock;
 use crate::first_split::FirstSplit;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -72,8 +72,6 @@ pub(crate) enum ArchiverOutcome {
     /// The cluster's only range was split, which ends a single-range archive. Archiving can continue only from a new backup. Names the
     /// split if the archive has reached it.
     Sharded(Option<FirstSplit>),
-    /// See [`TimeWasReset`]. Archiving can continue only in another place.
-    TimeWasReset,
 }
 
 /// The error when the archiver is told to stop, but cannot upload its backlog to the bucket.
@@ -139,7 +137,6 @@ fn run_archiver_from_state(
             Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
                 Ok(Some(ArchiverOutcome::Sharded(tail.first_split())))
             }
-            Err(error) if error.is::<TimeWasReset>() => Ok(Some(ArchiverOutcome::TimeWasReset)),
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
             Err(error) if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
             // Try other nodes: one that installed a Raft snapshot lacks older entries.

@@ -16,7 +16,7 @@ use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::connection::has_error_code;
-use crate::error::TimeWasReset;
+use crate::error::StoreError;
 use crate::log_source::{ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
 use crate::point::{LastLogEntryTerm, LastLogIndexByRange, RestorePoint, advance_log_indexes, range_absorbed_by};
@@ -235,7 +235,10 @@ impl MultiRangeArchiver {
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {
                 let at = (range, u64::from_be_bytes(index.try_into()?));
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
-                ensure!(entry.as_ref().is_none_or(|entry| entry.last_stamp.era() <= self.era), TimeWasReset);
+                ensure!(
+                    entry.as_ref().is_none_or(|entry| entry.last_stamp.era() <= self.era),
+                    StoreError::TimeWasReset
+                );
                 if let Some(right) = entry.as_ref().and_then(range_absorbed_by) {
                     self.archive_range_to_index(right, LogReadLimit::All, waiting, source)?;
                     self.terms.remove(&right.0);

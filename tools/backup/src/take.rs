@@ -18,6 +18,7 @@ use bytes::Bytes;
 use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
+use dstore_storage::layout::Stamp;
 
 use crate::archive_reporter::{ArchiveReporter, BackupTask};
 use crate::connection::{
@@ -204,6 +205,12 @@ pub(crate) fn take_backup(
     let manifest = session.retry(BACKUP_STALL_TIMEOUT, |session| {
         session.cluster.check_not_cancelled()?;
         let (node, cluster, mut client) = session.connect()?;
+        // The manifest is checked below. This earlier check only spares the download, so it may do without an answer.
+        match client.call_text(&["KV.STAMP"]) {
+            Ok(stamp) => store.check_same_era(&cluster, Stamp::from_u64(stamp.parse()?))?,
+            Err(error) if is_error_reply(&error) => {}
+            Err(error) => return session.count_if_node_failed(&node, Err(error)),
+        }
         let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
         let mut first_split = first_split;
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
@@ -228,6 +235,7 @@ pub(crate) fn take_backup(
             };
             let manifest = manifest.with_recovery_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
+            store.check_same_era(manifest.cluster_id(), Stamp::from_u64(manifest.last_stamp()))?;
             check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
         });

@@ -1,4 +1,4 @@
-//! [`BackupSummary`]: how far back a cluster can go, from the nodes' `INFO persistence`. It has no part in the verdict on the cluster's health.
+//! [`BackupSummary`]: how far back a cluster can go, from the nodes' `INFO persistence`.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,11 @@ use serde::Serialize;
 
 /// A running archiver reports the archive's end twice in this time.
 const UNWATCHED_AFTER_MS: u64 = 60_000;
+/// A reported time is in the future if it is this far ahead of a node's date. The clocks of nodes and tools differ a little.
+const FUTURE_AFTER_MS: u64 = 60_000;
+
+/// An archiver's report begins with this if old files could not be removed, and nothing is missing.
+pub const LEFTOVERS_PREFIX: &str = "only the removal of old files: ";
 
 /// What one node knows of backups, or what all know together. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -84,17 +89,37 @@ impl BackupSummary {
             log_left_s: number("dstore_archive_log_left_seconds"),
             is_log_kept: positive("dstore_archive_log_entries").is_some(),
         };
-        summary.forget_unwatched(number("server_time_usec").unwrap_or(0) / 1000);
+        if let Some(now_us) = number("server_time_usec") {
+            summary.forget_unwatched(now_us / 1000);
+        }
         Some(summary)
     }
 
-    /// Clears the earliest time of each archive that no archiver reads any more. The cluster keeps the last report, but the files may be gone.
+    /// Clears the earliest time of each archive that no archiver reads any more. The cluster keeps the last report, but the files may be
+    /// gone. Also clears a time in the future, which a wrong date has left, and to which no undo goes back.
     pub fn forget_unwatched(&mut self, now_ms: u64) {
-        if now_ms.saturating_sub(self.archived_until_ms.unwrap_or(0)) > UNWATCHED_AFTER_MS {
-            for archive in self.archives.iter_mut().filter(|archive| archive.node.is_none()) {
+        let is_idle = now_ms.saturating_sub(self.archived_until_ms.unwrap_or(0)) > UNWATCHED_AFTER_MS;
+        for archive in &mut self.archives {
+            let is_unwatched = archive.node.is_none() && (is_idle || archive.silent_since_ms.is_some());
+            let is_future = archive.earliest_ms.is_some_and(|ms| ms > now_ms.saturating_add(FUTURE_AFTER_MS));
+            if is_future && archive.failure.is_none() {
+                archive.failure =
+                    Some("the backups there have a date in the future: give the backups a new place".to_owned());
+            }
+            if is_unwatched || is_future {
                 archive.earliest_ms = None;
             }
         }
+    }
+
+    /// Why the backups that the nodes are set up to keep offer no whole way back. None if they do, or if the nodes keep none.
+    pub fn problem(&self) -> Option<String> {
+        let target = self.backup_to.as_ref()?;
+        let own = self.archives.iter().find(|archive| archive.target == *target);
+        if own.and_then(|own| own.failure.as_ref()).is_some_and(|failure| !failure.starts_with(LEFTOVERS_PREFIX)) {
+            return Some(format!("the backups to {target} fail"));
+        }
+        own.and_then(|own| own.earliest_ms).is_none().then(|| format!("no backup has lately been seen in {target}"))
     }
 
     /// Combines what the nodes know. The one with the latest times describes the archives: another may be cut off.
@@ -199,6 +224,27 @@ mod tests {
             report(&[&info]).unwrap().contains("can go back")
         };
         assert_eq!([promises("", 30), promises("", 62), promises("1", 62)], [true, false, true]);
+    }
+
+    #[test]
+    fn backups_that_fail_or_are_not_seen_or_lie_in_the_future_are_a_problem() {
+        let problem = |fields: &str| {
+            let info = format!(
+                "dstore_backup_to:/b\ndstore_archive0_target:/b\ndstore_archive0_node:1\ndstore_archive0_earliest_ms:1\n\
+                 server_time_usec:5000000\n{fields}"
+            );
+            let summary =
+                BackupSummary::parse(&info.lines().filter_map(|line| line.split_once(':')).collect()).unwrap();
+            (summary.problem().is_some(), summary.format_report().contains("can go back"))
+        };
+        assert_eq!(problem(""), (false, true));
+        assert_eq!(problem("dstore_archive0_failure:the place has lost files"), (true, true));
+        assert_eq!(problem(&format!("dstore_archive0_failure:{LEFTOVERS_PREFIX}3 stay")), (false, true));
+        assert_eq!(problem("dstore_archive0_earliest_ms:0"), (true, false));
+        assert_eq!(problem("dstore_archive0_earliest_ms:99000000"), (true, false));
+        assert_eq!(problem("dstore_archive0_node:\ndstore_archive0_silent_since_ms:1"), (true, false));
+        assert_eq!(problem("dstore_backup_to:/new"), (true, true));
+        assert_eq!(problem("dstore_backup_to:\ndstore_archive0_earliest_ms:0"), (false, false));
     }
 
     #[test]

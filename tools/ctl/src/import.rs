@@ -94,7 +94,7 @@ struct AcceptedLosses {
     #[arg(long)]
     allow_unreachable_source: bool,
 
-    /// Accept that the cluster lacks ACL users of the source
+    /// Accept that the cluster lacks ACL users of the source, or that the source refuses to list them
     #[arg(long)]
     skip_users: bool,
 }
@@ -191,8 +191,12 @@ impl AcceptedLosses {
             };
             outcome.lacks_unless_accepted(what, flag, is_given);
         }
-        if summary.missing_users.as_ref().is_some_and(|users| users.is_certain) {
-            outcome.lacks_unless_accepted("the cluster lacks ACL users of the source", "--skip-users", self.skip_users);
+        if summary.missing_users.is_some() {
+            outcome.lacks_unless_accepted(
+                "ACL users of the source are not copied, as named above",
+                "--skip-users",
+                self.skip_users,
+            );
         }
         outcome
     }
@@ -380,8 +384,8 @@ fn print_summary(summary: &ImportSummary) {
             "every key was compared: {result}, apart from what applications have since written to the cluster\n"
         ));
     }
-    if let Some(users) = &summary.missing_users {
-        say(&format!("{}\n", users.message));
+    if let Some(message) = &summary.missing_users {
+        say(&format!("{message}\n"));
     }
     match (summary.source_goes_on, is_complete) {
         (true, true) => {

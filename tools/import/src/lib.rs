@@ -89,8 +89,8 @@ pub use self::endpoint::Endpoint;
 pub use self::missing::IMPORT_TEMPORARY_KEY_PREFIX;
 pub use self::options::{ExistingDataPolicy, Options, Source};
 pub use self::progress::{
-    CappedListing, Doubt, DoubtKind, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary, MissingUsers,
-    RdbLoadProgress, ReplicationProgress,
+    CappedListing, Doubt, DoubtKind, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress,
+    ReplicationProgress,
 };
 pub use self::source::SourceServer;
 pub use self::target::Target;

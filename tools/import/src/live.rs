@@ -154,8 +154,8 @@ fn report_preflight_findings(
         report.print_message(&format!("warning: {obstacle}"));
     }
     preflight::warn_of_eviction(cluster, report)?;
-    if let Some(users) = source.find_map(|server| preflight::find_missing_users(server, cluster))? {
-        report.print_message(&users.message);
+    if let Some(message) = source.find_map(|server| preflight::find_missing_users(server, cluster))? {
+        report.print_message(&message);
     }
     preflight::report_uncopied_scripts_and_config(&mut source.members()[0].connection, cluster, report)
 }

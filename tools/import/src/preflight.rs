@@ -11,7 +11,7 @@ use crate::applier::CHECKPOINT_KEY;
 use crate::client::Client;
 use crate::connection::{Connection, info_field};
 use crate::options::Options;
-use crate::progress::{DoubtKind, MissingUsers};
+use crate::progress::DoubtKind;
 use crate::report::ImportReport;
 
 /// Settings that change what the same commands do.
@@ -111,14 +111,13 @@ pub(crate) fn find_denied_compare_command(source: &mut Connection) -> anyhow::Re
     Ok(None)
 }
 
-/// The users that the source has, or may have, and the cluster lacks.
-pub(crate) fn find_missing_users(
-    source: &mut Connection,
-    cluster: &mut Connection,
-) -> anyhow::Result<Option<MissingUsers>> {
+/// A message about the users that the source has, or may have, and the cluster lacks.
+pub(crate) fn find_missing_users(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
     let Some(theirs) = source.call_if_supported(&["ACL", "USERS"])? else {
-        let message = "not copied: any ACL users of the source, which refuses to list them".to_owned();
-        return Ok(Some(MissingUsers { message, is_certain: false }));
+        // Users came with Redis 6.
+        let is_older = info_field(&source.info("server")?, "redis_version")
+            .is_some_and(|it| it.starts_with("4.") || it.starts_with("5."));
+        return Ok((!is_older).then(|| "not copied: any ACL users of the source, which refuses ACL USERS".to_owned()));
     };
     let ours =
         cluster.call_if_supported(&["ACL", "USERS"])?.as_ref().map(parse_strings).transpose()?.unwrap_or_default();
@@ -127,11 +126,10 @@ pub(crate) fn find_missing_users(
     let names = missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name)).collect::<Vec<_>>().join(", ");
     let count = missing.len();
     Ok((count > 0).then(|| {
-        let message = format!(
+        format!(
             "not copied: {count} ACL users of the source ({names}). Save its ACL LIST to a file, \
              and run: dstore convert --users FILE | redis-cli -h NODE -x KV.LOADUSERS"
-        );
-        MissingUsers { message, is_certain: true }
+        )
     }))
 }
 

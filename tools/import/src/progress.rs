@@ -113,8 +113,8 @@ pub struct ImportSummary {
     pub is_compared: bool,
     /// Whether the cluster has kept keys from before the import.
     pub keeps_keys: bool,
-    /// The ACL users that the source has, or may have, and the cluster lacks.
-    pub missing_users: Option<MissingUsers>,
+    /// A message about the ACL users that the source has, or may have, and the cluster lacks.
+    pub missing_users: Option<String>,
     /// The reasons for which the cluster may lack something, although nothing was refused and no compared key differs.
     pub doubts: Vec<Doubt>,
     /// Whether the source is still running when the import ends, and so will accept writes again after the write pause.
@@ -126,15 +126,6 @@ impl ImportSummary {
     pub fn has_all_data(&self) -> bool {
         self.refused.count + self.different.count == 0
     }
-}
-
-/// The ACL users that an import or an export has not copied.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MissingUsers {
-    /// A line for the operator.
-    pub message: String,
-    /// False if the users cannot be listed, so that there may be none.
-    pub is_certain: bool,
 }
 
 /// A reason for which the cluster may lack something that the import cannot check.

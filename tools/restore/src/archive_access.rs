@@ -19,6 +19,13 @@ use crate::key_file::{KeyFileArg, place_arguments};
 /// The line of `INFO persistence` that has the setting `backup_to`.
 const BACKUP_TO_PREFIX: &str = "dstore_backup_to:";
 
+/// The cluster at `--connect`.
+pub(crate) struct RunningCluster {
+    pub(crate) id: String,
+    /// A timestamp that no acknowledged write is later than. `None` if the node does not tell, as when a range is down.
+    pub(crate) last_stamp: Option<Stamp>,
+}
+
 #[derive(Args)]
 pub(crate) struct ArchiveAccess {
     #[command(flatten)]
@@ -26,6 +33,10 @@ pub(crate) struct ArchiveAccess {
 
     #[command(flatten)]
     connect: ConnectArgs,
+
+    /// The cluster whose backups are read, if the place has those of several: its id, or the beginning of it [default: the one at --connect]
+    #[arg(long, value_name = "ID")]
+    pub(crate) cluster: Option<String>,
 
     #[arg(skip)]
     target: OnceCell<Target>,
@@ -75,19 +86,23 @@ impl ArchiveAccess {
         self.connect.has_address()
     }
 
-    /// A time that no acknowledged write of the cluster with this id is later than. `None` if the node is of another cluster, or does
-    /// not tell, as when a range is down.
-    pub(crate) fn fetch_last_write_ms(&self, cluster_id: &str) -> Option<u64> {
+    /// Asks a node about its cluster. `None` if no node tells.
+    pub(crate) fn fetch_running_cluster(&self) -> Option<RunningCluster> {
         let mut cluster = ClusterConnection::connect(self.target().ok()?).ok()?;
         let node = cluster.ensure_connected().ok()?;
         let info = node.call_text(&["INFO", "raft"]).ok()?;
-        info.lines().find(|line| line.trim().strip_prefix("raft_cluster:") == Some(cluster_id))?;
-        Some(Stamp::from_u64(node.call_text(&["KV.STAMP"]).ok()?.parse().ok()?).ms())
+        let id = info.lines().find_map(|line| line.trim().strip_prefix("raft_cluster:"))?.to_owned();
+        let last_stamp = node.call_text(&["KV.STAMP"]).ok().and_then(|text| text.parse().ok()).map(Stamp::from_u64);
+        Some(RunningCluster { id, last_stamp })
     }
 
-    /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does.
-    pub(crate) fn undo_command(&self, store: &Store) -> String {
+    /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does. It names `cluster_id`, if
+    /// the user has chosen a cluster.
+    pub(crate) fn undo_command(&self, store: &Store, cluster_id: &str) -> String {
         let mut command = format!("dstore undo {}", place_arguments(store.location()));
+        if self.cluster.is_some() {
+            command += &format!(" --cluster {}", shell::quote(cluster_id));
+        }
         for (flag, value) in self.connect.flags_without_passwords() {
             command += &format!(" {flag} {}", shell::quote(&value));
         }

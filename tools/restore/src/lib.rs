@@ -7,6 +7,7 @@ mod archive_access;
 mod archive_losses;
 mod archive_wait;
 mod backup;
+mod cluster_choice;
 mod cluster_id;
 mod debug;
 mod definition_name;

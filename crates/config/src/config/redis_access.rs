@@ -21,6 +21,8 @@ pub(super) struct Access {
     pub(super) settings: Vec<(String, Value)>,
     /// What the operator must know or do.
     pub(super) notes: Vec<String>,
+    /// The directives that the settings lack, wholly or in part.
+    pub(super) left_out: Vec<&'static str>,
 }
 
 /// What Redis asked of its clients.
@@ -78,6 +80,7 @@ impl Access {
         let (file, mut users) = (directives.take_path("aclfile")?, directives.take_all("user"));
         let has_users = file.is_some() || users.iter().any(|user| !is_stock_default(user));
         if has_users {
+            self.left_out.push(if file.is_some() { "aclfile" } else { "user" });
             self.note("aclfile, user: the cluster stores its users. Convert and load their lines once:");
             self.note("  dstore convert --users users.acl | redis-cli -h NODE -x KV.LOADUSERS");
         }
@@ -96,6 +99,7 @@ impl Access {
         let known = renamed.iter().filter_map(|args| CommandSpec::lookup(args.first()?.as_bytes()));
         let rules = Vec::from_iter(known.map(|spec| format!("-{}", spec.full_name)));
         if !rules.is_empty() {
+            self.left_out.push("rename-command");
             self.note("rename-command: NOT in effect. Forbid these commands to each user of your clients:");
             self.note(format!("  redis-cli ACL SETUSER NAME {}", rules.join(" ")));
         }
@@ -164,7 +168,9 @@ impl Access {
             hosts.iter().copied().find(|host| !is_loopback(host) && !everywhere(host).is_some_and(|ip| ip.is_ipv6()));
         let host = if serves_others { public.or(local) } else { local.or(public) }?;
         if let Some(bind) = bind.filter(|_| hosts != [host]) {
-            self.note(if serves_others || hosts.iter().all(|host| is_loopback(host)) {
+            let lacks_address = serves_others || hosts.iter().all(|host| is_loopback(host));
+            self.left_out.extend(lacks_address.then_some("bind"));
+            self.note(if lacks_address {
                 format!("bind {bind}: a node listens on one address; 0.0.0.0 stands for all of IPv4, and [::] for both families")
             } else {
                 format!("bind {bind}: protected mode keeps other machines out while default has no password, so the node listens on {host}")
@@ -181,6 +187,7 @@ impl Access {
         self.set("unixsocket", path);
         self.note("unixsocket: the node's user must be able to write to its directory. The socket gets that user and its group");
         if let Some(group) = directives.take_text("unixsocketgroup") {
+            self.left_out.push("unixsocketgroup");
             mode = mode.map(|SocketMode(mode)| SocketMode(mode & 0o707));
             self.note(format!(
                 "unixsocketgroup: NOT in effect, so the group has no rights. Give the directory the group {group} and chmod g+s it; \

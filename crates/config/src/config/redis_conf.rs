@@ -2,6 +2,7 @@
 //!
 //! Every directive is accounted for: as a setting, in a note, or in the list of those that are left out. Passwords are never printed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::ensure;
@@ -44,6 +45,9 @@ const ADVICE: [(&str, &str); 8] = [
     ("daemonize", "a node runs in the foreground"),
 ];
 
+/// The directives of `ADVICE` whose purpose a node meets without any setting.
+const NEEDLESS: [&str; 2] = ["save", "appendfsync"];
+
 /// Whether the text is meant for Redis.
 pub(super) fn is_redis_conf(text: &str) -> bool {
     let is_typical = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -60,6 +64,8 @@ pub struct RedisConf {
     directives: Directives,
     settings: Vec<String>,
     notes: Vec<String>,
+    /// The directives that the settings lack, wholly or in part. A note explains each.
+    left_out: BTreeSet<String>,
 }
 
 impl RedisConf {
@@ -69,7 +75,12 @@ impl RedisConf {
     ///
     /// A file cannot be read, or Redis would refuse it.
     pub fn read(path: &Path) -> anyhow::Result<RedisConf> {
-        let mut conf = RedisConf { directives: Directives::read(path)?, settings: Vec::new(), notes: Vec::new() };
+        let mut conf = RedisConf {
+            directives: Directives::read(path)?,
+            settings: Vec::new(),
+            notes: Vec::new(),
+            left_out: BTreeSet::new(),
+        };
         ensure!(
             conf.directives.take_all("sentinel").is_empty(),
             "{} configures a Sentinel, and none is needed: every node answers its commands",
@@ -93,6 +104,11 @@ impl RedisConf {
         format!("{}\n\n{}", self.settings.join("\n"), notes.collect::<String>())
     }
 
+    /// The names of the directives that a node with this file does not follow, or follows only in part.
+    pub fn left_out(&self) -> impl Iterator<Item = &str> {
+        self.left_out.iter().map(String::as_str)
+    }
+
     fn set(&mut self, key: &str, value: impl Into<Value>) {
         self.settings.push(format!("{key} = {}", value.into()));
     }
@@ -114,9 +130,10 @@ impl RedisConf {
     }
 
     fn translate_access(&mut self) -> anyhow::Result<()> {
-        let Access { settings, notes } = Access::translate(&mut self.directives)?;
+        let Access { settings, notes, left_out } = Access::translate(&mut self.directives)?;
         settings.into_iter().for_each(|(key, value)| self.set(&key, value));
         self.notes.extend(notes);
+        self.left_out.extend(left_out.into_iter().map(str::to_owned));
         Ok(())
     }
 
@@ -134,10 +151,12 @@ impl RedisConf {
                 self.set("request_bytes_max", size.to_string());
             }
             if size.0 < bytes {
+                self.left_out.insert("proto-max-bulk-len".to_owned());
                 self.notes.push(format!("proto-max-bulk-len {}: a value has at most {size}", ByteSize(bytes)));
             }
         }
         if let Some(count @ 17..) = self.directives.take_number::<u32>("databases")? {
+            self.left_out.insert("databases".to_owned());
             let title = "Run this once the cluster serves, before any import:";
             self.note_list(title, vec![format!("  redis-cli CONFIG SET databases {}", count.min(256))]);
             self.notes.extend((count > 256).then(|| format!("databases {count}: a cluster has at most 256")));
@@ -152,14 +171,17 @@ impl RedisConf {
 
     fn explain_rest(&mut self) {
         let unmatched = self.directives.unmatched().iter();
+        self.left_out.extend((unmatched.len() > 0).then(|| "include".to_owned()));
         self.notes.extend(unmatched.map(|pattern| format!("include {pattern}: NO file matches on this machine")));
         let is_on = |value: String| !["no", "off", "no one"].iter().any(|off| value.eq_ignore_ascii_case(off));
         for (names, advice) in ADVICE {
             let found =
                 Vec::from_iter(names.split(' ').filter(|name| self.directives.take_text(name).is_some_and(is_on)));
             self.notes.extend((!found.is_empty()).then(|| format!("{}: {advice}", found.join(", "))));
+            self.left_out.extend(found.into_iter().filter(|name| !NEEDLESS.contains(name)).map(str::to_owned));
         }
         let present = Vec::from_iter(self.directives.names().map(str::to_owned));
+        self.left_out.extend(present.iter().filter(|name| !OF_NODE.split(' ').any(|own| own == *name)).cloned());
         let tuned = present.iter().map(String::as_str).filter(|&name| Tuning::name_of(name) == Some(name));
         let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
         let commands =
@@ -257,6 +279,18 @@ mod tests {
             let settings = convert(&text.replace('|', "\n")).unwrap().settings[1..].join("|");
             let short = settings.replace(" =", "").replace('"', "").replace("requirepass_file /etc/dstore/", "");
             assert_eq!(short, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn each_directive_that_the_file_lacks_is_left_out() {
+        for (text, expected) in [
+            ("port 1|bind 127.0.0.1|requirepass a|save 60 1|appendonly yes|timeout 9|daemonize no", ""),
+            ("hz 10|maxmemory 1gb|databases 20|loadmodule a.so", "databases hz loadmodule maxmemory"),
+            ("bind 127.0.0.1 ::1|user a on >b|rename-command keys ''", "bind rename-command user"),
+            ("proto-max-bulk-len 1gb|unixsocket /s|unixsocketgroup g", "proto-max-bulk-len unixsocketgroup"),
+        ] {
+            assert_eq!(Vec::from_iter(convert(&text.replace('|', "\n")).unwrap().left_out()).join(" "), expected);
         }
     }
 

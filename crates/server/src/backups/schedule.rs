@@ -10,6 +10,7 @@ use dstore_backup::{
     AccessMode, BackupStatusReporter, BackupTask, Manifest, Retention, SourceCluster, Store, StoreError,
     find_gaps_to_report, store_backup,
 };
+use dstore_client::backups::LEFTOVERS_PREFIX;
 use dstore_config::Period;
 
 use super::BackupJob;
@@ -101,7 +102,9 @@ impl<'a> Schedule<'a> {
         match retention.prune_backups(&self.job.place, newest.snapshot_time_ms(), false) {
             Ok(removal) => {
                 removal.show(&mut log_progress);
-                self.state.reporter.set_leftovers(removal.describe_leftovers());
+                self.state
+                    .reporter
+                    .set_leftovers(removal.describe_leftovers().map(|why| format!("{LEFTOVERS_PREFIX}{why}")));
             }
             // A restore or an undo may be reading the store. That is no failure.
             Err(StoreError::InUse { .. }) => self.due = self.due.min(Instant::now() + RETRY_INTERVAL),

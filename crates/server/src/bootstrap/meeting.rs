@@ -22,7 +22,7 @@ use super::place::listen_at_name;
 use super::wire::{Tell, founders};
 
 /// The cluster id of nodes without a cluster.
-const NO_CLUSTER: ClusterId = ClusterId(0);
+pub(super) const NO_CLUSTER: ClusterId = ClusterId(0);
 
 /// Delay before the first log line about what is missing, so that a quick bootstrap logs nothing.
 const FIRST_REPORT: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const NEXT_REPORT: Duration = Duration::from_secs(5);
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// Maximum number of incoming connections. Beyond it, unauthenticated ones are closed first.
-const ASKERS_MAX: usize = 64;
+pub(super) const ASKERS_MAX: usize = 64;
 
 /// The parameters of a bootstrap.
 #[derive(Debug)]

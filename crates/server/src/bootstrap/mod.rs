@@ -15,6 +15,8 @@
 //!   not there when that cluster was bootstrapped: its disk is new, and it must not bootstrap another cluster in place of the
 //!   lost one.
 //!
+//! If all founders have lost their disks, only the members that joined later know of the cluster, see [`callers`].
+//!
 //! Nodes that are not members use the peer protocol as members of cluster 0. A member refuses them like nodes of any
 //! other cluster. Its refusal, sent only after the secret was proved, contains its cluster's id. The refused node may
 //! ask again with that id, to tell the user whose place is taken.
@@ -51,6 +53,7 @@
 mod agreement;
 mod asker;
 mod bootstrapped;
+mod callers;
 mod joining;
 mod meeting;
 mod outdated;
@@ -69,6 +72,7 @@ use dstore_rpc::{ClusterId, NodeId};
 
 pub use self::bootstrapped::Bootstrapped;
 use self::bootstrapped::members;
+pub use self::callers::check_no_member_calls;
 pub use self::joining::join;
 use self::outdated::Outdated;
 pub use self::outdated::{CannotRejoin, note_lost, note_rollback, set_aside_if_lost};

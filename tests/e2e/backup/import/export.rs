@@ -239,6 +239,29 @@ fn a_time_series_beyond_a_reply_is_read_in_parts_and_keeps_its_rule() {
     assert_eq!(call(target, "TS.GET sums; TS.RANGE long 1199999 1199999"), "2000000 7 1199999 1199");
 }
 
+#[test]
+fn a_stream_beyond_a_reply_keeps_its_released_entries_and_names_the_loss_of_its_idempotent_ids() {
+    let flags = ["--memory-bytes-max", "16MiB", "--value-bytes-max", "1MiB"];
+    let cluster = Plan::new("export-stream").nodes(1).flags(&flags).start();
+    let redis = start_redis8(cluster.scratch(), "target", &[]);
+    let (source, target) = (cluster.address(0), redis.address());
+    for id in 1..=200 {
+        call(source, &format!("XADD x {id} f {}", "x".repeat(100_000)));
+    }
+    call(source, "XGROUP CREATE x first 0; XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 3 STREAMS x >");
+    call(source, "XNACK x g FAIL IDS 1 2; XCFGSET x IDMP-DURATION 3600");
+    let dumped = Client::connect(source, PATIENCE).unwrap().call(&[b"DUMP", b"x"]).unwrap();
+    assert!(matches!(dumped, Reply::Error(_)), "the stream should exceed a reply");
+
+    start_export(&cluster, target, &[]).ends_with(Some(0));
+    let read = "XPENDING x g 2 2 1; XINFO GROUPS x";
+    assert_eq!(call(target, read), call(source, read));
+    assert_has(&call(target, "XINFO STREAM x"), "idmp-duration 3600");
+
+    call(source, "XADD x IDMP producer message * f v");
+    assert_has(&start_export(&cluster, target, &["--existing", "delete"]).ends_with(Some(1)), "--skip-stream-extras");
+}
+
 /// A node behind a relay that makes it refuse the aggregator `countall`, as RedisTimeSeries 1.12 does, and hides that it is DSTORE.
 fn with_old_time_series(node: SocketAddr) -> SocketAddr {
     relay(node, |bytes| {

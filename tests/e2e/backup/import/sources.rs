@@ -92,7 +92,13 @@ fn the_documented_rights_suffice_and_a_missing_one_is_named_first() {
     pair.source("SET key v EX 3600");
     let mut import = start(&[]);
     import.wait_for("following");
-    assert_has(&import.switch(), "both sides are equal");
+    import.go_on();
+    import.wait_for("ready");
+    import.go_on();
+    let output = import.ends_with(Some(1));
+    assert!(output.contains("both sides are equal") && output.contains("refuses ACL USERS"), "{output}");
+    pair.source("ACL SETUSER mover +acl|users");
+    pair.node("ACL SETUSER mover");
     pair.source("CLIENT UNPAUSE; SELECT 1; SET other v EX 3600");
     let output = start(&[]).ends_with(Some(1));
     assert!(output.contains("refuses SELECT") && !output.contains("loading"), "{output}");

@@ -19,7 +19,11 @@ fn no_category_gives_a_converted_user_a_command_that_it_lacked_in_redis() {
         file += &format!("user with-{category} +@{category}\nuser without-{category} +@all -@{category}\n");
     }
     std::fs::write(pair.file("users.acl"), file).unwrap();
-    let output = run_to_end(Command::new(dstore_program()).args(["convert", "--users", &pair.file("users.acl")]), b"");
+    let mut convert = Command::new(dstore_program());
+    convert.args(["convert", "--users", &pair.file("users.acl")]);
+    assert_eq!(run_to_end(&mut convert, b"").status.code(), Some(1));
+    let output = run_to_end(convert.arg("--skip-commands"), b"");
+    assert!(output.status.success(), "{output:?}");
     assert_has(&String::from_utf8_lossy(&output.stderr), "+ft.alter +ft.create");
     let users = String::from_utf8(output.stdout).unwrap();
     assert!(!users.contains("secret"), "{users}");

@@ -25,6 +25,21 @@ def nothing_is_too_early() -> None:
     assert "with its offset" in program.run("undo", "--to", "2201-01-01", code=1)
 
 
+def a_later_flush_stays_unless_it_is_named_as_a_mistake_too() -> None:
+    since = now()
+    # These share a log entry, whose count of keys is that from after the flush.
+    do("MSET lost 1 other 1", "FLUSHDB")
+    do("SET newer 1")
+    do("FLUSHDB")
+    command = advice("events", "--since", since)[1][0]
+    output = paste(command, code=1)
+    assert do("DBSIZE") == 0
+    after = re.search(r"mistake too, give (--keep-after '.*')", output)[1]
+    paste(re.sub(r"--keep-after '.*?'", after, command))
+    assert do("MGET lost other newer") == [b"1", b"1", None]
+    do("DEL lost other")
+
+
 def the_history_finds_the_mistake_among_later_writes() -> None:
     run(client, (("XADD", "jobs", "*", "n", number) for number in range(50)))
     for line in "XGROUP CREATE jobs g 0", "XTRIM jobs MAXLEN 30", "XADD jobs * n a", "XGROUP DESTROY jobs g":
@@ -70,6 +85,7 @@ def the_password_may_come_from_a_pipe() -> None:
 
 until("there is a backup", lambda: re.search(rb"dstore_backup_last_ms:[1-9]", do("INFO persistence")))
 nothing_is_too_early()
+a_later_flush_stays_unless_it_is_named_as_a_mistake_too()
 the_history_finds_the_mistake_among_later_writes()
 a_wrong_deadline_is_named_and_its_key_comes_back()
 a_swap_is_told_from_a_deletion()

@@ -14,7 +14,7 @@ use dstore_storage::snapshot::Records;
 use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
 use crate::connection::{has_error_code, node_time_ms};
-use crate::error::TimeWasReset;
+use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::first_split::FirstSplit;
 use crate::log_source::{
@@ -185,7 +185,7 @@ impl BackupSession<'_> {
             // Read the node's clock first, so that the log up to `stamp` has every write acknowledged by `now_ms`.
             let now_ms = node_time_ms(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
-            ensure!(Stamp::from_u64(stamp).era() <= log.era, TimeWasReset);
+            ensure!(Stamp::from_u64(stamp).era() <= log.era, StoreError::TimeWasReset);
             log.verify_resume_position(client, "LOG", log.archived_log_end())?;
             if log.stamp >= stamp {
                 // The log looks idle, but so would a log that disaster recovery has truncated. Rule that out.

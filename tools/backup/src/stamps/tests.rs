@@ -384,7 +384,7 @@ impl Archived {
                 assert!(known.is_none_or(|known| known == change.stamp), "a transaction has one timestamp");
             };
             let period = Period { from_ms: 0, to_ms: u64::MAX };
-            self.store.read_key_history(0, &[b'a' + key], period, &mut take).unwrap();
+            self.store.read_key_history(self.backup.cluster_id(), (0, &[b'a' + key]), period, &mut take).unwrap();
         }
         stamps
     }

@@ -24,6 +24,8 @@ const LISTED_EVENTS_MAX: usize = 10_000;
 /// Selects which mass deletions to list from the log archive.
 #[derive(Clone, Debug)]
 pub struct EventFilter {
+    /// The id of the cluster whose archive is searched.
+    pub cluster_id: String,
     /// The period to search.
     pub period: Period,
     /// The database to search; none for all.
@@ -99,7 +101,7 @@ impl Store {
         show: &mut dyn FnMut(u64),
     ) -> anyhow::Result<EventsInPeriod> {
         let (mut search, mut detector) = (EventSearch::default(), BurstDetector::new(filter.keys_min, 0));
-        let searched = walk_archive(self, filter.period, &mut |step| {
+        let searched = walk_archive(self, &filter.cluster_id, filter.period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
                     let ended = std::mem::replace(
@@ -181,8 +183,8 @@ impl EventSearch {
                     if db.is_none_or(is_wanted) && filter.period.contains(stamp.ms()) && !flushed.contains(&db) =>
                 {
                     flushed.push(db);
-                    self.key_counts.apply_until_flush(range, &stamped.entry);
-                    let keys = self.key_counts.load_key_count(store, range, db.or(filter.db))?;
+                    let keys =
+                        self.key_counts.count_flushed_keys(store, (range, &stamped.entry), db, db.or(filter.db))?;
                     self.add_flush(stamp, end, db, keys);
                 }
                 KeyEffect::Removed { .. }

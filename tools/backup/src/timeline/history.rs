@@ -77,14 +77,14 @@ impl Store {
     /// The archive cannot be read, or covers no part of the period.
     pub fn read_key_history(
         &self,
-        db: u8,
-        name: &[u8],
+        cluster_id: &str,
+        (db, name): (u8, &[u8]),
         period: Period,
         take: &mut dyn FnMut(KeyHistoryItem<'_>),
     ) -> anyhow::Result<KeyHistoryExtent> {
         let (data_key, mut effects, mut state) = (key::encode(db, name), KeyEffectDecoder::default(), None);
         let (mut records, mut has_existed) = (KeyRecords::new(data_key.clone()), false);
-        let searched = walk_archive(self, period, &mut |step| {
+        let searched = walk_archive(self, cluster_id, period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
                     effects = KeyEffectDecoder::default();

@@ -1,12 +1,13 @@
 //! [`KeyCounts`] tracks how many keys each range has, because the log entry of a FLUSHDB or FLUSHALL omits the number of removed keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_range::{Entry, LocalDescriptor, SplitMergePhase};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
 
+use super::walk::{ArchiveItem, replay_after_backup};
 use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::store::Store;
@@ -26,7 +27,7 @@ impl KeyCounts {
     }
 
     /// The number of keys of a range in one database, or in all.
-    pub(super) fn load_key_count(&mut self, store: &Store, range: RangeId, db: Option<u8>) -> Result<u64, StoreError> {
+    fn load_key_count(&mut self, store: &Store, range: RangeId, db: Option<u8>) -> Result<u64, StoreError> {
         let counts = self.counts.entry(range).or_default();
         if let Some(stored) = self.unread.remove(&range) {
             let span = local::count_span(range);
@@ -45,10 +46,26 @@ impl KeyCounts {
         Ok(wanted.fold(0, |sum, (_, count)| count.saturating_add(sum)))
     }
 
-    /// Counts the writes that precede the first flush in the next log entry of `range`, since that flush removes them too.
-    pub(super) fn apply_until_flush(&mut self, range: RangeId, entry: &Entry) {
-        let is_flush = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { start, .. } if key::is_users(start));
-        self.apply_ops(range, &entry.ops[..entry.ops.iter().position(is_flush).unwrap_or(0)]);
+    /// The number of keys in `counted`, or in all databases, that a flush removes in the next log entry of `range`. `flushed` is its
+    /// database, or none for FLUSHALL. The number may be too low if the entry has writes before a FLUSHDB.
+    pub(super) fn count_flushed_keys(
+        &mut self,
+        store: &Store,
+        (range, entry): (RangeId, &Entry),
+        flushed: Option<u8>,
+        counted: Option<u8>,
+    ) -> Result<u64, StoreError> {
+        let is_flush = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { start, .. } if key::is_users(start) && flushed.is_none_or(|db| start.get(1) == Some(&db)));
+        let earlier = &entry.ops[..entry.ops.iter().position(is_flush).unwrap_or(0)];
+        // A FLUSHDB resets its database's count in place. So an earlier operation on that count has the value from after the flush.
+        if flushed.is_none() {
+            self.apply_ops(range, earlier);
+        }
+        let is_counted = |key: &[u8]| {
+            key::is_users(key) && key::is_head(key).unwrap_or(false) && counted.is_none_or(|db| key.get(1) == Some(&db))
+        };
+        let written = earlier.iter().filter(|op| matches!(op, WriteOp::Put { key, .. } if is_counted(key))).count();
+        Ok(self.load_key_count(store, range, counted)?.max(written as u64))
     }
 
     fn apply_ops(&mut self, range: RangeId, ops: &[WriteOp]) {
@@ -75,8 +92,34 @@ impl KeyCounts {
             Some(SplitMergePhase::Divided(divided)) => {
                 self.counts.insert(RangeId(divided.child), (0..=u8::MAX).zip(divided.keys).collect());
             }
-            Some(SplitMergePhase::Absorbed(absorbed)) => _ = self.counts.remove(&RangeId(absorbed.range)),
+            Some(SplitMergePhase::Absorbed(absorbed)) => {
+                self.counts.remove(&RangeId(absorbed.range));
+                self.unread.remove(&RangeId(absorbed.range));
+            }
             Some(SplitMergePhase::Dividing(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Sealed(_)) | None => {}
         }
+    }
+}
+
+impl Store {
+    /// Reads the archive after `backup` up to `until_ms`, or to its end or first gap. Returns the time that was reached, and the number of
+    /// keys then.
+    ///
+    /// # Errors
+    ///
+    /// The backup or its archive cannot be read.
+    pub fn count_keys_after_replay(&self, backup: &Manifest, until_ms: u64) -> anyhow::Result<(u64, u64)> {
+        let mut counts = KeyCounts::new(backup);
+        let reached_ms = replay_after_backup(self, backup, until_ms, &mut |item| {
+            if let ArchiveItem::Entry(range, stamped) = item {
+                counts.apply_entry(range, &stamped.entry);
+            }
+            Ok(())
+        })?;
+        let mut keys = 0;
+        for range in BTreeSet::from_iter(counts.unread.keys().chain(counts.counts.keys()).copied()) {
+            keys += counts.load_key_count(self, range, None)?;
+        }
+        Ok((reached_ms.min(until_ms).max(backup.snapshot_time_ms()), keys))
     }
 }

@@ -1,6 +1,7 @@
 //! [`ChangeReader`] reads a growing archive, so that `dstore undo` learns which keys clients have changed since a timestamp.
 //!
-//! A change may be delivered twice. Periods that the archive lacks are reported as gaps.
+//! A change may be delivered twice. Periods that the archive lacks are reported as gaps. All timestamps are delivered in the era of the
+//! reader's start, which may come from the backup of another cluster.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -12,6 +13,7 @@ use dstore_storage::{RangeId, WriteOp};
 
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::walk::Period;
+use crate::era::in_era_of;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
@@ -116,15 +118,17 @@ impl ChangeReader {
         let Some(position) = &mut self.position else { return Ok(()) };
         let (start, changes_start, mut effects) = (self.start, self.changes_start, KeyEffectDecoder::default());
         let mut take = |range, entry: Entry| {
-            if let Some(delivered) = self.delivered.as_mut().filter(|_| entry.last_stamp >= start)
+            let last_stamp = in_era_of(entry.last_stamp, start);
+            if let Some(delivered) = self.delivered.as_mut().filter(|_| last_stamp >= start)
                 && delivered.get(&range).is_none_or(|last| *last < entry.last_stamp)
             {
                 delivered.insert(range, entry.last_stamp);
-                take(TailItem::Entry(entry.last_stamp, &entry.ops))?;
+                take(TailItem::Entry(last_stamp, &entry.ops))?;
             }
             let effects = effects.decode_entry_effects(range, &entry)?;
-            let is_wanted = |(stamp, _): &(Stamp, _)| entry.last_stamp.max(*stamp) >= changes_start;
-            let mut changes = effects.into_iter().filter(is_wanted);
+            let is_wanted = |(stamp, _): &(Stamp, _)| last_stamp.max(*stamp) >= changes_start;
+            let mut changes =
+                effects.into_iter().map(|(stamp, effect)| (in_era_of(stamp, start), effect)).filter(is_wanted);
             changes.try_for_each(|(stamp, effect)| {
                 client_change(effect).map_or(Ok(()), |it| take(TailItem::Change(stamp, it)))
             })

@@ -41,10 +41,11 @@ pub(super) enum ArchiveItem<'a> {
     Gap(Period),
 }
 
-/// Calls `take` with each backup, log entry and archive gap in `period`, and with some items just outside the period. Returns the part of
-/// the period that the backups and their archived logs cover.
+/// Calls `take` with each backup, log entry and archive gap of a cluster in `period`, and with some items just outside the period. Returns
+/// the part of the period that the backups and their archived logs cover.
 pub(super) fn walk_archive(
     store: &Store,
+    cluster_id: &str,
     period: Period,
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Period> {
@@ -52,7 +53,9 @@ pub(super) fn walk_archive(
     let (mut backups, standalone) = (Vec::new(), store.standalone_backup_names()?);
     for name in store.list_backup_names()?.into_iter().filter(|name| !standalone.contains(name)) {
         let backup = store.read_manifest(&name)?;
-        backups.push((backup.snapshot_time_ms(), backup.earlier_archive_end_ms(), name));
+        if backup.cluster_id() == cluster_id {
+            backups.push((backup.snapshot_time_ms(), backup.earlier_archive_end_ms(), name));
+        }
     }
     backups.sort();
     let first = backups.partition_point(|(state_ms, ..)| *state_ms <= period.from_ms).saturating_sub(1);
@@ -83,7 +86,7 @@ pub(super) fn walk_archive(
 
 /// Calls `take` with the archived log entries that follow `backup`, up to `until_ms` or the first gap in the archive. Returns the time up
 /// to which no entry is missing.
-fn replay_after_backup(
+pub(super) fn replay_after_backup(
     store: &Store,
     backup: &Manifest,
     until_ms: u64,

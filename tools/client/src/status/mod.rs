@@ -78,9 +78,9 @@ pub struct ClusterStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthVerdict {
-    /// Every node replies, agrees on the leader, and has little replication lag.
+    /// Every node replies, agrees on the leader, and has little replication lag. The backups to `backup_to` work.
     Healthy,
-    /// A majority works: the cluster is available, but one more failure may stop it.
+    /// A majority works: the cluster is available, but one more failure may stop it, or cannot be undone.
     Degraded,
     /// A majority is running but cannot be queried, so the cluster may be available.
     Unknown,
@@ -164,11 +164,24 @@ impl ClusterStatus {
         self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
     }
 
+    /// Lowers a healthy verdict if there is a `problem`.
+    fn degrade_if(&mut self, problem: Option<String>) {
+        if let Some(problem) = problem.filter(|_| self.verdict == HealthVerdict::Healthy) {
+            self.verdict = HealthVerdict::Degraded;
+            self.summary = format!("degraded: {problem}; the cluster serves");
+        }
+    }
+
+    fn backup_problem(&self) -> Option<String> {
+        self.backups.as_ref()?.problem()
+    }
+
     /// The names of all current problems, under which [`ProblemDebouncer`] tracks their age.
     pub fn problems(&self) -> Vec<String> {
         self.quorum_loss_problems()
             .chain(self.under_replication_problems())
             .chain(self.nodes.iter().filter_map(NodeStatus::problem))
+            .chain(self.backup_problem())
             .collect()
     }
 
@@ -191,7 +204,10 @@ impl ClusterStatus {
             HealthVerdict::NoQuorum => self.quorum_loss_problems().any(|outage| lasting.is_persistent(&outage)),
             HealthVerdict::Degraded | HealthVerdict::Unknown => {
                 self.nodes.iter().any(|node| node.problem().is_some() && node.is_state_stable(lasting))
-                    || self.under_replication_problems().any(|shortage| lasting.is_persistent(&shortage))
+                    || self
+                        .under_replication_problems()
+                        .chain(self.backup_problem())
+                        .any(|it| lasting.is_persistent(&it))
             }
         }
     }
@@ -221,6 +237,8 @@ impl ClusterStatus {
             let may_pass = status.verdict == HealthVerdict::NoQuorum
                 || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
             if !may_pass || status.is_verdict_stable(&lasting) || begun.elapsed() >= STABLE_STATUS_TIMEOUT {
+                status
+                    .degrade_if(status.in_other_clusters.first().map(|at| format!("another cluster answers at {at}")));
                 return Ok(status);
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -272,21 +290,6 @@ impl ClusterStatus {
         if 2 * voters().filter(|node| node.info.is_some()).count() <= voters().count() {
             self.down.insert(SYSTEM_RANGE.0);
         }
-    }
-
-    /// Formats the list of ranges without a quorum, with advice on recovery. Empty if all ranges have a quorum.
-    fn outage_text(&self) -> String {
-        if self.down.is_empty() {
-            return String::new();
-        }
-        let name = |range: &u64| match *range {
-            id if id == SYSTEM_RANGE.0 => format!("{id} (the lists of nodes and ranges)"),
-            id if id == METADATA_RANGE.0 => format!("{id} (users, scripts and settings)"),
-            id => id.to_string(),
-        };
-        let ranges = Vec::from_iter(self.down.iter().map(name)).join(", ");
-        let advice = self.recovery.as_ref().map(RecoveryAdvice::format_report).unwrap_or_default();
-        format!("\nranges without a quorum: {ranges}\n{advice}")
     }
 
     /// Warns that the given addresses belong to several clusters. Empty if they do not.
@@ -423,12 +426,8 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     status.upgrade =
         UpgradeProgress::from_replies(&Vec::from_iter(asked.iter().filter(|asked| view.should_list_node(asked))));
     status.placement = overview.map(PlacementSummary::from_overview);
-    if let Some(shortage) = status.placement.as_ref().and_then(PlacementSummary::under_replication_warning)
-        && status.verdict == HealthVerdict::Healthy
-    {
-        (status.verdict, status.summary) =
-            (HealthVerdict::Degraded, format!("degraded: {shortage}; the cluster serves"));
-    }
+    status.degrade_if(status.placement.as_ref().and_then(PlacementSummary::under_replication_warning));
+    status.degrade_if(status.backup_problem());
     status
 }
 

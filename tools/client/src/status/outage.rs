@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use dstore_config::shell;
-use dstore_node::{SYSTEM_RANGE, USER_RANGE};
+use dstore_node::{METADATA_RANGE, SYSTEM_RANGE, USER_RANGE};
 use dstore_storage::date::time;
 use serde::Serialize;
 
@@ -32,6 +32,23 @@ pub struct RecoveryAdvice {
     pub command: String,
     /// The address of the node on whose machine the command finds the secret's file. None if no node has named its file.
     pub run_at: Option<String>,
+}
+
+impl ClusterStatus {
+    /// Formats the list of ranges without a quorum, with advice on recovery. Empty if all ranges have a quorum.
+    pub(super) fn outage_text(&self) -> String {
+        if self.down.is_empty() {
+            return String::new();
+        }
+        let name = |range: &u64| match *range {
+            id if id == SYSTEM_RANGE.0 => format!("{id} (the lists of nodes and ranges)"),
+            id if id == METADATA_RANGE.0 => format!("{id} (users, scripts and settings)"),
+            id => id.to_string(),
+        };
+        let ranges = Vec::from_iter(self.down.iter().map(name)).join(", ");
+        let advice = self.recovery.as_ref().map(RecoveryAdvice::format_report).unwrap_or_default();
+        format!("\nranges without a quorum: {ranges}\n{advice}")
+    }
 }
 
 impl RecoveryAdvice {

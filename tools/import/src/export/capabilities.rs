@@ -134,6 +134,11 @@ impl TargetCapabilities {
         self.has_stream_extras
     }
 
+    /// Records that a stream has lost the ids of idempotent XADDs, or the marks of XNACK.
+    pub(super) fn record_downgraded_stream(&self) {
+        self.has_downgraded_streams.set(true);
+    }
+
     pub(super) fn has_downgraded_streams(&self) -> bool {
         self.has_downgraded_streams.get()
     }
@@ -173,7 +178,7 @@ impl TargetCapabilities {
         }
         if payload.first() == Some(&RDB_TYPE_STREAM_WITH_EXTRAS) && !self.has_stream_extras {
             payload = without_stream_extras(&payload)?.into();
-            self.has_downgraded_streams.set(true);
+            self.record_downgraded_stream();
         }
         if !self.has_types_of_redis_7_2 {
             payload = downgrade_for_redis_7_0(&payload)?.map_or(payload, Bytes::from);

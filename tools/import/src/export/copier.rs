@@ -264,7 +264,11 @@ impl KeyCopier {
                         emit_payload(&mut file.take(span.end - span.start), temporary, directory, sink)
                     }
                     None => {
-                        PageReader::new(cluster, key).copy_value(CopyDestination { key: temporary, directory, sink })
+                        let to = CopyDestination { key: temporary, directory, sink };
+                        if PageReader::new(cluster, key).copy_value(to)?.has_idempotent_ids {
+                            capabilities.record_downgraded_stream();
+                        }
+                        Ok(())
                     }
                 }
             };

@@ -17,7 +17,6 @@ use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
 use crate::connection::{Connection, info_field};
 use crate::preflight::{cluster_time_ms, source_time_ms};
-use crate::progress::MissingUsers;
 use crate::target::{FIRST_CONNECT_TIMEOUT, Target};
 
 /// How far the target's clock may be ahead of the cluster's. Keys expire early by that time.
@@ -64,7 +63,7 @@ pub(super) fn check_and_warn(
         check_no_newer_series(cluster)?;
     }
     let mut lines = describe_missing_features(cluster, capabilities)?;
-    lines.extend(find_missing_users(cluster, target)?.map(|users| users.message));
+    lines.extend(find_missing_users(cluster, target)?);
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
         if let Some((ours, _)) =
             cluster.config_get(name)?.zip(target.config_get(name)?).filter(|(one, other)| one != other)
@@ -165,22 +164,18 @@ fn describe_missing_features(
     Ok(lines)
 }
 
-/// The users that the operator must create in the target, if there may be any.
-pub(super) fn find_missing_users(
-    cluster: &mut Connection,
-    target: &mut Connection,
-) -> anyhow::Result<Option<MissingUsers>> {
+/// A message about the users that the operator must create in the target, if there may be any.
+pub(super) fn find_missing_users(cluster: &mut Connection, target: &mut Connection) -> anyhow::Result<Option<String>> {
     let users =
         |side: &mut Connection| side.call_if_supported(&["ACL", "USERS"])?.as_ref().map(parse_strings).transpose();
     let Some(mut missing) = users(cluster)? else {
-        let message = "not copied: any ACL users of the cluster, which refuses to list them".to_owned();
-        return Ok(Some(MissingUsers { message, is_certain: false }));
+        return Ok(Some("not copied: any ACL users of the cluster, which refuses ACL USERS".to_owned()));
     };
     let theirs = users(target)?.unwrap_or_default();
     missing.retain(|name| name != "default" && !theirs.contains(name));
     let names = Vec::from_iter(missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name))).join(", ");
     let message = format!("not copied: {} ACL users ({names}). Create them in the target from ACL LIST", missing.len());
-    Ok((!missing.is_empty()).then_some(MissingUsers { message, is_certain: true }))
+    Ok((!missing.is_empty()).then_some(message))
 }
 
 fn memory_warning(target: &mut Connection) -> anyhow::Result<Option<String>> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::connection::Messenger;
-use crate::progress::{CappedListing, MissingUsers};
+use crate::progress::CappedListing;
 
 /// The person or program that runs a live export.
 pub trait ExportOperator {
@@ -80,8 +80,8 @@ pub struct LiveExportSummary {
     pub exact_at_ms: Option<u64>,
     /// What the cluster has changed during the last comparison. The target lacks these writes.
     pub written_meanwhile: CappedListing,
-    /// The users that the target lacks. An export never copies users.
-    pub missing_users: Option<MissingUsers>,
+    /// A message about the users that the target lacks, or may lack. An export never copies users.
+    pub missing_users: Option<String>,
     /// Whether a stream has lost the ids of idempotent XADDs, or the marks of XNACK.
     pub has_downgraded_streams: bool,
     /// Whether the cluster has refused to disconnect its clients, so that it executes their waiting writes when the pause ends.

@@ -50,35 +50,36 @@ impl ListKeyHistory {
         let name = &self.choose_name(&store, period)?[..];
         let (mut changes, mut last, mut gaps) = (0, None, Vec::new());
         let (mut comparer, mut losses) = (ValueComparer::new(self.db, name), LossFinder::default());
-        let extent = store.read_key_history(self.db, name, period, &mut |item| match item {
-            KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
-            KeyHistoryItem::Gap(gap) => {
-                line.print_message(&describe_gap(gap));
-                gaps.push(gap);
-            }
-            KeyHistoryItem::Backup(ms, state) => {
-                let state = state.map(|state| describe_value(&state) + &describe_expiry_changes(None, &state));
-                line.print_message(&format!(
-                    "{}  in the backup: {}",
-                    time(ms),
-                    state.as_deref().unwrap_or("no such key")
-                ));
-            }
-            KeyHistoryItem::Change(change, records) => {
-                let at = time(change.stamp.ms());
-                let before = TimestampCutoff::before(expiry_stamp(&change).unwrap_or(change.stamp));
-                losses.add_change(self.db, name, &change, records);
-                let details = comparer.describe(&change, records);
-                let (what, details) =
-                    (describe_change(&change), details.iter().map(|detail| format!("\n    {detail}")));
-                line.print_message(&format!(
-                    "{at}  {what}  (before it: --to '{before}'){}",
-                    String::from_iter(details)
-                ));
-                changes += 1;
-                last = Some(change);
-            }
-        })?;
+        let extent =
+            store.read_key_history(&self.archive.cluster_id, (self.db, name), period, &mut |item| match item {
+                KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
+                KeyHistoryItem::Gap(gap) => {
+                    line.print_message(&describe_gap(gap));
+                    gaps.push(gap);
+                }
+                KeyHistoryItem::Backup(ms, state) => {
+                    let state = state.map(|state| describe_value(&state) + &describe_expiry_changes(None, &state));
+                    line.print_message(&format!(
+                        "{}  in the backup: {}",
+                        time(ms),
+                        state.as_deref().unwrap_or("no such key")
+                    ));
+                }
+                KeyHistoryItem::Change(change, records) => {
+                    let at = time(change.stamp.ms());
+                    let before = TimestampCutoff::before(expiry_stamp(&change).unwrap_or(change.stamp));
+                    losses.add_change(self.db, name, &change, records);
+                    let details = comparer.describe(&change, records);
+                    let (what, details) =
+                        (describe_change(&change), details.iter().map(|detail| format!("\n    {detail}")));
+                    line.print_message(&format!(
+                        "{at}  {what}  (before it: --to '{before}'){}",
+                        String::from_iter(details)
+                    ));
+                    changes += 1;
+                    last = Some(change);
+                }
+            })?;
         drop(line);
         say(&format!(
             "{}; {} changes in database {}\n",
@@ -103,7 +104,13 @@ impl ListKeyHistory {
     fn choose_name(&self, store: &Store, period: Period) -> anyhow::Result<Vec<u8>> {
         let given = self.names.key().as_bytes();
         Ok(match name::unquote(given).filter(|unquoted| unquoted != given) {
-            Some(unquoted) if !store.read_key_history(self.db, given, period, &mut |_| ())?.has_existed => unquoted,
+            Some(unquoted)
+                if !store
+                    .read_key_history(&self.archive.cluster_id, (self.db, given), period, &mut |_| ())?
+                    .has_existed =>
+            {
+                unquoted
+            }
             _ => given.to_vec(),
         })
     }

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dstore_backup::{DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, Period, Store, StoreLocation};
 use dstore_client::outcome::Outcome;
@@ -16,8 +16,9 @@ use dstore_storage::layout::Stamp;
 use indicatif::HumanCount;
 
 use crate::archive_access::ArchiveAccess;
-use crate::archive_losses::ArchiveLosses;
+use crate::archive_losses::{ArchiveEnd, ArchiveLosses};
 use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time};
+use crate::cluster_choice::ClusterChoice;
 use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
@@ -55,6 +56,12 @@ pub(super) struct ArchiveSelection {
     /// The time up to which the requested period may have writes. It is set when the archive is opened.
     #[arg(skip)]
     needed_ms: u64,
+    /// The cluster whose archive is searched. It is set when the archive is opened.
+    #[arg(skip)]
+    pub(super) cluster_id: String,
+    /// Whether a reset of that cluster's time has ended the archive. It is set when the archive is opened.
+    #[arg(skip)]
+    has_ended_at_reset: bool,
 }
 
 // The arguments `[PLACE] KEY`. If clap knew that the first is optional, it would take it for the key when a flag follows it.
@@ -116,17 +123,25 @@ impl ArchiveSelection {
         };
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
         let store = self.access.open(place)?;
-        self.undo_command = self.access.undo_command(&store);
         let now_ms = local_time_ms();
+        let running =
+            (place.is_none() || self.access.has_address()).then(|| self.access.fetch_running_cluster()).flatten();
+        let mut clusters = ClusterChoice::read(&store, |_, _| true)?;
+        let chosen = clusters.take(&store, self.access.cluster.as_deref(), running.as_ref().map(|it| &*it.id))?;
+        let (_, backup) = chosen.context("there are no backups yet, or none can be read")?;
+        backup.cluster_id().clone_into(&mut self.cluster_id);
+        for other in clusters.ids().filter(|_| self.access.cluster.is_none()) {
+            say(&format!("the place also has backups of another cluster, which --cluster {other} searches\n"));
+        }
+        self.undo_command = self.access.undo_command(&store, &self.cluster_id);
         self.needed_ms = now_ms.min(period.to_ms);
-        let Some(name) = store.list_backup_names()?.pop() else { return Ok((store, period)) };
-        let backup = store.read_manifest(&name)?;
-        if place.is_none() || self.access.has_address() {
+        if let Some(stamp) = running.filter(|it| it.id == self.cluster_id).and_then(|it| it.last_stamp) {
             // Without this answer, only the archive's next heartbeat shows that the cluster is idle.
-            self.needed_ms = self.access.fetch_last_write_ms(backup.cluster_id()).unwrap_or(now_ms).min(period.to_ms);
+            self.needed_ms = stamp.ms().min(period.to_ms);
+            self.has_ended_at_reset = store.has_ended_at_reset(&self.cluster_id, stamp)?;
         }
         let awaited_ms = self.needed_ms.max(period.from_ms);
-        if !self.losses.allow_unarchived && awaited_ms <= now_ms + STALE_ARCHIVE_MS {
+        if !self.losses.allow_unarchived && !self.has_ended_at_reset && awaited_ms <= now_ms + STALE_ARCHIVE_MS {
             // A backup that is later than the end of the archive would be listed as a gap.
             wait_for_time(&store, &backup, awaited_ms.max(backup.snapshot_time_ms().min(period.to_ms)), now_ms)?;
         }
@@ -135,7 +150,8 @@ impl ArchiveSelection {
 
     /// The outcome of a search that has covered `searched`, apart from `gaps`.
     pub(super) fn judge_search(&self, searched: Period, gaps: &[Period]) -> Outcome {
-        self.losses.judge("writes", gaps, searched.to_ms, self.needed_ms)
+        let end = if self.has_ended_at_reset { ArchiveEnd::Reset } else { ArchiveEnd::At(searched.to_ms) };
+        self.losses.judge("writes", gaps, end, self.needed_ms)
     }
 
     /// The `dstore undo` command line that reverts a mistake from its first timestamp to its last, and keeps what was written or
@@ -158,7 +174,8 @@ impl ListEvents {
     pub(super) fn run(mut self) -> anyhow::Result<Outcome> {
         let ((store, period), mut line) = (self.archive.open(self.place.as_ref())?, ProgressLine::new());
         let pattern = self.pattern.map(OsString::into_vec);
-        let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
+        let cluster_id = self.archive.cluster_id.clone();
+        let filter = EventFilter { cluster_id, period, db: self.db, pattern, keys_min: self.min_keys as usize };
         let events = store.find_timeline_events(&filter, &mut |ms| show_archive_read_progress(&mut line, ms))?;
         drop(line);
         let gaps = events.listed.iter().filter_map(|event| if let Event::Gap(gap) = event { Some(*gap) } else { None });

@@ -83,7 +83,7 @@ pub(super) struct LiveExportArgs {
     #[arg(long, value_name = "FILE", requires = "target_tls_cert_file")]
     target_tls_key_file: Option<PathBuf>,
 
-    /// Accept that the target lacks ACL users of the cluster
+    /// Accept that the target lacks ACL users of the cluster, or that the cluster refuses to list them
     #[arg(long)]
     skip_users: bool,
 
@@ -130,8 +130,12 @@ impl LiveExportArgs {
         let summary = export(&options, log, &mut Terminal::new(self.follow)?)?;
         let mut outcome = print_summary(&summary, self.follow);
         outcome.include(streams.judge(summary.has_downgraded_streams));
-        if summary.missing_users.is_some_and(|users| users.is_certain) {
-            outcome.lacks_unless_accepted("the target lacks ACL users of the cluster", "--skip-users", self.skip_users);
+        if summary.missing_users.is_some() {
+            outcome.lacks_unless_accepted(
+                "ACL users of the cluster are not copied, as named above",
+                "--skip-users",
+                self.skip_users,
+            );
         }
         if summary.keeps_waiting_writes {
             outcome.lacks(
@@ -283,7 +287,7 @@ fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> Outcome {
     if let Some(time_ms) = equal_at_ms {
         say(&format!("every key was compared: both sides were equal at {} UTC\n", time(time_ms)));
     }
-    missing_users.iter().for_each(|users| say(&format!("{}\n", users.message)));
+    missing_users.iter().for_each(|message| say(&format!("{message}\n")));
     say(match (has_switched, equal_at_ms) {
         (true, Some(_)) => {
             "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"

@@ -83,7 +83,7 @@ pub struct Export {
 
 #[derive(Args, Clone, Copy)]
 struct StreamExtrasArg {
-    /// Accept that streams lose the ids of idempotent XADDs and the marks of XNACK, unless they go to Redis 8.8 or DSTORE
+    /// Accept that streams lose the ids of idempotent XADDs and the marks of XNACK, which need Redis 8.8 or DSTORE. A live export also loses these ids of a stream that exceeds a reply
     #[arg(long)]
     skip_stream_extras: bool,
 }

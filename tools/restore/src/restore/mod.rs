@@ -43,7 +43,7 @@ pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;
 use self::part::NodeRestorePart;
-pub(crate) use self::selection::BackupSelection;
+pub(crate) use self::selection::{BackupSelection, name_prefix};
 use crate::debug::recover::write_batch_with_retries;
 use crate::key_file::{KeyFileArg, place_arguments};
 use crate::progress::ProgressLine;
@@ -414,20 +414,27 @@ pub(crate) fn newest_backup_at_or_before(
     bail!("there is no backup in {} from before {} UTC", store.location(), time(until_ms))
 }
 
-/// The name and manifest of the newest backup whose name starts with `beginning`.
+/// The name and manifest of the newest backup whose name starts with `beginning`, and that satisfies `fits`.
 ///
 /// # Errors
 ///
 /// No backup matches, or its manifest is damaged.
-pub(crate) fn backup_by_name_prefix(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
-    let (beginning, shown) = (selection::name_prefix(beginning), store.location());
-    let name = store.list_backup_names()?.into_iter().rfind(|name| name.starts_with(&beginning));
-    let name = name.with_context(|| match &beginning[..] {
-        "" => format!("there is no backup in {shown}"),
-        _ => format!("there is no backup {beginning} in {shown}"),
-    })?;
-    let manifest = store.read_manifest(&name)?;
-    Ok((name, manifest))
+pub(crate) fn backup_by_name_prefix(
+    store: &Store,
+    beginning: &str,
+    fits: impl Fn(&Manifest) -> bool,
+) -> anyhow::Result<(String, Manifest)> {
+    let (beginning, shown) = (name_prefix(beginning), store.location());
+    for name in store.list_backup_names()?.into_iter().rev().filter(|name| name.starts_with(&beginning)) {
+        let manifest = store.read_manifest(&name)?;
+        if fits(&manifest) {
+            return Ok((name, manifest));
+        }
+    }
+    match &beginning[..] {
+        "" => bail!("there is no backup in {shown}"),
+        _ => bail!("there is no backup {beginning} in {shown}"),
+    }
 }
 
 /// Checks that the log archive reaches `until_ms`, so that a restore fails before it writes anything. `resumes_ms` is the time of the next

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use dstore_backup::Manifest;
+use dstore_backup::{Manifest, in_era_of};
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use jiff::fmt::strtime::BrokenDownTime;
@@ -35,11 +35,7 @@ impl TimestampCutoff {
 
     /// The same time in the era of a backup's timestamps. A time in text names no era.
     pub(crate) fn in_era_of(self, backup: &Manifest) -> TimestampCutoff {
-        let last = Stamp::from_u64(backup.last_stamp());
-        if last.era() == self.end.era() {
-            return self;
-        }
-        TimestampCutoff::before(Stamp::from_u64(last.with_ms(self.end.ms()).as_u64() + self.end.counter()))
+        TimestampCutoff::before(in_era_of(self.end, Stamp::from_u64(backup.last_stamp())))
     }
 
     /// The last millisecond that lies at least partly before the cutoff, counted from the Unix epoch.

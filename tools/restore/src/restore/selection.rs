@@ -10,9 +10,9 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use dstore_backup::{AccessMode, Manifest, Store, StoreError, StoreLocation};
 use dstore_storage::date::time;
-use indicatif::HumanCount;
 
 use super::{RestorePlan, backup_by_name_prefix, moment, newest_backup_at_or_before, partial};
+use crate::cluster_choice::{ask_for_choice, describe_choice};
 
 const ALLOW_GAP: &str = "--allow-gap";
 const ALLOW_TORN: &str = "--i-know-that-transactions-are-torn";
@@ -82,22 +82,24 @@ impl BackupSelection {
                 Err(error) => return Err(error.into()),
             }
         }
-        let describe = |(id, (name, backup)): (&String, &(String, Manifest))| {
-            format!("--cluster {id} (its last backup {name} has {} keys)", HumanCount(backup.key_count()))
-        };
-        let mut choices = Vec::from_iter(newest.iter().map(describe));
+        let mut unreadable = Vec::new();
         if has_unreadable && self.cluster.is_none() {
-            let others = store.archived_cluster_ids()?.into_iter().filter(|id| !newest.contains_key(id));
-            choices.extend(others.map(|id| format!("--cluster {id} (none of its backups can be read)")));
+            unreadable.extend(store.archived_cluster_ids()?.into_iter().filter(|id| !newest.contains_key(id)));
+        }
+        if newest.len() + unreadable.len() > 1 {
+            let until_ms =
+                |backup: &Manifest| self.at.as_ref().map_or(self.to.unwrap_or(u64::MAX), |_| backup.snapshot_time_ms());
+            let readable = newest.values().map(|(_, backup)| describe_choice(store, backup, until_ms(backup)));
+            let unreadable = unreadable.iter().map(|id| format!("--cluster {id} (none of its backups can be read)"));
+            return Err(ask_for_choice(store, &Vec::from_iter(readable.chain(unreadable))));
         }
         let place = store.location();
-        ensure!(choices.len() <= 1, "{place} has backups of several clusters. Choose {}", choices.join(", or "));
         match (newest.into_values().next(), &self.cluster, self.to) {
             (None, Some(id), _) => bail!("there is no such backup of cluster {id} in {place}"),
             // This also checks that the time is archived.
             (_, _, Some(until_ms)) => newest_backup_at_or_before(store, until_ms, is_named),
             (Some(found), _, None) => Ok(found),
-            (None, None, None) => backup_by_name_prefix(store, at),
+            (None, None, None) => backup_by_name_prefix(store, at, is_named),
         }
     }
 
@@ -144,6 +146,6 @@ impl BackupSelection {
 }
 
 /// Converts the separators of a date and time to those of backup names.
-pub(super) fn name_prefix(text: &str) -> String {
+pub(crate) fn name_prefix(text: &str) -> String {
     text.replace(' ', "T").replace(':', "-")
 }

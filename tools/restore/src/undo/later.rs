@@ -2,21 +2,23 @@
 //! detects most such changes by a key's higher version. Deletions and consumer group updates raise no version, so the watcher looks for
 //! them in the archived Raft log.
 
+use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use dstore_backup::{ChangeReader, Store, TailItem};
+use dstore_backup::{ChangeReader, ClientChange, Store, TailItem};
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_import::undo::UndoSource as _;
 use dstore_storage::date::time;
+use dstore_storage::layout::{Stamp, key};
 
 use super::old_state::KeyspaceAtCutoff;
 use super::removals::RemovalTracker;
-use crate::archive_losses::ArchiveLosses;
+use crate::archive_losses::{ArchiveEnd, ArchiveLosses};
 use crate::archive_wait::wait_for_archive_end;
 use crate::restore::TimestampCutoff;
 
@@ -39,7 +41,13 @@ pub(super) struct ArchiveWatcher<'a> {
     pub(super) has_end_of_mistake: bool,
     /// The time of the cluster's last write before the undo began.
     pub(super) written_ms: u64,
+    /// Whether the cluster's time was reset after its last backup in `store`, which has ended the archive there.
+    pub(super) has_ended_at_reset: bool,
     pub(super) losses: ArchiveLosses,
+    /// The databases that the undo has old keys for.
+    pub(super) databases: BTreeSet<u8>,
+    /// The timestamp of the last flush of one of `databases` after `keep_after`.
+    pub(super) last_flush: Option<Stamp>,
 }
 
 impl ArchiveWatcher<'_> {
@@ -47,7 +55,15 @@ impl ArchiveWatcher<'_> {
         self.tails.iter_mut().try_for_each(|tail| {
             tail.read_new_changes(self.store, &mut |item| match (item, &mut self.removals) {
                 (TailItem::Change(stamp, change), _) if stamp >= self.keep_after.end => {
-                    self.state.record_change_to_preserve(stamp, change)
+                    if let ClientChange::Flushed(span) = &change
+                        && key::databases_in(span.start, span.end)
+                            .into_iter()
+                            .flatten()
+                            .any(|db| self.databases.contains(&db))
+                    {
+                        self.last_flush = self.last_flush.max(Some(stamp));
+                    }
+                    self.state.record_change_to_preserve(change)
                 }
                 (TailItem::Change(stamp, change), _) => self.state.record_change_in_mistake(stamp, change),
                 (TailItem::Entry(stamp, ops), Some(removals)) if stamp >= self.state.moment.end => {
@@ -68,12 +84,17 @@ impl ArchiveWatcher<'_> {
     fn judge_archive(&self) -> Outcome {
         let gaps = self.tails.iter().flat_map(|tail| &tail.gaps).copied();
         let gaps = gaps.filter(|gap| self.removals.is_some() || gap.to_ms >= self.keep_after.physical_ms());
-        self.losses.judge("deletions", &Vec::from_iter(gaps), self.tails[0].end_ms, self.needed_ms())
+        let end = if self.has_ended_at_reset && self.needed_ms() > 0 {
+            ArchiveEnd::Reset
+        } else {
+            ArchiveEnd::At(self.tails[0].end_ms)
+        };
+        self.losses.judge("deletions", &Vec::from_iter(gaps), end, self.needed_ms())
     }
 
     /// Reads the archive, and waits for the deletions that the undo must keep. Fails if some stay unknown, unless `is_dry`.
     pub(super) fn catch_up(&mut self, is_stopped: &AtomicBool, is_dry: bool) -> anyhow::Result<()> {
-        let awaited_ms = if self.losses.allow_unarchived { 0 } else { self.needed_ms() };
+        let awaited_ms = if self.losses.allow_unarchived || self.has_ended_at_reset { 0 } else { self.needed_ms() };
         wait_for_archive_end(self.store, awaited_ms, self.state.now_ms(), || {
             ensure!(!is_stopped.load(Ordering::Relaxed), "interrupted");
             self.poll_archive().map(|()| self.tails[0].end_ms)
@@ -120,6 +141,13 @@ impl ArchiveWatcher<'_> {
         outcome.include(self.judge_archive());
         let end_ms = self.tails.iter().map(|tail| tail.end_ms).max().unwrap_or(0);
         say(&format!("Newer deletions are known from the archive, which was read until {} UTC.\n", time(end_ms)));
+        if let Some(flush) = self.last_flush {
+            let after = TimestampCutoff::before(Stamp::from_u64(flush.as_u64() + 1));
+            say(&format!(
+                "The flush at {} UTC is kept, so the keys of its databases stay away. If it was a mistake too, give --keep-after '{after}'.\n",
+                time(flush.ms())
+            ));
+        }
         result
     }
 }

@@ -16,8 +16,6 @@ pub(super) enum Mark {
     WrittenInMistake,
     /// The key or definition was deleted in that time.
     DeletedInMistake,
-    /// The key or definition was written, and not deleted again before `--keep-after`.
-    Present,
     /// The key's old value was deleted or replaced as a whole.
     Replaced,
     /// An application has removed the element whose id follows. Without an id: it has removed some element.

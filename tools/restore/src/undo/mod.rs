@@ -62,8 +62,9 @@ use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
 use crate::archive_losses::ArchiveLosses;
 use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
+use crate::cluster_choice::ClusterChoice;
 use crate::definition_name::DefinitionName;
-use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
+use crate::restore::{TimestampCutoff, backup_by_name_prefix, name_prefix, newest_backup_at_or_before, partial};
 
 /// The flag that accepts keys and definitions which are not set back.
 const SKIP_CHANGED: &str = "--skip-changed";
@@ -287,24 +288,40 @@ impl Undo {
         origin: &'a UndoBackupAndCutoff,
         cluster: &str,
         state: &'a KeyspaceAtCutoff,
-        keep_after: TimestampCutoff,
+        mut keep_after: TimestampCutoff,
     ) -> anyhow::Result<ArchiveWatcher<'a>> {
+        let (store, has_end_of_mistake) = (&origin.store, self.keep_after.is_some());
+        let running = self.access.fetch_running_cluster().filter(|running| running.id == cluster);
+        let last_stamp = running.and_then(|running| running.last_stamp);
+        let has_ended_at_reset = last_stamp.map_or(Ok(false), |stamp| store.has_ended_at_reset(cluster, stamp))?;
+        if has_ended_at_reset && !has_end_of_mistake {
+            // The whole archive precedes the undo, although its last writes have a date in the future.
+            keep_after = TimestampCutoff::before(keep_after.end.with_ms(Stamp::MS_MAX));
+        }
         let mut removals = self.merge.map(|_| RemovalTracker::new(state, keep_after.end));
         let (mistake, margin_ms) =
             (origin.moment.end, if origin.backup.uses_restore_points() { CLOCK_MARGIN_MS } else { 0 });
         let first_ms = mistake.ms().saturating_sub(margin_ms).max(origin.backup.snapshot_time_ms() + 1);
         let before_mistake = if margin_ms == 0 { mistake } else { mistake.with_ms(first_ms).min(mistake) };
-        let has_end_of_mistake = self.keep_after.is_some();
         let own = ChangeReader::new(cluster, if has_end_of_mistake { before_mistake } else { keep_after.end });
         let mut tails = vec![if removals.is_some() { own.with_entries_from(origin.moment.end) } else { own }];
         if origin.backup.cluster_id() != cluster {
             tails.push(ChangeReader::new(origin.backup.cluster_id(), keep_after.end));
             removals.as_mut().map_or(Ok(()), RemovalTracker::forget_records)?;
         }
-        let asked_ms = (has_end_of_mistake || removals.is_some()).then(|| self.access.fetch_last_write_ms(cluster));
-        let written_ms = asked_ms.flatten().unwrap_or(u64::MAX).min(state.now_ms());
-        let (store, losses) = (&origin.store, self.losses);
-        Ok(ArchiveWatcher { store, state, tails, removals, keep_after, has_end_of_mistake, written_ms, losses })
+        Ok(ArchiveWatcher {
+            store,
+            state,
+            tails,
+            removals,
+            keep_after,
+            has_end_of_mistake,
+            written_ms: last_stamp.map_or(u64::MAX, Stamp::ms).min(state.now_ms()),
+            has_ended_at_reset,
+            losses: self.losses,
+            databases: BTreeSet::new(),
+            last_flush: None,
+        })
     }
 
     /// Returns the time after which the undo must keep all client writes: `--keep-after`, or else the time when this undo was first
@@ -322,16 +339,22 @@ impl Undo {
     }
 
     fn choose_backup_and_cutoff(&self, store: Store, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
+        let prefix = name_prefix(self.at.as_deref().unwrap_or_default());
+        let is_earlier = |backup: &Manifest| {
+            self.to.is_none_or(|to| {
+                backup.snapshot_time_ms() <= to.physical_ms() && backup.precedes(to.in_era_of(backup).end)
+            })
+        };
+        let mut clusters = ClusterChoice::read(&store, |name, backup| name.starts_with(&prefix) && is_earlier(backup))?;
+        let chosen = clusters.take(&store, self.access.cluster.as_deref(), Some(cluster))?;
+        let is_chosen =
+            |backup: &Manifest| chosen.as_ref().is_none_or(|(_, it)| it.cluster_id() == backup.cluster_id());
+        // Both fail if a newer manifest is unreadable, which the choice passes over.
         let (name, backup) = match self.to {
             Some(moment) => {
-                let is_earlier = |backup: &Manifest| backup.precedes(moment.in_era_of(backup).end);
-                // Several clusters may share the backup store, so prefer a backup of this cluster.
-                newest_backup_at_or_before(&store, moment.physical_ms(), |backup| {
-                    is_earlier(backup) && backup.cluster_id() == cluster
-                })
-                .or_else(|_| newest_backup_at_or_before(&store, moment.physical_ms(), is_earlier))?
+                newest_backup_at_or_before(&store, moment.physical_ms(), |it| is_chosen(it) && is_earlier(it))?
             }
-            None => backup_by_name_prefix(&store, self.at.as_deref().unwrap_or_default())?,
+            None => backup_by_name_prefix(&store, &prefix, is_chosen)?,
         };
         ensure!(
             self.other_cluster || backup.cluster_id() == cluster,
@@ -427,6 +450,7 @@ impl Undo {
         let (counts, has_mergeable) = Undo::count_old_keys(state, scope)?;
         later.removals = later.removals.filter(|_| has_mergeable);
         let (used, old_keys) = (BTreeSet::from_iter(counts.keys().copied()), counts.values().sum());
+        later.databases.clone_from(&used);
         let (relocation, mut outcome) = (self.choose_relocation(&used)?, Outcome::complete());
         for db in used.iter().copied().filter(|_| !only_copies).chain(relocation.map(|it| it.into_db)) {
             self.check_eviction(target, db, &mut outcome)?;
@@ -488,7 +512,7 @@ impl Undo {
 
     /// The command line of an undo that goes on where this one stops, and keeps the same writes.
     fn next_command(&self, origin: &UndoBackupAndCutoff, keep_after: TimestampCutoff) -> UndoCommand {
-        let mut words = vec![self.access.undo_command(&origin.store)];
+        let mut words = vec![self.access.undo_command(&origin.store, origin.backup.cluster_id())];
         words.push(match self.to {
             Some(moment) => format!("--to '{moment}'"),
             None => format!("--at {}", shell::quote(&origin.name)),

@@ -14,6 +14,7 @@ use dstore_kv::Traversal;
 use dstore_rdb::{ElementId, StreamExtras};
 use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::library::catalog;
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Direction, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
@@ -48,12 +49,11 @@ pub(super) struct KeyspaceAtCutoff {
     now: Stamp,
     /// Whether the backup is of the running cluster, so that key versions can be compared.
     is_same_cluster: bool,
-    /// The key spans that FLUSHDB or FLUSHALL has emptied since the undo's start. The undo must not restore keys in these spans.
+    /// The key spans that FLUSHDB or FLUSHALL has emptied after `--keep-after`. The undo must not restore keys in these spans, not even
+    /// those that were missing at the flush.
     flushed: SpanSet,
     /// Those that were emptied between the target time and `--keep-after`.
     flushed_in_mistake: SpanSet,
-    /// Those that were emptied between `--keep-after` and the undo's start. Such a flush has deleted only the keys that existed then.
-    flushed_after_mistake: SpanSet,
     /// Whether all changes between the target time and `--keep-after` are recorded.
     is_mistake_known: AtomicBool,
     /// Those that were emptied at any time after the target time. Only a merge records them.
@@ -74,7 +74,6 @@ impl KeyspaceAtCutoff {
             is_same_cluster,
             flushed: SpanSet::default(),
             flushed_in_mistake: SpanSet::default(),
-            flushed_after_mistake: SpanSet::default(),
             is_mistake_known: AtomicBool::new(false),
             flushed_since_cutoff: SpanSet::default(),
         }
@@ -90,7 +89,7 @@ impl KeyspaceAtCutoff {
 
     /// Protects a client's change after `--keep-after` from being reverted by the undo. Only deletions, flushes, and writes to streams and
     /// definitions need protection, because the undo detects other writes by the key's higher version.
-    pub(super) fn record_change_to_preserve(&self, stamp: Stamp, change: ClientChange<'_>) -> anyhow::Result<()> {
+    pub(super) fn record_change_to_preserve(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         match change {
             ClientChange::Deleted(key) => self.set_mark(Mark::Deleted, &[key])?,
@@ -98,12 +97,6 @@ impl KeyspaceAtCutoff {
                 if !key::is_users(key) || self.engine.get(key)?.is_some_and(is_stream) {
                     self.set_mark(Mark::Written, &[key])?;
                 }
-                if self.was_deleted_in_mistake(key)? {
-                    self.set_mark(Mark::Present, &[key])?;
-                }
-            }
-            ClientChange::Flushed(span) if stamp.ms() < self.now.ms() => {
-                self.flushed_after_mistake.insert(span.start, span.end)
             }
             ClientChange::Flushed(span) => self.flushed.insert(span.start, span.end),
         }
@@ -112,23 +105,14 @@ impl KeyspaceAtCutoff {
 
     /// Takes in a change before `--keep-after`. It may slightly precede the target time, because the ranges' clocks differ.
     pub(super) fn record_change_in_mistake(&self, stamp: Stamp, change: ClientChange<'_>) -> anyhow::Result<()> {
-        let put = |mark: Mark, key: &[u8]| WriteOp::Put { key: mark.key(&[key]), value: Bytes::new() };
-        let ops = match change {
-            ClientChange::Written(key) | ClientChange::Deleted(key) if self.engine.get(key)?.is_none() => return Ok(()),
-            ClientChange::Written(key) if stamp < self.moment.end => vec![put(Mark::Present, key)],
-            ClientChange::Written(key) => vec![put(Mark::Present, key), put(Mark::WrittenInMistake, key)],
-            ClientChange::Deleted(key) => {
-                vec![put(Mark::DeletedInMistake, key), WriteOp::Delete { key: Mark::Present.key(&[key]) }]
-            }
-            ClientChange::Flushed(span) => {
-                self.flushed_in_mistake.insert(span.start, span.end);
-                vec![WriteOp::DeleteRange {
-                    start: Mark::Present.key(&[span.start]),
-                    end: Mark::Present.key(&[span.end]),
-                }]
-            }
-        };
-        Ok(write_batch_with_retries(&self.engine, &ops)?)
+        match change {
+            ClientChange::Written(key) | ClientChange::Deleted(key) if self.engine.get(key)?.is_none() => {}
+            ClientChange::Written(_) if stamp < self.moment.end => {}
+            ClientChange::Written(key) => self.set_mark(Mark::WrittenInMistake, &[key])?,
+            ClientChange::Deleted(key) => self.set_mark(Mark::DeletedInMistake, &[key])?,
+            ClientChange::Flushed(span) => self.flushed_in_mistake.insert(span.start, span.end),
+        }
+        Ok(())
     }
 
     /// Notes that the archive has delivered all changes between the target time and `--keep-after`.
@@ -150,10 +134,11 @@ impl KeyspaceAtCutoff {
             && !self.has_mark(Mark::WrittenInMistake, &[&data_key])?)
     }
 
+    /// Whether a client has deleted this key or definition after `--keep-after`, or has flushed its database.
     pub(super) fn has_deletion_to_preserve(&self, data_key: &[u8]) -> anyhow::Result<bool> {
-        let is_flushed_later = self.flushed_after_mistake.contains(data_key)
-            && (!self.was_deleted_in_mistake(data_key)? || self.has_mark(Mark::Present, &[data_key])?);
-        Ok(is_flushed_later || self.flushed.contains(data_key) || self.has_mark(Mark::Deleted, &[data_key])?)
+        // A flush of database 0 also drops the indexes.
+        let is_flushed_index = catalog::name(data_key).is_some() && self.flushed.contains(&key::encode(0, b""));
+        Ok(is_flushed_index || self.flushed.contains(data_key) || self.has_mark(Mark::Deleted, &[data_key])?)
     }
 
     /// Whether the undo must not overwrite this key or definition, because the archived log shows that a client has recently changed it.

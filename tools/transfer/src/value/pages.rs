@@ -38,6 +38,15 @@ pub struct PageReader<'a> {
     count: usize,
     /// The cursor of HSCAN, SSCAN or ZSCAN; none after the last page.
     cursor: Option<Bytes>,
+    pub(crate) losses: CopyLosses,
+}
+
+/// The parts of a value that no page shows, and that its copy therefore lacks.
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use]
+pub struct CopyLosses {
+    /// Whether these include the ids that a stream remembers of idempotent XADDs.
+    pub has_idempotent_ids: bool,
 }
 
 /// Where a value that is read page by page is copied to.
@@ -61,7 +70,7 @@ pub(crate) fn index_range_command(key: &Key, name: &str, from: usize, count: usi
 impl<'a> PageReader<'a> {
     /// A reader at the start of the value of `key`.
     pub fn new(cluster: &'a mut dyn PageSource, key: &'a Key) -> PageReader<'a> {
-        PageReader { cluster, key, count: 16, cursor: Some("0".into()) }
+        PageReader { cluster, key, count: 16, cursor: Some("0".into()), losses: CopyLosses::default() }
     }
 
     /// Runs a command whose reply needs no pagination.
@@ -123,14 +132,15 @@ impl<'a> PageReader<'a> {
 
     /// Makes the commands that create the value, without its expiry time; none if the key does not exist. If the key is written meanwhile,
     /// the copy may mix its states.
-    pub fn copy_value(mut self, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+    pub fn copy_value(mut self, to: CopyDestination<'_, '_>) -> anyhow::Result<CopyLosses> {
         let key = self.key;
         let name = parse_string(&self.run_unpaged_command(&key.build_command("TYPE", &[]))?)?;
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
-            Some(kind) => (types::transfer_ops_for(*kind).copy_pages)(&mut self, key, to),
-            None if name == "none" => Ok(()),
+            Some(kind) => (types::transfer_ops_for(*kind).copy_pages)(&mut self, key, to)?,
+            None if name == "none" => {}
             None => bail!("ERR this version of dstore does not know its type"),
         }
+        Ok(self.losses)
     }
 
     /// Adds the whole value to a digest.

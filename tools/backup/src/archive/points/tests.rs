@@ -221,7 +221,8 @@ fn an_archive_does_not_go_on_after_a_reset_of_the_time() {
     let payload = Entry { stamp, last_stamp: stamp, ops: vec![op] }.encode();
     model.logs.entry(1).or_default().push(payload);
     for _ in 0..2 {
-        assert!(model.reach(&mut logs, usize::MAX).unwrap_err().is::<crate::error::TimeWasReset>());
+        let error = model.reach(&mut logs, usize::MAX).unwrap_err();
+        assert!(matches!(error.downcast_ref(), Some(crate::StoreError::TimeWasReset)), "{error}");
     }
 }
 

@@ -4,21 +4,26 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, Kind, StreamId, StreamNodeBuf, StreamPart};
+use dstore_rdb::{Element, Kind, StreamExtras, StreamId, StreamNodeBuf, StreamPart};
 use dstore_resp::Reply;
 
 use super::ValueTypeTransferOps;
 use crate::command::{Command, Key, parse_number};
 use crate::digest::Digest;
-use crate::old_value::ElementSink;
-use crate::pages::PageReader;
+use crate::old_value::{ElementSink, STRING_BYTES_MAX};
+use crate::pages::{CopyDestination, PageReader};
+use crate::pieces::CommandBuilder;
 use crate::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
+
+/// `IDMP-DURATION` and `IDMP-MAXSIZE` of a stream whose payload does not name them.
+const DEFAULT_IDMP_DURATION_S: u64 = 100;
+const DEFAULT_IDMP_MESSAGES_MAX: u64 = 100;
 
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,
     has_pages: true,
     digest_pages,
-    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::Stream, to),
+    copy_pages,
     digest_old: |value, digest| value.digest_elements(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),
@@ -74,9 +79,24 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
+/// Makes the commands that create a stream. They need Redis 8.8 only if the stream has used XNACK or idempotent XADD.
+fn copy_pages(pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+    let mut pieces = CommandBuilder::new(to.key, Kind::Stream, to.directory, STRING_BYTES_MAX)?;
+    let extras = read_elements(pages, key, &mut |element| pieces.add(element, to.sink))?;
+    let unused = StreamExtras {
+        duration_s: DEFAULT_IDMP_DURATION_S,
+        messages_max: DEFAULT_IDMP_MESSAGES_MAX,
+        ..StreamExtras::default()
+    };
+    pieces.finish((extras != unused).then_some(extras), to.sink)
+}
+
 /// Reads a stream with its groups, in the order of a DUMP payload. The totals are read after the entries, so that they cover all of these
-/// even if the stream grows meanwhile. No command shows the ids of idempotent XADDs, so they are missing.
-fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
+/// even if the stream grows meanwhile.
+///
+/// No command shows the ids of idempotent XADDs, so `pages` records their loss. Neither does one show the order in which XNACK has
+/// released entries: the returned ones are in the order of their ids.
+fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<StreamExtras> {
     let zero = StreamId::default();
     for_each_row_by_stream_id(
         pages,
@@ -99,7 +119,20 @@ fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'
         added: parse_integer(find_named_field(&about, "entries-added")?)?.cast_unsigned(),
         groups: parse_array(&groups)?.len() as u64,
     }))?;
-    parse_array(&groups)?.iter().try_for_each(|group| read_group(pages, key, group, sink))
+    let mut released = Vec::new();
+    for (position, group) in parse_array(&groups)?.iter().enumerate() {
+        released.extend(read_group(pages, key, group, sink)?.into_iter().map(|id| (position, id)));
+    }
+    let number = |name| find_named_field(&about, name).and_then(parse_integer).map(i64::cast_unsigned);
+    pages.losses.has_idempotent_ids = number("iids-tracked")? > 0;
+    Ok(StreamExtras {
+        released,
+        duration_s: number("idmp-duration")?,
+        messages_max: number("idmp-maxsize")?,
+        producers: Vec::new(),
+        added: number("iids-added")?,
+        duplicates: number("iids-duplicates")?,
+    })
 }
 
 /// A consumer of a group, as XINFO CONSUMERS and XPENDING show it.
@@ -110,14 +143,21 @@ struct Consumer {
     pending: Vec<StreamId>,
 }
 
-/// Reads the pending entries and the consumers of one group. `group` is its row of XINFO GROUPS.
-fn read_group(pages: &mut PageReader<'_>, key: &Key, group: &Reply, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
+/// Reads the pending entries and the consumers of one group. `group` is its row of XINFO GROUPS. Returns the entries that XNACK has
+/// released, which have no consumer.
+fn read_group(
+    pages: &mut PageReader<'_>,
+    key: &Key,
+    group: &Reply,
+    sink: &mut ElementSink<'_>,
+) -> anyhow::Result<Vec<StreamId>> {
     let name = parse_string(find_named_field(group, "name")?)?;
     let time = parse_strings(&pages.run_unpaged_command(&Command::new(key.database, &[b"TIME"]))?)?;
     let now_ms = time.first().and_then(|seconds| parse_number::<i64>(seconds)).context("the time is no number")? * 1000;
     // A negative age means "never".
     let time_of = |age: &Reply| parse_integer(age).map(|age_ms| if age_ms < 0 { -1 } else { now_ms - age_ms });
     let (mut consumers, mut pending) = (BTreeMap::<Bytes, Consumer>::new(), Vec::new());
+    let mut released = Vec::new();
     let ask = Command::new(key.database, &[b"XINFO", b"CONSUMERS", &key.name, &name]);
     for row in parse_array(&pages.run_unpaged_command(&ask)?)? {
         let consumer = consumers.entry(parse_string(find_named_field(row, "name")?)?).or_default();
@@ -130,7 +170,11 @@ fn read_group(pages: &mut PageReader<'_>, key: &Key, group: &Reply, sink: &mut E
         |id, [_, consumer, age, deliveries]| {
             let (delivered_ms, deliveries) = (time_of(age)?.max(0), parse_integer(deliveries)?.cast_unsigned());
             pending.push(StreamPart::Pending { id, delivered_ms, deliveries });
-            consumers.entry(parse_string(consumer)?).or_default().pending.push(id);
+            if parse_integer(age)? < 0 {
+                released.push(id);
+            } else {
+                consumers.entry(parse_string(consumer)?).or_default().pending.push(id);
+            }
             Ok(())
         },
     )?;
@@ -147,7 +191,7 @@ fn read_group(pages: &mut PageReader<'_>, key: &Key, group: &Reply, sink: &mut E
         add(StreamPart::Consumer { name: name[..].into(), seen_ms, active_ms, pending: pending.len() as u64 })?;
         pending.into_iter().try_for_each(|id| add(StreamPart::Owned(id)))?;
     }
-    Ok(())
+    Ok(released)
 }
 
 /// Reads all pages of a command such as XRANGE, whose reply rows begin with a stream id, and calls `visit` for each row. `ask` builds the
