@@ -11,8 +11,8 @@
 //!                          └─────────── nemesis ────────┘                                  recorder ──history──> checker <┘
 //! ```
 //!
-//! Read first: [`run`] (a seed from start to verdict), [`world`] (the event queue), [`process`] (a node's driver in the
-//! simulation), [`checker`] (the requirements for a history). `docs/internals/simulation.md` explains how to use it.
+//! Read first: [`run`] (a seed from start to verdict), [`feature`] (what seeds differ in), [`world`] (the event queue), [`process`] (a
+//! node's driver in the simulation), [`checker`] (the requirements for a history). `docs/internals/simulation.md` explains how to use it.
 //!
 //! Not covered: the kernel, RocksDB, real disks, and the code of `dstore-server` around the driver.
 
@@ -23,6 +23,7 @@ pub mod audit;
 pub mod availability;
 pub mod checker;
 pub mod churn;
+pub mod feature;
 pub mod fleet;
 mod indexes;
 mod io_threads;
@@ -36,6 +37,7 @@ pub mod non_member;
 mod outage;
 pub mod peers;
 mod placement;
+pub mod plan;
 #[cfg(feature = "planted")]
 pub mod planted;
 pub mod platform;

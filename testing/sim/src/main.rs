@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use dstore_sim::feature::{FEATURES, Feature};
 use dstore_sim::fleet;
 use dstore_sim::narrow::Narrow;
 use dstore_sim::nemesis::{KINDS, Kind};
@@ -62,38 +63,15 @@ struct Arguments {
     /// Maximum duration of faults in simulated seconds.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Whether clusters are founded with several ranges of keys. By default the seed decides.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    cuts: Option<String>,
-    /// Whether an operator splits and merges ranges all the time. By default the seed decides, unless `--cuts` is given.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    churn: Option<String>,
-    /// Whether clusters have more nodes than replicas, and an operator who moves, splits and merges. By default the seed decides, unless
-    /// `--cuts` or `--churn` is given.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    moves: Option<String>,
-    /// Whether some ranges have one long outage, during which the others must serve. By default the seed decides, unless `--cuts`,
-    /// `--churn` or `--moves` is given.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    outage: Option<String>,
-    /// Whether some clients create indexes and search them. By default the seed decides.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    searchers: Option<String>,
-    /// The same for clients that search for near vectors.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    seekers: Option<String>,
-    /// Whether a client archives the logs, so that the nodes keep them. By default the seed decides.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    archiver: Option<String>,
-    /// Whether some clients repeat their writes with KV.ONCE. By default the seed decides.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    retriers: Option<String>,
-    /// Whether the clients that exchange jobs send pipelines. By default the seed decides.
-    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
-    pipelines: Option<String>,
-    /// Number of I/O threads of each node. By default the seed decides.
-    #[arg(long, value_name = "N")]
-    io_threads: Option<u8>,
+    /// Features that every seed has, with those that they need.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES")]
+    always: Vec<Feature>,
+    /// Features that no seed has.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES")]
+    never: Vec<Feature>,
+    /// Run nothing. Print the features of each seed, and how many of the seeds have each feature.
+    #[arg(long)]
+    plans: bool,
     /// Write the histories of the registers to this file, for the checker in `testing/porcupine/`.
     #[arg(long, value_name = "FILE")]
     registers: Option<std::path::PathBuf>,
@@ -101,7 +79,7 @@ struct Arguments {
 
 impl Arguments {
     fn narrow(&self) -> anyhow::Result<Narrow> {
-        let mut narrow = Narrow::default();
+        let mut narrow = Narrow::forcing(&self.always, &self.never);
         for name in &self.without {
             let kind: Option<Kind> = KINDS.into_iter().find(|kind| kind.name() == *name);
             narrow.without.insert(kind.ok_or_else(|| anyhow::anyhow!("there is no kind of fault called {name}"))?);
@@ -113,16 +91,6 @@ impl Arguments {
         narrow.clients_max = self.clients.unwrap_or(narrow.clients_max);
         narrow.transactions_max = self.transactions.unwrap_or(narrow.transactions_max);
         narrow.faults_max = self.seconds.map_or(narrow.faults_max, |seconds| seconds * SECOND);
-        narrow.cuts = self.cuts.as_deref().map(|when| when == "always");
-        narrow.churn = self.churn.as_deref().map(|when| when == "always");
-        narrow.moves = self.moves.as_deref().map(|when| when == "always");
-        narrow.outage = self.outage.as_deref().map(|when| when == "always");
-        narrow.searchers = self.searchers.as_deref().map(|when| when == "always");
-        narrow.seekers = self.seekers.as_deref().map(|when| when == "always");
-        narrow.archiver = self.archiver.as_deref().map(|when| when == "always");
-        narrow.pipelines = self.pipelines.as_deref().map(|when| when == "always");
-        narrow.retriers = self.retriers.as_deref().map(|when| when == "always");
-        narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }
 
@@ -152,8 +120,13 @@ fn main() -> anyhow::Result<ExitCode> {
             .init();
     }
     let first = arguments.seed.unwrap_or_else(fresh_seed);
+    let features = options(first, &arguments)?.features();
+    if let Some(lacking) = arguments.always.iter().find(|feature| !features.has(**feature)) {
+        anyhow::bail!("the other features of --always and --never rule out {}", lacking.name());
+    }
     match &arguments.planted {
         Some(name) => planted(name, first, &arguments),
+        None if arguments.plans => plans(&arguments, first),
         None => seeds(&arguments, first),
     }
 }
@@ -173,6 +146,20 @@ fn options(seed: u64, arguments: &Arguments) -> anyhow::Result<Options> {
         #[cfg(feature = "planted")]
         planted: None,
     })
+}
+
+/// Prints the features of each seed, and their totals.
+fn plans(arguments: &Arguments, first: u64) -> anyhow::Result<ExitCode> {
+    let mut sets = Vec::new();
+    for seed in (0..arguments.seeds).map(|number| first.wrapping_add(number)) {
+        let features = options(seed, arguments)?.features();
+        println!("seed {seed} has {features}");
+        sets.push(features);
+    }
+    for feature in FEATURES {
+        println!("{:>7}  {}", sets.iter().filter(|set| set.has(*feature)).count(), feature.name());
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn seeds(arguments: &Arguments, first: u64) -> anyhow::Result<ExitCode> {
@@ -227,6 +214,7 @@ fn report(options: &Options, outcome: &Outcome) {
     for failure in &outcome.failures {
         println!("  {failure}");
     }
+    println!("  features: {}", options.features());
     let line = again(options);
     println!(
         "  again: {line}    with everything that happens: {line} TRACE=1    the least that fails: {line} SHRINK=1"

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::feature::{Feature, Forced, names};
 use crate::nemesis::Kind;
 use crate::time::{Moment, SECOND};
 
@@ -18,26 +19,8 @@ pub struct Narrow {
     pub transactions_max: usize,
     /// Maximum duration of faults and work.
     pub faults_max: Moment,
-    /// Whether the cluster is founded with cuts; the seed decides if not set.
-    pub cuts: Option<bool>,
-    /// Whether an operator splits and merges ranges. If not set: never if `cuts` is set, and otherwise the seed decides.
-    pub churn: Option<bool>,
-    /// Whether an operator also moves replicas, among more nodes. If not set: never if one of those two is set, and otherwise the seed decides.
-    pub moves: Option<bool>,
-    /// Whether one long outage replaces the other faults. If not set: never if one of those three is set, and otherwise the seed decides.
-    pub outage: Option<bool>,
-    /// Whether some clients use indexes; the seed decides if not set.
-    pub searchers: Option<bool>,
-    /// The same for clients that search for near vectors.
-    pub seekers: Option<bool>,
-    /// The same for an archiver.
-    pub archiver: Option<bool>,
-    /// The same for clients that repeat their writes with KV.ONCE.
-    pub retriers: Option<bool>,
-    /// Whether the clients that exchange jobs send pipelines; the seed decides if not set.
-    pub pipelines: Option<bool>,
-    /// Number of I/O threads of each node; the seed decides if not set.
-    pub io_threads: Option<usize>,
+    /// The features that are on or off, whatever the seed draws.
+    pub features: Forced,
 }
 
 impl Default for Narrow {
@@ -48,21 +31,18 @@ impl Default for Narrow {
             clients_max: usize::MAX,
             transactions_max: usize::MAX,
             faults_max: Moment::MAX,
-            cuts: None,
-            churn: None,
-            moves: None,
-            outage: None,
-            searchers: None,
-            seekers: None,
-            archiver: None,
-            retriers: None,
-            pipelines: None,
-            io_threads: None,
+            features: Forced::new(),
         }
     }
 }
 
 impl Narrow {
+    /// No restriction, except that some features are `always` on, and others `never`.
+    pub fn forcing(always: &[Feature], never: &[Feature]) -> Narrow {
+        let features = always.iter().chain(never).map(|feature| (*feature, always.contains(feature))).collect();
+        Narrow { features, ..Narrow::default() }
+    }
+
     /// Whether a fault is kept.
     pub fn lets(&self, number: u64, kind: Kind) -> bool {
         !self.without.contains(&kind) && self.only.as_ref().is_none_or(|only| only.contains(&number))
@@ -88,20 +68,12 @@ impl Narrow {
         if self.faults_max != Moment::MAX {
             text += &format!(" --seconds {}", self.faults_max.div_ceil(SECOND));
         }
-        for (name, choice) in [
-            ("cuts", self.cuts),
-            ("churn", self.churn),
-            ("moves", self.moves),
-            ("outage", self.outage),
-            ("searchers", self.searchers),
-            ("seekers", self.seekers),
-            ("archiver", self.archiver),
-            ("retriers", self.retriers),
-            ("pipelines", self.pipelines),
-        ] {
-            text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
+        for (option, wanted) in [("always", true), ("never", false)] {
+            let names = names(self.features.iter().filter(|(_, is_on)| **is_on == wanted).map(|(feature, _)| *feature));
+            if !names.is_empty() {
+                text += &format!(" --{option} {names}");
+            }
         }
-        text.extend(self.io_threads.map(|count| format!(" --io-threads {count}")));
         text
     }
 }

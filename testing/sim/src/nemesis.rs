@@ -217,13 +217,12 @@ pub struct Temper {
 
 impl Temper {
     /// Draws the conditions from a seed. `drift_ppm_max` is the maximum difference of two clocks' rates. Members change
-    /// only if the cluster `lives`.
-    pub fn draw(random: &mut Random, drift_ppm_max: u32, lives: bool) -> Temper {
-        let calm = random.one_in(12); // only delays, and perhaps changes of members
+    /// only if the cluster `lives`. A `calm` one has no other faults.
+    pub fn draw(random: &mut Random, drift_ppm_max: u32, lives: bool, calm: bool) -> Temper {
         let mut weights = [0; KINDS.len()];
         for (weight, kind) in weights.iter_mut().zip(KINDS) {
             *weight = match kind.is_about_members() {
-                // Only some seeds have it: see `has_rollbacks`.
+                // It is a feature of its own.
                 true if kind == Kind::RollBack => 0,
                 // It requires a cluster at rest, so it is mostly skipped.
                 true if lives && kind == Kind::Rot => *random.pick(&[0, 0, 10, 30]),

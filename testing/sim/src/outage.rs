@@ -124,7 +124,6 @@ impl Outage {
         // All founders vote in the library, and nodes that join do not.
         settings.founders = if self.hits_metadata && !self.trouble.is_slowness() { 3 } else { self.nodes };
         settings.machines = self.nodes;
-        settings.lossy_until = 0;
         settings.cuts.truncate(2);
         settings.cuts.extend(Probe::cuts());
         if self.has_tenant {
@@ -138,12 +137,9 @@ impl Outage {
         let (limits, usual) = (&mut settings.limits, NodeLimits::default());
         limits.request_timeout = usual.request_timeout;
         limits.inflight_bytes_max = usual.inflight_bytes_max;
-        limits.replies_bytes_max = usual.replies_bytes_max;
-        limits.answer_part_bytes = usual.answer_part_bytes;
         limits.portion_bytes_max = limits.portion_bytes_max.max(5_000);
         limits.read_bytes_max = limits.read_bytes_max.max(20_000);
-        (habits.trimmers, habits.searchers) = (0, if self.has_searchers { 2 } else { habits.searchers.min(2) });
-        (habits.seekers, habits.sketchers, habits.array_writers, habits.samplers) = (0, 0, 0, 0);
+        habits.searchers = if self.has_searchers { 2 } else { 0 };
         habits.wardens = if self.has_wardens { 3 } else { 0 };
         // These seeds are long, so they have fewer of the other clients.
         (habits.bankers, habits.workers) = (habits.bankers.min(1), habits.workers.min(2));

@@ -1,7 +1,32 @@
 //! Random numbers from the seed of a run. Each part of the simulation has its own generator, so that they do not affect each other.
 
+use std::collections::BTreeMap;
+
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+
+/// The generators of a run, by name. The numbers of each follow from the seed and its name alone.
+#[derive(Clone, Debug)]
+pub struct Streams {
+    seed: u64,
+    opened: BTreeMap<&'static str, Random>,
+}
+
+impl Streams {
+    /// The streams of a seed, each at its beginning.
+    pub fn new(seed: u64) -> Streams {
+        Streams { seed, opened: BTreeMap::new() }
+    }
+
+    /// The stream with this name, behind the numbers that it has already given.
+    pub fn of(&mut self, name: &'static str) -> &mut Random {
+        self.opened.entry(name).or_insert_with(|| {
+            let mut random = Random::new(self.seed);
+            random.0.set_stream(crc32c::crc32c(name.as_bytes()).into());
+            random
+        })
+    }
+}
 
 /// A seeded generator; gives the same numbers on every machine.
 #[derive(Clone, Debug)]
@@ -74,6 +99,17 @@ mod tests {
         assert_eq!(draw(Random::new(5)), draw(Random::new(5)));
         let mut random = Random::new(5);
         assert_ne!(draw(random.fork()), draw(random.fork()));
+    }
+
+    #[test]
+    fn a_stream_depends_only_on_its_seed_and_its_name() {
+        let mut streams = Streams::new(5);
+        let other = streams.of("other").number();
+        let first = streams.of("one").number();
+        assert_eq!(first, Streams::new(5).of("one").number());
+        for different in [other, streams.of("one").number(), Streams::new(6).of("one").number()] {
+            assert_ne!(first, different);
+        }
     }
 
     #[test]

@@ -21,7 +21,6 @@ pub fn draw_cuts(habits: &mut Habits, random: &mut Random) -> Vec<Bytes> {
     // Blocks read some keys and write others, which is what write skew needs.
     habits.block_permille = habits.block_permille.max(200);
     (habits.keys, habits.others) = (habits.keys.max(4), habits.others.max(2));
-    habits.bankers = *random.pick(&[0, 2, 3, 4]);
 
     let wanted = *random.pick(&[1, 2, 3, 5, 7, 7, 8, 8]);
     let mut workloads = places(habits);
@@ -125,8 +124,8 @@ mod tests {
         let mut many = 0;
         for seed in 0..300 {
             let mut random = Random::new(seed);
-            let mut habits = Habits::draw(&mut random);
-            habits.draw_others(&mut random);
+            let mut habits = Habits::draw(&mut random, false);
+            habits.bankers = *random.pick(&[0, 2, 3, 4]);
             let cuts = draw_cuts(&mut habits, &mut random);
             assert!((1..=8).contains(&cuts.len()), "seed {seed}: {cuts:?}");
             many += usize::from(cuts.len() >= 7);

@@ -103,42 +103,20 @@ pub struct Habits {
 }
 
 impl Habits {
-    /// The number of pollers, probers, pausers, archivers, tenants, and retriers with their auditor.
-    pub(crate) fn clients_with_tasks(&self) -> usize {
-        self.pollers.len()
-            + self.probes.len()
-            + self.pausers.len()
-            + self.archivers
-            + self.retriers
-            + usize::from(self.retriers > 0)
-            + usize::from(self.tenant.is_some())
-    }
-
-    /// Draws habits from a seed.
-    pub fn draw(random: &mut Random) -> Habits {
+    /// Draws the habits of the clients whose history is checked. If they `clear` a database, it holds only their registers.
+    pub fn draw(random: &mut Random, clear: bool) -> Habits {
         let mut habits = Habits::draw_freely(random);
-        let registers_alone = random.one_in(6);
+        let registers_alone = random.permille(if clear { 375 } else { 80 });
         if registers_alone {
             (habits.counter_permille, habits.register_permille, habits.set_permille) = (0, 1000, 0);
         }
-        habits.register_db = if random.one_in(3) { *random.pick(&[1, 15]) } else { 0 };
-        if registers_alone || habits.register_db != 0 {
-            habits.clear_permille = *random.pick(&[0, 50, 200]);
+        if random.one_in(if clear { 3 } else { 6 }) || (clear && !registers_alone) {
+            habits.register_db = *random.pick(&[1, 15]);
+        }
+        if clear {
+            habits.clear_permille = *random.pick(&[50, 200]);
         }
         habits
-    }
-
-    /// Draws how many others there are beside the clients whose history is checked.
-    pub fn draw_others(&mut self, random: &mut Random) {
-        if self.clear_permille == 0 && random.one_in(3) {
-            self.workers = random.between(2, 5) as usize;
-        }
-        if self.clear_permille == 0 && random.one_in(3) {
-            self.watchers = random.between(1, 3) as usize;
-        }
-        if self.clear_permille == 0 && random.one_in(3) {
-            self.cachers = random.between(1, 3) as usize;
-        }
     }
 
     fn draw_freely(random: &mut Random) -> Habits {

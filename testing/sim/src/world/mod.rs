@@ -4,6 +4,7 @@
 //! for a machine waits until its process's loop turns: some microseconds later, or when a pause ends. So a turn handles
 //! one or many events, as on a busy machine.
 
+mod clients;
 mod event;
 mod faults;
 mod leftovers;
@@ -25,6 +26,7 @@ use dstore_node::{SYSTEM_RANGE, USER_RANGE};
 use dstore_storage::RangeId;
 
 use crate::audit::audit;
+use crate::feature::FeatureSet;
 use crate::indexes;
 use crate::machine::{ClusterSettings, Machine, Membership, draw_clock};
 use crate::mover::place_of;
@@ -33,15 +35,10 @@ use crate::nemesis::{Kind, Temper};
 use crate::network::{Arrival, End, Machine as MachineId, Network, StreamId};
 use crate::placement::Catalog;
 use crate::process::{Input, Surroundings};
-use crate::random::Random;
+use crate::random::{Random, Streams};
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
-use crate::workload::{
-    Archiver, Archiving, ArrayWriter, Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood,
-    Flooder, Habits, Pause, Pauser, Poll, Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder,
-    Retrier, Retry, Sample, Sampler, Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor,
-    Ward, Warden, Watch, Watcher, Work, Worker, WriteArrays,
-};
+use crate::workload::{Client, ClientAction, Flood, Flooder, Habits, Recorder, Retrier, Retry, Visitor, Work, Worker};
 use event::{Ending, Event};
 use members::Operator;
 use moves::Moves;
@@ -148,129 +145,28 @@ impl World {
     }
 }
 
-/// The number of each kind of [`visitors`].
-fn visitor_counts(habits: &Habits) -> [usize; 15] {
-    let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
-    [
-        workers,
-        watchers,
-        cachers,
-        publishers,
-        bankers,
-        trimmers,
-        contenders,
-        wardens,
-        habits.flooders,
-        habits.producers,
-        habits.searchers,
-        habits.seekers,
-        habits.sketchers,
-        habits.array_writers,
-        habits.samplers,
-    ]
-}
-
-/// The clients whose results are checked separately.
-fn visitors(
-    [
-        workers,
-        watchers,
-        cachers,
-        publishers,
-        bankers,
-        trimmers,
-        contenders,
-        wardens,
-        flooders,
-        producers,
-        searchers,
-        seekers,
-        sketchers,
-        array_writers,
-        samplers,
-    ]: [usize; 15],
-    founders: &[MachineId],
-    cache: fn() -> Cache,
-    habits: &Habits,
-    random: &mut Random,
-) -> Vec<Connected> {
-    let mut others = Vec::new();
-    let work = || if producers > 0 { Work::taking() } else { Work::busy() }.with_pipelines(habits.pipelines_jobs);
-    let worker = |random: Random| Connected::new(Worker::new(random, founders.to_vec(), work()));
-    others.extend((0..workers).map(|_| worker(random.fork())));
-    let watcher = |random: Random| Connected::new(Watcher::new(random, founders.to_vec(), Watch::blank()));
-    others.extend((0..watchers).map(|_| watcher(random.fork())));
-    let cacher = |random: Random| Connected::new(Cacher::new(random, founders.to_vec(), cache()));
-    others.extend((0..cachers).map(|_| cacher(random.fork())));
-    let publisher = |random: Random| Connected::new(Publisher::new(random, founders.to_vec(), Publish::default()));
-    others.extend((0..publishers).map(|_| publisher(random.fork())));
-    let banker = |random: Random| Connected::new(Banker::new(random, founders.to_vec(), Bank::default()));
-    others.extend((0..bankers).map(|_| banker(random.fork())));
-    let trimmer =
-        |random: Random| Connected::new(Trimmer::new(random, founders.to_vec(), Trim::new(habits.trims_hash)));
-    others.extend((0..trimmers).map(|_| trimmer(random.fork())));
-    let contender = |random: Random| Connected::new(Contender::new(random, founders.to_vec(), Contend::default()));
-    others.extend((0..contenders).map(|_| contender(random.fork())));
-    let warden = |random: Random, changes_users| Warden::new(random, founders.to_vec(), Ward::new(changes_users));
-    others.extend((0..wardens).map(|number| Connected::new(warden(random.fork(), number == 0))));
-    let flooder = |random: Random| Connected::new(Flooder::new(random, founders.to_vec(), Flood::default()));
-    others.extend((0..flooders).map(|_| flooder(random.fork())));
-    let producer = |random: Random| Connected::new(Producer::new(random, founders.to_vec(), Produce::default()));
-    others.extend((0..producers).map(|_| producer(random.fork())));
-    let searcher = |random: Random| Connected::new(Searcher::new(random, founders.to_vec(), Search::default()));
-    others.extend((0..searchers).map(|_| searcher(random.fork())));
-    let sketcher = |random: Random| Connected::new(Sketcher::new(random, founders.to_vec(), Sketch::default()));
-    others.extend((0..sketchers).map(|_| sketcher(random.fork())));
-    let writer = |random: Random| Connected::new(ArrayWriter::new(random, founders.to_vec(), WriteArrays::default()));
-    others.extend((0..array_writers).map(|_| writer(random.fork())));
-    let sampler = |random: Random| Connected::new(Sampler::new(random, founders.to_vec(), Sample::default()));
-    others.extend((0..samplers).map(|_| sampler(random.fork())));
-    let seeker = |random: Random, number| Seeker::new(random, founders.to_vec(), Seek::new(number));
-    others.extend((0..seekers).map(|number| Connected::new(seeker(random.fork(), number))));
-    others
-}
-
-/// The clients whose tasks the habits name one by one.
-fn clients_with_tasks(habits: &Habits, founders: &[MachineId], random: &mut Random) -> Vec<Connected> {
-    let poller = |role: &_| Connected::new(Poller::new(random.fork(), founders.to_vec(), Poll::new(*role)));
-    let mut clients = Vec::from_iter(habits.pollers.iter().map(poller));
-    let prober = |it: &Probe| Connected::new(Prober::new(random.fork(), vec![it.machine], it.clone()));
-    clients.extend(habits.probes.iter().map(prober));
-    let tenant = |task| Connected::new(Tenant::new(random.fork(), founders.to_vec(), task));
-    clients.extend(habits.tenant.clone().map(tenant));
-    let pauser = |it: &Pause| Connected::new(Pauser::new(random.fork(), founders.to_vec(), it.clone()));
-    clients.extend(habits.pausers.iter().map(pauser));
-    let archiver = |number| Archiver::new(random.fork(), founders.to_vec(), Archiving::new(number > 0));
-    clients.extend((0..habits.archivers).map(archiver).map(Connected::new));
-    let retrier = |_| Connected::new(Retrier::new(random.fork(), founders.to_vec(), Retry::default()));
-    clients.extend((0..habits.retriers).map(retrier));
-    clients
-}
-
 impl World {
     /// Creates a cluster that is about to start, with clients that are about to work.
     pub fn new(
         settings: ClusterSettings,
         temper: Temper,
         habits: &Habits,
-        random: &mut Random,
+        streams: &mut Streams,
         (epoch, narrow): (Instant, Narrow),
     ) -> World {
         // The last machines belong to the operator, to a non-member, and to operators who split and merge, move, and upgrade.
         let operators = [settings.has_churn, settings.has_moves, settings.has_upgrade];
         let machines = settings.machines + 2 + operators.map(usize::from).iter().sum::<usize>();
-        let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
-        let others = visitor_counts(habits).map(|some| some.min(narrow.clients_max));
-        let readers = machines + 1;
-        let mut network = Network::new(
-            random.fork(),
-            machines + clients + others.iter().sum::<usize>() + habits.clients_with_tasks() + readers,
-        );
+        let clients = clients::first_clients(&settings, habits, narrow.clients_max, streams);
+        // In the end, a reader at each member and three more clients are added.
+        let readers = settings.machines + 3;
+        let mut network = Network::new(streams.of("network").fork(), machines + clients.len() + readers);
         for from in 0..machines {
             for to in (0..machines).filter(|to| *to != from) {
                 network.set_quality(from, to, temper.quality);
             }
         }
+        let random = streams.of("machines");
         let draw = |id| {
             let clock = draw_clock(random, epoch, temper.drift_ppm, temper.wall_error_us);
             Machine::new(id, place_of(id, settings.zones), clock, random.fork())
@@ -279,12 +175,6 @@ impl World {
         if let Some((odd, by_us)) = temper.odd_clock.filter(|(_, by_us)| *by_us > 0) {
             machines[odd].clock.set_wall_offset_us(by_us);
         }
-        let founders: Vec<MachineId> = (0..settings.founders).collect();
-        let client = |_| Connected::new(Client::new(random.fork(), habits.clone(), founders.clone()));
-        let mut clients: Vec<Connected> = (0..clients).map(client).collect();
-        let cache = if settings.has_moves { Cache::roaming } else { Cache::blank };
-        clients.extend(visitors(others, &founders, cache, habits, random));
-        clients.extend(clients_with_tasks(habits, &founders, random));
         let mut world = World {
             now: 0,
             recorder: Recorder::default(),
@@ -306,8 +196,8 @@ impl World {
             network,
             machines,
             clients,
-            nemesis: random.fork(),
-            timing: random.fork(),
+            nemesis: streams.of("nemesis").fork(),
+            timing: streams.of("timing").fork(),
             samples: Samples::new(),
             operator: Operator::default(),
             rollbacks: Rollbacks::default(),
@@ -335,9 +225,10 @@ impl World {
         }
     }
 
-    /// Begins the trace, with the spans of the ranges if there are cuts.
-    pub fn begin_trace(&mut self, prints: bool) {
+    /// Begins the trace, with the features, and the spans of the ranges if there are cuts.
+    pub fn begin_trace(&mut self, prints: bool, features: &FeatureSet) {
         self.trace = Trace::new(prints);
+        self.trace.note(self.now, format_args!("features: {features}"));
         for (range, span) in self.settings.ranges.iter() {
             if let Some(span) = span {
                 self.trace.note(self.now, format_args!("range {range} has {span:?}"));

@@ -492,7 +492,7 @@ mod tests {
     }
 
     fn habits() -> Habits {
-        let mut habits = Habits::draw(&mut Random::new(1));
+        let mut habits = Habits::draw(&mut Random::new(1), false);
         (habits.burst_permille, habits.block_permille, habits.watch_permille) = (0, 0, 0);
         (habits.read_permille, habits.leave_permille, habits.keys) = (0, 0, 1);
         (habits.counter_permille, habits.register_permille, habits.set_permille, habits.others) = (0, 0, 0, 0);
