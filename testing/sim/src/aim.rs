@@ -4,34 +4,40 @@ use std::time::Duration;
 
 use dstore_node::{NodeLimits, Planted};
 
+use crate::feature::{Feature, Forced};
 use crate::nemesis::{KINDS, Kind, Temper};
-use crate::outage::Trouble;
+use crate::outage::{Outage, Trouble};
 use crate::planted::Bug;
 use crate::time::{MILLI, SECOND};
 use crate::workload::{Habits, Values};
 
-/// A feature that a run has only if its bug needs it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
-    Cuts,
-    Churn,
-    Moves,
-    Outage(Trouble),
-    IoThreads,
-    /// Limits so low that most commands run on another thread, and log their records in portions.
-    LongWork,
-    Pausers,
-    Archiver,
-    Retriers,
-    Wardens,
-}
+/// The features that a run has only if its bug needs them. They would take time, and their checks might notice the bug first.
+const OPTIONAL: [Feature; 15] = [
+    Feature::Sharding,
+    Feature::Outage,
+    Feature::Churn,
+    Feature::FirstSplit,
+    Feature::Moves,
+    Feature::Rollbacks,
+    Feature::Upgrade,
+    Feature::StoppedClocks,
+    Feature::StoppedMonotonic,
+    Feature::IoThreads,
+    Feature::Retriers,
+    Feature::Wardens,
+    Feature::Pausers,
+    Feature::Archiver,
+    Feature::WrongDate,
+];
 
 /// How the runs with one bug are set up.
 struct Aim {
     bug: Planted,
     /// Words that only the report of the bug's check has in its first line.
     check: &'static str,
-    needs: &'static [Need],
+    needs: &'static [Feature],
+    trouble: Option<Trouble>,
+    limits: fn(&mut NodeLimits),
     /// The only kinds of faults. The seed decides if not set.
     faults: Option<&'static [Kind]>,
     /// Adds clients, or changes what the usual ones do.
@@ -39,12 +45,20 @@ struct Aim {
 }
 
 const fn aim(bug: Planted, check: &'static str) -> Aim {
-    Aim { bug, check, needs: &[], faults: None, clients: |_| {} }
+    Aim { bug, check, needs: &[], trouble: None, limits: |_| {}, faults: None, clients: |_| {} }
 }
 
 impl Aim {
-    const fn needs(self, needs: &'static [Need]) -> Aim {
+    const fn needs(self, needs: &'static [Feature]) -> Aim {
         Aim { needs, ..self }
+    }
+
+    const fn outage(self, trouble: Trouble) -> Aim {
+        Aim { needs: &[Feature::Sharding, Feature::Outage], trouble: Some(trouble), ..self }
+    }
+
+    const fn limits(self, limits: fn(&mut NodeLimits)) -> Aim {
+        Aim { limits, ..self }
     }
 
     const fn faults(self, faults: &'static [Kind]) -> Aim {
@@ -71,15 +85,15 @@ const AIMS: [Aim; Planted::ALL.len()] = [
         .faults(&[Kind::Blackout, Kind::Partition])
         .clients(registers),
     aim(Planted::KeepDeadline, "a value is gone before its time").faults(&[]).clients(deadlines),
-    aim(Planted::ReadWithoutLease, "G-single, stale read").faults(&[Kind::Pause, Kind::Partition]).clients(lists),
+    aim(Planted::ReadWithoutLease, "G-single, stale read").needs(&[Feature::Leases]).faults(&[Kind::Pause, Kind::Partition]).clients(lists),
     aim(Planted::ReadPastPrepared, "G-single, cycle with one anti-dependency")
-        .needs(&[Need::Cuts])
+        .needs(&[Feature::Sharding])
         .faults(&[])
         .clients(lists),
     // The clients.
     aim(Planted::ReverseReplies, "cannot be answered").faults(&[]).clients(lists),
     aim(Planted::FrozenSeesCache, "a register without a token")
-        .needs(&[Need::LongWork])
+        .limits(long_work)
         .faults(&[])
         .clients(long_values),
     aim(Planted::AnswerWithoutGathered, "a scan has ended without").faults(&[]).clients(scans),
@@ -89,17 +103,17 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::ForgetFeeds, "was never told of").faults(&[Kind::HandOver]).clients(|it| it.watchers = 3),
     aim(Planted::KeepCopies, "a client was never told that").faults(&[]).clients(|it| it.cachers = 3),
     aim(Planted::SkipFences, "of a connection came after").faults(&[]),
-    aim(Planted::CommitAtFirstYes, "the accounts add up to").needs(&[Need::Cuts]).faults(&[Kind::Flush]),
-    aim(Planted::CountClientPause, "only when their client pauses").needs(&[Need::Pausers]).faults(&[]),
-    aim(Planted::CountStaleReplica, "a write got OOM below the limit").needs(&[Need::Outage(Trouble::Lag)]),
+    aim(Planted::CommitAtFirstYes, "the accounts add up to").needs(&[Feature::Sharding, Feature::Bank]).faults(&[Kind::Flush]),
+    aim(Planted::CountClientPause, "only when their client pauses").needs(&[Feature::Pausers]).limits(short_timeout).faults(&[]),
+    aim(Planted::CountStaleReplica, "a write got OOM below the limit").outage(Trouble::Lag),
     aim(Planted::TrustStoredUsers, "a client has got in by revoked rights")
-        .needs(&[Need::Wardens])
+        .needs(&[Feature::Wardens])
         .faults(&[Kind::Crash, Kind::Partition]),
     aim(Planted::RunKeepsRights, "a user has read after the right was taken away")
-        .needs(&[Need::IoThreads])
+        .needs(&[Feature::IoThreads])
         .faults(&[]),
-    aim(Planted::ThreadKeepsLease, "after it was").needs(&[Need::IoThreads]).faults(&[Kind::HandOver]),
-    aim(Planted::SweepReceiptsEarly, "a repeat got another reply").needs(&[Need::Retriers]).faults(&[]),
+    aim(Planted::ThreadKeepsLease, "after it was").needs(&[Feature::Leases, Feature::IoThreads]).faults(&[Kind::HandOver]),
+    aim(Planted::SweepReceiptsEarly, "a repeat got another reply").needs(&[Feature::Retriers]).faults(&[]),
     aim(Planted::StaleAcknowledgement, "two contenders have removed the same item")
         .faults(&[])
         .clients(|it| it.contenders = 4),
@@ -112,34 +126,34 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::KeepRemovedElement, "a search for vectors returns").faults(&[]).clients(|it| it.seekers = 4),
     aim(Planted::StaleSearch, "a search misses the index").faults(&[]).clients(|it| it.searchers = 3),
     aim(Planted::LosePart, "a search has seen half of a transaction")
-        .needs(&[Need::Cuts])
+        .needs(&[Feature::Sharding])
         .faults(&[])
         .clients(|it| it.searchers = 3),
     aim(Planted::SkipCursorRow, "a cursor has").faults(&[]).clients(|it| it.searchers = 3),
     // Availability during an outage.
-    aim(Planted::NeverRevoke, "a request for healthy ranges has failed").needs(&[Need::Outage(Trouble::Mute)]),
+    aim(Planted::NeverRevoke, "a request for healthy ranges has failed").outage(Trouble::Mute),
     aim(Planted::KeepHoldsWhileQueued, "a request for healthy ranges was not answered in time")
-        .needs(&[Need::Outage(Trouble::LongWork)]),
+        .outage(Trouble::LongWork),
     aim(Planted::NeverForgetLeader, "a request for a range that is down has not failed at once")
-        .needs(&[Need::Outage(Trouble::Mute)]),
+        .outage(Trouble::Mute),
     // The audit of replicas.
     aim(Planted::DropRightCounts, "the keys of each database are counted as")
-        .needs(&[Need::Cuts, Need::Churn])
+        .needs(&[Feature::Sharding, Feature::Churn])
         .faults(&[]),
-    aim(Planted::ForgetSizes, "the sizes of the databases are stored as").needs(&[Need::Cuts]).faults(&[]),
+    aim(Planted::ForgetSizes, "the sizes of the databases are stored as").needs(&[Feature::Sharding]).faults(&[]),
     aim(Planted::CopyNothing, "and the index does not say so")
-        .needs(&[Need::Cuts, Need::Churn])
+        .needs(&[Feature::Sharding, Feature::Churn])
         .faults(&[])
         .clients(deadlines),
     aim(Planted::ReceiptsStayBehind, "does not match the index").needs(&[
-        Need::Cuts,
-        Need::Churn,
-        Need::Moves,
-        Need::Retriers,
+        Feature::Sharding,
+        Feature::Churn,
+        Feature::Moves,
+        Feature::Retriers,
     ]),
     aim(Planted::KeepChunks, "belongs to nobody").faults(&[]).clients(long_values),
     aim(Planted::FinishWithoutJournal, "an index differs from its documents")
-        .needs(&[Need::Cuts])
+        .needs(&[Feature::Sharding])
         .faults(&[])
         .clients(|it| it.searchers = 3),
     aim(Planted::SectionsStayBehind, "applied the same and hold different data")
@@ -147,27 +161,36 @@ const AIMS: [Aim; Planted::ALL.len()] = [
         .clients(|it| it.searchers = 3),
     // The nodes.
     aim(Planted::DurableWhenSubmitted, "panicked at"),
-    aim(Planted::LoseStaged, "stopped:").needs(&[Need::LongWork]).faults(&[]).clients(collections),
+    aim(Planted::LoseStaged, "stopped:").limits(long_work).faults(&[]).clients(collections),
     aim(Planted::CutAheadOfData, "does not start").faults(&[Kind::Crash, Kind::Flush]),
     aim(Planted::ForgetTerm, "without writing that term to its log"),
-    aim(Planted::TrustOldDisk, "takes part on an old disk").faults(&[Kind::RollBack]),
-    aim(Planted::CountStarts, "like an earlier start").faults(&[Kind::RollBack]),
+    aim(Planted::TrustOldDisk, "takes part on an old disk").needs(&[Feature::Rollbacks]).faults(&[Kind::RollBack]),
+    aim(Planted::CountStarts, "like an earlier start").needs(&[Feature::Rollbacks]).faults(&[Kind::RollBack]),
     aim(Planted::BelieveGreetings, "a node has taken the stranger for a member").faults(&[Kind::Stranger]),
-    aim(Planted::ChildPastParent, "overlap").needs(&[Need::Cuts, Need::Churn]).faults(&[]),
-    aim(Planted::AbsorbBeforeSeal, "overlap: ").needs(&[Need::Cuts, Need::Churn]),
+    aim(Planted::ChildPastParent, "overlap").needs(&[Feature::Sharding, Feature::Churn]).faults(&[]),
+    aim(Planted::AbsorbBeforeSeal, "overlap: ").needs(&[Feature::Sharding, Feature::Churn]),
     aim(Planted::DropOnStaleNews, "and has dropped its replica")
-        .needs(&[Need::Cuts, Need::Churn, Need::Moves])
+        .needs(&[Feature::Sharding, Feature::Churn, Feature::Moves])
         .faults(&[Kind::Flush]),
     aim(Planted::CutLogOfNewRange, "a node deletes entries that the archive lacks")
-        .needs(&[Need::Cuts, Need::Churn, Need::Moves, Need::Archiver])
+        .needs(&[Feature::Sharding, Feature::Churn, Feature::Moves, Feature::Archiver])
         .faults(&[Kind::Flush]),
     // The bounds after the faults.
     aim(Planted::ForgetCursor, "clients do not succeed").faults(&[]).clients(|it| it.searchers = 3),
     aim(Planted::KeepMovedReplica, "splits, merges and moves do not end")
-        .needs(&[Need::Cuts, Need::Churn, Need::Moves])
+        .needs(&[Feature::Sharding, Feature::Churn, Feature::Moves])
         .faults(&[]),
     aim(Planted::SweepEarly, "what has expired or was replaced is not removed").faults(&[]).clients(deadlines),
 ];
+
+/// Limits so low that most commands run on another thread, and log their records in portions.
+fn long_work(limits: &mut NodeLimits) {
+    (limits.portion_bytes_max, limits.read_bytes_max, limits.staged_records_max) = (600, 1_500, 3);
+}
+
+fn short_timeout(limits: &mut NodeLimits) {
+    limits.request_timeout = Duration::from_millis(500);
+}
 
 /// The usual clients use only lists, which are stored as strings, and often send pipelines.
 fn lists(habits: &mut Habits) {
@@ -238,12 +261,7 @@ impl Bug {
 
     /// Sets the limits that the bug needs.
     pub(crate) fn choose_limits(self, limits: &mut NodeLimits) {
-        if self.needs(Need::LongWork) {
-            (limits.portion_bytes_max, limits.read_bytes_max, limits.staged_records_max) = (600, 1_500, 3);
-        }
-        if self.needs_pausers() {
-            limits.request_timeout = Duration::from_millis(500);
-        }
+        (self.aim().limits)(limits);
     }
 
     /// Keeps only the faults that the bug needs, and makes them frequent.
@@ -254,44 +272,15 @@ impl Bug {
         }
     }
 
-    /// The outage that the bug needs, if any.
-    pub(crate) fn trouble(self) -> Option<Trouble> {
-        self.aim().needs.iter().find_map(|need| if let Need::Outage(trouble) = need { Some(*trouble) } else { None })
+    /// The features that the seed does not decide.
+    pub(crate) fn features(self) -> Forced {
+        let needed = self.aim().needs.iter().map(|feature| (*feature, true));
+        OPTIONAL.into_iter().map(|feature| (feature, false)).chain(needed).collect()
     }
 
-    fn needs(self, need: Need) -> bool {
-        self.aim().needs.contains(&need)
-    }
-
-    pub(crate) fn needs_cuts(self) -> bool {
-        self.needs(Need::Cuts)
-    }
-
-    pub(crate) fn needs_churn(self) -> bool {
-        self.needs(Need::Churn)
-    }
-
-    pub(crate) fn needs_moves(self) -> bool {
-        self.needs(Need::Moves)
-    }
-
-    pub(crate) fn needs_io_threads(self) -> bool {
-        self.needs(Need::IoThreads)
-    }
-
-    pub(crate) fn needs_pausers(self) -> bool {
-        self.needs(Need::Pausers)
-    }
-
-    pub(crate) fn needs_archiver(self) -> bool {
-        self.needs(Need::Archiver)
-    }
-
-    pub(crate) fn needs_retriers(self) -> bool {
-        self.needs(Need::Retriers)
-    }
-
-    pub(crate) fn needs_wardens(self) -> bool {
-        self.needs(Need::Wardens)
+    /// Changes an outage into the one that the bug needs.
+    pub(crate) fn choose_outage(self, drawn: Outage) -> Outage {
+        let Some(trouble) = self.aim().trouble else { return drawn };
+        Outage { trouble, restart: None, has_searchers: false, has_tenant: trouble == Trouble::Lag, ..drawn }
     }
 }

@@ -166,6 +166,10 @@ impl Asker {
             self.next_at = now + RESHAPE_PENDING_AFTER;
             self.stays = answer.error.is_empty() || !self.random.one_in(4);
             self.answer = Some(answer);
+        } else if let Some(step) = self.question.reset_time.as_mut().filter(|_| answer.error.is_empty()) {
+            step.is_repeated = true;
+            self.next_at = now + RESHAPE_PENDING_AFTER;
+            self.answer = Some(answer).filter(|answer| !answer.pending);
         } else if answer.pending {
             self.has_removal_begun |= answer.node != 0;
             self.next_at = now + PENDING_AFTER;

@@ -144,6 +144,12 @@ features! {
     Pausers = "pausers", 1 in 10, excludes [Outage];
     /// A client archives the logs, and a rival asks for its lease.
     Archiver = "archiver", 1 in 5, excludes [Outage];
+
+    /// All dates are a month ahead for a while, and an operator resets the cluster's time. That needs good clocks and a final upgrade,
+    /// ends an archive, and waits for the sweep. The other excluded clients set deadlines, and expect no refusal.
+    WrongDate = "wrong-date", 1 in 2, excludes [
+        Outage, Upgrade, StoppedClocks, StoppedMonotonic, OddClock, Retriers, FurtherDatabase, Flooders, Searchers, Trimmer, Archiver
+    ];
 }
 
 impl FromStr for Feature {

@@ -55,6 +55,8 @@ pub struct ClusterSettings {
     pub has_moves: bool,
     /// Whether the nodes begin at an older feature level, and are upgraded.
     pub has_upgrade: bool,
+    /// Whether all dates are far ahead for a while, and an operator resets the time.
+    pub has_wrong_date: bool,
     /// Number of I/O threads of each node.
     pub io_threads: usize,
     /// Number of zones; 0 if nodes have no places.

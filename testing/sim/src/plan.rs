@@ -29,7 +29,7 @@ const CLOCKS_LIE_DRIFT_PPM: i64 = 200_000;
 const CLOCKS_LIE_WALL_US: i64 = 60_000_000;
 
 /// The date error of one machine, when a majority of correct clocks can detect it.
-pub(crate) const ODD_CLOCK_US: i64 = 3_600_000_000;
+const ODD_CLOCK_US: i64 = 3_600_000_000;
 
 /// Maximum number of machines that ever join a cluster.
 const NEWCOMERS_MAX: usize = 8;
@@ -67,7 +67,7 @@ impl Plan {
             limits.policy = mover.first_policy();
         }
         #[cfg(feature = "planted")]
-        options.planted.iter().for_each(|bug| bug.choose_clock(&mut temper, &mut limits));
+        options.planted.iter().for_each(|bug| bug.choose_limits(&mut limits));
         if temper.is_calm() || draw.has(Feature::Pausers) {
             let pause = Pause::new(limits.request_timeout.as_nanos() as Moment, temper.is_calm());
             habits.pausers = vec![pause; options.narrow.clients_max.min(2)];
@@ -158,10 +158,7 @@ impl Draw<'_> {
             temper.odd_clock = Some((machine, *random.pick(&[ODD_CLOCK_US, ODD_CLOCK_US, -ODD_CLOCK_US])));
         }
         #[cfg(feature = "planted")]
-        if let Some(bug) = self.options.planted {
-            bug.choose_faults(&mut temper);
-            temper.stopped_clocks = bug.stopped_clocks().or(temper.stopped_clocks);
-        }
+        self.options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
         temper
     }
 
@@ -185,6 +182,10 @@ impl Draw<'_> {
         habits.sketchers = self.count(Feature::Sketchers, &[2]);
         habits.array_writers = self.count(Feature::ArrayWriters, &[2]);
         habits.samplers = self.count(Feature::Samplers, &[2]);
+        if self.has(Feature::WrongDate) {
+            // Only the timers set deadlines: the checker of the history relies on dates that are about right.
+            (habits.timers, habits.expiry_permille) = (2, 0);
+        }
         habits.tenant = match self.stream_if_on(Feature::FurtherDatabase) {
             Some(random) => Some(Tenancy::in_further_db(*random.pick(&[16, 200, 255]))),
             None => self.has(Feature::Tenant).then(Tenancy::default),
@@ -245,7 +246,7 @@ impl Draw<'_> {
             (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
         }
         if self.has(Feature::Upgrade) {
-            limits.level_max = dstore_node::LEVEL_MAX - 1;
+            limits.level_max = dstore_node::LEVEL_MIN;
         }
         if habits.seekers > 0 {
             // The indexer's steps are then so small that a segment with six vectors gets lists.
@@ -256,8 +257,10 @@ impl Draw<'_> {
             limits.staged_records_max = limits.staged_records_max.max(100);
         }
         limits.commands.measures_scripts = false;
-        // Clocks lie by minutes, and the workload's deadlines must be taken all the same.
-        limits.commands.time_ahead_ms_max = u64::MAX;
+        if !self.has(Feature::WrongDate) {
+            // Clocks lie by minutes, and the workload's deadlines must be taken all the same.
+            limits.commands.time_ahead_ms_max = u64::MAX;
+        }
         // Sometimes so little that writes leave tombstones.
         limits.commands.rewritten_page_bytes_max = self.pick("rewritten_page_bytes_max", &[1 << 20, 1 << 20, 1_000]);
         limits
@@ -297,6 +300,7 @@ impl Draw<'_> {
             has_churn: self.has(Feature::Churn),
             has_moves: self.has(Feature::Moves),
             has_upgrade: self.has(Feature::Upgrade) && !temper.is_calm(),
+            has_wrong_date: self.has(Feature::WrongDate),
             io_threads: self.count(Feature::IoThreads, &[1, 2, 2, 4, 4, 4, 4]),
             zones: 0,
             lossy_until: if self.has(Feature::LossyMessages) && !temper.is_calm() { temper.faults_until } else { 0 },
@@ -308,7 +312,7 @@ impl Draw<'_> {
             cold_one_in: self.pick("cold_one_in", &[0, 0, 2, 10, 100]),
             log_remembered: self.pick("log_remembered", &[u64::MAX, 30, 3, 0]),
             #[cfg(feature = "planted")]
-            planted: self.options.planted,
+            planted: self.options.planted.map(|bug| bug.0),
         }
     }
 }

@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use crate::checker;
-use crate::feature::{FeatureSet, Forced};
+use crate::feature::{Feature, FeatureSet, Forced};
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::plan::Plan;
@@ -95,6 +95,10 @@ pub struct Outcome {
     pub archived: (u64, u64),
     /// Number of replies to repeated requests of KV.ONCE that were compared with the first reply.
     pub repeats: usize,
+    /// Number of deadlines that were refused because the cluster's time was ahead.
+    pub refused_deadlines: u64,
+    /// Number of times that the cluster's time was reset.
+    pub time_resets: u64,
     /// The history of the registers, for another checker.
     pub registers: String,
     /// Number of faults drawn.
@@ -152,6 +156,9 @@ fn run_to_verdict(options: Options) -> Outcome {
     world.begin_trace(options.trace, &features);
     churn.into_iter().for_each(|churn| world.begin_churn(churn));
     mover.into_iter().for_each(|mover| world.begin_moves(mover));
+    if features.has(Feature::WrongDate) {
+        world.begin_wrong_date(streams.of(Feature::WrongDate.name()));
+    }
     match &outage {
         Some(outage) => world.run_outage(outage),
         None => world.run(faults_until, |_| false),
@@ -195,6 +202,8 @@ fn judge(mut world: World) -> Outcome {
         list_searches: world.recorder.list_searches,
         archived: world.archived(),
         repeats: world.recorder.retries.repeats,
+        refused_deadlines: world.recorder.dates.refusals,
+        time_resets: world.time_resets(),
         registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]

@@ -4,6 +4,9 @@ use crate::time::{MILLI, Moment, SECOND};
 use crate::workload::Habits;
 use crate::world::World;
 
+/// Maximum time after the faults until the operator has reset a time that was ahead, and has visited all ranges once more.
+const TIME_RESET_MAX: Moment = 120 * SECOND;
+
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
 /// reconnections, plus the longest timeout of a client.
 const RECOVERY_MAX: Moment = 60 * SECOND;
@@ -50,7 +53,8 @@ pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment
         SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI + habits.trimmers as Moment * TRIMMER_SWEEP_MAX;
     let recovery_max = RECOVERY_MAX + if habits.seekers > 0 { SEEKER_RECOVERY_MAX } else { 0 };
     // Each step runs only if the previous one succeeded.
-    let _ = reach(world, recovery_max, World::clients_are_done, "clients do not succeed")
+    let _ = reach(world, TIME_RESET_MAX, World::time_is_right, "the time is not reset")
+        && reach(world, recovery_max, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
         && settle_ranges(world, "splits, merges and moves do not end")
         && {

@@ -38,6 +38,8 @@ pub struct Clock {
     drift_ppm: i64,
     /// The error of the date.
     wall_offset_us: i64,
+    /// A further error of the date, which all machines share.
+    common_error_us: i64,
     /// Since when the machine is paused with its clocks.
     stopped: Option<(Moment, Stopped)>,
     /// How long the monotonic clock has stood still before.
@@ -47,7 +49,7 @@ pub struct Clock {
 impl Clock {
     /// Creates a clock. `epoch` is the same for all clocks of a simulation.
     pub fn new(epoch: Instant, start: u64, drift_ppm: i64, wall_offset_us: i64) -> Clock {
-        Clock { epoch, start, drift_ppm, wall_offset_us, stopped: None, lost: 0 }
+        Clock { epoch, start, drift_ppm, wall_offset_us, common_error_us: 0, stopped: None, lost: 0 }
     }
 
     /// Stops clocks until [`Clock::resume`].
@@ -78,7 +80,7 @@ impl Clock {
 
     /// This machine's date, in microseconds since the Unix epoch.
     pub fn wall_us(&self, moment: Moment) -> u64 {
-        (WALL_START_US + moment / 1000).saturating_add_signed(self.wall_offset_us)
+        (WALL_START_US + moment / 1000).saturating_add_signed(self.wall_offset_us + self.common_error_us)
     }
 
     /// The first moment at which this much time has passed on the machine's own clock since `moment`.
@@ -93,6 +95,11 @@ impl Clock {
     /// Sets the error of the date.
     pub fn set_wall_offset_us(&mut self, offset_us: i64) {
         self.wall_offset_us = offset_us;
+    }
+
+    /// Sets the error of the date that all machines share.
+    pub fn set_common_error_us(&mut self, error_us: i64) {
+        self.common_error_us = error_us;
     }
 }
 

@@ -23,6 +23,8 @@ pub struct Total {
     reshapes: (u64, u64),
     drops: u64,
     rot_noticed: u64,
+    refused_deadlines: u64,
+    time_resets: u64,
     hash: u64,
     /// In how many seeds each marked place was reached.
     #[cfg(feature = "marks")]
@@ -48,6 +50,8 @@ impl Total {
         self.reshapes = (self.reshapes.0 + outcome.reshapes.0, self.reshapes.1 + outcome.reshapes.1);
         self.drops += outcome.drops;
         self.rot_noticed += outcome.rot_noticed;
+        self.refused_deadlines += outcome.refused_deadlines;
+        self.time_resets += outcome.time_resets;
         self.hash = self.hash.rotate_left(1) ^ outcome.hash;
         #[cfg(feature = "marks")]
         for mark in &outcome.marks {
@@ -112,6 +116,11 @@ impl fmt::Display for Total {
         writeln!(f, "{} snapshots installed; {} nodes ended over a rotten disk", self.snapshots, self.rot_noticed)?;
         writeln!(f, "{} splits and {} merges; {} replicas moved away", self.reshapes.0, self.reshapes.1, self.drops)?;
         writeln!(f, "{} requests judged for availability during outages", self.timed)?;
+        writeln!(
+            f,
+            "{} deadlines refused for a wrong date; {} resets of the time",
+            self.refused_deadlines, self.time_resets
+        )?;
         let ListSearches { of_indexes, of_sets } = self.list_searches;
         writeln!(f, "searches through lists of vectors: {of_indexes} in indexes, {of_sets} in sets")?;
         write!(f, "trace hash {:016x}", self.hash)

@@ -266,6 +266,13 @@ fn a_clock_that_is_an_hour_off_ends_no_receipt_early() {
 }
 
 #[test]
+fn a_wrong_date_stores_no_wrong_deadline_and_its_reset_brings_no_key_back() {
+    let enough = |outcomes: &[Outcome]| outcomes.iter().any(|it| it.refused_deadlines > 0 && it.time_resets > 0);
+    run_until(&[WrongDate], &[Sharding], 2, enough);
+    run_until(&[WrongDate, Sharding], &[], 3, enough);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run_and_another_gives_another() {
     let shapes: [(&[Feature], &[Feature]); 5] = [
         (&[], &[Sharding]),

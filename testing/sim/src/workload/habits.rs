@@ -94,6 +94,8 @@ pub struct Habits {
     pub archivers: usize,
     /// Number of clients that repeat their writes with KV.ONCE. None if databases are cleared.
     pub retriers: usize,
+    /// Number of clients that set deadlines while the dates are wrong.
+    pub timers: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// The clients that time their requests during an outage.
@@ -163,6 +165,7 @@ impl Habits {
             pausers: Vec::new(),
             archivers: 0,
             retriers: 0,
+            timers: 0,
             pollers: Vec::new(),
             probes: Vec::new(),
             transactions_max: usize::MAX,

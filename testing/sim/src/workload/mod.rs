@@ -12,6 +12,7 @@
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
 //! [`Pauser`]s read their replies late. An [`Archiver`] follows the logs. [`Retrier`]s repeat writes with KV.ONCE.
+//! [`Timer`]s set deadlines while all dates are wrong.
 //! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
@@ -45,6 +46,7 @@ mod sightings;
 mod sketcher;
 pub(crate) mod tenant;
 mod tenures;
+mod timer;
 mod trimmer;
 mod values;
 mod visitor;
@@ -76,6 +78,7 @@ pub use seeker::{ListSearches, Seek, Seeker};
 pub use sightings::Sightings;
 pub use sketcher::{Sketch, Sketcher};
 pub use tenant::{Tenancy, Tenant};
+pub use timer::{Expire, Timer};
 pub use trimmer::{Trim, Trimmer};
 pub use values::Values;
 pub use visitor::{ClientAction, Visitor};

@@ -27,6 +27,7 @@ pub struct Recorder {
     pub(super) contest: super::contender::Contest,
     pub(crate) retries: super::retrier::Retries,
     pub(crate) archive: super::archiver::Archive,
+    pub(crate) dates: super::timer::Dates,
     /// The highest acknowledged value of the searchers' counter. None if clients may clear its database.
     pub(crate) ticks: Option<i64>,
     pub(crate) list_searches: super::seeker::ListSearches,

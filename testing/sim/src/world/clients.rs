@@ -6,10 +6,10 @@ use crate::machine::ClusterSettings;
 use crate::network::Machine as MachineId;
 use crate::random::{Random, Streams};
 use crate::workload::{
-    Archiver, Archiving, ArrayWriter, Bank, Banker, Cache, Cacher, Client, Contend, Contender, Flood, Flooder, Habits,
-    Pauser, Poll, Poller, Prober, Produce, Producer, Publish, Publisher, Retrier, Retry, Sample, Sampler, Search,
-    Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work,
-    Worker, WriteArrays,
+    Archiver, Archiving, ArrayWriter, Bank, Banker, Cache, Cacher, Client, Contend, Contender, Expire, Flood, Flooder,
+    Habits, Pauser, Poll, Poller, Prober, Produce, Producer, Publish, Publisher, Retrier, Retry, Sample, Sampler,
+    Search, Searcher, Seek, Seeker, Sketch, Sketcher, Tenant, Timer, Trim, Trimmer, Visitor, Ward, Warden, Watch,
+    Watcher, Work, Worker, WriteArrays,
 };
 
 /// The clients while they are created.
@@ -99,6 +99,7 @@ impl Crowd<'_> {
             Archiver::new(random, at, Archiving::new(number > 0))
         });
         self.add(Feature::Retriers, habits.retriers, |random, at, _| Retrier::new(random, at, Retry::default()));
+        self.add(Feature::WrongDate, habits.timers, |random, at, number| Timer::new(random, at, Expire::new(number)));
     }
 }
 

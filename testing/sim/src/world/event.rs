@@ -31,6 +31,10 @@ pub(super) enum Event {
     Upgrade,
     /// The next request to finalize it.
     Finalize,
+    /// All dates get this error, in microseconds.
+    ShiftDates(i64),
+    /// The operator resets the cluster's time.
+    ResetTime,
     /// A fault ends.
     End(Ending),
 }

@@ -292,6 +292,9 @@ impl World {
         if Some(number) == self.upgrading_machine() {
             return;
         }
+        if Some(number) == self.resetting_machine() {
+            return self.took_reset_step(number);
+        }
         if number == self.reshaping_machine() {
             return self.reshaped();
         }

@@ -17,6 +17,7 @@ mod reshapes;
 mod retention;
 mod rollback;
 mod upgrade;
+mod wrong_date;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -45,6 +46,7 @@ use moves::Moves;
 use reshapes::Reshapes;
 use retention::RetentionCheck;
 use rollback::Rollbacks;
+use wrong_date::TimeReset;
 
 /// With several ranges, a condition is costly to check. It is checked so often, and not after each event.
 const POLL: Moment = 20 * MILLI;
@@ -113,6 +115,7 @@ pub struct World {
     operator: Operator,
     rollbacks: Rollbacks,
     retention: RetentionCheck,
+    time_reset: TimeReset,
     reshapes: Option<Reshapes>,
     moves: Option<Moves>,
     /// FLUSHDB and merges leave stale records in the expiry index.
@@ -154,8 +157,8 @@ impl World {
         streams: &mut Streams,
         (epoch, narrow): (Instant, Narrow),
     ) -> World {
-        // The last machines belong to the operator, to a non-member, and to operators who split and merge, move, and upgrade.
-        let operators = [settings.has_churn, settings.has_moves, settings.has_upgrade];
+        // The last machines belong to the operator, to a non-member, and to operators who split and merge, move, and upgrade or reset the time.
+        let operators = [settings.has_churn, settings.has_moves, settings.has_upgrade || settings.has_wrong_date];
         let machines = settings.machines + 2 + operators.map(usize::from).iter().sum::<usize>();
         let clients = clients::first_clients(&settings, habits, narrow.clients_max, streams);
         // In the end, a reader at each member and three more clients are added.
@@ -202,6 +205,7 @@ impl World {
             operator: Operator::default(),
             rollbacks: Rollbacks::default(),
             retention: RetentionCheck::default(),
+            time_reset: TimeReset::default(),
         };
         world.schedule_first_events();
         world
@@ -440,6 +444,8 @@ impl World {
             Event::Relocate => self.relocate(),
             Event::Upgrade => self.upgrade(),
             Event::Finalize => self.finalize(),
+            Event::ShiftDates(by_us) => self.shift_dates(by_us),
+            Event::ResetTime => self.reset_time(),
             Event::End(ending) => self.end(ending),
         }
     }

@@ -229,7 +229,7 @@ impl Client {
         let registers = self.habits.all_keys().filter(|key| *key >= REGISTERS);
         let ops: Vec<MicroOp> = registers.map(|key| MicroOp::Take { key, saw: None }).collect();
         let has_others = self.habits.register_permille < 1000
-            || self.habits.bankers + self.habits.contenders + self.habits.samplers > 0
+            || self.habits.bankers + self.habits.contenders + self.habits.samplers + self.habits.timers > 0
             || !self.habits.pollers.is_empty();
         let clear = if has_others || self.random.one_in(2) { "FLUSHDB" } else { "FLUSHALL" };
         let requests = vec![request::get_several(&ops), request::encode(&[clear])];
