@@ -85,17 +85,17 @@ const AIMS: [Aim; Planted::ALL.len()] = [
         .faults(&[Kind::Blackout, Kind::Partition])
         .clients(registers),
     aim(Planted::KeepDeadline, "a value is gone before its time").faults(&[]).clients(deadlines),
-    aim(Planted::ReadWithoutLease, "G-single, stale read").needs(&[Feature::Leases]).faults(&[Kind::Pause, Kind::Partition]).clients(lists),
+    aim(Planted::ReadWithoutLease, "G-single, stale read")
+        .needs(&[Feature::Leases])
+        .faults(&[Kind::Pause, Kind::Partition])
+        .clients(lists),
     aim(Planted::ReadPastPrepared, "G-single, cycle with one anti-dependency")
         .needs(&[Feature::Sharding])
         .faults(&[])
         .clients(lists),
     // The clients.
     aim(Planted::ReverseReplies, "cannot be answered").faults(&[]).clients(lists),
-    aim(Planted::FrozenSeesCache, "a register without a token")
-        .limits(long_work)
-        .faults(&[])
-        .clients(long_values),
+    aim(Planted::FrozenSeesCache, "a register without a token").limits(long_work).faults(&[]).clients(long_values),
     aim(Planted::AnswerWithoutGathered, "a scan has ended without").faults(&[]).clients(scans),
     aim(Planted::KeepPoppedJob, "was handed out twice").faults(&[]).clients(|it| it.workers = 5),
     aim(Planted::ServeAgain, "are lost").faults(&[]).clients(|it| it.workers = 5),
@@ -103,8 +103,13 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::ForgetFeeds, "was never told of").faults(&[Kind::HandOver]).clients(|it| it.watchers = 3),
     aim(Planted::KeepCopies, "a client was never told that").faults(&[]).clients(|it| it.cachers = 3),
     aim(Planted::SkipFences, "of a connection came after").faults(&[]),
-    aim(Planted::CommitAtFirstYes, "the accounts add up to").needs(&[Feature::Sharding, Feature::Bank]).faults(&[Kind::Flush]),
-    aim(Planted::CountClientPause, "only when their client pauses").needs(&[Feature::Pausers]).limits(short_timeout).faults(&[]),
+    aim(Planted::CommitAtFirstYes, "the accounts add up to")
+        .needs(&[Feature::Sharding, Feature::Bank])
+        .faults(&[Kind::Flush]),
+    aim(Planted::CountClientPause, "only when their client pauses")
+        .needs(&[Feature::Pausers])
+        .limits(short_timeout)
+        .faults(&[]),
     aim(Planted::CountStaleReplica, "a write got OOM below the limit").outage(Trouble::Lag),
     aim(Planted::TrustStoredUsers, "a client has got in by revoked rights")
         .needs(&[Feature::Wardens])
@@ -112,7 +117,9 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::RunKeepsRights, "a user has read after the right was taken away")
         .needs(&[Feature::IoThreads])
         .faults(&[]),
-    aim(Planted::ThreadKeepsLease, "after it was").needs(&[Feature::Leases, Feature::IoThreads]).faults(&[Kind::HandOver]),
+    aim(Planted::ThreadKeepsLease, "after it was")
+        .needs(&[Feature::Leases, Feature::IoThreads])
+        .faults(&[Kind::HandOver]),
     aim(Planted::SweepReceiptsEarly, "a repeat got another reply").needs(&[Feature::Retriers]).faults(&[]),
     aim(Planted::StaleAcknowledgement, "two contenders have removed the same item")
         .faults(&[])
@@ -134,8 +141,7 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::NeverRevoke, "a request for healthy ranges has failed").outage(Trouble::Mute),
     aim(Planted::KeepHoldsWhileQueued, "a request for healthy ranges was not answered in time")
         .outage(Trouble::LongWork),
-    aim(Planted::NeverForgetLeader, "a request for a range that is down has not failed at once")
-        .outage(Trouble::Mute),
+    aim(Planted::NeverForgetLeader, "a request for a range that is down has not failed at once").outage(Trouble::Mute),
     // The audit of replicas.
     aim(Planted::DropRightCounts, "the keys of each database are counted as")
         .needs(&[Feature::Sharding, Feature::Churn])

@@ -177,7 +177,12 @@ fn each_kind_of_target_gets_what_it_can_hold_and_the_rest_is_named() {
         source,
         "SADD packed a b; XADD x 1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XNACK x g FAIL IDS 1 1",
     );
-    let old = start_redis_like(&redis7_server(), scratch, &scratch.directory("old"), &[&SMALL_ARGUMENTS[..], &["--databases", "4"]].concat());
+    let old = start_redis_like(
+        &redis7_server(),
+        scratch,
+        &scratch.directory("old"),
+        &[&SMALL_ARGUMENTS[..], &["--databases", "4"]].concat(),
+    );
     let output = start_export(&cluster, old.address(), &[]).ends_with(Some(1));
     assert_has(&output, "both sides were equal");
     assert_has(&output, "--skip-stream-extras accepts that");

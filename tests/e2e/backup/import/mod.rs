@@ -32,10 +32,8 @@ use std::time::{Duration, Instant};
 use dstore_e2e::writes::write;
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{
-    PATIENCE, Server, Signal, dstore_program, run, send, start_redis_like, until,
-};
-use dstore_testkit::python::{redis7_server, interpreter, redis8_server, valkey_server};
+use dstore_testkit::process::{PATIENCE, Server, Signal, dstore_program, run, send, start_redis_like, until};
+use dstore_testkit::python::{interpreter, redis7_server, redis8_server, valkey_server};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -285,7 +283,12 @@ fn a_valkey_is_followed_and_left() {
 #[test]
 fn a_continued_import_repairs_what_was_changed_unless_applications_may_have_moved() {
     let scratch = Scratch::new("import-changed");
-    let redis = start_redis_like(&redis7_server(), &scratch, scratch.path(), &["--save", "", "--repl-diskless-sync-delay", "0"]);
+    let redis = start_redis_like(
+        &redis7_server(),
+        &scratch,
+        scratch.path(),
+        &["--save", "", "--repl-diskless-sync-delay", "0"],
+    );
     let cluster = Plan::new("import-changed-nodes").nodes(1).start();
     let set = |address, value: &[u8]| Client::connect(address, PATIENCE).unwrap().call(&[b"SET", b"key", value]);
     set(redis.address(), b"of the source").unwrap();

@@ -21,11 +21,7 @@ pub(super) const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 
 /// The beginnings of the errors that say that a key cannot be merged: it has another type, its ids overlap with the old ones, or the
 /// cluster lacks KV.XMERGE.
-const UNMERGEABLE_ERRORS: [&str; 3] = [
-    "WRONGTYPE ",
-    "ERR the ids of the streams overlap",
-    "ERR unknown command",
-];
+const UNMERGEABLE_ERRORS: [&str; 3] = ["WRONGTYPE ", "ERR the ids of the streams overlap", "ERR unknown command"];
 
 /// Whether old values of this type can be merged into newer ones.
 ///
