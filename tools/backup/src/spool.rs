@@ -8,7 +8,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
 use crate::connection::dial;
-use crate::encryption::Cipher;
+use crate::encryption::EncryptedScratch;
 use crate::files::lock;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position, fetch_log_entries, is_error_reply};
 use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
@@ -194,12 +194,9 @@ impl LastSpooledPositions {
 /// An append-only temporary file with batches of log entries, one batch for each reply of a node.
 #[derive(Debug)]
 struct SpoolFile {
-    file: File,
-    /// The backups may be encrypted, and then no entry may reach a disk in the clear. Decrypting also detects damage.
-    cipher: Cipher,
+    file: EncryptedScratch,
     /// Where each batch of log entries lies in the file, by range id and the index of the batch's last entry.
     batches: BTreeMap<(u64, u64), EntryBatch>,
-    bytes: u64,
     bytes_max: u64,
     is_full: bool,
     failure: Option<std::io::Error>,
@@ -213,17 +210,14 @@ struct EntryBatch {
     /// The index of the log entry that precedes this batch of entries.
     after: u64,
     term: u64,
-    offset: u64,
-    bytes: usize,
+    span: Range<u64>,
 }
 
 impl SpoolFile {
     fn new(file: File, bytes_max: u64) -> std::io::Result<SpoolFile> {
         Ok(SpoolFile {
-            file,
-            cipher: Cipher::ephemeral()?,
+            file: EncryptedScratch::new(file)?,
             batches: BTreeMap::new(),
-            bytes: 0,
             bytes_max,
             is_full: false,
             failure: None,
@@ -235,29 +229,21 @@ impl SpoolFile {
     fn append(&mut self, end: ArchivedLogEnd, term: u64, entries: &[u8]) -> anyhow::Result<ArchivedLogEnd> {
         let count = Records::parse(entries).map_err(anyhow::Error::msg)?.count() as u64;
         ensure!(count > 0, "it sent no entry");
-        let mut stored = Vec::new();
-        self.cipher.encrypt(&self.bytes.to_le_bytes(), entries, &mut stored)?;
-        let fits = self.bytes + stored.len() as u64 <= self.bytes_max && self.batches.len() < SPOOLED_BATCHES_MAX;
-        self.failure = if fits {
-            self.file.write_all_at(&stored, self.bytes).err()
-        } else {
-            Some(std::io::ErrorKind::FileTooLarge.into())
-        };
-        self.is_full |= self.failure.is_some();
         ensure!(!self.is_full, "the spool is full");
+        let bytes_max = if self.batches.len() < SPOOLED_BATCHES_MAX { self.bytes_max } else { 0 };
+        let appended = self.file.append(entries, bytes_max);
+        self.is_full |= appended.is_err();
+        let span = appended.map_err(|error| self.failure = Some(error)).ok().context("the spool is full")?;
         let index = end.index + count;
-        let piece = EntryBatch { after: end.index, term, offset: self.bytes, bytes: stored.len() };
-        self.batches.insert((end.range, index), piece);
-        self.bytes += stored.len() as u64;
+        self.batches.insert((end.range, index), EntryBatch { after: end.index, term, span });
         Ok(ArchivedLogEnd { index, term, ..end })
     }
 
     fn read(&mut self, ArchivedLogEnd { range, index, .. }: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         let (&(_, last), piece) = self.batches.range((range, index + 1)..=(range, u64::MAX)).next()?;
-        let (skipped, mut stored, mut entries) = (index.checked_sub(piece.after)?, vec![0; piece.bytes], Vec::new());
-        self.file.read_exact_at(&mut stored, piece.offset).ok()?;
-        let batch = self.cipher.decrypt(&piece.offset.to_le_bytes(), &mut stored)?;
-        for (index, payload) in Records::parse(batch).ok()?.skip(skipped as usize) {
+        let (skipped, mut entries) = (index.checked_sub(piece.after)?, Vec::new());
+        let batch = self.file.read(&piece.span).ok()?;
+        for (index, payload) in Records::parse(&batch).ok()?.skip(skipped as usize) {
             Records::push(&mut entries, index, payload);
         }
         self.was_read = true;
@@ -267,6 +253,8 @@ impl SpoolFile {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt as _;
+
     use super::*;
 
     fn piece(indexes: std::ops::RangeInclusive<u64>) -> Bytes {
@@ -277,18 +265,19 @@ mod tests {
 
     #[test]
     fn a_file_gives_only_the_undamaged_entries_that_continue_a_log() {
-        let mut file = SpoolFile::new(tempfile::tempfile().unwrap(), u64::MAX).unwrap();
+        let raw = tempfile::tempfile().unwrap();
+        let mut file = SpoolFile::new(raw.try_clone().unwrap(), u64::MAX).unwrap();
         let end = |range, index| ArchivedLogEnd { range, index, term: 0 };
         let saved = file.append(end(1, 4), 7, &piece(5..=8)).unwrap();
         file.append(end(2, 1), 3, &piece(2..=20)).unwrap();
         let saved = file.append(saved, 8, &piece(9..=9)).unwrap();
-        file.bytes_max = file.bytes;
+        file.bytes_max = raw.metadata().unwrap().len();
         assert!(file.append(saved, 8, &piece(10..=10)).is_err() && file.failure.is_some());
 
         let read = |file: &mut SpoolFile, end| file.read(end).map(|(last, entries)| (last.term, last.index, entries));
         let expected = [None, Some((7, 8, piece(5..=8))), Some((7, 8, piece(8..=8))), Some((8, 9, piece(9..=9))), None];
         assert_eq!([3, 4, 7, 8, 9].map(|index| read(&mut file, end(1, index))), expected);
-        file.file.write_all_at(b"x", 20).unwrap();
+        raw.write_all_at(b"x", 20).unwrap();
         assert_eq!([end(1, 4), end(2, 1)].map(|end| read(&mut file, end)), [None, Some((3, 20, piece(2..=20)))]);
     }
 }

@@ -12,8 +12,9 @@ mod backend;
 mod block;
 mod cipher;
 mod key;
+mod scratch;
 
 pub(crate) use self::backend::EncryptedBackend;
 pub(crate) use self::block::BLOCK_OVERHEAD_BYTES;
-pub(crate) use self::cipher::Cipher;
 pub use self::key::BackupKey;
+pub(crate) use self::scratch::EncryptedScratch;
