@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Direction, Visitor};
+use dstore_transaction::messages::WireChange;
 use dstore_transaction::messages::fetch::Stub;
 use prost::Message as _;
 
@@ -25,18 +26,10 @@ pub(super) struct RecordLayer {
 #[derive(prost::Message)]
 struct StoredLayer {
     #[prost(message, repeated, tag = "1")]
-    records: Vec<StoredRecord>,
+    records: Vec<WireChange>,
     /// The key spans whose records were all fetched, as alternating start and end keys.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     bounds: Vec<Bytes>,
-}
-
-#[derive(prost::Message)]
-struct StoredRecord {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(bytes = "bytes", optional, tag = "2")]
-    value: Option<Bytes>,
 }
 
 pub(super) fn is_value_stub(key: &[u8], record: Option<&Bytes>) -> bool {
@@ -154,7 +147,7 @@ impl RecordLayer {
     }
 
     pub(super) fn encode(self) -> Vec<u8> {
-        let records = self.records.into_iter().map(|(key, value)| StoredRecord { key, value }).collect();
+        let records = self.records.into_iter().map(|(key, record)| WireChange { key, record, was: None }).collect();
         StoredLayer { records, bounds: self.known.into_iter().flat_map(<[Bytes; 2]>::from).collect() }.encode_to_vec()
     }
 
@@ -162,7 +155,7 @@ impl RecordLayer {
         let StoredLayer { records, bounds } = StoredLayer::decode(stored).ok()?;
         let known = bounds.as_chunks::<2>().0.iter().cloned().map(<(Bytes, Bytes)>::from).collect();
         Some(RecordLayer::from_records_and_spans(
-            records.into_iter().map(|record| (record.key, record.value)).collect(),
+            records.into_iter().map(|stored| (stored.key, stored.record)).collect(),
             known,
         ))
     }
