@@ -59,7 +59,9 @@ fn the_data_directories_of_a_released_cluster_open_whole() {
 #[test]
 fn old_data_migrates_despite_kills_and_a_lost_node() {
     for release in BEFORE_0_2 {
-        check("migration", &Path::new(HERE).join("releases").join(release));
+        for name in ["migration", "migration-without-a-node"] {
+            check(name, &Path::new(HERE).join("releases").join(release));
+        }
     }
 }
 

@@ -15,8 +15,7 @@ use crate::session::Blocked;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Client libraries take `LOADING` as a reason to try again.
-const MIGRATING: &str =
-    "LOADING the cluster migrates its data to this version: start a majority of its nodes with --migrate";
+const MIGRATING: &str = "LOADING the cluster migrates its data to this version: restart all its nodes with --migrate";
 
 impl Gateway {
     /// Tells whether the cluster migrates, as far as this node knows.

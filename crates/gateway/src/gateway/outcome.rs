@@ -330,8 +330,7 @@ impl Gateway {
             Blocked::UserChange => self.auth.take_reply(id),
             Blocked::ClientQuery => self.queries.finish(id),
             Blocked::CursorRead => self.poll_cursor_read(env, id),
-            Blocked::CursorPrefetch | Blocked::Rdb { .. } => None,
-            Blocked::Migration => None,
+            Blocked::CursorPrefetch | Blocked::Rdb { .. } | Blocked::Migration => None,
             Blocked::Sleep => Some(Reply::OK),
             Blocked::Wait(wait) => self.poll_wait(env, id, wait),
         };

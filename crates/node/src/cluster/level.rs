@@ -115,9 +115,10 @@ impl FeatureLevel {
         }
     }
 
-    /// Tells the system range's leader of the fence, while a finalization waits for it.
+    /// Tells the system range's leader of the fence, while a finalization waits for it. A leader at level 20 may found a cluster below
+    /// that level, and then waits for the fence of a migration too.
     pub(super) fn report_fence(&self, ranges: &impl Store, out: &mut Outbox) {
-        if self.fence > self.current()
+        if self.fence > self.of_cluster()
             && let Some(to) = ranges.leader(SYSTEM_RANGE).filter(|leader| *leader != ranges.me())
         {
             let body = FENCED.encode(&Fenced { level: self.fence });

@@ -9,10 +9,11 @@
 //!
 //! The server's `migration` module decides whether a node may start, and the gateway's holds the requests of clients back.
 
+use dstore_raft::Body;
 use dstore_range::{LEVEL_MIN, decode_level, level_write_op};
 use dstore_rpc::Identity;
 use dstore_storage::layout::system;
-use dstore_storage::{Log, Reader, WriteOp};
+use dstore_storage::{Log, RangeId, Reader, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::upgrade::UpgradeRecord;
 
@@ -39,6 +40,13 @@ pub(super) fn raise_level(now: Now, ranges: &mut impl Store) -> Result<(), NodeE
 #[inline]
 pub(crate) fn is_too_old(peer: Identity, registry: &Registry) -> bool {
     registry.get(peer.node).is_some_and(|record| record.level < LEVEL_MIN && record.incarnation == peer.incarnation.0)
+}
+
+/// Whether a node ignores this Raft message during a migration, because it could make the node lead another range than the system range.
+/// As a leader it would write the forms of [`LEVEL_MIN`] while its peers' directories are still open to older programs.
+pub(crate) fn must_wait(range: RangeId, body: &Body) -> bool {
+    range != SYSTEM_RANGE
+        && matches!(body, Body::PreVoteReply { .. } | Body::VoteReply { .. } | Body::TimeoutNow { .. })
 }
 
 /// The last level in the unapplied entries of the system range, if they write one.

@@ -29,7 +29,7 @@ use super::Node;
 use super::rounds::Asker;
 use crate::backup_pieces::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
-use crate::cluster::migration::is_too_old;
+use crate::cluster::migration::{self, is_too_old};
 use crate::cluster::store::Store;
 use crate::output::{Caller, Output};
 use crate::ranges::snapshots::IncomingSnapshot;
@@ -163,6 +163,9 @@ impl<E: Engine> Node<E> {
         let range = RangeId(body.range);
         let sync = Duration::from_micros(body.sync_us);
         let Some(message) = body.message(peer.node, self.ranges.me()) else { return Ok(()) };
+        if self.cluster.level.is_migrating() && migration::must_wait(range, &message.body) {
+            return Ok(());
+        }
         if let Body::Append { entries, .. } = &message.body {
             let is_backlogged = self.ranges.load().unwritten_bytes > self.ranges.resources().limits.inflight_bytes_max;
             if !self.cluster.health.disks().has_room_for(entries) || (is_backlogged && !entries.is_empty()) {

@@ -55,7 +55,7 @@ pub(crate) fn open_upgrade() -> Cluster {
     cluster
 }
 
-fn follower(cluster: &Cluster) -> u64 {
+pub(crate) fn follower(cluster: &Cluster) -> u64 {
     cluster.leader(SYSTEM_RANGE).unwrap() % 3 + 1
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn assert_level(cluster: &mut Cluster, level: u32) {
     }
 }
 
-fn finalization() -> Administer {
+pub(crate) fn finalization() -> Administer {
     Administer { finalize: Some(Finalize { is_immediate: true, ..Finalize::default() }), ..Administer::default() }
 }
 

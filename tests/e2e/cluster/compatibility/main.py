@@ -29,6 +29,7 @@ STEPS = {
     "sharding": [stored.check_sharding],
     "finalization": [finalization.check],
     "migration": [migration.check_node, migration.check_cluster],
+    "migration-without-a-node": [migration.check_lost_node],
     "migration-and-back": [migration.check_last_release],
     "receipts": [stored.check_receipts],
     "conversion": [conversion.check],

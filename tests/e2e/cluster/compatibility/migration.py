@@ -75,6 +75,20 @@ def check_cluster(program: Program, release: Path) -> None:
     program.run(f"cluster check {cluster.access}")
 
 
+def check_lost_node(program: Program, release: Path) -> None:
+    """The third node never returns. The others migrate, remove it, and finalize the upgrade."""
+    stored.unpack(release / "cluster.tar.xz")
+    cluster = Cluster(program, stored.HOST)
+    cluster.nodes = [cluster.node_with(node, f"{SECRET} --migrate") for node in range(2)]
+    assert_is_whole(cluster.nodes[0])
+
+    program.run(f"cluster remove {cluster.peer(2)} --yes {cluster.access}")
+    finalize = f"cluster upgrade --finalize {cluster.access}"
+    until("the upgrade is final", lambda: program.attempt(finalize).returncode == 0)
+    assert all(level_of(f"node{node}") > LEVEL_MIN for node in range(2))
+    stored.replay(cluster.nodes[1].connect(), "all")
+
+
 def check_last_release(program: Program, release: Path) -> None:
     """The program in DSTORE_OLD_BIN leaves its upgrade open. This build migrates the cluster, and that program reads it again."""
     stored.unpack(release / "cluster.tar.xz")
