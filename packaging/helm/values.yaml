@@ -34,7 +34,7 @@ persistence:
   storageClass: ""
 
 # Further settings of the configuration file, such as `log_level: debug`.
-# Data from before 0.2.0 needs `migrate: true` once. Delete all pods after that upgrade, so that they start together.
+# A cluster whose upgrade to 0.2.0 is not final needs `migrate: true` once. Stop all its pods first, with `replicas: 0`.
 settings:
   # Clients reach all nodes by the Service's address. Turn it off for clients that are given each pod's name.
   behind_proxy: true

@@ -281,7 +281,7 @@ tests:
           - exp_labels: { severity: warning, job: dstore }
             exp_annotations:
               summary: "backup_to is set, but no node runs the backups"
-              description: "Is a node with this setting up, and is the cluster's upgrade final? See dstore cluster status."
+              description: "Is a node with this setting up? See dstore cluster status."
 
   - name: a gap in the archive is a warning for one day
     interval: 1m

@@ -214,7 +214,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "backup_to is set, but no node runs the backups"
-          description: "Is a node with this setting up, and is the cluster's upgrade final? See dstore cluster status."
+          description: "Is a node with this setting up? See dstore cluster status."
 
       # Under heavy writes the log always lasts only minutes, which matters once the archive is behind.
       - alert: DstoreArchiveLogRunsOut
@@ -260,7 +260,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "nodes have run different versions for a day"
-          description: "Finish the upgrade: some commands wait for the last node."
+          description: "Finish the upgrade: it cannot become final before the last node has the new version."
 
       - alert: DstoreUpgradeOpen
         expr: min by (job) (dstore_upgrade_open) == 1

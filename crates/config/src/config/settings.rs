@@ -217,7 +217,7 @@ settings! {
     sharding: bool, default true,
         limit allows_sharding = config.cluster.sharding;
 
-    /// Migrate a cluster whose data is older than that of 0.2.0. Stop all its nodes first. [default: false]
+    /// Migrate a cluster whose upgrade to 0.2.0 is not final. Stop all its nodes first. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
     migrate: bool => bool, default false;
 
