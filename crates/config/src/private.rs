@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail};
 use rustix::fs::Mode;
 
-use crate::secret_text::{self, Line};
+use crate::secret_text;
 
 /// A larger file is not a secret but was given by mistake.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
@@ -26,7 +26,6 @@ pub fn keep_to_ourselves() {
 pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
     let (bytes, shown) = (read_private(path, what)?, path.display());
     let lines = secret_text::lines(&bytes).map_err(|why| anyhow!("{shown} {why}"))?;
-    lines.iter().try_for_each(Line::refuse_other_comment).map_err(|why| anyhow!("{shown} {why}"))?;
     match &lines[..] {
         [] if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
         [] => bail!("{shown} has only comments, and no {what}"),

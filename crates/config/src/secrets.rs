@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dstore_rpc::{Secret, Secrets};
 
 use crate::data_dir::write_beside;
-use crate::secret_text::{self, Line, OtherComment};
+use crate::secret_text::{self, Line};
 use crate::{private, random};
 
 /// Interval at which the file is read again.
@@ -58,10 +58,7 @@ fn read_all(path: &Path) -> anyhow::Result<Vec<Secret>> {
             None => error,
         }
     })?;
-    parse(&bytes).map_err(|error| match error.is::<OtherComment>() {
-        true => error.context(format!("cannot use the cluster secret {}", path.display())),
-        false => error.context(format!("{} holds no secret; {HOW_TO_MAKE_A_SECRET}", path.display())),
-    })
+    parse(&bytes).with_context(|| format!("{} holds no secret; {HOW_TO_MAKE_A_SECRET}", path.display()))
 }
 
 fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Secret>> {
@@ -72,7 +69,6 @@ fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Secret>> {
     };
     // Random bytes that were not encoded as text are one secret, whatever line feeds they contain.
     let Ok(lines) = secret_text::lines(text) else { return Ok(vec![Secret::new(bytes.trim_ascii())?]) };
-    lines.iter().try_for_each(Line::refuse_other_comment)?;
     if lines.is_empty() {
         bail!("it is empty, or has only comments");
     }
@@ -203,13 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_in_another_syntax_is_refused() {
+    fn a_comment_in_another_syntax_is_no_secret() {
         for other in
             ["// DSTORE cluster secret", "; a note", "-- a note", "-----BEGIN SECRET-----", "=================", "```"]
         {
-            let (_scratch, path) = file(format!("{OLD}\n{other}\n"));
-            let error = format!("{:#}", read_all(&path).unwrap_err());
-            assert!(error.contains("line 2 looks like a comment") && !error.contains("make one"), "{other}: {error}");
+            assert_eq!(parse(format!("{other}\n{OLD}\n{other}\n").as_bytes()).unwrap(), [secret(OLD)], "{other}");
+            assert!(parse(other.as_bytes()).is_err(), "{other}");
         }
     }
 
@@ -235,6 +230,8 @@ mod tests {
         let random = [7, b'\n', 200, 3, 4, 5, 6, 7, 8, 9, 0, 1, 2, 3, b'\n', 5, 6];
         let (_scratch, path) = file(random);
         assert_eq!(read_all(&path).unwrap(), [secret(random)]);
+        let like_utf16 = Vec::from_iter([0xff, 0xfe].into_iter().chain(0x41..0x5f_u8));
+        assert_eq!(parse(&like_utf16).unwrap(), [secret(&like_utf16)]);
         for wrong in [String::new(), "short\n".to_owned(), format!("{OLD}\nshort"), format!("{OLD}\n").repeat(9)] {
             let (_scratch, path) = file(&wrong);
             assert!(read_all(&path).is_err(), "{wrong:?}");

@@ -35,7 +35,7 @@ fn a_password_is_one_line_of_its_file() {
     let file = |text: &str| write_secret(&scratch, "password", text).display().to_string();
     let node = Dstore::on(&scratch.directory("data"));
     let start = |flag: &str, value: &str| node.clone().flags(&[flag, value]).start(&scratch);
-    let text = "\u{feff}# of the shop\r\n\r\nhunter2";
+    let text = "\u{feff}# of the shop\r\n; since May\r\n=====\r\n\r\nhunter2";
     let server = start("--requirepass-file", &file(text)).unwrap();
     let mut client = Client::connect(server.address(), PATIENCE).unwrap();
     assert_eq!(call(&mut client, &["AUTH", "hunter2"]), Reply::Simple("OK".to_owned()));
@@ -48,8 +48,7 @@ fn a_password_is_one_line_of_its_file() {
         ("hunter2 # new", "a comment follows"),
         ("hunter2 #prod", "a comment follows"),
         ("# none yet", "only comments"),
-        ("; none yet", "line 1 looks like a comment"),
-        ("hunter2\n=====", "line 2 looks like a comment"),
+        ("; none yet", "only comments"),
         ("hunter2\0", "line 1 is no text"),
     ] {
         let stderr = start("--requirepass-file", &file(text)).map(drop).unwrap_err().stderr;

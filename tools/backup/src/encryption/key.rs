@@ -98,24 +98,13 @@ impl PartialEq for BackupKey {
 
 impl Eq for BackupKey {}
 
-/// Whether a file is a key in raw bytes, and not a password of the same length.
-fn is_raw_key(content: &[u8]) -> bool {
-    // Random bytes may begin with the mark of UTF-16, but then do not decode to ASCII.
-    let is_typed = |lines: Vec<Line>| {
-        str::from_utf8(content).is_ok() || (!lines.is_empty() && lines.iter().all(|line| line.text.is_ascii()))
-    };
-    content.len() == KEY_BYTES_MIN && !secret_text::lines(content).is_ok_and(is_typed)
-}
-
 /// Decodes the content of a key file. No error repeats any of it.
 fn parse(content: &[u8]) -> anyhow::Result<Vec<u8>> {
-    if is_raw_key(content) {
+    let Ok(lines) = secret_text::lines(content) else {
+        ensure!(content.len() == KEY_BYTES_MIN, "it is neither text nor exactly {KEY_BYTES_MIN} random bytes");
         return Ok(content.to_vec());
-    }
-    let lines = secret_text::lines(content);
-    let lines = lines.map_err(|_| anyhow!("it is neither text nor exactly {KEY_BYTES_MIN} random bytes"))?;
-    // A wrong key opens nothing, so it is safe to skip comments of any syntax.
-    let lines = Vec::from_iter(lines.iter().filter(|line| !line.resembles_comment()).map(Line::before_comment));
+    };
+    let lines = Vec::from_iter(lines.iter().map(Line::before_comment));
     let text = lines.concat();
     // Hexadecimal digits are valid base64 too, and as that a short key would seem long enough.
     let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
