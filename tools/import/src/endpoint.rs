@@ -59,7 +59,12 @@ impl FromStr for Endpoint {
             let address = format!("unix:{}", percent_decode_str(rest).decode_utf8_lossy());
             return Ok(Endpoint { address, login, has_tls, database: None });
         }
-        let uri = format!("redis://{rest}").parse::<Uri>().ok().context(ADDRESS_SYNTAX_ERROR)?;
+        // `Uri` would silently drop all that follows a `#`, such as the database.
+        let uri = format!("redis://{rest}")
+            .parse::<Uri>()
+            .ok()
+            .filter(|_| !rest.contains('#'))
+            .context(ADDRESS_SYNTAX_ERROR)?;
         let path = uri.path().trim_matches('/');
         let database = (!path.is_empty()).then(|| path.parse().ok().context(ADDRESS_SYNTAX_ERROR)).transpose()?;
         let address = parse_host_port(uri.authority().map_or("", Authority::as_str))?;
@@ -116,7 +121,7 @@ mod tests {
         {
             assert!(!format!("{:#}", text.parse::<Endpoint>().err().expect(text)).contains("hunter"));
         }
-        for text in ["db:", "db/3", "a b", "[::1", "redis://", "redis://db:70000", "redis://db/x"] {
+        for text in ["db:", "db/3", "a b", "[::1", "redis://", "redis://db:70000", "redis://db/x", "redis://db#/3"] {
             assert!(text.parse::<Endpoint>().is_err(), "{text}");
         }
     }
