@@ -25,6 +25,7 @@
 //! | `cluster::plans`, `descriptors` | splits and merges; the ranges as the system range describes them |
 //! | `cluster::operations` | the deadlines of splits, merges and moves; lists and cancels them |
 //! | `cluster::recovery`, `cluster::inspections` | ranges that have lost their majority for good; what all nodes report of their replicas |
+//! | `replica_choice` | nothing: it chooses the replicas from which a recovery continues |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::rollback` | how far each peer's log was seen; whether a disk went back in time |
 //! | `cluster::observer`, `event_history` | the cluster's events, for the web console |
@@ -68,6 +69,7 @@ mod output;
 mod processor_use;
 mod range_reports;
 mod ranges;
+mod replica_choice;
 mod single_range;
 mod status;
 mod sync_times;

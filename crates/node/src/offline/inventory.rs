@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use dstore_range::{LocalDescriptor, SYSTEM_RANGE};
-use dstore_storage::{Log, Position, Reader};
+use dstore_storage::Position;
 use dstore_wire::messages::MemberAddress;
 
-use super::recovery::{Recovery, RecoveryError};
-use super::survey::Coverage;
+use super::survey::Survey;
 use super::transactions::Account;
 
 /// What one survivor holds of each range.
@@ -23,7 +22,7 @@ pub struct Inventory {
     pub nodes: Vec<MemberAddress>,
     #[prost(message, required, tag = "4")]
     pub(super) system: Replica,
-    /// Those with a shape.
+    /// The replicas of the other ranges.
     #[prost(message, repeated, tag = "5")]
     pub(super) replicas: Vec<Replica>,
 }
@@ -33,6 +32,7 @@ pub struct Inventory {
 pub(super) struct Replica {
     #[prost(uint64, tag = "1")]
     pub(super) range: u64,
+    /// Empty if the range has no shape.
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) shape: Bytes,
     #[prost(uint64, tag = "3")]
@@ -53,36 +53,26 @@ impl Replica {
 }
 
 impl Inventory {
-    /// Reads that of `node`, which will be `successor`. `founders` are as for [`Recovery::plan`].
-    ///
-    /// # Errors
-    ///
-    /// The node never caught up, or its data or log cannot be read.
-    pub fn of(
-        data: &dyn Reader,
-        log: &dyn Log,
-        (node, successor): (u64, u64),
-        founders: &[u64],
-    ) -> Result<Inventory, RecoveryError> {
-        let own = Recovery::survey(data, log, (node, founders), Coverage::Some)?;
+    /// The inventory of a surveyed node, which will be `successor`.
+    pub fn of(own: &Survey, successor: u64) -> Inventory {
         let nodes =
-            own.nodes.iter().map(|info| MemberAddress { node: info.node, peer_address: info.peer_address.clone() });
-        let mut inventory = Inventory { node, successor, nodes: nodes.collect(), ..Inventory::default() };
-        for found in &own.ranges {
+            own.nodes().into_iter().map(|info| MemberAddress { node: info.node, peer_address: info.peer_address });
+        let mut inventory = Inventory { node: own.node, successor, nodes: nodes.collect(), ..Inventory::default() };
+        for found in own.ranges() {
             let replica = Replica {
                 range: found.range.0,
                 shape: found.shape.as_ref().map(LocalDescriptor::encode).unwrap_or_default(),
                 index: found.last.index.0,
                 term: found.last.term.0,
                 stamp: found.stamp.as_u64(),
-                account: own.ledger().account(found.range),
+                account: own.ledger.account(found.range),
             };
             if found.range == SYSTEM_RANGE {
                 inventory.system = replica;
-            } else if found.shape.is_some() {
+            } else if found.shape.is_some() || own.has_all_keys {
                 inventory.replicas.push(replica);
             }
         }
-        Ok(inventory)
+        inventory
     }
 }

@@ -1,4 +1,4 @@
-//! Decodes a node's log and data for offline tools, while no node runs on them; and [`Recovery`] and [`JointRecovery`], which start a new
+//! Decodes a node's log and data for offline tools, while no node runs on them; and [`Recovery`], which starts a new
 //! cluster after the permanent loss of a majority; and [`begin_restored`], for one that starts with a backup.
 //!
 //! This module does no I/O of its own and needs no [`Node`](crate::Node): it reads through
@@ -10,12 +10,11 @@ mod records;
 mod recovery;
 mod state;
 mod survey;
-mod survivors;
 mod transactions;
 
 pub use inventory::Inventory;
 pub use migration::{last_level, last_member_count};
 pub use records::{NewRange, begin_system};
-pub use recovery::{RangeRecovery, Recovery, RecoveryError, WriteBatch};
+pub use recovery::{Chosen, Recovery, RecoveryError, WriteBatch};
 pub use state::{Content, NodeInfo, RangeState, begin_restored, check_log, dropped_ranges, is_known_by_another_key};
-pub use survivors::{Chosen, JointRecovery};
+pub use survey::{RangeRecovery, Survey};

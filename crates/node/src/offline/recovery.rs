@@ -1,15 +1,17 @@
-//! [`Recovery`]: one node continues without the others, as the first node of a new cluster.
+//! [`Recovery`]: one or more survivors continue without the other nodes, as a new cluster. No data moves between them.
 //!
-//! Raft has no safe answer to the loss of a majority, and neither has this: **acknowledged writes that only the lost nodes
-//! have are gone.** Everything that this node has is kept. First the data is brought to the end of the log, including
-//! entries that may not be committed: they may have been acknowledged. Then one batch removes the old cluster from it:
+//! Raft has no safe answer to the loss of a majority, and neither has this: **acknowledged writes that only the lost nodes have are gone.**
+//!
+//! Each survivor computes the same choice of replicas from the [inventories](Inventory) of all. It brings its data to the ends of its logs,
+//! including entries that may not be committed: they may have been acknowledged. Then one batch removes the old cluster from the data:
 //!
 //! ```text
+//!  replicas                     only the chosen ones
 //!  members of each range        the new node alone
 //!  applied state of each range  the end of its log
 //!  remembered requests          none: they came through gateways of the old cluster
-//!  records of nodes             none, not even of removed ones; the new node writes its own when it serves
-//!  descriptors of ranges        the ranges at the ends of the logs; the new node is the only replica
+//!  records of nodes             none, not even of removed ones; a new node writes its own when it serves
+//!  descriptors of ranges        the chosen ranges, on the survivor with the chosen metadata: the first node
 //!  a split or a merge           one that has moved its boundary is tidied up by the new cluster; any other is given up
 //!  records of transactions      only those that the new cluster has to commit
 //! ```
@@ -20,25 +22,29 @@
 //! If a majority of the old nodes runs again, the old cluster continues. The two clusters do not interfere, but each
 //! has its own writes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_raft::{Configuration, NodeId};
-use dstore_range::{GLOBAL_CHANGE_FEEDS_RANGE, LocalDescriptor, SplitMergePhase, boundary_ops, tombstone_ops};
-use dstore_storage::layout::{Stamp, local, system};
+use dstore_raft::{Configuration, EntryId, NodeId};
+use dstore_range::{
+    GLOBAL_CHANGE_FEEDS_RANGE, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, SplitMergePhase, Tombstone, spans_of,
+    to_raft_entry_id,
+};
+use dstore_storage::layout::{Stamp, local, system, tag};
 use dstore_storage::log::HardState;
-use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
-use dstore_wire::messages::{Descriptor, NodeRecord};
-use prost::Message as _;
+use dstore_storage::{EngineError, Log, LogError, LogOp, Position, RangeId, Reader, WriteOp};
+use dstore_wire::messages::Descriptor;
 
+use super::inventory::{Inventory, Replica};
 use super::records::{NewRange, delete, describe};
-use super::state::{Content, NodeInfo};
-use super::survey::{Coverage, Survey, follow};
+use super::survey::Survey;
 use super::transactions::Ledger;
-use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE};
-use crate::{AppliedState, NodeError};
+use crate::NodeError;
+use crate::metadata::{self, USER_RANGE};
+use crate::replica_choice::{Candidate, choose};
 
-/// Why a node cannot continue alone.
+/// Why survivors cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The node's data or log cannot be read, or they do not match.
@@ -60,7 +66,7 @@ pub enum RecoveryError {
     )]
     MissingRange,
     /// No survivor has the metadata.
-    #[error("no survivor has the library: if the cluster has one range, recover one survivor alone, without --with")]
+    #[error("no survivor has the range with users, scripts and settings: add another survivor, or restore a backup")]
     NoMetadata,
     /// The node's replicas are not those of its inventory.
     #[error(
@@ -95,80 +101,92 @@ impl From<EngineError> for RecoveryError {
     }
 }
 
-/// The state that a node can continue with, and the nodes it leaves behind.
-#[derive(Clone, Debug)]
-pub struct Recovery {
-    /// The state of each range that exists at the ends of the logs.
-    pub ranges: Vec<RangeRecovery>,
-    /// The nodes of the cluster, including this one, except removed ones. Addresses are the last that this node knows.
-    pub nodes: Vec<NodeInfo>,
-    ledger: Ledger,
-    /// See [`Survey`].
-    replaced: Vec<RangeId>,
-    steps: Vec<(RangeId, LogIndex)>,
-}
-
-/// The state of one range.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RangeRecovery {
-    /// The range.
-    pub range: RangeId,
-    /// The newest term that this node has seen.
-    pub term: Term,
-    /// The last position that is known to be committed and applied.
-    pub applied: Position,
-    /// The last entry of the log.
-    pub last: Position,
-    /// The members of the range, by its log.
-    pub members: Configuration,
-    /// The members of the range at `applied`.
-    pub(super) members_applied: Configuration,
-    /// Its shape at `last`.
-    pub(super) shape: Option<LocalDescriptor>,
-    /// Its last stamp then.
-    pub stamp: Stamp,
-}
-
 /// Writes one batch to the data. Batches must be written in the order of the calls.
 pub type WriteBatch<'a> = dyn FnMut(&[WriteOp]) -> Result<(), EngineError> + 'a;
 
+/// The ranges of the new cluster, and their nodes.
+#[derive(Clone, Debug)]
+pub struct Recovery {
+    chosen: Vec<Chosen>,
+    lost: Vec<NewRange>,
+    first: u64,
+    ledger: Ledger,
+    /// No survivor has a range with a higher id or generation.
+    id_max: u64,
+}
+
+/// A replica that the new cluster keeps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chosen {
+    /// Its range.
+    pub range: RangeId,
+    /// Its shape in the new cluster. None for the system range, and if the cluster has never split.
+    pub shape: Option<LocalDescriptor>,
+    /// The old id of its node.
+    pub survivor: u64,
+    /// The new id of its node.
+    successor: u64,
+    /// The end of its log.
+    pub last: Position,
+    /// Its last stamp.
+    pub stamp: Stamp,
+}
+
+impl Chosen {
+    fn new(survivor: &Inventory, replica: &Replica) -> Chosen {
+        Chosen {
+            range: RangeId(replica.range),
+            shape: LocalDescriptor::decode(&replica.shape).as_ref().map(settled),
+            survivor: survivor.node,
+            successor: survivor.successor,
+            last: replica.last(),
+            stamp: Stamp::from_u64(replica.stamp),
+        }
+    }
+}
+
 impl Recovery {
-    /// Reads the state of node `me` from its data and log. `founders` are the founders of the cluster, or empty if the
-    /// node joined later: a founder knows the first state of every range, which may not be flushed yet.
+    /// Chooses the replicas. The order of the inventories does not matter.
     ///
     /// # Errors
     ///
-    /// This node has no data to continue with, or it cannot be read.
-    pub fn plan(reader: &dyn Reader, log: &dyn Log, me: u64, founders: &[u64]) -> Result<Recovery, RecoveryError> {
-        Recovery::survey(reader, log, (me, founders), Coverage::All)
-    }
-
-    pub(super) fn survey(
-        reader: &dyn Reader,
-        log: &dyn Log,
-        (me, founders): (u64, &[u64]),
-        coverage: Coverage,
-    ) -> Result<Recovery, RecoveryError> {
-        let Survey { ranges, replaced, steps, nodes: records, ledger, .. } =
-            Survey::of(reader, log, founders, coverage)?;
-        // A node that is being drained may have the only copy of a range.
-        if coverage == Coverage::All && records.get(&me).is_some_and(NodeRecord::is_removed) {
-            return Err(RecoveryError::Removed);
+    /// No survivor has the metadata.
+    pub fn plan(inventories: &[Inventory]) -> Result<Recovery, RecoveryError> {
+        let candidates = candidates(inventories);
+        let numbers = candidates.iter().filter_map(|it| Some(it.range.0.max(settled(it.shape.as_ref()?).generation)));
+        let id_max = numbers.max().unwrap_or(0);
+        let (mut chosen, mut ledger) = (Vec::new(), Ledger::default());
+        for Candidate { range, source: (survivor, replica), .. } in choose(candidates, &BTreeMap::new()) {
+            ledger.add(range, &replica.account);
+            chosen.push(Chosen::new(survivor, replica));
         }
-        let ranges: Vec<RangeRecovery> = ranges.into_values().collect();
-        let members = ranges.iter().flat_map(|found| found.members.members()).map(|node| node.0);
-        let all: BTreeSet<u64> =
-            members.chain(records.keys().copied()).chain(founders.iter().copied()).chain([me]).collect();
-        let known = all.into_iter().map(|node| {
-            let unknown = || NodeRecord { node, ..NodeRecord::default() };
-            records.get(&node).cloned().unwrap_or_else(unknown)
-        });
-        let nodes = known.filter(|record| !record.is_removed()).map(NodeInfo::from).collect();
-        Ok(Recovery { ranges, nodes, ledger, replaced, steps })
+        // A range without a shape has all keys, and the metadata too.
+        let with_metadata = chosen.iter().find(|it| it.range == METADATA_RANGE || it.shape.is_none());
+        let first = with_metadata.ok_or(RecoveryError::NoMetadata)?.successor;
+        let spans = Vec::from_iter(chosen.iter().map(|it| spans_of(it.range, it.shape.as_ref())));
+        let mut lost = Vec::new();
+        for span in gaps(tag::USER..tag::USER + 1, spans.iter().flat_map(|spans| spans.iter().cloned())) {
+            let generation = id_max.saturating_add(1 + lost.len() as u64);
+            let range = if span.start == [tag::USER][..] { USER_RANGE } else { RangeId(generation) };
+            ledger.split(METADATA_RANGE, range);
+            lost.push(NewRange { range, shape: LocalDescriptor { span, generation, phase: None }, node: first });
+        }
+        Ok(Recovery { chosen, lost, first, ledger, id_max })
     }
 
-    pub(super) fn ledger(&self) -> &Ledger {
-        &self.ledger
+    /// The replicas that are kept, by their first keys.
+    pub fn chosen(&self) -> &[Chosen] {
+        &self.chosen
+    }
+
+    /// The keys that no survivor has. They become empty ranges: [`Recovery::carry_out`] does not ask.
+    pub fn lost(&self) -> &[NewRange] {
+        &self.lost
+    }
+
+    /// The new id of the node that the others join.
+    pub fn first(&self) -> u64 {
+        self.first
     }
 
     /// Whether a transaction would stay written in only some of its ranges. [`Recovery::carry_out`] does not ask.
@@ -176,89 +194,90 @@ impl Recovery {
         self.ledger.imbalance() != 0
     }
 
-    /// Turns the data into that of a new cluster whose only node is `node`. `data` must see what `write` wrote.
+    /// Turns the data of the survivor with the inventory `own` into that of its successor. `founders` are as for [`Survey::of`].
+    /// `data` must see what `write` wrote. After a crash it can be repeated with the same inventories.
     ///
     /// Returns the operations to submit to the log afterwards, all at once, **after a flush has made the data durable**.
     ///
     /// # Errors
     ///
-    /// The log cannot be read, or the data cannot be written.
+    /// The log cannot be read, the data cannot be written, or they do not lead to the inventory.
     pub fn carry_out(
         &self,
-        node: u64,
+        (own, founders): (&Inventory, &[u64]),
         data: &dyn Reader,
         log: &dyn Log,
         write: &mut WriteBatch<'_>,
     ) -> Result<Vec<LogOp>, RecoveryError> {
-        self.replay(data, log, write)?;
-        let kept = |found: &RangeRecovery| Kept {
-            range: found.range,
-            last: found.last,
-            shape: found.shape.as_ref().map(settled),
+        let is_first = own.successor == self.first;
+        let mut kept = Vec::from_iter(self.chosen.iter().filter(|it| it.survivor == own.node).cloned());
+        kept.extend(is_first.then(|| Chosen::new(own, &own.system)));
+        // After the last batch, the old logs may belong to replicas that are deleted.
+        let alone = Configuration::new([NodeId(own.successor)], []);
+        let has_left =
+            |it: &Chosen| metadata::members(data, it.range).is_ok_and(|found| found.as_ref() == Some(&alone));
+        if !kept.iter().all(has_left) {
+            Survey::of(data, log, own.node, founders)?.replay(data, log, write)?;
+        }
+        for it in &kept {
+            if metadata::applied(data, it.range)?.position != it.last {
+                return Err(RecoveryError::Changed);
+            }
+        }
+        let (mut ops, log_ops) = leave_cluster(&alone, &kept, data, log)?;
+        let is_own = |range| {
+            kept.iter().any(|it| it.range == range) || (is_first && self.lost.iter().any(|it| it.range == range))
         };
-        let kept = Vec::from_iter(self.ranges.iter().map(kept));
-        let (mut ops, log_ops) = leave_cluster(node, &kept, data, log)?;
-        let id_max =
-            metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()).max().map_or(0, |range| range.0);
-        ops.extend(self.ledger.close().into_iter().chain(describe_anew(data, node, kept, id_max)?));
+        if is_first {
+            let last = self.chosen.iter().map(|it| it.stamp).max().unwrap_or(Stamp::ZERO);
+            ops.extend(self.lost.iter().flat_map(|new| new.begin(last, self.ledger.metadata_version(new.range))));
+            ops.extend(self.describe_ranges(data, log)?);
+            // A founder would begin it anew.
+            ops.extend((!is_own(USER_RANGE)).then(|| Tombstone::Departed(EntryId::default()).to_write_op(USER_RANGE)));
+        }
+        let is_of_own = |op: &WriteOp| op.key().and_then(|key| local::range_of(key)).is_some_and(is_own);
+        ops.extend(self.ledger.close().into_iter().filter(is_of_own));
         write(&ops)?;
         Ok(log_ops)
     }
 
-    /// Applies the entries that the data lacks, as a node does.
-    pub(super) fn replay(
-        &self,
-        data: &dyn Reader,
-        log: &dyn Log,
-        write: &mut WriteBatch<'_>,
-    ) -> Result<(), RecoveryError> {
-        let put_members =
-            |range, members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
-        let put =
-            |range, applied: AppliedState| WriteOp::Put { key: AppliedState::key(range), value: applied.encode() };
-        for range in &self.replaced {
-            write(&tombstone_ops(*range, None, data)?)?;
+    /// Describes the ranges of the new cluster, and ends the plan. The system range may be ahead of the others, or behind.
+    fn describe_ranges(&self, data: &dyn Reader, log: &dyn Log) -> Result<Vec<WriteOp>, EngineError> {
+        let new = |it: &Chosen| Some(NewRange { range: it.range, shape: it.shape.clone()?, node: it.successor });
+        let ranges = Vec::from_iter(self.chosen.iter().filter_map(new).chain(self.lost.iter().cloned()));
+        let ids = metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()).map(|range| range.0);
+        let mut ops = describe(data, &ranges, ids.fold(self.id_max, u64::max))?;
+        let key = system::descriptor_key(USER_RANGE);
+        if let Some(known) = metadata::decode::<Descriptor>(data.get(&key)?).filter(|_| ranges.is_empty()) {
+            let replicas = vec![self.first];
+            let only = Descriptor { replicas, end: Bytes::new(), generation: 1, assignment: None, ..known };
+            ops.push(metadata::put(key, &only));
         }
-        // A founder may have no data yet: write the bootstrap state.
-        for found in self.ranges.iter().filter(|found| BOOTSTRAP_RANGES.contains(&found.range)) {
-            let applied = AppliedState { position: found.applied, ..metadata::applied(data, found.range)? };
-            write(&[put_members(found.range, &found.members_applied), put(found.range, applied)])?;
-        }
-        for &(range, last) in &self.steps {
-            let mut applied = metadata::applied(data, range)?;
-            follow(log, range, applied.position.index..last, |position, content| {
-                let mut ops = match content {
-                    Content::Blank | Content::Unreadable(_) => Vec::new(),
-                    Content::Configuration(changed) => vec![put_members(range, &changed)],
-                    Content::Effects(mut effects) => {
-                        applied.stamp = effects.last_stamp;
-                        if let Some(shape) = effects.ops.last().and_then(LocalDescriptor::from_write_op) {
-                            effects.ops.extend(boundary_ops(range, &shape, applied.stamp, data)?);
-                        }
-                        effects.ops
-                    }
-                };
-                applied.position = position;
-                ops.push(put(range, applied));
-                Ok(write(&ops)?)
-            })?;
-        }
-        Ok(())
+        Ok(ops)
     }
 }
 
-/// A replica that a node takes into the new cluster.
-pub(super) struct Kept {
-    pub(super) range: RangeId,
-    /// The end of its log. The data is applied up to there.
-    pub(super) last: Position,
-    pub(super) shape: Option<LocalDescriptor>,
+/// The replicas of all survivors, by their nodes. A replica from before the first split counts only if no survivor has a later one.
+fn candidates(inventories: &[Inventory]) -> Vec<Candidate<(&Inventory, &Replica)>> {
+    let is_split = inventories.iter().flat_map(|it| &it.replicas).any(|replica| !replica.shape.is_empty());
+    let mut candidates = Vec::new();
+    for survivor in inventories {
+        for replica in &survivor.replicas {
+            let (range, last) = (RangeId(replica.range), to_raft_entry_id(replica.last()));
+            let shape = LocalDescriptor::decode(&replica.shape);
+            if shape.is_some() || !is_split {
+                candidates.push(Candidate { range, last, shape, source: (survivor, replica) });
+            }
+        }
+    }
+    candidates.sort_by_key(|it| it.source.0.node);
+    candidates
 }
 
-/// Makes `node` the only member of the kept ranges, and removes the records and logs of all others, and those of the old cluster's nodes.
-pub(super) fn leave_cluster(
-    node: u64,
-    kept: &[Kept],
+/// Gives the kept replicas the members `alone`. Removes all other replicas with their logs, and the records of the old cluster's nodes.
+fn leave_cluster(
+    alone: &Configuration,
+    kept: &[Chosen],
     data: &dyn Reader,
     log: &dyn Log,
 ) -> Result<(Vec<WriteOp>, Vec<LogOp>), EngineError> {
@@ -266,8 +285,8 @@ pub(super) fn leave_cluster(
     let mut ops =
         vec![delete(system::nodes_span()), delete(system::drains_span()), WriteOp::Delete { key: system::pass_key() }];
     let mut gone = BTreeSet::from_iter(metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()));
-    let (alone, mut log_ops) = (Configuration::new([NodeId(node)], []), Vec::new());
-    for &Kept { range, last, ref shape } in kept {
+    let mut log_ops = Vec::new();
+    for &Chosen { range, last, ref shape, .. } in kept {
         ops.push(delete(local::request_span(range)));
         ops.push(WriteOp::Put { key: local::members_key(range), value: alone.encode() });
         ops.extend(shape.iter().map(|shape| WriteOp::Put { key: local::span_key(range), value: shape.encode() }));
@@ -285,24 +304,14 @@ pub(super) fn leave_cluster(
         }
         log_ops.extend(log.status(range).map(|_| LogOp::RemoveRange { range }));
     }
+    let spans = Vec::from_iter(kept.iter().map(|kept| spans_of(kept.range, kept.shape.as_ref())));
+    let unowned = gaps(tag::SYSTEM..tag::INDEX + 1, spans.iter().flat_map(|spans| spans.iter().cloned()));
+    ops.extend(unowned.into_iter().map(delete));
     Ok((ops, log_ops))
 }
 
-/// Describes the ranges with `node` as their only replica, and ends the plan. The system range may be ahead of the others, or behind.
-fn describe_anew(data: &dyn Reader, node: u64, kept: Vec<Kept>, id_max: u64) -> Result<Vec<WriteOp>, EngineError> {
-    let ranges = Vec::from_iter(
-        kept.into_iter().filter_map(|kept| Some(NewRange { range: kept.range, shape: kept.shape?, node })),
-    );
-    let (key, mut ops) = (system::descriptor_key(USER_RANGE), describe(data, &ranges, id_max)?);
-    if let Some(Ok(known)) = data.get(&key)?.map(Descriptor::decode).filter(|_| ranges.is_empty()) {
-        let only = Descriptor { replicas: vec![node], end: Bytes::new(), generation: 1, assignment: None, ..known };
-        ops.push(metadata::put(key, &only));
-    }
-    Ok(ops)
-}
-
 /// A range's shape in the new cluster. A sealed range opens as if the merge were declined.
-pub(super) fn settled(shape: &LocalDescriptor) -> LocalDescriptor {
+fn settled(shape: &LocalDescriptor) -> LocalDescriptor {
     match &shape.phase {
         Some(SplitMergePhase::Sealed(sealed)) => {
             LocalDescriptor { generation: sealed.plan, phase: None, ..shape.clone() }
@@ -314,14 +323,30 @@ pub(super) fn settled(shape: &LocalDescriptor) -> LocalDescriptor {
     }
 }
 
+/// The keys with these tags that no span has.
+fn gaps(tags: Range<u8>, spans: impl Iterator<Item = Range<Bytes>>) -> Vec<Range<Bytes>> {
+    let [mut start, end] = [tags.start, tags.end].map(|tag| Bytes::from(vec![tag]));
+    let (mut spans, mut gaps) = (Vec::from_iter(spans.filter(|span| span.start < end)), Vec::new());
+    spans.sort_by(|a, b| a.start.cmp(&b.start));
+    for span in spans.into_iter().chain([end.clone()..end]) {
+        gaps.extend((start < span.start).then(|| start.clone()..span.start));
+        start = start.max(span.end);
+    }
+    gaps
+}
+
 #[cfg(test)]
 mod tests {
     use dstore_raft::EntryKind;
-    use dstore_storage::{Engine, Entry as LogEntry, MemoryEngine, MemoryLog};
+    use dstore_range::metadata_span;
+    use dstore_storage::{Engine, Entry as LogEntry, LogIndex, MemoryEngine, MemoryLog, Term};
     use dstore_wire::kind_number;
+    use dstore_wire::messages::NodeRecord;
+    use prost::Message as _;
 
     use super::*;
-    use crate::SYSTEM_RANGE;
+    use crate::AppliedState;
+    use crate::metadata::BOOTSTRAP_RANGES;
     use crate::offline::RangeState;
 
     const ME: u64 = 2;
@@ -395,8 +420,9 @@ mod tests {
             .unwrap();
     }
 
-    fn plan(engine: &MemoryEngine, log: &MemoryLog) -> Result<Recovery, RecoveryError> {
-        Recovery::plan(engine, log, ME, &FOUNDERS)
+    fn survey(engine: &MemoryEngine, log: &MemoryLog) -> Result<Survey, RecoveryError> {
+        let survey = Survey::of(engine, log, ME, &FOUNDERS)?;
+        survey.check_alone().map(|()| survey)
     }
 
     /// Runs the recovery, but only the first `batches` batches and the first `ops` log operations.
@@ -406,7 +432,9 @@ mod tests {
             left = left.checked_sub(1).ok_or(EngineError::Busy("the power is gone".to_owned()))?;
             engine.write(batch)
         };
-        if let Ok(mut log_ops) = plan(engine, log).unwrap().carry_out(NEW, engine, log, &mut write) {
+        let all = [Inventory::of(&survey(engine, log).unwrap(), NEW)];
+        if let Ok(mut log_ops) = Recovery::plan(&all).unwrap().carry_out((&all[0], &FOUNDERS), engine, log, &mut write)
+        {
             log_ops.truncate(ops);
             submit(log, log_ops);
         }
@@ -437,8 +465,8 @@ mod tests {
         let (engine, log) = lived();
         let state = HardState { term: Term(7), vote: 3, commit: LogIndex(0) };
         submit(&log, vec![LogOp::SetHardState { range: USER_RANGE, state }]);
-        let recovery = plan(&engine, &log).unwrap();
-        let found = &recovery.ranges[1];
+        let own = survey(&engine, &log).unwrap();
+        let found = &own.ranges[&USER_RANGE];
         assert_eq!((found.term, found.applied, found.last), (Term(7), Position::new(1, 1), Position::new(4, 3)));
         assert_eq!(found.members, Configuration::new(ids(&[1, 2]), []));
         carry_out(&engine, &log, usize::MAX, usize::MAX);
@@ -477,11 +505,11 @@ mod tests {
     fn every_node_that_was_not_removed_is_named_with_its_last_address() {
         let (engine, log) = lived();
         append(&log, SYSTEM_RANGE, 4, 2, EntryKind::Normal, effects(51, vec![record(1, 5)]));
-        let nodes = plan(&engine, &log).unwrap().nodes;
+        let nodes = survey(&engine, &log).unwrap().nodes();
         let known: Vec<(u64, &str)> = nodes.iter().map(|info| (info.node, info.peer_address.as_str())).collect();
         assert_eq!(known, [(2, "10.0.0.2:1"), (3, ""), (9, "10.0.0.9:1")], "1 and 8 were removed");
         engine.write(&[record(ME, 5)]).unwrap();
-        assert!(matches!(plan(&engine, &log), Err(RecoveryError::Removed)));
+        assert!(matches!(survey(&engine, &log), Err(RecoveryError::Removed)));
     }
 
     #[test]
@@ -489,9 +517,9 @@ mod tests {
         let (engine, log) = bootstrapped();
         let joint = three().change(&[dstore_raft::Change::AddVoter(NodeId(4))]).unwrap();
         append(&log, USER_RANGE, 3, 2, EntryKind::Config, joint.encode());
-        let recovery = plan(&engine, &log).unwrap();
-        let nodes: Vec<u64> = recovery.nodes.iter().map(|info| info.node).collect();
-        assert_eq!((&recovery.ranges[1].members, &nodes[..]), (&joint, &[1, 2, 3, 4][..]));
+        let own = survey(&engine, &log).unwrap();
+        let nodes: Vec<u64> = own.nodes().iter().map(|info| info.node).collect();
+        assert_eq!((&own.ranges[&USER_RANGE].members, &nodes[..]), (&joint, &[1, 2, 3, 4][..]));
     }
 
     #[test]
@@ -509,7 +537,7 @@ mod tests {
     fn data_ahead_of_the_log_is_what_counts() {
         let (engine, log) = bootstrapped();
         BOOTSTRAP_RANGES.iter().for_each(|range| apply(&engine, *range, Position::new(9, 4), &three()));
-        assert_eq!(plan(&engine, &log).unwrap().ranges[0].last, Position::new(9, 4));
+        assert_eq!(survey(&engine, &log).unwrap().ranges[&SYSTEM_RANGE].last, Position::new(9, 4));
         carry_out(&engine, &log, usize::MAX, usize::MAX);
         assert_recovered(&engine, &log, [Position::new(9, 4); 2]);
     }
@@ -517,17 +545,90 @@ mod tests {
     #[test]
     fn nothing_to_go_on_with_is_refused() {
         let (engine, log) = (MemoryEngine::new(), MemoryLog::new());
-        let joined = Recovery::plan(&engine, &log, ME, &[]);
+        let joined = Survey::of(&engine, &log, ME, &[]);
         assert!(matches!(joined, Err(RecoveryError::NoData(RangeId(0)))), "{joined:?}");
         apply(&engine, RangeId(0), Position::new(9, 4), &three());
-        let lost_log = plan(&engine, &log);
+        let lost_log = survey(&engine, &log);
         assert!(matches!(lost_log, Err(RecoveryError::Node(NodeError::LogMissing { .. }))), "{lost_log:?}");
         submit(&log, vec![LogOp::Reset { range: RangeId(0), begin: Position::new(20, 5) }]);
-        let gap = plan(&engine, &log);
+        let gap = survey(&engine, &log);
         assert!(matches!(gap, Err(RecoveryError::Node(NodeError::LogGap { .. }))), "{gap:?}");
         let (engine, log) = bootstrapped();
         append(&log, USER_RANGE, 3, 2, EntryKind::Config, Bytes::from_static(b"garbage"));
-        let damaged = plan(&engine, &log);
+        let damaged = survey(&engine, &log);
         assert!(matches!(damaged, Err(RecoveryError::Entry { .. })), "{damaged:?}");
+    }
+
+    #[test]
+    fn a_cluster_that_has_never_split_continues_from_the_best_of_several_survivors() {
+        let disks = [bootstrapped(), lived()];
+        let all = [0, 1].map(|at: usize| {
+            let own = Survey::of(&disks[at].0, &disks[at].1, FOUNDERS[at], &FOUNDERS).unwrap();
+            Inventory::of(&own, [NEW + 1, NEW][at])
+        });
+        let recovery = Recovery::plan(&all).unwrap();
+        assert_eq!((recovery.first(), recovery.lost().len()), (NEW, 0));
+        for (own, (engine, log)) in all.iter().zip(&disks) {
+            submit(log, recovery.carry_out((own, &FOUNDERS), engine, log, &mut |batch| engine.write(batch)).unwrap());
+        }
+        let [(other_engine, other_log), (engine, log)] = &disks;
+        assert_recovered(engine, log, [Position::new(3, 2), Position::new(4, 3)]);
+        assert!(other_log.ranges().is_empty() && metadata::ranges_with_records(other_engine).unwrap().is_empty());
+    }
+
+    /// Id, first and last cut (`<` and `>` are the ends), generation, term and index.
+    type Row = (u64, &'static [u8; 2], u64, u64, u64);
+
+    /// The chosen ranges with their survivors, and the lost ones.
+    fn plan(survivors: &[&[Row]]) -> String {
+        let split_key = |letter| match letter {
+            b'<' => Bytes::from(vec![tag::USER]),
+            b'>' => Bytes::from(vec![tag::USER + 1]),
+            _ => Bytes::from(vec![tag::USER, 0, letter]),
+        };
+        let replica = |&(range, &[start, end], generation, term, index): &Row| {
+            let span = if range == METADATA_RANGE.0 { metadata_span() } else { split_key(start)..split_key(end) };
+            Replica {
+                range,
+                shape: LocalDescriptor { span, generation, phase: None }.encode(),
+                term,
+                index,
+                ..Replica::default()
+            }
+        };
+        let mut inventories = Vec::from_iter((0xa..).zip(survivors).map(|(node, rows)| {
+            let replicas = rows.iter().chain(&[(2, b"<>", 2, 2, 2)]).map(replica).collect();
+            Inventory { node, successor: node, replicas, ..Inventory::default() }
+        }));
+        let Recovery { mut chosen, lost, .. } = Recovery::plan(&inventories).unwrap();
+        inventories.reverse();
+        assert_eq!(Recovery::plan(&inventories).unwrap().chosen, chosen);
+        chosen.pop();
+        let chosen = chosen.iter().map(|it| format!("{}{:x}", it.range, it.survivor));
+        Vec::from_iter(chosen.chain(lost.iter().map(|new| format!("-{}", new.range)))).join(" ")
+    }
+
+    #[test]
+    fn the_highest_term_wins_and_then_the_longest_log() {
+        assert_eq!(
+            plan(&[&[(1, b"<m", 3, 2, 90), (3, b"m>", 3, 2, 8)], &[(1, b"<m", 3, 3, 9), (3, b"m>", 3, 2, 7)]]),
+            "1b 3a"
+        );
+    }
+
+    #[test]
+    fn a_split_or_a_merge_counts_unless_another_log_refutes_it() {
+        let split: &[Row] = &[(1, b"<m", 3, 2, 9), (3, b"m>", 3, 1, 1)];
+        assert_eq!(plan(&[split, &[(1, b"<>", 2, 2, 8)]]), "1a 3a");
+        assert_eq!(plan(&[split, &[(1, b"<>", 2, 3, 9)]]), "1b");
+        let merged: &[Row] = &[(1, b"<>", 4, 2, 20)];
+        assert_eq!(plan(&[merged, &[(1, b"<m", 3, 2, 19), (3, b"m>", 3, 2, 5)]]), "1a");
+        assert_eq!(plan(&[merged, &[(1, b"<m", 3, 2, 19), (3, b"m>", 4, 2, 6)]]), "1b 3b");
+    }
+
+    #[test]
+    fn keys_are_lost_if_no_replica_has_them_or_only_an_outdated_one() {
+        assert_eq!(plan(&[&[(1, b"<g", 4, 2, 9)], &[(3, b"m>", 3, 2, 5)]]), "1a 3b -5");
+        assert_eq!(plan(&[&[(1, b"<>", 2, 2, 9)], &[(3, b"m>", 3, 2, 5)]]), "3b -1");
     }
 }

@@ -1,66 +1,85 @@
-//! [`Survey`]: follows a surviving node's logs to their ends, through splits and merges, and notes in which order to replay them.
+//! [`Survey`]: follows a surviving node's logs to their ends, through splits and merges, and replays them in the right order.
 //!
 //! A child's entries follow the entry that splits its parent. The entries of an absorbed range precede the entry that absorbs it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::{Configuration, NodeId, Restored};
 use dstore_range::{
-    LocalDescriptor, SplitMergePhase, metadata_span, read_moved_away_entry, stored_descriptor, to_storage_position,
+    LocalDescriptor, SplitMergePhase, boundary_ops, metadata_span, read_moved_away_entry, stored_descriptor,
+    to_storage_position, tombstone_ops,
 };
-use dstore_storage::layout::{Stamp, tag};
-use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term};
+use dstore_storage::layout::{Stamp, local, tag};
+use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term, WriteOp};
 use dstore_wire::messages::NodeRecord;
 
-use super::recovery::{RangeRecovery, RecoveryError};
-use super::state::{Content, RangeState};
+use super::recovery::{RecoveryError, WriteBatch};
+use super::state::{Content, NodeInfo, RangeState};
 use super::transactions::Ledger;
 use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE, node_written_by, ranges_in};
-use crate::{Entry, NodeError};
+use crate::{AppliedState, Entry, NodeError};
 
 /// Bytes of entries per read from the log.
 const READ_BYTES: usize = 4 << 20;
 
-/// Which keys a survivor must have.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Coverage {
-    #[default]
-    All,
-    /// A log counts only up to a merge that this node cannot carry out.
-    Some,
+/// The state of one range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeRecovery {
+    /// The range.
+    pub range: RangeId,
+    /// The newest term that this node has seen.
+    pub term: Term,
+    /// The last position that is known to be committed and applied.
+    pub applied: Position,
+    /// The last entry of the log.
+    pub last: Position,
+    /// The members of the range, by its log.
+    pub members: Configuration,
+    /// The members of the range at `applied`.
+    members_applied: Configuration,
+    /// Its shape at `last`.
+    pub(super) shape: Option<LocalDescriptor>,
+    /// Its last stamp then.
+    pub stamp: Stamp,
 }
 
-/// See the [module](self).
+/// The replicas of one survivor at the ends of its logs.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
-    coverage: Coverage,
+pub struct Survey {
+    pub(super) node: u64,
+    founders: Vec<u64>,
     /// The ranges whose logs are still to be followed.
     waiting: BTreeMap<RangeId, RangeRecovery>,
     /// The ranges that exist at the ends of the logs.
     pub(super) ranges: BTreeMap<RangeId, RangeRecovery>,
     /// Replicas whose keys a snapshot has taken. The crash came before their removal.
-    pub(super) replaced: Vec<RangeId>,
+    replaced: Vec<RangeId>,
     /// Each step replays a range up to an entry.
-    pub(super) steps: Vec<(RangeId, LogIndex)>,
-    pub(super) nodes: BTreeMap<u64, NodeRecord>,
+    steps: Vec<(RangeId, LogIndex)>,
+    /// The left and the right range of the first merge that may be committed, but that this node cannot carry out. The left range's log
+    /// counts only up to there.
+    blocked_merge: Option<(RangeId, RangeId)>,
+    pub(super) has_all_keys: bool,
+    records: BTreeMap<u64, NodeRecord>,
     pub(super) ledger: Ledger,
 }
 
 /// The position at which every range begins. It was never in a log.
-pub(super) fn founding() -> Position {
+fn founding() -> Position {
     to_storage_position(Restored::bootstrap(Configuration::default()).applied)
 }
 
 impl Survey {
-    /// `founders` know the first state of the first ranges, which may not be flushed yet.
-    pub(super) fn of(
-        data: &dyn Reader,
-        log: &dyn Log,
-        founders: &[u64],
-        coverage: Coverage,
-    ) -> Result<Survey, RecoveryError> {
-        let nodes = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
-        let (mut survey, mut shapes) = (Survey { coverage, nodes, ..Survey::default() }, BTreeMap::new());
+    /// Reads the data and the log of `node`. `founders` are the founders of the cluster, or empty if the node joined later: a founder knows
+    /// the first state of the first ranges, which may not be flushed yet.
+    ///
+    /// # Errors
+    ///
+    /// The node never caught up, or its data or log cannot be read.
+    pub fn of(data: &dyn Reader, log: &dyn Log, node: u64, founders: &[u64]) -> Result<Survey, RecoveryError> {
+        let records = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
+        let mut survey = Survey { node, founders: founders.to_vec(), records, ..Survey::default() };
+        let mut shapes = BTreeMap::new();
         for range in ranges_in(data)? {
             shapes.insert(range, stored_descriptor(data, range)?);
         }
@@ -90,11 +109,82 @@ impl Survey {
         while let Some(&range) = survey.waiting.keys().next() {
             survey.follow_range(log, range)?;
         }
-        if coverage == Coverage::Some || survey.covers_all_keys(log) {
-            Ok(survey)
-        } else {
+        survey.has_all_keys = survey.covers_all_keys(log);
+        Ok(survey)
+    }
+
+    /// Checks that this node can be the only survivor, and keep all that it has.
+    ///
+    /// # Errors
+    ///
+    /// It lacks keys or entries that other nodes may have, or was removed.
+    pub fn check_alone(&self) -> Result<(), RecoveryError> {
+        if let Some((left, right)) = self.blocked_merge {
+            Err(RecoveryError::Merge { left, right })
+        } else if !self.has_all_keys {
             Err(RecoveryError::MissingRange)
+        } else if self.records.get(&self.node).is_some_and(NodeRecord::is_removed) {
+            Err(RecoveryError::Removed)
+        } else {
+            Ok(())
         }
+    }
+
+    /// The state of each range that exists at the ends of the logs.
+    pub fn ranges(&self) -> impl Iterator<Item = &RangeRecovery> {
+        self.ranges.values()
+    }
+
+    /// The nodes of the cluster, including this one, except removed ones. Addresses are the last that this node knows.
+    pub fn nodes(&self) -> Vec<NodeInfo> {
+        let mut all = BTreeSet::from_iter(self.ranges().flat_map(|found| found.members.members()).map(|node| node.0));
+        all.extend(self.records.keys().chain(&self.founders).chain([&self.node]).copied());
+        let known = all.into_iter().map(|node| {
+            let unknown = || NodeRecord { node, ..NodeRecord::default() };
+            self.records.get(&node).cloned().unwrap_or_else(unknown)
+        });
+        known.filter(|record| !record.is_removed()).map(NodeInfo::from).collect()
+    }
+
+    /// Applies the entries that the data lacks, as a node does.
+    pub(super) fn replay(
+        &self,
+        data: &dyn Reader,
+        log: &dyn Log,
+        write: &mut WriteBatch<'_>,
+    ) -> Result<(), RecoveryError> {
+        let put_members =
+            |range, members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
+        let put =
+            |range, applied: AppliedState| WriteOp::Put { key: AppliedState::key(range), value: applied.encode() };
+        for range in &self.replaced {
+            write(&tombstone_ops(*range, None, data)?)?;
+        }
+        // A founder may have no data yet: write the bootstrap state.
+        for found in self.ranges.values().filter(|found| BOOTSTRAP_RANGES.contains(&found.range)) {
+            let applied = AppliedState { position: found.applied, ..metadata::applied(data, found.range)? };
+            write(&[put_members(found.range, &found.members_applied), put(found.range, applied)])?;
+        }
+        for &(range, last) in &self.steps {
+            let mut applied = metadata::applied(data, range)?;
+            follow(log, range, applied.position.index..last, |position, content| {
+                let mut ops = match content {
+                    Content::Blank | Content::Unreadable(_) => Vec::new(),
+                    Content::Configuration(changed) => vec![put_members(range, &changed)],
+                    Content::Effects(mut effects) => {
+                        applied.stamp = effects.last_stamp;
+                        if let Some(shape) = effects.ops.last().and_then(LocalDescriptor::from_write_op) {
+                            effects.ops.extend(boundary_ops(range, &shape, applied.stamp, data)?);
+                        }
+                        effects.ops
+                    }
+                };
+                applied.position = position;
+                ops.push(put(range, applied));
+                Ok(write(&ops)?)
+            })?;
+        }
+        Ok(())
     }
 
     fn add(
@@ -118,9 +208,7 @@ impl Survey {
         follow(log, range, found.applied.index..found.last.index, |position, content| {
             match (content, declined) {
                 // A leader logs effects behind a merge only once that is committed.
-                (Content::Effects(_), Some(right)) if self.coverage == Coverage::All => {
-                    return Err(RecoveryError::Merge { left: range, right });
-                }
+                (Content::Effects(_), Some(right)) => self.blocked_merge = self.blocked_merge.or(Some((range, right))),
                 (_, Some(_)) | (Content::Blank | Content::Unreadable(_), None) => {}
                 (Content::Configuration(changed), None) => found.members = changed,
                 (Content::Effects(entry), None) => declined = self.take_entry(log, (&mut found, last.index), &entry)?,
@@ -133,7 +221,8 @@ impl Survey {
         Ok(())
     }
 
-    /// Takes in the entry behind `previous`. If it absorbs a range that has gone on by itself, it was never committed: returns that range.
+    /// Takes in the entry behind `previous`. If it is a merge that this node cannot carry out, returns the right range. If that range has
+    /// gone on by itself, the merge was never committed.
     fn take_entry(
         &mut self,
         log: &dyn Log,
@@ -152,8 +241,10 @@ impl Survey {
                     Some(LocalDescriptor { phase: Some(SplitMergePhase::Sealed(sealed)), .. })
                         if sealed.plan == shape.generation => {}
                     Some(own) if own.generation >= shape.generation => return Ok(Some(right)),
-                    _ if self.coverage == Coverage::Some => return Ok(Some(right)),
-                    _ => return Err(RecoveryError::Merge { left: found.range, right }),
+                    _ => {
+                        self.blocked_merge = self.blocked_merge.or(Some((found.range, right)));
+                        return Ok(Some(right));
+                    }
                 }
                 self.ranges.remove(&right);
                 self.ledger.remove(right);
@@ -162,7 +253,7 @@ impl Survey {
         }
         found.stamp = entry.last_stamp;
         entry.ops.iter().for_each(|op| self.ledger.note(found.range, op));
-        self.nodes.extend(entry.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
+        self.records.extend(entry.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
         Ok(None)
     }
 

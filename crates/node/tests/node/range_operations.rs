@@ -1,11 +1,11 @@
 //! What operators need of a cluster with cuts: its size, `maxmemory`, INFO, and recovery from one survivor.
 
 use dstore_node::SessionId;
-use dstore_node::offline::Recovery;
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, Engine, Log, RangeId, Reader};
 
 use crate::driver::cluster::Cluster;
+use crate::recovery::plan_alone;
 
 /// A key in each range of user data.
 const RANGES: [(&str, u64); 6] = [("a", 1), ("b", 3), ("c", 4), ("d", 5), ("e", 6), ("f", 7)];
@@ -83,12 +83,12 @@ impl Scene {
     fn recover(&mut self, survivor: u64) -> bool {
         let machine = std::mem::take(&mut self.cluster.machines).remove(&survivor).unwrap();
         let (engine, log) = (machine.engine, machine.log);
-        let plan = || Recovery::plan(&*engine, &*log, survivor, &[1, 2, 3]).unwrap();
-        let recovery = plan();
-        let ops = recovery.carry_out(9, &*engine, &*log, &mut |batch| engine.write(batch)).unwrap();
+        let plan = || plan_alone(&engine, &log, survivor, 9).unwrap();
+        let (recovery, own) = plan();
+        let ops = recovery.carry_out((&own, &[1, 2, 3]), &*engine, &*log, &mut |batch| engine.write(batch)).unwrap();
         log.submit(ops, Box::new(|result| result.unwrap())).unwrap();
         log.sync();
-        assert!(!plan().tears_transactions(), "the new cluster begins balanced");
+        assert!(!plan().0.tears_transactions(), "the new cluster begins balanced");
         self.cluster.boot(9, "n9:1", &[(9, "n9:1")], (engine, log), 1);
         self.cluster.pass(300);
         (self.node, self.client) = (9, self.cluster.connect(9));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dstore_node::offline::{Recovery, RecoveryError, check_log};
+use dstore_node::offline::{Inventory, Recovery, RecoveryError, Survey, check_log};
 use dstore_node::{Entry, LocalDescriptor, SplitMergePhase, USER_RANGE, ranges_in, stored_descriptor};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{
@@ -66,20 +66,33 @@ fn shape_in(entry: &storage::Entry) -> Option<LocalDescriptor> {
     LocalDescriptor::from_write_op(Entry::decode(&entry.payload).ok()?.ops.last()?)
 }
 
+/// Plans the recovery of one of three founders alone, as node `successor`.
+pub(crate) fn plan_alone(
+    engine: &MemoryEngine,
+    log: &MemoryLog,
+    node: u64,
+    successor: u64,
+) -> Result<(Recovery, Inventory), RecoveryError> {
+    let survey = Survey::of(engine, log, node, &[1, 2, 3])?;
+    survey.check_alone()?;
+    let own = Inventory::of(&survey, successor);
+    Ok((Recovery::plan(std::slice::from_ref(&own))?, own))
+}
+
 /// Recovers, after a first attempt that is interrupted behind so many batches. Checks the new cluster, and returns its value of `z`.
 fn recover(
     cluster: &mut Cluster,
     (engine, log): (Arc<MemoryEngine>, Arc<MemoryLog>),
     mut batches: usize,
 ) -> Result<String, RecoveryError> {
-    let plan = || Recovery::plan(&*engine, &*log, 1, &[1, 2, 3]);
-    let _interrupted = plan()?.carry_out(8, &*engine, &*log, &mut |batch| {
+    let (recovery, own) = plan_alone(&engine, &log, 1, 8)?;
+    let _interrupted = recovery.carry_out((&own, &[1, 2, 3]), &*engine, &*log, &mut |batch| {
         batches = batches.checked_sub(1).ok_or(EngineError::Busy("the power is gone".to_owned()))?;
         engine.write(batch)
     });
-    let recovery = plan().unwrap();
-    assert!(!recovery.tears_transactions());
-    submit(&log, recovery.carry_out(9, &*engine, &*log, &mut |batch| engine.write(batch)).unwrap());
+    let (recovery, own) = plan_alone(&engine, &log, 1, 9).unwrap();
+    assert!(!recovery.tears_transactions() && recovery.lost().is_empty());
+    submit(&log, recovery.carry_out((&own, &[1, 2, 3]), &*engine, &*log, &mut |batch| engine.write(batch)).unwrap());
     check_log(&*engine, &*log).unwrap();
     assert_eq!(BTreeSet::from_iter(log.ranges()), ranges_in(&*engine).unwrap());
     cluster.machines.clear();

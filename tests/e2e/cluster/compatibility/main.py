@@ -28,7 +28,7 @@ STEPS = {
     **{name: [check] for name, check in CHECKS.items()},
     "sharding": [stored.check_sharding],
     "finalization": [finalization.check],
-    "migration": [migration.check_node, migration.check_cluster],
+    "migration": [migration.check_node, migration.check_recovered, migration.check_cluster],
     "migration-without-a-node": [migration.check_lost_node],
     "migration-and-back": [migration.check_last_release],
     "receipts": [stored.check_receipts],

@@ -48,6 +48,15 @@ def check_node(program: Program, release: Path) -> None:
         shutil.rmtree("data")
 
 
+def check_recovered(program: Program, release: Path) -> None:
+    """A recovery fences the directory, which migrates at its first start."""
+    stored.unpack(release / "node.tar.xz")
+    assert level_of("data") < LEVEL_MIN
+    program.run("debug recover data --i-know-that-writes-may-be-lost")
+    assert level_of("data") == LEVEL_MIN
+    assert_is_whole(program.node("data"))
+
+
 def check_cluster(program: Program, release: Path) -> None:
     """Two nodes migrate without the third, which comes later."""
     stored.unpack(release / "cluster.tar.xz")

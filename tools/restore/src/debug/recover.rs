@@ -1,6 +1,5 @@
-//! `dstore debug recover`: turns a surviving node into the first node of a new cluster, after the permanent loss of a majority. This module
-//! prints the plan, and runs [`dstore_node::offline::Recovery`] to rewrite the Raft log and the data. If each survivor has only some of the
-//! ranges, a [`JointRecovery`] combines the survivors into one cluster.
+//! `dstore debug recover`: turns a surviving node into a node of a new cluster, after the permanent loss of a majority. This module prints
+//! the plan, and runs a [`Recovery`] to rewrite the Raft log and the data. Without `--with`, the node's own inventory is the only one.
 //!
 //! The old cluster must not be running, or the two would diverge. So the command first probes the addresses of all its nodes. That includes
 //! this node's own address, because the directory may be a copy of one that is in use.
@@ -16,10 +15,11 @@ use clap::Args;
 use dstore_client::outcome::Outcome;
 use dstore_config::clock::random_u64;
 use dstore_config::data_dir::{DataDir, Look};
-use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
+use dstore_config::identity::{Identity, Membership, Plan, node_text};
 use dstore_config::terminal::say;
 use dstore_config::{PeerAddress, random, shell};
-use dstore_node::offline::{Inventory, JointRecovery, RangeRecovery, Recovery, RecoveryError, WriteBatch};
+use dstore_node::LEVEL_MIN;
+use dstore_node::offline::{Inventory, RangeRecovery, Recovery, RecoveryError, Survey};
 use dstore_rpc::NodeId;
 use dstore_storage::date::time;
 use dstore_storage::log::inspect::{Inspection, inspect};
@@ -32,13 +32,8 @@ use super::{DataDirArg, data, describe, survivors};
 /// Delay before a write batch is retried after a RocksDB write stall.
 const WRITE_STALL_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The error message for a recovery from a single node that would keep only part of a cross-range transaction.
-const TORN_TRANSACTION_ERROR: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
-    Nothing was changed. Choose another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
-
-/// The error message for a recovery from several nodes that would keep only part of a cross-range transaction.
-const INCOMPLETE_TRANSACTION_ERROR: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
-    Add another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
+const TORN_TRANSACTION_ERROR: &str = "only a part of at least one transaction has survived: the logs of its ranges end at different moments. \
+    Nothing was changed. Choose or add another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 const LOST_RANGES_ERROR: &str = "no survivor has the keys that are marked LOST. Nothing was changed. \
     Add another survivor, or restore a backup; or accept that with --i-know-that-ranges-are-lost";
 
@@ -80,6 +75,8 @@ struct SurvivingNode {
     identity: Identity,
     /// The id and the initial members of the node's old cluster.
     plan: Plan,
+    /// The ids of those members. Empty if this node joined later.
+    founders: Vec<u64>,
 }
 
 impl RecoverOptions {
@@ -92,81 +89,66 @@ impl RecoverOptions {
         if let Some(refusal) = &log.refusal {
             bail!("this log cannot be built on, choose another survivor: {refusal}");
         }
-        let survivor = SurvivingNode { look, log, plan: plan.clone(), identity };
+        let survivor = SurvivingNode { look, log, plan: plan.clone(), identity, founders };
         if let Some(path) = &self.inventory {
-            let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
-            ensure!(!is_begun, "a recovery of this node was interrupted: run it again, with the same files");
-            survivors::write_inventory(
-                path,
-                survivor.plan.cluster,
-                &survivor.replica_inventory(random::nonzero_u64()?, &founders)?,
-            )?;
+            ensure!(
+                !survivor.was_interrupted(),
+                "a recovery of this node was interrupted: run it again, with the same files"
+            );
+            let inventory = Inventory::of(&survivor.survey()?, random::nonzero_u64()?);
+            survivors::write_inventory(path, survivor.plan.cluster, &inventory)?;
             say(&format!(
                 "{} is written. Copy it to all survivors, and recover each --with all inventories.\n",
                 path.display()
             ));
             Ok(Outcome::complete())
-        } else if self.with.is_empty() {
-            self.recover_sole_survivor(survivor, &founders)
         } else {
-            self.recover_with_other_survivors(survivor, &founders)
+            self.recover(survivor)
         }
     }
 
-    fn recover_sole_survivor(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<Outcome> {
-        let recovery = Recovery::plan(
-            &data::open_stopped_node_data(&survivor.look)?,
-            &survivor.log,
-            survivor.identity.node.0,
-            founders,
-        )?;
-        say(&describe_recovery(&recovery, &survivor.identity));
-        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TRANSACTION_ERROR);
-        if !self.check_confirmation_flags(
-            &survivor,
-            recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect(),
-        )? {
-            return Ok(Outcome::incomplete("the node is not recovered"));
-        }
-        let (node, plan) = plan_alone(survivor.address())?;
-        let (cluster, membership) = (plan.cluster, Membership::Member(plan));
-        survivor.rewrite_with_new_identity(Identity { node, membership }, |data, log, write| {
-            recovery.carry_out(node.0, data, log, write)
-        })?;
-        say(&format!(
-            "\nDone: it is node {} of cluster {cluster}. Start it, without --peers; then let new nodes join it.\n",
-            node_text(node)
-        ));
-        Ok(Outcome::complete())
-    }
-
-    fn recover_with_other_survivors(&self, survivor: SurvivingNode, founders: &[u64]) -> anyhow::Result<Outcome> {
-        let (all, cluster) = survivors::read_inventories(&self.with, survivor.plan.cluster)?;
+    fn recover(&self, survivor: SurvivingNode) -> anyhow::Result<Outcome> {
+        let is_alone = self.with.is_empty();
+        let all = if is_alone {
+            let survey = survivor.survey()?;
+            survey.check_alone()?;
+            say(&describe_sole_survivor(&survey, &survivor.identity));
+            vec![Inventory::of(&survey, random::nonzero_u64()?)]
+        } else {
+            survivors::read_inventories(&self.with, survivor.plan.cluster)?
+        };
         let own = all.iter().find(|inventory| inventory.node == survivor.identity.node.0);
         let own = own.context("--with lacks the inventory of this node")?;
-        let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
-        ensure!(is_begun || survivor.replica_inventory(own.successor, founders)? == *own, RecoveryError::Changed);
-        let recovery = JointRecovery::plan(&all)?;
-        say(&survivors::describe_joint_recovery(&recovery, &all, cluster));
+        ensure!(
+            is_alone || survivor.was_interrupted() || Inventory::of(&survivor.survey()?, own.successor) == *own,
+            RecoveryError::Changed
+        );
+        let (recovery, cluster) = (Recovery::plan(&all)?, survivors::new_cluster_id(&all));
+        if !is_alone {
+            say(&survivors::describe_joint_recovery(&recovery, &all, cluster));
+        }
         ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST_RANGES_ERROR);
-        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, INCOMPLETE_TRANSACTION_ERROR);
+        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TRANSACTION_ERROR);
         let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
         if !self.check_confirmation_flags(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
             return Ok(Outcome::incomplete("the node is not recovered"));
         }
         let node = NodeId(own.successor);
-        let (membership, how) = if own.successor == recovery.first() {
-            (Membership::Member(Plan::alone(cluster, node, survivor.address())), "first, without --peers")
+        let is_first = own.successor == recovery.first();
+        let membership = if is_first {
+            Membership::Member(Plan::alone(cluster, node, survivor.address()))
         } else {
-            (Membership::Expected(cluster), "with --join and the address of the first node")
+            Membership::Expected(cluster)
         };
-        survivor.rewrite_with_new_identity(Identity { node, membership }, |data, log, write| {
-            recovery.carry_out((own, founders), data, log, write)
-        })?;
-        say(&format!(
-            "\nDone: it is node {} of cluster {cluster}. When all survivors are done, start it {how}.\n",
-            node_text(node)
-        ));
+        survivor.rewrite_with_new_identity(Identity { node, membership }, &recovery, own)?;
+        let next = if is_alone {
+            "Start it, without --peers; then let new nodes join it."
+        } else if is_first {
+            "When all survivors are done, start it first, without --peers."
+        } else {
+            "When all survivors are done, start it with --join and the address of the first node."
+        };
+        say(&format!("\nDone: it is node {} of cluster {cluster}. {next}\n", node_text(node)));
         Ok(Outcome::complete())
     }
 
@@ -236,10 +218,10 @@ fn bootstrap_plan_and_members(identity: &Identity) -> anyhow::Result<(&Plan, Vec
     }
 }
 
-/// Describes the result of the recovery.
-fn describe_recovery(recovery: &Recovery, identity: &Identity) -> String {
+/// Describes the result of a recovery from this node alone.
+fn describe_sole_survivor(survey: &Survey, identity: &Identity) -> String {
     let mut text = format!("node {} goes on alone, under a new id, in a new cluster\n", node_text(identity.node));
-    for found in &recovery.ranges {
+    for found in survey.ranges() {
         let RangeRecovery { range, term, applied, last, members, stamp, .. } = found;
         let behind = last.index.0.saturating_sub(applied.index.0);
         let (name, members) = (describe::format_range_id(*range), describe::format_raft_members(members));
@@ -254,7 +236,7 @@ fn describe_recovery(recovery: &Recovery, identity: &Identity) -> String {
             );
         }
     }
-    let lost = recovery.nodes.iter().filter(|info| info.node != identity.node.0);
+    let lost = survey.nodes().into_iter().filter(|info| info.node != identity.node.0);
     let lost: Vec<String> = lost.map(|info| describe::format_node_id(info.node)).collect();
     if !lost.is_empty() {
         let _ = write!(
@@ -275,28 +257,27 @@ impl SurvivingNode {
         self.plan.address_of(self.identity.node)
     }
 
-    fn replica_inventory(&self, successor: u64, founders: &[u64]) -> anyhow::Result<Inventory> {
-        Ok(Inventory::of(
-            &data::open_stopped_node_data(&self.look)?,
-            &self.log,
-            (self.identity.node.0, successor),
-            founders,
-        )?)
+    fn was_interrupted(&self) -> bool {
+        matches!(self.identity.membership, Membership::Recovering(_))
+    }
+
+    fn survey(&self) -> anyhow::Result<Survey> {
+        let data = data::open_stopped_node_data(&self.look)?;
+        Ok(Survey::of(&data, &self.log, self.identity.node.0, &self.founders)?)
     }
 
     /// Rewrites the data directory for a new node in a new cluster. The directory is marked as recovering meanwhile, so no node starts on a
     /// half-written state.
-    fn rewrite_with_new_identity(
-        self,
-        new: Identity,
-        carry_out: impl FnOnce(&RocksEngine, &SegmentLog, &mut WriteBatch<'_>) -> Result<Vec<LogOp>, RecoveryError>,
-    ) -> anyhow::Result<()> {
-        let SurvivingNode { look, log: seen, identity, plan: old } = self;
+    fn rewrite_with_new_identity(self, new: Identity, recovery: &Recovery, own: &Inventory) -> anyhow::Result<()> {
+        let SurvivingNode { look, log: seen, identity, plan: old, founders } = self;
         let path = look.path().to_path_buf();
         drop(look);
         let mut dir = DataDir::open(&path)?;
         ensure!(dir.identity() == Some(&identity), "{} was used by another process meanwhile", path.display());
         dir.set_identity(Identity { node: identity.node, membership: Membership::Recovering(old) })?;
+        // The recovery writes at this level, however old the data is. The fence follows the mark: on a member of the old cluster, it would
+        // count as consent to a migration.
+        DataDir::fence(&path, LEVEL_MIN)?;
 
         let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
         let mut options = SegmentOptions::new(random_u64());
@@ -305,7 +286,8 @@ impl SurvivingNode {
             options.segment_bytes = bytes;
         }
         let log = SegmentLog::open(&dir.log_dir(), &options)?;
-        let ops = carry_out(&engine, &log, &mut |batch| write_batch_with_retries(&engine, batch))?;
+        let ops = recovery
+            .carry_out((own, &founders), &engine, &log, &mut |batch| write_batch_with_retries(&engine, batch))?;
         // The recovered data must be durable before the Raft log is reset.
         engine.flush()?;
         write_log_durably(&log, ops)?;

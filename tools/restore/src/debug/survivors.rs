@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use dstore_backup::sha256;
-use dstore_node::offline::{Chosen, Inventory, JointRecovery};
+use dstore_node::offline::{Chosen, Inventory, Recovery};
 use dstore_rpc::ClusterId;
 use prost::Message as _;
 
@@ -36,9 +36,8 @@ fn decode_inventory(content: &[u8]) -> Option<(ClusterId, Inventory)> {
     Some((ClusterId(u128::from_be_bytes(*cluster)), Inventory::decode(inventory).ok()?))
 }
 
-/// Reads the surviving nodes' inventory files (their lists of replicas), and derives the new cluster's id from the contents. Nodes that
-/// were given different files get different cluster ids, and so reject each other.
-pub(super) fn read_inventories(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inventory>, ClusterId)> {
+/// Reads the surviving nodes' inventory files (their lists of replicas), and sorts them by node.
+pub(super) fn read_inventories(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<Vec<Inventory>> {
     let mut all = Vec::<Inventory>::new();
     for path in paths {
         let shown = path.display();
@@ -51,13 +50,17 @@ pub(super) fn read_inventories(paths: &[PathBuf], old: ClusterId) -> anyhow::Res
         all.push(inventory);
     }
     all.sort_by_key(|inventory| inventory.node);
-    let cluster = derive_cluster_id(&Vec::from_iter(all.iter().flat_map(Inventory::encode_length_delimited_to_vec)));
-    Ok((all, cluster))
+    Ok(all)
+}
+
+/// The new cluster's id. Nodes that were given different inventories get different ids, and so reject each other.
+pub(super) fn new_cluster_id(all: &[Inventory]) -> ClusterId {
+    derive_cluster_id(&Vec::from_iter(all.iter().flat_map(Inventory::encode_length_delimited_to_vec)))
 }
 
 /// Describes the recovery plan: the new node ids, the replica kept for each range, and the lost ranges. The text is the same on all
 /// surviving nodes.
-pub(super) fn describe_joint_recovery(recovery: &JointRecovery, survivors: &[Inventory], cluster: ClusterId) -> String {
+pub(super) fn describe_joint_recovery(recovery: &Recovery, survivors: &[Inventory], cluster: ClusterId) -> String {
     let mut lines = vec![format!("the survivors go on, under new ids, as cluster {cluster}")];
     lines.extend(survivors.iter().map(|Inventory { node, successor, .. }| {
         let part = if *successor == recovery.first() { "starts first" } else { "joins" };
@@ -67,8 +70,9 @@ pub(super) fn describe_joint_recovery(recovery: &JointRecovery, survivors: &[Inv
             describe::format_node_id(*successor)
         )
     }));
-    lines.extend(recovery.chosen().iter().map(|Chosen { new, survivor, last, stamp }| {
-        let (name, shape) = (describe::format_range_id(new.range), describe::format_descriptor(&new.shape));
+    lines.extend(recovery.chosen().iter().map(|Chosen { range, shape, survivor, last, stamp, .. }| {
+        let name = describe::format_range_id(*range);
+        let shape = shape.as_ref().map_or_else(|| "all keys".to_owned(), describe::format_descriptor);
         format!(
             "{name}: {shape}\n  kept by node {}: its log ends at {last}, {}",
             describe::format_node_id(*survivor),

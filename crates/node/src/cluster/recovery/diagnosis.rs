@@ -12,6 +12,7 @@ use dstore_wire::plan::ReshapeKind;
 
 use crate::descriptors::Descriptors;
 use crate::metadata::USER_RANGE;
+use crate::replica_choice::{Candidate, choose, supersedes};
 
 /// How a range stands.
 #[derive(Debug)]
@@ -47,10 +48,13 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// The replica whose log is the most up to date, and its node.
-    fn best(&self) -> Option<(NodeId, &'a ReplicaReport)> {
-        let with_data = self.replicas.iter().filter(|(_, replica)| replica.last_index > 0);
-        with_data.max_by_key(|(_, replica)| last(replica)).map(|(node, replica)| (*node, *replica))
+    /// The replica whose log is the most up to date.
+    fn best(&self) -> Option<&'a ReplicaReport> {
+        self.replicas.values().copied().filter(|replica| replica.last_index > 0).max_by_key(|replica| last(replica))
+    }
+
+    fn is_led(&self) -> bool {
+        self.replicas.iter().any(|(node, replica)| replica.leads && self.has_majority(*node, replica))
     }
 
     /// Whether a replica has the votes of a majority among the survivors.
@@ -69,6 +73,8 @@ pub(super) struct Diagnosis<'a> {
     replies: &'a BTreeMap<NodeId, Inspected>,
     descriptors: &'a Descriptors,
     ranges: BTreeMap<RangeId, Facts<'a>>,
+    /// For each range without a leader: the replica from which it can continue, and its node.
+    chosen: BTreeMap<RangeId, (NodeId, &'a ReplicaReport)>,
 }
 
 impl<'a> Diagnosis<'a> {
@@ -92,7 +98,7 @@ impl<'a> Diagnosis<'a> {
             }
         }
         // The ends of logs come last, because they may not be committed.
-        for (_, best) in Vec::from_iter(ranges.values().filter_map(Facts::best)) {
+        for best in Vec::from_iter(ranges.values().filter_map(Facts::best)) {
             ranges.entry(RangeId(best.of.range)).or_default().note_shape(shape(&best.of));
             for child in &best.children {
                 let facts = ranges.entry(RangeId(child.range)).or_default();
@@ -114,7 +120,24 @@ impl<'a> Diagnosis<'a> {
             }
         }
         ranges.retain(|id, facts| !descriptors.is_gone(*id) && (*id <= USER_RANGE || facts.shape.is_some()));
-        Diagnosis { replies, descriptors, ranges }
+        let mut diagnosis = Diagnosis { replies, descriptors, ranges, chosen: BTreeMap::new() };
+        diagnosis.chosen = diagnosis.choose_replicas();
+        diagnosis
+    }
+
+    fn choose_replicas(&self) -> BTreeMap<RangeId, (NodeId, &'a ReplicaReport)> {
+        let (mut candidates, mut required) = (Vec::new(), BTreeMap::new());
+        for (&range, facts) in self.ranges.iter().filter(|(_, facts)| !facts.is_led()) {
+            if let Some(newest) = &facts.shape {
+                let Some(wanted) = self.unclaimed(range, newest) else { continue };
+                required.insert(range, wanted);
+            }
+            for (&node, &replica) in facts.replicas.iter().rev().filter(|(_, replica)| replica.last_index > 0) {
+                let source = (node, replica);
+                candidates.push(Candidate { range, last: last(replica), shape: shape(&replica.of), source });
+            }
+        }
+        choose(candidates, &required).into_iter().map(|it| (it.range, it.source)).collect()
     }
 
     /// The finding for each range that has not been absorbed.
@@ -129,8 +152,8 @@ impl<'a> Diagnosis<'a> {
 
     /// Whether a range has taken part in a plan that no replica of the system range has. Its number would be used again.
     pub(super) fn has_lost_plan(&self) -> bool {
-        let known = self.ranges[&SYSTEM_RANGE].best().map_or(0, |(_, system)| system.plan).max(1);
-        let logged = self.ranges.values().filter_map(|facts| shape(&facts.best()?.1.of));
+        let known = self.ranges[&SYSTEM_RANGE].best().map_or(0, |system| system.plan).max(1);
+        let logged = self.ranges.values().filter_map(|facts| shape(&facts.best()?.of));
         let mut shapes = logged.chain(self.ranges.values().filter_map(|facts| facts.shape.clone()));
         shapes.any(|shape| unfinished_plan(&shape).unwrap_or(shape.generation) > known)
     }
@@ -154,7 +177,7 @@ impl<'a> Diagnosis<'a> {
     pub(super) fn loses_metadata_change(&self) -> bool {
         let Some(facts) = self.ranges.get(&METADATA_RANGE) else { return false };
         matches!(self.finding(METADATA_RANGE, facts), Some(Finding::Recoverable(..)))
-            && facts.best().is_some_and(|(_, best)| best.metadata_version < self.newest_metadata_version())
+            && facts.best().is_some_and(|best| best.metadata_version < self.newest_metadata_version())
     }
 
     fn replicas(&self) -> impl Iterator<Item = &ReplicaReport> {
@@ -162,15 +185,15 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn finding(&self, id: RangeId, facts: &Facts<'_>) -> Option<Finding> {
-        let electable = Vec::from_iter(facts.replicas.iter().filter(|(node, it)| facts.has_majority(**node, it)));
-        if electable.iter().any(|(_, replica)| replica.leads) {
+        if facts.is_led() {
             return Some(Finding::Led);
         }
         let wanted = match &facts.shape {
             Some(newest) => Some(self.unclaimed(id, newest)?),
             None => None,
         };
-        if !electable.is_empty() || self.replies.values().any(|reply| reply.given_up.contains(&id.0)) {
+        let is_electable = facts.replicas.iter().any(|(node, replica)| facts.has_majority(*node, replica));
+        if is_electable || self.replies.values().any(|reply| reply.given_up.contains(&id.0)) {
             return Some(Finding::Electing);
         }
         let order = |node: NodeId| {
@@ -185,21 +208,21 @@ impl<'a> Diagnosis<'a> {
                 ..Revival::default()
             }
         };
-        let fits = |best: &ReplicaReport| shape(&best.of).map(|it| it.span) == wanted.clone().map(|it| it.span);
-        Some(match facts.best() {
-            Some((node, best)) if fits(best) => {
+        let has_data = facts.best().is_some();
+        Some(match self.chosen.get(&id).copied() {
+            Some((node, best)) => {
                 let others = members(best).members().into_iter().filter(|other| *other != node);
                 let learners = others.filter(|other| facts.replicas.contains_key(other)).map(|other| other.0).collect();
                 let settled = shape(&best.of).zip(wanted).and_then(|(own, it)| self.settled(id, &own, it.generation));
                 let order = Revival { learners, shape: settled.as_ref().map(LocalDescriptor::encode), ..order(node) };
                 Finding::Recoverable(order, best.stamp)
             }
-            None if facts.is_unborn => Finding::Unborn,
-            outdated => {
+            None if facts.is_unborn && !has_data => Finding::Unborn,
+            None => {
                 // Always the same node, so that a repeated order creates no second range.
                 let node = *self.replies.keys().nth(id.0 as usize % self.replies.len().max(1))?;
                 let shape = wanted.filter(|_| id != METADATA_RANGE).as_ref().map(LocalDescriptor::encode);
-                Finding::Lost(Revival { shape, is_given_up: true, ..order(node) }, outdated.is_some())
+                Finding::Lost(Revival { shape, is_given_up: true, ..order(node) }, has_data)
             }
         })
     }
@@ -208,14 +231,15 @@ impl<'a> Diagnosis<'a> {
     fn unclaimed(&self, id: RangeId, newest: &LocalDescriptor) -> Option<LocalDescriptor> {
         let mut rest = LocalDescriptor { phase: None, ..newest.clone() };
         for (other, facts) in self.ranges.iter().filter(|(other, _)| **other != id) {
-            let Some(shape) = facts.shape.as_ref().filter(|shape| shape.overlaps(&rest)) else { continue };
-            if shape.span.start <= rest.span.start && shape.generation > newest.generation {
+            let Some(shape) = facts.shape.as_ref().filter(|it| it.overlaps(&rest) && supersedes(it, newest)) else {
+                continue;
+            };
+            if shape.span.start <= rest.span.start {
                 return None;
-            } else if shape.span.start > rest.span.start && shape.generation >= newest.generation {
-                // A child's id is the generation that its parent got.
-                rest.span.end = shape.span.start.clone();
-                rest.generation = rest.generation.max(other.0.min(shape.generation));
             }
+            // A child's id is the generation that its parent got.
+            rest.span.end = shape.span.start.clone();
+            rest.generation = rest.generation.max(other.0.min(shape.generation));
         }
         Some(rest)
     }
