@@ -8,7 +8,6 @@ use dstore_wire::{Now, ReplyBudget, SessionId};
 
 use super::Node;
 use crate::NodeError;
-use crate::cluster::store::Store;
 
 impl<E: Engine> Node<E> {
     /// A client connected.

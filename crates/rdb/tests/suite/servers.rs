@@ -5,7 +5,7 @@ use std::path::Path;
 use dstore_rdb::{Dialect, Event, FileReader, FileWriter, Packing, ScoreText};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::process::{PATIENCE, Server, start_redis_like};
-use dstore_testkit::python::valkey_server;
+use dstore_testkit::python::{redis7_server, valkey_server};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
 

@@ -14,7 +14,7 @@ use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{PATIENCE, Signal, dstore_program, start_redis_like, until};
-use dstore_testkit::python::valkey_server;
+use dstore_testkit::python::{redis7_server, valkey_server};
 use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
