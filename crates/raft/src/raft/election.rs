@@ -179,7 +179,7 @@ impl<S: LogStorage> Raft<S> {
         }
         let votes = &self.votes;
         let vote = |id| votes.iter().find(|v| v.0 == id).map(|v| v.1);
-        match (self.tally(vote), self.role) {
+        match (self.configuration().quorum_vote(vote), self.role) {
             (Tally::Won, Role::PreCandidate) => self.become_candidate(None),
             (Tally::Won, Role::Candidate) => self.become_leader(),
             (Tally::Lost, _) => {
@@ -188,10 +188,6 @@ impl<S: LogStorage> Raft<S> {
             }
             _ => {}
         }
-    }
-
-    fn tally(&self, vote: impl FnMut(NodeId) -> Option<bool>) -> Tally {
-        self.configuration().quorum_vote(vote)
     }
 
     /// Whether this node's promise to a leader, which may still be alive, forbids it to vote.
