@@ -12,17 +12,22 @@ use crate::time::{MILLI, SECOND};
 use crate::workload::{Habits, Values};
 
 /// The features that a run has only if its bug needs them. They would take time, and their checks might notice the bug first.
-const OPTIONAL: [Feature; 15] = [
+/// Most clusters with `Members` begin as one node, and `OddClock` makes the checks of deadlines lenient.
+const OPTIONAL: [Feature; 19] = [
     Feature::Sharding,
     Feature::Outage,
     Feature::Churn,
     Feature::FirstSplit,
     Feature::Moves,
+    Feature::Members,
     Feature::Rollbacks,
     Feature::Upgrade,
     Feature::StoppedClocks,
     Feature::StoppedMonotonic,
+    Feature::OddClock,
     Feature::IoThreads,
+    Feature::Clears,
+    Feature::Bank,
     Feature::Retriers,
     Feature::Wardens,
     Feature::Pausers,
@@ -96,7 +101,7 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     // The clients.
     aim(Planted::ReverseReplies, "cannot be answered").faults(&[]).clients(lists),
     aim(Planted::FrozenSeesCache, "a register without a token").limits(long_work).faults(&[]).clients(long_values),
-    aim(Planted::AnswerWithoutGathered, "a scan has ended without").faults(&[]).clients(scans),
+    aim(Planted::AnswerWithoutGathered, "a scan has ended without").limits(buffered_writes).faults(&[]).clients(scans),
     aim(Planted::KeepPoppedJob, "was handed out twice").faults(&[]).clients(|it| it.workers = 5),
     aim(Planted::ServeAgain, "are lost").faults(&[]).clients(|it| it.workers = 5),
     aim(Planted::EndWaitsEarly, "a wait of").faults(&[]).clients(|it| it.workers = 5),
@@ -169,9 +174,13 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::DurableWhenSubmitted, "panicked at"),
     aim(Planted::LoseStaged, "stopped:").limits(long_work).faults(&[]).clients(collections),
     aim(Planted::CutAheadOfData, "does not start").faults(&[Kind::Crash, Kind::Flush]),
-    aim(Planted::ForgetTerm, "without writing that term to its log"),
-    aim(Planted::TrustOldDisk, "takes part on an old disk").needs(&[Feature::Rollbacks]).faults(&[Kind::RollBack]),
-    aim(Planted::CountStarts, "like an earlier start").needs(&[Feature::Rollbacks]).faults(&[Kind::RollBack]),
+    aim(Planted::ForgetTerm, "without writing that term to its log").faults(&[Kind::Crash]),
+    aim(Planted::TrustOldDisk, "takes part on an old disk")
+        .needs(&[Feature::Members, Feature::Rollbacks])
+        .faults(&[Kind::RollBack]),
+    aim(Planted::CountStarts, "like an earlier start")
+        .needs(&[Feature::Members, Feature::Rollbacks])
+        .faults(&[Kind::RollBack]),
     aim(Planted::BelieveGreetings, "a node has taken the stranger for a member").faults(&[Kind::Stranger]),
     aim(Planted::ChildPastParent, "overlap").needs(&[Feature::Sharding, Feature::Churn]).faults(&[]),
     aim(Planted::AbsorbBeforeSeal, "overlap: ").needs(&[Feature::Sharding, Feature::Churn]),
@@ -192,6 +201,11 @@ const AIMS: [Aim; Planted::ALL.len()] = [
 /// Limits so low that most commands run on another thread, and log their records in portions.
 fn long_work(limits: &mut NodeLimits) {
     (limits.portion_bytes_max, limits.read_bytes_max, limits.staged_records_max) = (600, 1_500, 3);
+}
+
+/// New keys stay in the write buffer for long, and scans go to the engine.
+fn buffered_writes(limits: &mut NodeLimits) {
+    (limits.write_buffer_records_max, limits.warm_up_records) = (4096, 0);
 }
 
 fn short_timeout(limits: &mut NodeLimits) {
@@ -239,6 +253,8 @@ fn deadlines(habits: &mut Habits) {
     registers(habits);
     (habits.expiry_permille, habits.life_ms_max) = (700, 1000);
     (habits.block_permille, habits.detour_permille) = (500, 700);
+    // After a write with an unknown outcome, the checker accepts that a value is gone.
+    habits.leave_permille = 0;
 }
 
 fn long_values(habits: &mut Habits) {
@@ -261,7 +277,7 @@ impl Bug {
         (habits.workers, habits.producers, habits.watchers, habits.cachers) = (0, 0, 0, 0);
         (habits.trimmers, habits.sketchers, habits.array_writers, habits.samplers) = (0, 0, 0, 0);
         (habits.searchers, habits.seekers, habits.contenders, habits.flooders) = (0, 0, 0, 0);
-        (habits.tenant, habits.clear_permille) = (None, 0);
+        habits.tenant = None;
         (self.aim().clients)(habits);
     }
 

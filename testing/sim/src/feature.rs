@@ -98,7 +98,7 @@ features! {
     /// Nodes warm their caches and commit in groups. Without that, more reads reach the engine, and more entries are in flight.
     WarmCaches = "warm-caches", 2 in 3;
     /// The cache is too small for the data.
-    SmallCache = "small-cache", 1 in 7, needs [WarmCaches];
+    SmallCache = "small-cache", 1 in 5;
     /// Usual replies wait for memory, and are fetched in parts.
     SmallReplies = "small-replies", 1 in 4, excludes [Outage];
 
@@ -146,9 +146,11 @@ features! {
     Archiver = "archiver", 1 in 5, excludes [Outage];
 
     /// All dates are a month ahead for a while, and an operator resets the cluster's time. That needs good clocks and a final upgrade,
-    /// ends an archive, and waits for the sweep. The other excluded clients set deadlines, and expect no refusal.
-    WrongDate = "wrong-date", 1 in 2, excludes [
-        Outage, Upgrade, StoppedClocks, StoppedMonotonic, OddClock, Retriers, FurtherDatabase, Flooders, Searchers, Trimmer, Archiver
+    /// ends an archive, and waits for the sweep. The jump also ends the hour for which KV.WATCH keeps changes. The other excluded clients
+    /// set deadlines, and expect no refusal.
+    WrongDate = "wrong-date", 2 in 3, excludes [
+        Outage, Upgrade, StoppedClocks, StoppedMonotonic, OddClock, Watchers, Retriers, FurtherDatabase, Flooders, Searchers, Trimmer,
+        Archiver
     ];
 }
 

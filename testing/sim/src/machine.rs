@@ -27,7 +27,7 @@ use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
 use crate::random::Random;
 use crate::replica::Replica;
 use crate::time::{Clock, Moment};
-use crate::workload::{FLOODED_DB, retrier};
+use crate::workload::{FLOODED_DB, retrier, timer};
 
 /// The keys of a range. None for the system range, and in a cluster without cuts.
 pub type Span = Option<Range<Bytes>>;
@@ -621,12 +621,14 @@ impl Machine {
     }
 
     /// The first record in a range's expiry index that the sweep must remove. If the index `may_be_stale`, it may name deleted keys of
-    /// flooders. The sweep drops such a record at its deadline, and theirs is a day away. So is that of the lasting receipts of retriers.
+    /// flooders and timers. The sweep drops such a record at its deadline, which is a day away for flooders, and a month for a timer's key
+    /// from the wrong date. The lasting receipts of retriers stay for a day too.
     pub fn first_unswept(&self, range: RangeId, may_be_stale: bool) -> Option<Vec<u8>> {
         let (index, data) = (local::expiry_span(range), self.data());
         let is_stale = |index_key: &[u8]| {
             local::decode_expiry(index_key).is_some_and(|(_, data_key)| {
-                key::decode(data_key).is_ok_and(|name| name.db == FLOODED_DB && name.sub.is_empty())
+                key::decode(data_key)
+                    .is_ok_and(|name| [FLOODED_DB, timer::DB].contains(&name.db) && name.sub.is_empty())
                     && data.get(data_key).expect("memory does not fail").is_none()
             })
         };

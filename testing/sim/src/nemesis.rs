@@ -209,8 +209,6 @@ pub struct Temper {
     pub stopped_clocks: Option<crate::time::Stopped>,
     /// How often faults target the leader, in thousandths.
     pub aim_permille: u64,
-    /// The machine that faults target instead of the leader.
-    pub victim: Option<Machine>,
     /// How often engines flush by themselves, if they do.
     pub flush_every: Option<Moment>,
 }
@@ -258,7 +256,6 @@ impl Temper {
             install_mean: *random.pick(&[0, 0, 3 * SECOND]),
             read_mean: *random.pick(&[0, 0, 20 * MILLI, 500 * MILLI]),
             aim_permille: *random.pick(&[0, 300, 700]),
-            victim: None,
             flush_every: *random.pick(&[None, Some(50 * MILLI), Some(200 * MILLI), Some(SECOND)]),
         }
     }
@@ -278,7 +275,7 @@ impl Temper {
             at = at.saturating_sub(weight);
             chosen.then_some(*kind)
         })?;
-        let machine = match self.victim.or(leader) {
+        let machine = match leader {
             Some(target) if random.permille(self.aim_permille) => target,
             _ => *random.pick(present),
         };

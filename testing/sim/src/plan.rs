@@ -226,7 +226,6 @@ impl Draw<'_> {
             // Sometimes so little that most long evaluations spill.
             fetched_bytes_max: self.pick("fetched_bytes_max", &[64 << 20, 2_000]),
             warm_up_records: 0,
-            caches_prefetched: self.has(Feature::WarmCaches),
             group_commit_max: Duration::ZERO,
             ..NodeLimits::default()
         };

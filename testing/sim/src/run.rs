@@ -7,7 +7,7 @@
 //!
 //! Then the [checker] examines the history. A panic of the core counts as a failure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
@@ -18,6 +18,7 @@ use crate::nemesis::{Kind, Temper};
 use crate::plan::Plan;
 use crate::random::Streams;
 use crate::settle::settle;
+use crate::shrink::kind_of;
 use crate::time::Moment;
 use crate::workload::ListSearches;
 use crate::world::World;
@@ -25,7 +26,7 @@ use crate::world::World;
 /// Maximum date error of a node that follows the others' clocks: the duration of a message and its answer.
 const ODD_CLOCK_ERROR_MS: u64 = 1500;
 
-/// Maximum number of violations in a report.
+/// After this many violations of one check, a report has only those of a new kind.
 const VIOLATIONS_SHOWN_MAX: usize = 5;
 
 /// The parameters of a run.
@@ -105,7 +106,7 @@ pub struct Outcome {
     pub struck: u64,
     /// The marked places that were reached.
     #[cfg(feature = "marks")]
-    pub marks: std::collections::BTreeSet<&'static str>,
+    pub marks: BTreeSet<&'static str>,
 }
 
 thread_local! {
@@ -173,19 +174,31 @@ fn clock_error_ms(temper: &Temper) -> u64 {
     temper.wall_error_us.unsigned_abs().div_ceil(1000) + temper.odd_clock.map_or(0, |_| ODD_CLOCK_ERROR_MS)
 }
 
+/// The first violations of a check, and the first of each further kind. So a frequent kind hides no rare one.
+fn abridged(violations: impl IntoIterator<Item = String>) -> Vec<String> {
+    let (mut shown, mut kinds, mut omitted) = (Vec::new(), BTreeSet::new(), 0_usize);
+    for violation in violations {
+        if kinds.insert(kind_of(&violation)) || shown.len() < VIOLATIONS_SHOWN_MAX {
+            shown.push(violation);
+        } else {
+            omitted += 1;
+        }
+    }
+    if omitted > 0 {
+        shown.push(format!("and {omitted} more"));
+    }
+    shown
+}
+
 fn judge(mut world: World) -> Outcome {
     world.recorder.note_refusals(&world.network.refusing);
     let mut failures = world.failures.clone();
     failures.extend(world.recorder.problems().iter().cloned());
-    failures.extend(world.recorder.jobs.judge().into_iter().take(VIOLATIONS_SHOWN_MAX));
-    failures.extend(world.recorder.sightings.judge().into_iter().take(VIOLATIONS_SHOWN_MAX));
+    failures.extend(abridged(world.recorder.jobs.judge()));
+    failures.extend(abridged(world.recorder.sightings.judge()));
     let (timed, unserved) = world.recorder.availability.judge();
-    failures.extend(unserved.into_iter().take(VIOLATIONS_SHOWN_MAX));
-    let violations = checker::check(world.recorder.history());
-    failures.extend(violations.iter().take(VIOLATIONS_SHOWN_MAX).map(ToString::to_string));
-    if violations.len() > VIOLATIONS_SHOWN_MAX {
-        failures.push(format!("and {} more", violations.len() - VIOLATIONS_SHOWN_MAX));
-    }
+    failures.extend(abridged(unserved));
+    failures.extend(abridged(checker::check(world.recorder.history()).iter().map(ToString::to_string)));
     Outcome {
         failures,
         hash: world.trace.hash(),
@@ -207,7 +220,7 @@ fn judge(mut world: World) -> Outcome {
         registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]
-        marks: std::collections::BTreeSet::new(),
+        marks: BTreeSet::new(),
         faults: world.faults,
     }
 }

@@ -35,7 +35,7 @@ struct Search<F> {
 
 /// Identifies a failure across runs: its first line without numbers, which stand for nodes, tokens and times. A panic
 /// is identified by its location.
-fn kind_of(failure: &str) -> String {
+pub(crate) fn kind_of(failure: &str) -> String {
     let line = failure.lines().next().unwrap_or_default();
     if line.contains("panicked at") {
         return line.to_owned();

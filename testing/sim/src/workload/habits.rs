@@ -68,8 +68,6 @@ pub struct Habits {
     pub bankers: usize,
     /// Number of clients that remove members in bulk.
     pub trimmers: usize,
-    /// Whether they keep a hash with the same members as their sorted set.
-    pub trims_hash: bool,
     /// Number of clients that add items to sketches.
     pub sketchers: usize,
     /// Number of clients that change arrays.
@@ -152,7 +150,6 @@ impl Habits {
             publishers: 0,
             bankers: 0,
             trimmers: 0,
-            trims_hash: true,
             sketchers: 0,
             array_writers: 0,
             samplers: 0,

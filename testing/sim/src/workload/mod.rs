@@ -46,7 +46,7 @@ mod sightings;
 mod sketcher;
 pub(crate) mod tenant;
 mod tenures;
-mod timer;
+pub(crate) mod timer;
 mod trimmer;
 mod values;
 mod visitor;

@@ -16,7 +16,7 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 
 /// No other client uses this database.
-const DB: u8 = 4;
+pub(crate) const DB: u8 = 4;
 
 const LIFE: Moment = SECOND;
 

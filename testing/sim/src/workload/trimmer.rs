@@ -3,7 +3,7 @@
 //! The members are numbers, in *stripes*. A string, the *map*, says which stripes the set has. One MULTI reads both and changes both, so they
 //! must agree whatever became of earlier requests. SWAPDB rewrites both elsewhere.
 //!
-//! A hash may have the same members. Its pages split and merge with each change, and some of its values are too long for a page.
+//! A hash has the same members. Its pages split and merge with each change, and some of its values are too long for a page.
 
 use std::ops::Range;
 
@@ -28,7 +28,6 @@ const STRIPE_MEMBERS: u64 = 80;
 /// The task of a trimmer.
 #[derive(Debug, Default)]
 pub struct Trim {
-    has_hash: bool,
     /// Number of replies that are still due.
     owed: usize,
     /// Whether the set was mostly full at the last look.
@@ -39,13 +38,6 @@ pub struct Trim {
 
 /// See [`Trim`].
 pub type Trimmer = Caller<Trim>;
-
-impl Trim {
-    /// A task that has not begun.
-    pub fn new(has_hash: bool) -> Trim {
-        Trim { has_hash, ..Trim::default() }
-    }
-}
 
 /// The request that adds these stripes to the hash, or removes them.
 fn change_hash(stripes: Range<u64>, adds: bool, random: &mut Random) -> Vec<u8> {
@@ -96,16 +88,14 @@ impl Errand for Trim {
         let look_up = |words: [&str; 2]| encode(&[&words.map(str::to_owned), &samples[..]].concat());
         let mut requests = vec![select(DB), encode(&["MULTI"]), encode(&["GET", MAP])];
         requests.extend([encode(&["ZCARD", SET]), look_up(["ZMSCORE", SET])]);
-        if self.has_hash {
-            requests.extend([encode(&["HLEN", HASH]), look_up(["HMGET", HASH])]);
-        }
+        requests.extend([encode(&["HLEN", HASH]), look_up(["HMGET", HASH])]);
         match random.below(32) {
             _ if self.is_recovering => {}
             0 => requests.push(encode(&["SWAPDB", &DB.to_string(), &(DB + 1).to_string()])),
             1..8 => {
                 let stripes = random.below(2)..STRIPES - random.below(2);
                 requests.extend(change(stripes.clone(), !self.is_full));
-                requests.extend(self.has_hash.then(|| change_hash(stripes, !self.is_full, random)));
+                requests.push(change_hash(stripes, !self.is_full, random));
             }
             _ => {}
         }
@@ -120,8 +110,7 @@ impl Errand for Trim {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
             Reply::Array(replies) if replies.len() >= 3 => {
-                let of_set = check(&replies[0], &replies[1..]);
-                if self.has_hash { of_set.and(check(&replies[0], &replies[3..])) } else { of_set }
+                check(&replies[0], &replies[1..]).and(check(&replies[0], &replies[3..]))
             }
             _ => Err("a trimmer got an invalid reply"),
         };

@@ -52,7 +52,7 @@ impl Crowd<'_> {
         });
         self.add(Feature::Bank, habits.bankers.min(most), |random, at, _| Banker::new(random, at, Bank::default()));
         self.add(Feature::Trimmer, habits.trimmers.min(most), |random, at, _| {
-            Trimmer::new(random, at, Trim::new(habits.trims_hash))
+            Trimmer::new(random, at, Trim::default())
         });
         self.add(Feature::Contenders, habits.contenders.min(most), |random, at, _| {
             Contender::new(random, at, Contend::default())
