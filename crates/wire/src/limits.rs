@@ -37,8 +37,6 @@ pub struct NodeLimits {
     pub cache_bytes_max: usize,
     /// The cache is loaded with all user data if that fits, so many records at a time. 0: it only gets what is read.
     pub warm_up_records: usize,
-    /// Whether the cache takes the records that a prefetch has read. The simulator also runs without, so that more reads reach the engine.
-    pub caches_prefetched: bool,
     /// Memory for the keys that clients cache (CLIENT TRACKING). Beyond it, keys are reported as changed.
     pub tracked_bytes_max: usize,
     /// Bytes of the log kept in memory for followers that lag behind, for all ranges together. Older entries are read from disk.
@@ -105,7 +103,6 @@ impl Default for NodeLimits {
             answer_part_bytes: 2 << 20,
             cache_bytes_max: 16 << 20,
             warm_up_records: 8_192,
-            caches_prefetched: true,
             tracked_bytes_max: 16 << 20,
             log_cache_bytes_max: 8 << 20,
             write_buffer_records_max: 32_768,

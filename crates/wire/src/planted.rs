@@ -132,8 +132,6 @@ planted_bugs! {
     BelieveGreetings,
     /// The child of a split takes all keys up to the end of the key space.
     ChildPastParent,
-    /// A node absorbs its replica of the right range before that has applied its seal.
-    AbsorbBeforeSeal,
     /// A node drops a replica although its log is ahead of the report that lacks it.
     DropOnStaleNews,
     /// A range that the archive's position does not name cuts its log as usual.

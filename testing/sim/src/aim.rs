@@ -183,7 +183,6 @@ const AIMS: [Aim; Planted::ALL.len()] = [
         .faults(&[Kind::RollBack]),
     aim(Planted::BelieveGreetings, "a node has taken the stranger for a member").faults(&[Kind::Stranger]),
     aim(Planted::ChildPastParent, "overlap").needs(&[Feature::Sharding, Feature::Churn]).faults(&[]),
-    aim(Planted::AbsorbBeforeSeal, "overlap: ").needs(&[Feature::Sharding, Feature::Churn]),
     aim(Planted::DropOnStaleNews, "and has dropped its replica")
         .needs(&[Feature::Sharding, Feature::Churn, Feature::Moves])
         .faults(&[Kind::Flush]),

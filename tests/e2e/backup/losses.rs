@@ -75,10 +75,12 @@ fn two_clusters_in_one_place_are_searched_apart_and_described_by_their_archives(
     let place = path(&clusters[0], "backups");
     let nodes = [0, 1].map(|at| clusters[at].address(0).to_string());
     let followers = nodes.each_ref().map(|node| Following(follow(&place, node)));
-    for (cluster, keys) in clusters.iter().zip([&["MSET", "a", "1"][..], &["MSET", "a", "1", "z", "1"]]) {
-        for command in [keys, &["FLUSHALL"], keys] {
-            query::<()>(cluster.address(0), command);
-        }
+    for (cluster, keys) in clusters.iter().zip([&["a"][..], &["a", "z"]]) {
+        // A transaction across ranges would be counted only a moment after its reply.
+        let set_keys = || keys.iter().for_each(|&key| query::<()>(cluster.address(0), &["SET", key, "1"]));
+        set_keys();
+        query::<()>(cluster.address(0), &["FLUSHALL"]);
+        set_keys();
     }
     for following in followers {
         following.stop();

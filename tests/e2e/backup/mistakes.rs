@@ -63,6 +63,12 @@ fn paste(listed: &str, flags: &[&str]) -> Vec<Output> {
     listed.lines().filter_map(|line| line.strip_prefix("  dstore ")).map(run_in_shell).collect()
 }
 
+/// The first `--keep-after` in `text`, with its time.
+fn keep_after_flag(text: &str) -> &str {
+    let flag = &text[text.find("--keep-after '").unwrap()..];
+    &flag[..flag.match_indices('\'').nth(1).unwrap().0]
+}
+
 fn exit_codes(outputs: &[Output]) -> Vec<Option<i32>> {
     outputs.iter().map(|output| output.status.code()).collect()
 }
@@ -121,7 +127,16 @@ fn mistakes_are_listed(plan: Plan, splits: bool) {
     refused(&run_to_end(&mut dstore(&events), b""), "has a gap");
     paste(&listed, &["--allow-unarchived"]).iter().for_each(|output| refused(output, "has a gap"));
     assert_eq!(query::<u64>(node, &["DBSIZE"]), 2, "an undo that cannot know the later deletions has written");
-    assert_eq!(exit_codes(&paste(&listed, &LOSSES)), [Some(0); 4]);
+    // The FLUSHALL keeps the keys of the earlier mistakes away, until it is named as a mistake too.
+    let outputs = paste(&listed, &LOSSES);
+    assert_eq!(exit_codes(&outputs), [1, 1, 1, 0].map(Some));
+    assert_eq!(exchange(node, b"DBSIZE\r\nSELECT 1\r\nDBSIZE\r\nQUIT\r\n"), ":10\r\n+OK\r\n:0\r\n+OK\r\n");
+    for (command, output) in listed.lines().filter(|line| line.starts_with("  dstore ")).zip(&outputs[..3]) {
+        let said = String::from_utf8_lossy(&output.stdout);
+        let advice = said.split_once("If it was a mistake too").unwrap().1;
+        let command = command.replace(keep_after_flag(command), keep_after_flag(advice));
+        assert_eq!(exit_codes(&paste(&command, &LOSSES)), [Some(0)]);
+    }
     assert_eq!(query::<String>(node, &["GET", "tenant:42:7"]), "last");
     assert_eq!(exchange(node, b"DBSIZE\r\nSELECT 1\r\nDBSIZE\r\nQUIT\r\n"), ":410\r\n+OK\r\n:71\r\n+OK\r\n");
 }

@@ -5,15 +5,14 @@
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-use dstore_e2e::call;
-use dstore_storage::date::time;
+use dstore_e2e::{call, connect};
 use dstore_testkit::client::Reply;
 use dstore_testkit::process::{Dstore, SMALL, Server, YEAR_AHEAD, dstore_program, run, run_to_end, until};
 use dstore_testkit::ranges::split;
 use dstore_testkit::scratch::Scratch;
 
-use crate::backup::follow;
 use crate::backup::ranges::Following;
+use crate::backup::{follow, next_millisecond};
 use crate::faults::space::client;
 
 fn tool(server: &Server, words: &[&str]) -> Command {
@@ -147,8 +146,13 @@ fn a_cluster_is_not_healthy_while_a_reset_has_ended_its_backups() {
     let place = |name: &str| scratch.path().join(name).display().to_string();
     let dstore =
         |name: &str| Dstore::on(&scratch.path().join("data")).flags(&SMALL).flags(&["--backup-to", &place(name)]);
+    let wait_until_healthy = |server: &Server| {
+        until("the cluster is healthy", || {
+            run_to_end(&mut tool(server, &["cluster", "status"]), b"").status.success().then_some(())
+        });
+    };
     let mut server = dstore("old").start(&scratch).unwrap();
-    run(&mut tool(&server, &["cluster", "status", "--wait=60"]), b"");
+    wait_until_healthy(&server);
     server.kill();
 
     let mut server = start_after_wrong_date(&dstore("old"), &scratch);
@@ -157,9 +161,10 @@ fn a_cluster_is_not_healthy_while_a_reset_has_ended_its_backups() {
         let said = String::from_utf8(run_to_end(&mut tool(&server, &["cluster", "status"]), b"").stdout).unwrap();
         (said.contains("degraded: the backups") && said.contains("a new place")).then_some(())
     });
+    // A rolling restart goes on.
+    run(&mut tool(&server, &["cluster", "status", "--wait=5"]), b"");
     server.kill();
-    let server = dstore("new").start(&scratch).unwrap();
-    run(&mut tool(&server, &["cluster", "status", "--wait=60"]), b"");
+    wait_until_healthy(&dstore("new").start(&scratch).unwrap());
 }
 
 #[test]
@@ -173,13 +178,9 @@ fn an_undo_from_another_cluster_keeps_later_deletions_whatever_the_eras() {
     let (name, _) = said.split_once(": ").unwrap();
 
     let spare = Dstore::on(&spare_scratch.directory("data")).flags(&SMALL).start(&spare_scratch).unwrap();
-    let following = Following(follow(&place, &spare.address().to_string()));
-    let keep_after = time(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
-    until("that millisecond has passed", || {
-        (time(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64) > keep_after).then_some(())
-    });
+    let _following = Following(follow(&place, &spare.address().to_string()));
+    let keep_after = next_millisecond(&mut connect(spare.address()));
     assert_eq!([number(&spare, "INCR deleted"), number(&spare, "DEL deleted")], [1, 1]);
-    following.stop();
     run(
         &mut tool(
             &spare,

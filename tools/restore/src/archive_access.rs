@@ -34,10 +34,6 @@ pub(crate) struct ArchiveAccess {
     #[command(flatten)]
     connect: ConnectArgs,
 
-    /// The cluster whose backups are read, if the place has those of several: its id, or the beginning of it [default: the one at --connect]
-    #[arg(long, value_name = "ID")]
-    pub(crate) cluster: Option<String>,
-
     #[arg(skip)]
     target: OnceCell<Target>,
 }
@@ -96,11 +92,11 @@ impl ArchiveAccess {
         Some(RunningCluster { id, last_stamp })
     }
 
-    /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does. It names `cluster_id`, if
-    /// the user has chosen a cluster.
-    pub(crate) fn undo_command(&self, store: &Store, cluster_id: &str) -> String {
+    /// The start of a `dstore undo` command line that reaches `store` and the cluster as this program does. `cluster_id` is the
+    /// cluster that the user has chosen with `--cluster`.
+    pub(crate) fn undo_command(&self, store: &Store, cluster_id: Option<&str>) -> String {
         let mut command = format!("dstore undo {}", place_arguments(store.location()));
-        if self.cluster.is_some() {
+        if let Some(cluster_id) = cluster_id {
             command += &format!(" --cluster {}", shell::quote(cluster_id));
         }
         for (flag, value) in self.connect.flags_without_passwords() {

@@ -3,9 +3,17 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
+use clap::Args;
 use dstore_backup::{Manifest, Store, StoreError};
 use dstore_storage::date::time;
 use indicatif::HumanCount;
+
+#[derive(Args)]
+pub(crate) struct ClusterArg {
+    /// The cluster whose backups are read, if the place has those of several: its id, or the beginning of it [default: the one at --connect]
+    #[arg(long, value_name = "ID")]
+    pub(crate) cluster: Option<String>,
+}
 
 /// The newest fitting backup of each cluster, with its name, by the cluster's id.
 pub(crate) struct ClusterChoice(BTreeMap<String, (String, Manifest)>);

@@ -22,7 +22,7 @@ use dstore_range::{
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
-use dstore_wire::{Now, planted};
+use dstore_wire::Now;
 
 use super::Ranges;
 use crate::cluster::store::Store;
@@ -328,9 +328,6 @@ impl<E: Engine> Ranges<E> {
             }
         } else if let Some(SplitMergePhase::Absorbed(absorbed)) = shape.phase {
             let (right, seal) = (RangeId(absorbed.range), EntryId::from(absorbed.seal));
-            if planted!(self, AbsorbBeforeSeal) && self.all.contains(right) {
-                return self.merge(id, right);
-            }
             let Some(replica) = self.get(right) else { return Ok(false) };
             if replica.applied_state().position.index < seal.index {
                 if self.command(now, right, RangeCommand::LearnCommit(seal)) {

@@ -72,7 +72,7 @@ fn each_record_of_a_long_cold_pipeline_is_read_once() {
 
 #[test]
 fn what_is_still_not_in_memory_after_three_prefetches_is_waited_for() {
-    let mut driver = cold().restart_with(NodeLimits { caches_prefetched: false, ..limits() });
+    let mut driver = cold().restart_with(NodeLimits { cache_bytes_max: 0, ..limits() });
     set_cold(&driver, true);
     let client = driver.connect();
     driver.request(client, "GET key:1");

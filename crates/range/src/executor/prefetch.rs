@@ -94,14 +94,9 @@ pub(crate) fn prefetch_and_park(
         return spawn_prefetch_job(token, data, replica, scheduler, move |view| read(view, frozen_at));
     }
     let read = batch_dry_run(now, &task, replica, executor);
-    let (data, result) = if executor.settings.limits.caches_prefetched {
-        let (data, misses) = engine.freeze_inner_with_misses();
-        (data, JobOutput::Records(misses))
-    } else {
-        (engine.freeze_inner().0, JobOutput::Nothing)
-    };
+    let (data, misses) = engine.freeze_inner_with_misses();
     let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
-    spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| result));
+    spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Records(misses)));
 }
 
 /// Returns a closure that prefetches the records for a batch of client commands, by running the commands and discarding their results.

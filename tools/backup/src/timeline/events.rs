@@ -198,7 +198,8 @@ impl EventSearch {
     }
 
     fn add_flush(&mut self, stamp: Stamp, end: Stamp, db: Option<u8>, keys: u64) {
-        if keys > 0 {
+        // The part in a range without keys also belongs to the flush. An undo would otherwise keep it as a later one.
+        if keys > 0 || self.flushes.contains_key(&(stamp, db)) {
             let (sum, latest) = self.flushes.entry((stamp, db)).or_default();
             *latest = end.max(*latest);
             *sum = sum.saturating_add(keys);

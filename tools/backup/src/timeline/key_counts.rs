@@ -55,15 +55,14 @@ impl KeyCounts {
         flushed: Option<u8>,
         counted: Option<u8>,
     ) -> Result<u64, StoreError> {
-        let is_flush = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { start, .. } if key::is_users(start) && flushed.is_none_or(|db| start.get(1) == Some(&db)));
+        let is_in = |key: &[u8], db: Option<u8>| key::is_users(key) && db.is_none_or(|db| key.get(1) == Some(&db));
+        let is_flush = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { start, .. } if is_in(start, flushed));
         let earlier = &entry.ops[..entry.ops.iter().position(is_flush).unwrap_or(0)];
         // A FLUSHDB resets its database's count in place. So an earlier operation on that count has the value from after the flush.
         if flushed.is_none() {
             self.apply_ops(range, earlier);
         }
-        let is_counted = |key: &[u8]| {
-            key::is_users(key) && key::is_head(key).unwrap_or(false) && counted.is_none_or(|db| key.get(1) == Some(&db))
-        };
+        let is_counted = |key: &[u8]| is_in(key, counted) && key::is_head(key).unwrap_or(false);
         let written = earlier.iter().filter(|op| matches!(op, WriteOp::Put { key, .. } if is_counted(key))).count();
         Ok(self.load_key_count(store, range, counted)?.max(written as u64))
     }

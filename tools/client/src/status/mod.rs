@@ -40,6 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// covers two election timeouts, and the time after which a silent node is considered down.
 const VERDICT_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
+/// How long a wait for the cluster also waits for its backups. It covers the lease passing to another node, and that node's first report.
+const BACKUPS_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterStatus {
@@ -66,6 +69,9 @@ pub struct ClusterStatus {
     /// queried.
     #[serde(skip)]
     is_inferred: bool,
+    /// Whether the verdict is `Degraded` for no other reason than the backups.
+    #[serde(skip)]
+    lacks_only_backups: bool,
     /// The replicas that lag, even if only by one entry.
     #[serde(skip)]
     laggards: BTreeSet<LaggingReplica>,
@@ -137,7 +143,7 @@ impl ClusterStatus {
         let (mut unmoved, mut stalls) = (status.laggards.clone(), StallDetector::default());
         loop {
             status.mark_stuck_replicas(Instant::now(), &mut stalls);
-            if status.verdict != HealthVerdict::Healthy || unmoved.is_empty() {
+            if !status.is_healthy_apart_from_backups() || unmoved.is_empty() {
                 return Ok(status);
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -150,7 +156,7 @@ impl ClusterStatus {
     /// and degrades the verdict.
     pub fn mark_stuck_replicas(&mut self, now: Instant, stalls: &mut StallDetector) {
         let stuck = stalls.detect_stuck_replicas(now, &self.laggards);
-        if stuck.is_empty() || self.verdict != HealthVerdict::Healthy {
+        if stuck.is_empty() || !self.is_healthy_apart_from_backups() {
             return;
         }
         for LaggingReplica { node, range, .. } in &stuck {
@@ -160,19 +166,30 @@ impl ClusterStatus {
             }
         }
         let (well, all) = (self.nodes.iter().filter(|node| node.state == "ok").count(), self.nodes.len());
-        self.verdict = HealthVerdict::Degraded;
-        self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
+        self.degrade_if(Some(format!("{well} of {all} nodes are well")));
     }
 
-    /// Lowers a healthy verdict if there is a `problem`.
+    /// Whether all nodes and replicas are well, so that one node may be stopped.
+    pub fn is_healthy_apart_from_backups(&self) -> bool {
+        self.verdict == HealthVerdict::Healthy || self.lacks_only_backups
+    }
+
+    /// Whether a wait for the cluster is over after the time `waited`. Backups that fail must not hold up a start or a rolling restart.
+    pub fn is_ready_after(&self, waited: Duration) -> bool {
+        self.verdict == HealthVerdict::Healthy || (self.lacks_only_backups && waited >= BACKUPS_TIMEOUT)
+    }
+
+    /// Makes `problem` the verdict, unless the nodes or replicas have another one.
     fn degrade_if(&mut self, problem: Option<String>) {
-        if let Some(problem) = problem.filter(|_| self.verdict == HealthVerdict::Healthy) {
+        if let Some(problem) = problem.filter(|_| self.is_healthy_apart_from_backups()) {
             self.verdict = HealthVerdict::Degraded;
+            self.lacks_only_backups = false;
             self.summary = format!("degraded: {problem}; the cluster serves");
         }
     }
 
-    fn backup_problem(&self) -> Option<String> {
+    /// Why the backups to `backup_to` offer no whole way back. None if they do, or if the nodes keep none.
+    pub fn backup_problem(&self) -> Option<String> {
         self.backups.as_ref()?.problem()
     }
 
@@ -206,7 +223,7 @@ impl ClusterStatus {
                 self.nodes.iter().any(|node| node.problem().is_some() && node.is_state_stable(lasting))
                     || self
                         .under_replication_problems()
-                        .chain(self.backup_problem())
+                        .chain(self.backup_problem().filter(|_| self.lacks_only_backups))
                         .any(|it| lasting.is_persistent(&it))
             }
         }
@@ -427,7 +444,10 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         UpgradeProgress::from_replies(&Vec::from_iter(asked.iter().filter(|asked| view.should_list_node(asked))));
     status.placement = overview.map(PlacementSummary::from_overview);
     status.degrade_if(status.placement.as_ref().and_then(PlacementSummary::under_replication_warning));
-    status.degrade_if(status.backup_problem());
+    if status.verdict == HealthVerdict::Healthy {
+        status.degrade_if(status.backup_problem());
+        status.lacks_only_backups = status.verdict != HealthVerdict::Healthy;
+    }
     status
 }
 
@@ -585,6 +605,7 @@ fn evaluate_range_health(
         backups: None,
         in_other_clusters: Vec::new(),
         is_inferred,
+        lacks_only_backups: false,
         laggards,
         down: BTreeSet::new(),
     }

@@ -192,6 +192,26 @@ fn a_replica_that_lacks_one_entry_for_good_is_not_healthy() {
 }
 
 #[test]
+fn missing_backups_only_delay_a_wait_and_hide_no_problem_of_a_node() {
+    let without_backups = |nodes| {
+        let mut asked = cluster(nodes);
+        let backups = BackupSummary { backup_to: Some("/b".to_owned()), ..BackupSummary::default() };
+        asked[0].answer.as_mut().unwrap().backups = Some(backups);
+        evaluate_health(&asked)
+    };
+    assert!(!without_backups([LEADER, None, FOLLOWER]).is_ready_after(BACKUPS_TIMEOUT));
+
+    let mut status = without_backups([LEADER, Some(("follower", Some(1), 5000)), FOLLOWER]);
+    assert_eq!(status.summary, "degraded: no backup has lately been seen in /b; the cluster serves");
+    assert!(!status.is_ready_after(Duration::ZERO) && status.is_ready_after(BACKUPS_TIMEOUT));
+    let (mut stalls, now) = (StallDetector::default(), Instant::now());
+    status.mark_stuck_replicas(now, &mut stalls);
+    status.mark_stuck_replicas(now + Duration::from_secs(2), &mut stalls);
+    assert_eq!(status.summary, "degraded: 2 of 3 nodes are well; the cluster serves");
+    assert!(!status.is_ready_after(BACKUPS_TIMEOUT));
+}
+
+#[test]
 fn a_node_that_cannot_be_reached_does_not_count_against_the_word_of_the_others() {
     let status = evaluate_health(&cluster([None, FOLLOWER, FOLLOWER]));
     assert_eq!(

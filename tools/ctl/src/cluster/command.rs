@@ -44,8 +44,8 @@ pub enum ClusterCommand {
         long_about = "Show how each node of a cluster stands, and whether the cluster serves.\n\n\
             Asks the nodes given for the others, and each of those, until nobody names one that was not asked. If none is given, it \
             looks for a local node and for `dstore demo`.",
-        after_help = "Exit codes:\n  0  healthy: every node answers and keeps up with one leader\n  1  degraded, unknown, or no \
-            quorum, or nobody answers\n  2  wrong usage\n\nExamples:\n  dstore cluster status\n  \
+        after_help = "Exit codes:\n  0  healthy: every node answers and keeps up with one leader, and the backups work. With --wait, also if \
+            only the backups fail\n  1  degraded, unknown, or no quorum, or nobody answers\n  2  wrong usage\n\nExamples:\n  dstore cluster status\n  \
             dstore cluster status --connect 10.0.0.1:6379,10.0.0.2:6379 --json\n  dstore cluster status --wait"
     )]
     Status(Status),
@@ -445,7 +445,7 @@ pub struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Wait until the cluster is healthy and a missing voter has arrived, at most this long
+    /// Wait until the cluster is healthy and a missing voter has arrived, at most this long. Backups that fail are awaited for only 30 s, and then accepted
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "300")]
     wait: Option<u64>,
 }
@@ -661,10 +661,13 @@ impl Status {
     fn run(self) -> anyhow::Result<Outcome> {
         let (nodes, credentials) = self.connect.addresses_and_credentials()?;
         let until = Instant::now() + Duration::from_secs(self.wait.unwrap_or(0));
-        let mut healthy_at = None;
+        let mut healthy_at: Option<Instant> = None;
         let mut is_settled = |status: &ClusterStatus| {
-            healthy_at = (status.verdict == HealthVerdict::Healthy).then(|| healthy_at.unwrap_or_else(Instant::now));
-            healthy_at.is_some_and(|at| !status.may_promote_learner_soon() || at.elapsed() >= LEARNER_PROMOTION_TIMEOUT)
+            healthy_at = status.is_healthy_apart_from_backups().then(|| healthy_at.unwrap_or_else(Instant::now));
+            healthy_at.map(|at| at.elapsed()).is_some_and(|waited| {
+                status.is_ready_after(waited)
+                    && (!status.may_promote_learner_soon() || waited >= LEARNER_PROMOTION_TIMEOUT)
+            })
         };
         let status = loop {
             match Status::query_cluster_status(&nodes, &credentials) {
@@ -681,8 +684,15 @@ impl Status {
         } else {
             say(&status.format_report());
         }
-        let healthy = status.verdict == HealthVerdict::Healthy;
-        Ok(Outcome::of_verdict(healthy))
+        if self.wait.is_some()
+            && status.is_healthy_apart_from_backups()
+            && let Some(problem) = status.backup_problem()
+        {
+            let mut outcome = Outcome::complete();
+            outcome.lacks_unless_accepted(problem, "--wait", true);
+            return Ok(outcome);
+        }
+        Ok(Outcome::of_verdict(status.verdict == HealthVerdict::Healthy))
     }
 
     fn query_cluster_status(nodes: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {

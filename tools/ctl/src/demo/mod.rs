@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use dstore_client::access::{Credentials, dialer};
-use dstore_client::status::{ClusterStatus, HealthVerdict};
+use dstore_client::status::ClusterStatus;
 use dstore_config::terminal::{aligned, say};
 use dstore_import::{Login, Target};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -98,10 +98,10 @@ impl Demo {
             };
             self.nodes.push(NodeProcess::start(node, ended)?);
         }
-        let until = Instant::now() + STARTUP_TIMEOUT;
-        while let Some(missing) = self.not_ready_reason(layout) {
+        let begun = Instant::now();
+        while let Some(missing) = self.not_ready_reason(layout, begun.elapsed()) {
             match self.events.recv_timeout(POLL_INTERVAL) {
-                Err(RecvTimeoutError::Timeout) if Instant::now() < until => {}
+                Err(RecvTimeoutError::Timeout) if begun.elapsed() < STARTUP_TIMEOUT => {}
                 Err(_) => bail!("the cluster is not ready: {missing}"),
                 Ok(Event::Stop) => {
                     self.stopping = true;
@@ -113,15 +113,15 @@ impl Demo {
         Ok(())
     }
 
-    /// Why the demo cannot begin yet: a node is not ready, or the cluster is not healthy. `None` once it can.
-    fn not_ready_reason(&self, layout: &DemoClusterLayout) -> Option<String> {
+    /// Why the demo cannot begin after the time `waited`: a node is not ready, or the cluster is not healthy. `None` once it can.
+    fn not_ready_reason(&self, layout: &DemoClusterLayout, waited: Duration) -> Option<String> {
         for (place, node) in self.nodes.iter().enumerate() {
             if let Err(why) = node.check_ready() {
                 return Some(format!("node {}: {why}", place + 1));
             }
         }
         match ClusterStatus::query_nodes(&layout.client_addresses(), &self.credentials) {
-            Ok(status) if status.verdict == HealthVerdict::Healthy => None,
+            Ok(status) if status.is_ready_after(waited) => None,
             Ok(status) => Some(status.summary),
             Err(error) => Some(format!("{error:#}")),
         }

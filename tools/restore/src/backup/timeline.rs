@@ -18,7 +18,7 @@ use indicatif::HumanCount;
 use crate::archive_access::ArchiveAccess;
 use crate::archive_losses::{ArchiveEnd, ArchiveLosses};
 use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time};
-use crate::cluster_choice::ClusterChoice;
+use crate::cluster_choice::{ClusterArg, ClusterChoice};
 use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
@@ -46,6 +46,9 @@ pub(super) struct ArchiveSelection {
 
     #[command(flatten)]
     access: ArchiveAccess,
+
+    #[command(flatten)]
+    choice: ClusterArg,
 
     #[command(flatten)]
     losses: ArchiveLosses,
@@ -127,13 +130,14 @@ impl ArchiveSelection {
         let running =
             (place.is_none() || self.access.has_address()).then(|| self.access.fetch_running_cluster()).flatten();
         let mut clusters = ClusterChoice::read(&store, |_, _| true)?;
-        let chosen = clusters.take(&store, self.access.cluster.as_deref(), running.as_ref().map(|it| &*it.id))?;
+        let named = self.choice.cluster.as_deref();
+        let chosen = clusters.take(&store, named, running.as_ref().map(|it| &*it.id))?;
         let (_, backup) = chosen.context("there are no backups yet, or none can be read")?;
         backup.cluster_id().clone_into(&mut self.cluster_id);
-        for other in clusters.ids().filter(|_| self.access.cluster.is_none()) {
+        for other in clusters.ids().filter(|_| named.is_none()) {
             say(&format!("the place also has backups of another cluster, which --cluster {other} searches\n"));
         }
-        self.undo_command = self.access.undo_command(&store, &self.cluster_id);
+        self.undo_command = self.access.undo_command(&store, named.map(|_| backup.cluster_id()));
         self.needed_ms = now_ms.min(period.to_ms);
         if let Some(stamp) = running.filter(|it| it.id == self.cluster_id).and_then(|it| it.last_stamp) {
             // Without this answer, only the archive's next heartbeat shows that the cluster is idle.

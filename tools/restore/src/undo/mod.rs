@@ -62,7 +62,7 @@ use self::work_dir::WorkDir;
 use crate::archive_access::ArchiveAccess;
 use crate::archive_losses::ArchiveLosses;
 use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
-use crate::cluster_choice::ClusterChoice;
+use crate::cluster_choice::{ClusterArg, ClusterChoice};
 use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, name_prefix, newest_backup_at_or_before, partial};
 
@@ -140,6 +140,9 @@ pub struct Undo {
 
     #[command(flatten)]
     access: ArchiveAccess,
+
+    #[command(flatten)]
+    choice: ClusterArg,
 
     /// Connections that write keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -346,7 +349,7 @@ impl Undo {
             })
         };
         let mut clusters = ClusterChoice::read(&store, |name, backup| name.starts_with(&prefix) && is_earlier(backup))?;
-        let chosen = clusters.take(&store, self.access.cluster.as_deref(), Some(cluster))?;
+        let chosen = clusters.take(&store, self.choice.cluster.as_deref(), Some(cluster))?;
         let is_chosen =
             |backup: &Manifest| chosen.as_ref().is_none_or(|(_, it)| it.cluster_id() == backup.cluster_id());
         // Both fail if a newer manifest is unreadable, which the choice passes over.
@@ -512,7 +515,8 @@ impl Undo {
 
     /// The command line of an undo that goes on where this one stops, and keeps the same writes.
     fn next_command(&self, origin: &UndoBackupAndCutoff, keep_after: TimestampCutoff) -> UndoCommand {
-        let mut words = vec![self.access.undo_command(&origin.store, origin.backup.cluster_id())];
+        let chosen = self.choice.cluster.as_ref().map(|_| origin.backup.cluster_id());
+        let mut words = vec![self.access.undo_command(&origin.store, chosen)];
         words.push(match self.to {
             Some(moment) => format!("--to '{moment}'"),
             None => format!("--at {}", shell::quote(&origin.name)),
