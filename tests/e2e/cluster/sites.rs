@@ -86,7 +86,9 @@ fn a_site_that_has_lost_its_disks_founds_no_cluster_while_the_other_site_calls_i
     cluster.join(0);
     cluster.kill(0);
     std::fs::remove_dir_all(cluster.data(0)).unwrap();
-    let refusal = cluster.try_restart(0).unwrap_err().stderr;
+    let ended = cluster.try_restart(0).unwrap_err();
+    assert_eq!(ended.status.code(), Some(4), "{ended:?}");
+    let refusal = ended.stderr;
     assert!(refusal.contains("no new cluster is founded") && refusal.contains("--join"), "{refusal}");
 }
 

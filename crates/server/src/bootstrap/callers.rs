@@ -15,6 +15,7 @@ use dstore_rpc::service::{Incoming, Origin};
 use dstore_rpc::{Admission, CloseCode, CloseReason, Config, Identity};
 
 use super::meeting::{ASKERS_MAX, NO_CLUSTER};
+use super::outdated::CannotRejoin;
 use super::place::{listen_at_name, own_address, own_place, read_secrets};
 
 /// Time for a handshake, beyond the longest pause between two attempts of a member.
@@ -24,7 +25,7 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 ///
-/// A member has called, or the address cannot be listened on.
+/// A member has called, then the error is a [`CannotRejoin`]; or the address cannot be listened on.
 pub fn check_no_member_calls(dir: &DataDir, config: &ClusterConfig) -> anyhow::Result<()> {
     let own = match &config.peer_listen {
         _ if config.place.is_empty() => return Ok(()),
@@ -44,11 +45,13 @@ pub fn check_no_member_calls(dir: &DataDir, config: &ClusterConfig) -> anyhow::R
         driver::listen(event_loop.net(), &Address::Tcp(address), ASKERS_MAX).map(drop)
     })?;
     if event_loop.run().context("the loop that listens for members broke")?.is_called {
-        bail!(
-            "no new cluster is founded, because one with this secret still has a member at {own}, whose data directory seems lost. \
-             Remove that member, or recover from the other site, and start this node with --join. A separate cluster needs \
-             another secret"
+        let finding = format!(
+            "no new cluster is founded, because one with this secret still has a member at {own}, whose data directory seems lost"
         );
+        let advice = "Remove that member, or recover from the other site, and start this node with --join. A separate cluster \
+                      needs another secret";
+        // This error's exit code keeps systemd from trying again. A later try would succeed once a recovery has ended the calls.
+        bail!(CannotRejoin { finding, obstacle: advice.to_owned() });
     }
     Ok(())
 }

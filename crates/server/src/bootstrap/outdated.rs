@@ -36,12 +36,12 @@ const MAY_BE_NEWEST: &str =
 /// Interval between requests for the removal.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
-/// A node on an old copy of its disk that cannot join again by itself.
+/// A node that has lost its disk or runs on an old copy of it, and cannot join again by itself.
 #[derive(Debug, thiserror::Error)]
 #[error("{finding}. {obstacle}")]
 pub struct CannotRejoin {
-    finding: String,
-    obstacle: String,
+    pub(super) finding: String,
+    pub(super) obstacle: String,
 }
 
 /// The content of `OUTDATED`.
