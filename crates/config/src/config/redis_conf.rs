@@ -172,7 +172,8 @@ impl RedisConf {
     fn explain_rest(&mut self) {
         let unmatched = self.directives.unmatched();
         self.left_out.extend((!unmatched.is_empty()).then(|| "include".to_owned()));
-        self.notes.extend(unmatched.iter().map(|pattern| format!("include {pattern}: NO file matches on this machine")));
+        self.notes
+            .extend(unmatched.iter().map(|pattern| format!("include {pattern}: NO file matches on this machine")));
         let is_on = |value: String| !["no", "off", "no one"].iter().any(|off| value.eq_ignore_ascii_case(off));
         for (names, advice) in ADVICE {
             let found =

@@ -3,6 +3,7 @@
 //! Each range is evaluated separately, and the least healthy range decides the cluster's verdict. Besides the ranges of user data, there
 //! are two internal ones: the *system range* lists the nodes and ranges, and the *metadata range* stores users, scripts and settings.
 
+mod backup_health;
 mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,9 +40,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before rechecking a verdict that rests on what nodes report about their peers, since nodes take time to notice a failure. It
 /// covers two election timeouts, and the time after which a silent node is considered down.
 const VERDICT_RECHECK_DELAY: Duration = Duration::from_secs(2);
-
-/// How long a wait for the cluster also waits for its backups. It covers the lease passing to another node, and that node's first report.
-const BACKUPS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -169,16 +167,6 @@ impl ClusterStatus {
         self.degrade_if(Some(format!("{well} of {all} nodes are well")));
     }
 
-    /// Whether all nodes and replicas are well, so that one node may be stopped.
-    pub fn is_healthy_apart_from_backups(&self) -> bool {
-        self.verdict == HealthVerdict::Healthy || self.lacks_only_backups
-    }
-
-    /// Whether a wait for the cluster is over after the time `waited`. Backups that fail must not hold up a start or a rolling restart.
-    pub fn is_ready_after(&self, waited: Duration) -> bool {
-        self.verdict == HealthVerdict::Healthy || (self.lacks_only_backups && waited >= BACKUPS_TIMEOUT)
-    }
-
     /// Makes `problem` the verdict, unless the nodes or replicas have another one.
     fn degrade_if(&mut self, problem: Option<String>) {
         if let Some(problem) = problem.filter(|_| self.is_healthy_apart_from_backups()) {
@@ -186,11 +174,6 @@ impl ClusterStatus {
             self.lacks_only_backups = false;
             self.summary = format!("degraded: {problem}; the cluster serves");
         }
-    }
-
-    /// Why the backups to `backup_to` offer no whole way back. None if they do, or if the nodes keep none.
-    pub fn backup_problem(&self) -> Option<String> {
-        self.backups.as_ref()?.problem()
     }
 
     /// The names of all current problems, under which [`ProblemDebouncer`] tracks their age.
@@ -444,10 +427,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         UpgradeProgress::from_replies(&Vec::from_iter(asked.iter().filter(|asked| view.should_list_node(asked))));
     status.placement = overview.map(PlacementSummary::from_overview);
     status.degrade_if(status.placement.as_ref().and_then(PlacementSummary::under_replication_warning));
-    if status.verdict == HealthVerdict::Healthy {
-        status.degrade_if(status.backup_problem());
-        status.lacks_only_backups = status.verdict != HealthVerdict::Healthy;
-    }
+    status.judge_backups();
     status
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the health verdict for given INFO replies.
 
+use super::backup_health::BACKUPS_TIMEOUT;
 use super::*;
 use crate::info::tests::sample_info_text;
 

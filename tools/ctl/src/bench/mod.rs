@@ -23,7 +23,7 @@ use signal_hook::flag;
 
 use self::stats::{Stats, format_results_table};
 use self::workloads::{BenchmarkKeys, PreloadOrDeleteJob, Workload, WorkloadRun};
-use crate::cluster::command::DEFAULT_NODES;
+use crate::cluster::status::DEFAULT_NODES;
 
 /// The pipeline depth for preloading and deleting keys.
 const BULK_KEY_JOB_PIPELINE_DEPTH: usize = 32;

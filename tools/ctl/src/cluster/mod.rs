@@ -12,3 +12,4 @@ mod policy;
 pub(crate) mod ranges;
 mod relay;
 mod reset_time;
+pub(crate) mod status;
