@@ -1,6 +1,8 @@
 //! A cluster whose date was far ahead: what it refuses, and how its time is reset.
 
 use dstore_node::{Administer, Administered, ResetTime, SYSTEM_RANGE, USER_RANGE};
+use dstore_storage::layout::key;
+use dstore_storage::{Direction, Reader};
 
 use crate::driver::cluster::Cluster;
 use crate::driver::limits;
@@ -110,4 +112,19 @@ fn a_transaction_carries_the_new_era_to_ranges_that_an_interrupted_reset_has_lef
     visit_ranges(cluster, 1);
     cluster.pass(10);
     assert_eq!(time_ahead_ms(cluster), 0);
+}
+
+#[test]
+fn a_value_that_is_deleted_during_a_reset_leaves_no_records() {
+    let cluster = &mut Cluster::of_one();
+    let members = String::from_iter((0..2000).map(|number| format!(" member-{number}")));
+    assert_eq!(ask(cluster, &format!("SADD large{members}")), ":2000");
+    write_a_year_ahead(cluster);
+    visit_ranges(cluster, 0);
+    assert_eq!(ask(cluster, "DEL a z large"), ":3");
+    visit_ranges(cluster, 1);
+    cluster.pass(300);
+    let (machine, keys) = (cluster.machine(1), key::user_span());
+    machine.node.write_back_all().unwrap();
+    assert_eq!(machine.engine.scan(&keys.start..&keys.end, Direction::Forward).unwrap().entry(), None);
 }

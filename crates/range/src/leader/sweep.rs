@@ -119,7 +119,12 @@ impl Sweeper {
         let settings = context.executor.settings();
         let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() {
+        let date_ms = context.replica.corrected_wall_clock_ms(context.now);
+        let is_ahead = settings.limits.commands.is_far_ahead(stamp.ms(), date_ms);
+        let was_ahead =
+            std::mem::replace(&mut proposals.orphans_stamp, is_ahead.then(|| stamp.with_ms(date_ms))).is_some();
+        // Orphans that are due by the date lie before `from`, and so do all deadlines of a new era.
+        if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() || (was_ahead && !is_ahead) {
             self.from = SweepPosition::default();
         }
         let (from, io, records_max) =

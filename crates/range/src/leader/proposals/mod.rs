@@ -74,6 +74,8 @@ pub(crate) struct Proposals {
     pub(super) indexer: Indexer,
     pub(super) receipts: ReceiptCounter,
     pub(super) swept: SweptTime,
+    /// The date, while the range's time is far ahead of it. Orphans are then due by the date, or they would outlast a reset of the time.
+    pub(super) orphans_stamp: Option<Stamp>,
 }
 
 impl Proposals {
@@ -96,6 +98,7 @@ impl Proposals {
             indexer: Indexer::default(),
             receipts: ReceiptCounter::default(),
             swept: SweptTime::default(),
+            orphans_stamp: None,
         }
     }
 
@@ -252,7 +255,7 @@ impl Proposals {
         dstore_kv::settle(
             outcome.changes.drain(..),
             replica.state().range_and_spans(),
-            stamp,
+            self.orphans_stamp.unwrap_or(stamp),
             &self.view(io, replica),
             &mut effects,
         )?;
