@@ -28,8 +28,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, NodeId};
 use dstore_range::{
-    GLOBAL_CHANGE_FEEDS_RANGE, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, SplitMergePhase, Tombstone, spans_of,
-    to_raft_entry_id,
+    GLOBAL_CHANGE_FEEDS_RANGE, LocalDescriptor, METADATA_RANGE, SplitMergePhase, Tombstone, spans_of, to_raft_entry_id,
 };
 use dstore_storage::layout::{Stamp, local, system, tag};
 use dstore_storage::log::HardState;
@@ -338,7 +337,7 @@ fn gaps(tags: Range<u8>, spans: impl Iterator<Item = Range<Bytes>>) -> Vec<Range
 #[cfg(test)]
 mod tests {
     use dstore_raft::EntryKind;
-    use dstore_range::metadata_span;
+    use dstore_range::{SYSTEM_RANGE, metadata_span};
     use dstore_storage::{Engine, Entry as LogEntry, LogIndex, MemoryEngine, MemoryLog, Term};
     use dstore_wire::kind_number;
     use dstore_wire::messages::NodeRecord;
