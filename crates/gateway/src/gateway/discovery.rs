@@ -56,7 +56,9 @@ impl Gateway {
         }
         let may_move = |Session { client, .. }: &Session| {
             let only_asks = client.last_command.is_none_or(|spec| {
-                matches!(spec.parent.unwrap_or(spec.id), CommandId::Sentinel | CommandId::Cluster | CommandId::Info)
+                // `dstore cluster status` sends RESET, and then waits for its login.
+                use CommandId::{Cluster, Info, Reset, Sentinel};
+                matches!(spec.parent.unwrap_or(spec.id), Sentinel | Cluster | Info | Reset)
             });
             client.library.reconnects()
                 || (client.lib_name.is_empty() && !only_asks && self.hosts.was_sent_here(client))
