@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_config::data_dir::write_beside;
+use dstore_config::data_dir::{DataDirError, write_beside};
 use dstore_config::private::reread_password;
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
@@ -30,13 +30,14 @@ const SEEN: &str = "PASSWORD";
 /// The directory's file cannot be read or written.
 pub fn previous(dir: &Path, password: Option<&str>, founds_cluster: bool) -> anyhow::Result<Option<String>> {
     let (path, digest) = (dir.join(SEEN), password.map(|password| password_digest(password.as_bytes())));
+    let failed = |error| DataDirError::Io { path: path.clone(), error };
     let seen = match std::fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let seen = digest.clone().filter(|_| !founds_cluster).unwrap_or_default();
-            write_beside(dir, SEEN, &seen).with_context(|| format!("cannot write {}", path.display()))?;
+            write_beside(dir, SEEN, &seen).map_err(failed)?;
             seen
         }
-        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        read => read.map_err(failed)?,
     };
     Ok(digest.is_some_and(|digest| digest != seen).then_some(seen))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use dstore_config::data_dir::{DataDir, ZONE, write_beside};
+use dstore_config::data_dir::{DataDir, DataDirError, ZONE, write_beside};
 use dstore_config::identity::{Founder, Identity, Membership, Plan};
 use dstore_config::{ClusterConfig, PodConfig, random};
 use dstore_node::is_label;
@@ -143,7 +143,8 @@ pub(super) fn place(api: &Api, machine: &str, dir: &DataDir) -> anyhow::Result<V
         std::thread::sleep(ASK_AGAIN);
     };
     if before.as_ref() != Some(&zone) {
-        write_beside(dir.path(), ZONE, &zone).context("cannot store the zone")?;
+        write_beside(dir.path(), ZONE, &zone)
+            .map_err(|error| DataDirError::Io { path: dir.path().join(ZONE), error })?;
     }
     let label = |name: &str, value: &str| {
         let label = format!("{name}={}", value.get(..LABEL_BYTES_MAX).unwrap_or(value));
