@@ -98,7 +98,13 @@ impl KeyspaceAtCutoff {
                     self.set_mark(Mark::Written, &[key])?;
                 }
             }
-            ClientChange::Flushed(span) => self.flushed.insert(span.start, span.end),
+            ClientChange::Flushed(span) => {
+                self.flushed.insert(span.start, span.end);
+                // A range that had no keys logs nothing of a flush, so each part stands for its whole databases.
+                if let Some(databases) = key::databases_in(span.start, span.end) {
+                    self.flushed.insert(&key::db_span(*databases.start()).start, &key::db_span(*databases.end()).end);
+                }
+            }
         }
         Ok(())
     }
