@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 
-use crate::run::{self, Options, Outcome};
+use crate::options::Options;
+use crate::run::{self, Outcome};
 
 /// Runs `seeds` seeds, starting with that of the options, `jobs` at a time. `tell` gets each result in order and returns whether to continue.
 pub fn run(options: &Options, seeds: u64, jobs: usize, mut tell: impl FnMut(u64, Outcome) -> bool) {

@@ -25,6 +25,8 @@ pub mod checker;
 pub mod churn;
 pub mod feature;
 pub mod fleet;
+#[cfg(feature = "planted")]
+pub mod hunt;
 mod indexes;
 mod io_threads;
 mod lossy;
@@ -34,6 +36,7 @@ pub mod narrow;
 pub mod nemesis;
 pub mod network;
 pub mod non_member;
+pub mod options;
 mod outage;
 pub mod peers;
 mod placement;

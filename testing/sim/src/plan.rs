@@ -12,9 +12,9 @@ use crate::feature::{Feature, FeatureSet};
 use crate::machine::ClusterSettings;
 use crate::mover::Mover;
 use crate::nemesis::{Kind, Temper};
+use crate::options::Options;
 use crate::outage::Outage;
 use crate::random::{Random, Streams};
-use crate::run::Options;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
 use crate::workload::{Habits, Pause, Role, Tenancy, all_places, draw_cuts};
 

@@ -9,16 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Instant;
 
 use crate::checker;
-use crate::feature::{Feature, FeatureSet, Forced};
-use crate::narrow::Narrow;
+use crate::feature::Feature;
 use crate::nemesis::{Kind, Temper};
+use crate::options::Options;
 use crate::plan::Plan;
-use crate::random::Streams;
 use crate::settle::settle;
-use crate::shrink::kind_of;
 use crate::time::Moment;
 use crate::workload::ListSearches;
 use crate::world::World;
@@ -28,38 +25,6 @@ const ODD_CLOCK_ERROR_MS: u64 = 1500;
 
 /// After this many violations of one check, a report has only those of a new kind.
 const VIOLATIONS_SHOWN_MAX: usize = 5;
-
-/// The parameters of a run.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The seed, which determines everything.
-    pub seed: u64,
-    /// Whether to print the trace.
-    pub trace: bool,
-    /// An arbitrary instant, the same for all runs of a process.
-    pub epoch: Instant,
-    /// The restrictions of the seed.
-    pub narrow: Narrow,
-    /// The planted bug of every node.
-    #[cfg(feature = "planted")]
-    pub planted: Option<crate::planted::Bug>,
-}
-
-impl Options {
-    /// The features of the run, without running it.
-    pub fn features(&self) -> FeatureSet {
-        FeatureSet::draw(&mut Streams::new(self.seed), self.forced())
-    }
-
-    /// The features that the seed does not decide.
-    pub(crate) fn forced(&self) -> Forced {
-        let mut forced = Forced::new();
-        #[cfg(feature = "planted")]
-        forced.extend(self.planted.into_iter().flat_map(crate::planted::Bug::features));
-        forced.extend(&self.narrow.features);
-        forced
-    }
-}
 
 /// The result of a run.
 #[derive(Clone, Debug, Default)]
@@ -223,4 +188,14 @@ fn judge(mut world: World) -> Outcome {
         marks: BTreeSet::new(),
         faults: world.faults,
     }
+}
+
+/// Identifies a failure across runs: its first line without numbers, which stand for nodes, tokens and times. A panic
+/// is identified by its location.
+pub(crate) fn kind_of(failure: &str) -> String {
+    let line = failure.lines().next().unwrap_or_default();
+    if line.contains("panicked at") {
+        return line.to_owned();
+    }
+    line.split(|c: char| c.is_ascii_digit()).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("#")
 }

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::narrow::Narrow;
 use crate::nemesis::{KINDS, Kind};
-use crate::run::{Options, Outcome};
+use crate::options::Options;
+use crate::run::{Outcome, kind_of};
 use crate::time::SECOND;
 
 /// Maximum number of runs for a search.
@@ -31,16 +32,6 @@ struct Search<F> {
     best: Shrunk,
     /// The original failure of the unrestricted seed.
     wanted: String,
-}
-
-/// Identifies a failure across runs: its first line without numbers, which stand for nodes, tokens and times. A panic
-/// is identified by its location.
-pub(crate) fn kind_of(failure: &str) -> String {
-    let line = failure.lines().next().unwrap_or_default();
-    if line.contains("panicked at") {
-        return line.to_owned();
-    }
-    line.split(|c: char| c.is_ascii_digit()).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("#")
 }
 
 impl<F: Fn(&Narrow) -> Outcome> Search<F> {

@@ -12,9 +12,11 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Instant;
 
+use dstore_sim::hunt::Hunt;
 use dstore_sim::narrow::Narrow;
-use dstore_sim::planted::{Bug, Hunt};
-use dstore_sim::run::{Options, note_panic};
+use dstore_sim::options::Options;
+use dstore_sim::planted::Bug;
+use dstore_sim::run::note_panic;
 
 /// The system's allocator takes a tenth of a seed's time.
 #[global_allocator]

@@ -10,8 +10,9 @@ use dstore_sim::feature::FEATURES;
 use dstore_sim::feature::Feature::{self, *};
 use dstore_sim::fleet;
 use dstore_sim::narrow::Narrow;
+use dstore_sim::options::Options;
 use dstore_sim::plan::Plan;
-use dstore_sim::run::{Options, Outcome, run};
+use dstore_sim::run::{Outcome, run};
 use dstore_sim::workload::ListSearches;
 
 /// The system's allocator takes a tenth of a seed's time.
