@@ -140,8 +140,11 @@ fn bgsave_asks_the_holder_for_a_backup_and_lastsave_follows_it() {
 
     ask(cluster, 1, "KV.BACKUP RELEASE /b");
     assert!(ask(cluster, 4, "BGSAVE").starts_with("-ERR no node runs the backups into /b"));
+    // Without a quorum, a new connection would be refused before its command is tried.
+    let client = cluster.connect(3);
+    cluster.request(3, client, "LASTSAVE");
     (1..=2).for_each(|node| cluster.machine(node).away = true);
-    assert!(ask(cluster, 3, "BGSAVE").starts_with("-UNCERTAIN"));
+    assert!(cluster.request(3, client, "BGSAVE").starts_with("-UNCERTAIN"));
 }
 
 #[test]

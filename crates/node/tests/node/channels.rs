@@ -201,6 +201,8 @@ fn the_message_of_a_multi_comes_once_when_its_leader_is_cut_off() {
     for (has_sent, is_late) in [(false, false), (true, false), (true, true)] {
         let cluster = &mut cluster_with_listener();
         let client = (2, cluster.connect(2));
+        // A new connection first waits for a confirmation of the users, whose answer must not be lost.
+        cluster.request(2, client.1, "PUBSUB NUMPAT");
         if is_late {
             cluster.delay(1, 3);
         } else if !has_sent {
