@@ -115,9 +115,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let watcher = watch_space(config, &dir, log.clone(), reclaimer, huge_pages, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox(), pod)?;
     follow_secret_file(config, &bootstrapped)?;
-    if let Some((path, password)) = config.requirepass_file.clone().zip(config.requirepass.as_ref()) {
-        password_file::follow(path, password.reveal(), event_loop.mailbox())?;
-    }
+    follow_password_file(config, event_loop.mailbox())?;
     if let Some(backups) = backups {
         backups.start(bootstrapped.identity, event_loop.mailbox())?;
     }
@@ -133,6 +131,13 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         return Err(start_again());
     }
     stop(fatal, machine, &engine, &mut dir)
+}
+
+fn follow_password_file(config: &Config, node: Mailbox<Mail>) -> anyhow::Result<()> {
+    match config.requirepass_file.clone().zip(config.requirepass.as_ref()) {
+        Some((path, password)) => password_file::follow(path, password.reveal(), node),
+        None => Ok(()),
+    }
 }
 
 fn snapshot_limits(config: &Config, payload_bytes_max: usize) -> SnapshotLimits {

@@ -108,6 +108,18 @@ impl Sweeper {
         self.prefetches.mark_finished(token) || self.feed_prefetches.mark_finished(token)
     }
 
+    /// Notes whether the range's time, which is `stamp`, is far ahead of the date, or has begun a new era.
+    fn follow_time(&mut self, stamp: Stamp, proposals: &mut Proposals, context: &Context<'_, impl Engine>) {
+        let date_ms = context.replica.corrected_wall_clock_ms(context.now);
+        let is_ahead = context.executor.settings().limits.commands.is_far_ahead(stamp.ms(), date_ms);
+        let was_ahead =
+            std::mem::replace(&mut proposals.orphans_stamp, is_ahead.then(|| stamp.with_ms(date_ms))).is_some();
+        // Orphans that are due by the date lie before `from`, and so do all deadlines of a new era.
+        if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() || (was_ahead && !is_ahead) {
+            self.from = SweepPosition::default();
+        }
+    }
+
     /// Removes expired keys, in a new log entry. Returns whether expired keys remain, or `None` if the sweep could not run.
     pub(super) fn sweep_expired_keys(
         &mut self,
@@ -119,14 +131,7 @@ impl Sweeper {
         let settings = context.executor.settings();
         let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        let date_ms = context.replica.corrected_wall_clock_ms(context.now);
-        let is_ahead = settings.limits.commands.is_far_ahead(stamp.ms(), date_ms);
-        let was_ahead =
-            std::mem::replace(&mut proposals.orphans_stamp, is_ahead.then(|| stamp.with_ms(date_ms))).is_some();
-        // Orphans that are due by the date lie before `from`, and so do all deadlines of a new era.
-        if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() || (was_ahead && !is_ahead) {
-            self.from = SweepPosition::default();
-        }
+        self.follow_time(stamp, proposals, context);
         let (from, io, records_max) =
             (self.from.clone(), self.prefetches.next_io_mode(), records_per_sweep_max(&settings.limits));
         let mut resume = from.clone();
