@@ -31,6 +31,8 @@ use crate::format::transaction_record;
 #[derive(Clone, Debug, Default)]
 pub struct Ownership {
     shape: LocalDescriptor,
+    /// Whether the span of `shape` is that of all user data. Keys then need no comparison with its bounds.
+    has_all_keys: bool,
     metadata_version: u64,
     /// The prepared transaction that changes the cluster metadata, such as users or settings. There is at most one.
     metadata_change: Option<Id>,
@@ -156,7 +158,8 @@ impl Ownership {
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
         let Some(shape) = stored_descriptor(data, range)? else { return Ok(None) };
         let metadata_version = decode_metadata_version(data.get(&local::library_version_key(range))?.as_deref());
-        let mut ownership = Ownership { shape, metadata_version, ..Ownership::default() };
+        let mut ownership = Ownership { metadata_version, ..Ownership::default() };
+        ownership.set_descriptor(shape);
         stored_transactions(range, data)?
             .into_iter()
             .for_each(|(id, record)| ownership.set_transaction(id, Some(record)));
@@ -174,7 +177,13 @@ impl Ownership {
     }
 
     pub(crate) fn set_descriptor(&mut self, shape: LocalDescriptor) {
+        self.has_all_keys = shape.span.start[..] == [tag::USER] && shape.span.end[..] == [tag::USER + 1];
         self.shape = shape;
+    }
+
+    /// Whether the range owns the keys of all databases.
+    pub(crate) fn has_all_keys(&self) -> bool {
+        self.has_all_keys
     }
 
     pub(crate) fn metadata_version(&self) -> u64 {
@@ -244,7 +253,12 @@ impl Ownership {
         }
     }
 
+    #[inline]
     pub(crate) fn contains_key(&self, data_key: &[u8]) -> bool {
+        if self.has_all_keys { key::is_users(data_key) } else { self.is_within_bounds(data_key) }
+    }
+
+    fn is_within_bounds(&self, data_key: &[u8]) -> bool {
         self.shape.span.start[..] <= *data_key && *data_key < self.shape.span.end[..]
     }
 
@@ -254,8 +268,10 @@ impl Ownership {
 
     /// Fails with [`ViewError::NotHere`] unless all `changes` are to user keys or receipts in this range. Other changes need a
     /// cross-range transaction.
+    #[inline]
     pub(crate) fn check_changes_in_range(&self, changes: &[Change]) -> Result<(), ViewError> {
         let is_own = |change: &Change| match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } if key::is_users(key) => self.contains_key(key),
             Change::Key { key, .. } | Change::Sub { key, .. } => {
                 let key = receipt::routing_key(key);
                 key::is_users(key) && self.contains_key(key)
@@ -266,8 +282,9 @@ impl Ownership {
     }
 
     /// Whether a record is user data of this range that no transaction has locked.
+    #[inline]
     pub(super) fn has_unlocked(&self, data_key: &[u8]) -> bool {
-        data_key.first() == Some(&tag::USER) && !self.locked.has(data_key) && self.contains_key(data_key)
+        key::is_users(data_key) && (self.locked.is_empty() || !self.locked.has(data_key)) && self.contains_key(data_key)
     }
 
     /// Reads a record from `node_view`, which covers all ranges of the node. Fails if the key is locked or outside this

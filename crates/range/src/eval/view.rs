@@ -43,7 +43,7 @@ impl IoMode {
 
 impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        if let Some(ownership) = self.ownership {
+        if let Some(ownership) = self.ownership.filter(|ownership| !ownership.has_unlocked(key)) {
             return ownership.get(&self.restricted_to(None), ownership.locked_keys(), key);
         }
         match self.overlay.map_or(OverlayLookup::Miss, |overlay| overlay.get(key)) {
