@@ -2,6 +2,9 @@
 //!
 //! Its memory is bounded, so it may report an unchanged key as changed, but never the reverse. A *batch* here is a cross-range
 //! transaction that carries the requests of many clients.
+//!
+//! Where transactions are rare, the history *rests* while nothing uses it: it notes only the timestamp of the last write, and so reports
+//! every key as changed until then.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,9 +26,8 @@ pub(crate) struct KeyChangeHistory {
     bytes: usize,
     /// The id of the cross-range transaction whose writes are being logged, if that transaction combines the requests of many clients.
     batch: Option<Arc<Id>>,
-    /// Whether changes are always recorded. If false, they are recorded only as long as a background write needs them to validate its
-    /// reads.
-    is_permanent: bool,
+    /// How many more bytes of changes are recorded before the history rests, unless it is pinned. `None` if it never rests.
+    bytes_until_rest: Option<usize>,
     /// Lets a background write validate its reads even after old entries are evicted from `changes`. It holds the write's read timestamp,
     /// and the keys of the evicted changes that are newer than that timestamp.
     pin: Option<(Stamp, KeySet)>,
@@ -60,34 +62,46 @@ impl KeyChange {
 impl KeyChangeHistory {
     /// An empty history that records all changes after `begins`, the last timestamp of the log.
     pub(crate) fn new(begins: Stamp) -> KeyChangeHistory {
-        KeyChangeHistory { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
+        KeyChangeHistory { begins, changes: VecDeque::new(), bytes: 0, batch: None, bytes_until_rest: None, pin: None }
     }
 
-    /// Creates a history that records key changes only while a background write needs them to validate its reads. Nothing else uses the
-    /// history in an unsplit range.
-    pub(crate) fn recording_only_when_pinned() -> KeyChangeHistory {
-        KeyChangeHistory { is_permanent: false, ..KeyChangeHistory::new(Stamp::from_u64(u64::MAX)) }
+    /// The same for a history that rests once it has turned over without a call of [`KeyChangeHistory::wake`].
+    pub(crate) fn resting_when_unused(begins: Stamp) -> KeyChangeHistory {
+        KeyChangeHistory { bytes_until_rest: Some(HISTORY_BYTES_MAX), ..KeyChangeHistory::new(begins) }
     }
 
+    /// Records the following changes, for as long as the history can hold the first of them.
+    pub(super) fn wake(&mut self) {
+        self.bytes_until_rest = self.bytes_until_rest.and(Some(HISTORY_BYTES_MAX));
+    }
+
+    /// Takes in the writes of the log entry with the timestamp `stamp`.
     #[inline]
-    pub(super) fn is_recording(&self) -> bool {
-        self.is_permanent || self.pin.is_some()
+    pub(super) fn record_writes(&mut self, stamp: Stamp, ops: &[WriteOp]) {
+        if self.bytes_until_rest != Some(0) || self.pin.is_some() {
+            ops.iter().for_each(|op| self.record_write(stamp, op));
+        } else if !ops.is_empty() {
+            self.begins = self.begins.max(stamp);
+            if self.bytes > 0 {
+                self.forget_changes();
+            }
+        }
+    }
+
+    #[cold]
+    fn forget_changes(&mut self) {
+        self.begins = std::mem::take(&mut self.changes).iter().map(|changed| changed.stamp).fold(self.begins, Ord::max);
+        self.bytes = 0;
     }
 
     /// Starts remembering which keys change after `last`, the log's last timestamp, so that a background write can validate its reads. A
     /// summary of these keys is kept even if the history exceeds `HISTORY_BYTES_MAX`.
     pub(super) fn pin(&mut self, last: Stamp) {
-        if !self.is_permanent {
-            self.begins = last;
-        }
         self.pin = Some((last, KeySet::default()));
     }
 
     pub(super) fn unpin(&mut self) {
         self.pin = None;
-        if !self.is_permanent {
-            *self = KeyChangeHistory::recording_only_when_pinned();
-        }
     }
 
     /// Tags the writes recorded from now on with `batch`, the id of a cross-range transaction shared by many clients. Transactions that
@@ -108,13 +122,14 @@ impl KeyChangeHistory {
         let changed = KeyChange { stamp, start, end, batch: self.batch.clone() };
         if self.changes.back() != Some(&changed) {
             self.bytes += changed.bytes();
+            self.bytes_until_rest = self.bytes_until_rest.map(|left| left.saturating_sub(changed.bytes()));
             self.changes.push_back(changed);
         }
         while self.bytes > HISTORY_BYTES_MAX
             && let Some(oldest) = self.changes.pop_front()
         {
             self.bytes -= oldest.bytes();
-            self.begins = oldest.stamp;
+            self.begins = self.begins.max(oldest.stamp);
             if let Some((_, older)) = self.pin.as_mut().filter(|(pinned, _)| oldest.stamp > *pinned) {
                 if oldest.end.is_empty() {
                     older.add(&oldest.start)

@@ -152,11 +152,12 @@ impl ConcurrencyManager {
     /// Adds the writes logged at `stamp` to the history of changed keys, which is used to detect conflicts.
     #[inline]
     pub(crate) fn record_logged_writes(&mut self, stamp: Stamp, effects: &[WriteOp]) {
-        if self.history.is_recording() {
-            for op in effects {
-                self.history.record_write(stamp, op);
-            }
-        }
+        self.history.record_writes(stamp, effects);
+    }
+
+    /// Notes that a transaction uses this range, so that the history has the changes that its next attempt must be validated against.
+    pub(crate) fn expect_validations(&mut self) {
+        self.history.wake();
     }
 
     /// Tags the writes recorded from now on with `batch`, the id of a cross-range transaction shared by many clients. Transactions that

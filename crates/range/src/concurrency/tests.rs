@@ -87,6 +87,29 @@ fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
     assert!(!history.is_unchanged(&KeySet::default(), Stamp::from_u64(100), &[]), "its memory is bounded");
 }
 
+#[test]
+fn a_resting_history_misses_no_change_and_is_exact_again_once_woken() {
+    let (random, mut history) = (&mut Random(seed()), KeyChangeHistory::resting_when_unused(Stamp::from_u64(100)));
+    let (mut changed_at, mut woken_at, mut has_rested) = ([100; KEYS as usize], 100, false);
+    for now in 101..40_000 {
+        let (op, changed) = any_op(random);
+        history.record_writes(Stamp::from_u64(now), &[op]);
+        changed.iter().for_each(|number| changed_at[*number as usize] = now);
+        let (set, keys) = any_set(random);
+        let last = keys.iter().map(|number| changed_at[*number as usize]).max().unwrap_or(100);
+        assert!(!history.is_unchanged(&set, Stamp::from_u64(last - 1), &[]), "{set:?}");
+        let since = Stamp::from_u64(last.max(woken_at));
+        let is_exact = history.is_unchanged(&set, since, &[]);
+        assert!(is_exact || now > woken_at + 1_000, "{set:?}");
+        has_rested |= !is_exact && now - since.as_u64() < 10;
+        if now % 10_000 == 0 {
+            history.wake();
+            woken_at = now;
+        }
+    }
+    assert!(has_rested);
+}
+
 struct PlainLock {
     id: Id,
     reads: Model,

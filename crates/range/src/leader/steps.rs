@@ -80,6 +80,7 @@ impl Leader {
         let Some(action) = action else { return Ok(()) };
         context.executor.record_transaction_accesses(context.now, &action, context.replica);
         let (now, Leader { proposals, concurrency, participant, sweeper, .. }) = (context.now, &mut *self);
+        concurrency.expect_validations();
         let send = match action {
             _ if term > proposals.term().0 => Response::Now(Verdict::NotLeader(())),
             Action::Probe(()) | Action::Revoke(()) | Action::Prepare(_)

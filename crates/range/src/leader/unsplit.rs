@@ -20,12 +20,17 @@ use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
 /// Gives a new leader's `proposals` the range's key span, if it has one, and returns an empty history of key changes for validating reads.
-/// If the key space is not split, the history records changes only as long as a background write needs them.
+/// A range with all keys sees few transactions, so its history rests between them.
 pub(super) fn track_owned_key_span(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
-    let Some(ownership) = replica.state().ownership() else { return KeyChangeHistory::recording_only_when_pinned() };
-    let (ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
-    proposals.track_ownership(ownership, last);
-    KeyChangeHistory::new(last)
+    let (ownership, last) = (replica.state().ownership(), replica.state().last_timestamp());
+    if let Some(ownership) = ownership {
+        proposals.track_ownership(Arc::unwrap_or_clone(ownership.clone()), last);
+    }
+    if ownership.is_none_or(|ownership| ownership.has_all_keys()) {
+        KeyChangeHistory::resting_when_unused(last)
+    } else {
+        KeyChangeHistory::new(last)
+    }
 }
 
 /// Returns the range id under which this range stores its change feeds: its own, or `GLOBAL_CHANGE_FEEDS_RANGE` if the key space is not

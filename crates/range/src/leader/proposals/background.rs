@@ -129,7 +129,7 @@ mod tests {
         let (pool, log) = (NodeResources::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
         let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
         let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), Term(1));
-        let concurrency = &mut ConcurrencyManager::new(KeyChangeHistory::recording_only_when_pinned(), absent);
+        let concurrency = &mut ConcurrencyManager::new(KeyChangeHistory::new(Stamp::ZERO), absent);
         let parts = RangeOpenArgs {
             range: RangeId(1),
             me: NodeId(1),
