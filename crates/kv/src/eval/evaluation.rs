@@ -359,6 +359,7 @@ impl Evaluation<'_> {
         let (key, record) =
             head.lend_encoded(value[0], copy).unwrap_or_else(|| head.encode_with_key(&slot.data_key, value));
         let was = slot.stored.as_ref().map(|record| record.head);
+        self.context.meter.note_replaced_head(slot.stored.as_ref().map_or(0, Record::stored_len));
         self.changes.push(Change::Key { key, record: Some(record), was });
     }
 
@@ -366,6 +367,7 @@ impl Evaluation<'_> {
     pub(crate) fn remove(&mut self, slot: &Slot) {
         if let Some(stored) = &slot.stored {
             let key = Bytes::copy_from_slice(&slot.data_key);
+            self.context.meter.note_replaced_head(stored.stored_len());
             self.changes.push(Change::Key { key, record: None, was: Some(stored.head) });
         }
     }

@@ -75,6 +75,8 @@ pub struct Meter<'a> {
     protocol: Cell<ProtocolVersion>,
     is_unwatched: Cell<bool>,
     shown_version: Cell<u64>,
+    /// How often commands have written or removed a head record, and the length of the record that the last of them replaced.
+    replaced_heads: Cell<(u32, u32)>,
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
     pub(crate) page_writes: PageWrites,
@@ -106,6 +108,7 @@ impl<'a> Meter<'a> {
             protocol: Cell::default(),
             is_unwatched: Cell::new(false),
             shown_version: Cell::new(0),
+            replaced_heads: Cell::new((0, 0)),
             miss_bytes: Cell::new(0),
             page_writes: PageWrites::default(),
             arena: RefCell::new(None),
@@ -186,6 +189,20 @@ impl<'a> Meter<'a> {
 
     pub(crate) fn note_shown(&self, version: u64) {
         self.shown_version.update(|shown| shown.max(version));
+    }
+
+    /// A command writes or removes a head record that had `len` bytes; 0 if there was none.
+    #[inline]
+    pub(crate) fn note_replaced_head(&self, len: usize) {
+        let count = self.replaced_heads.get().0.saturating_add(1);
+        self.replaced_heads.set(u32::try_from(len).map_or((u32::MAX, 0), |len| (count, len)));
+    }
+
+    /// The length of the replaced head record, if commands have changed one exactly once.
+    #[inline]
+    pub(crate) fn only_replaced_head_len(&self) -> Option<usize> {
+        let (count, len) = self.replaced_heads.get();
+        (count == 1).then_some(len as usize)
     }
 
     /// The total so far.

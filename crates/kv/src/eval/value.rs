@@ -80,6 +80,11 @@ impl Record {
         }
     }
 
+    /// Length of the head record.
+    pub(crate) fn stored_len(&self) -> usize {
+        self.stored.len()
+    }
+
     /// What is stored behind the head.
     pub(crate) fn behind_head(&self) -> &[u8] {
         &self.stored[self.head.encoded_len()..]

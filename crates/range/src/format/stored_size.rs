@@ -57,11 +57,16 @@ impl StoredSize {
     /// true, the size is first reset to zero.
     pub(crate) fn size_update_op(&self, range: RangeId, db: u8, is_emptied: bool, grown: i64) -> Option<WriteOp> {
         let before = self.0[db];
-        match (if is_emptied { 0 } else { before }).saturating_add_signed(grown) {
-            after if after == before => None,
-            0 => Some(WriteOp::Delete { key: local::size_key(range, db) }),
-            after => Some(WriteOp::Put { key: local::size_key(range, db), value: local::encode_count(after) }),
-        }
+        let after = (if is_emptied { 0 } else { before }).saturating_add_signed(grown);
+        (after != before).then(|| size_op(range, db, after))
+    }
+}
+
+/// The operation that stores the size of a database.
+pub(crate) fn size_op(range: RangeId, db: u8, bytes: u64) -> WriteOp {
+    match bytes {
+        0 => WriteOp::Delete { key: local::size_key(range, db) },
+        _ => WriteOp::Put { key: local::size_key(range, db), value: local::encode_count(bytes) },
     }
 }
 

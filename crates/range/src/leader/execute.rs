@@ -12,7 +12,7 @@
 //!
 //! Requests for keys that cross-range transactions compete for may go to a transaction coordinator instead; see [`forwarded_requests`].
 
-use dstore_kv::{Meter, View, ViewError};
+use dstore_kv::{Meter, SizeChange, View, ViewError};
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::{Engine, Position};
 use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Routing, Told, Work, planted};
@@ -350,7 +350,9 @@ impl Leader {
             return Ok(Attempt::Locked);
         }
         self.proposals.note_new_generations(&outcome.changes);
-        let Some(has_changed) = self.proposals.append(now, &mut outcome, io, &mut self.concurrency, replica)? else {
+        let growth = SizeChange::of_single_record(&outcome.changes, meter);
+        let Some(has_changed) = self.proposals.append(now, &mut outcome, growth, io, &mut self.concurrency, replica)?
+        else {
             return Ok(Attempt::EntryFull);
         };
         executor.recycle_changes(outcome.changes);

@@ -33,6 +33,10 @@ pub(super) struct OpenEntry {
     /// The positions of the operations that evict keys.
     pub(super) evictions: Vec<std::ops::Range<u64>>,
     pub(super) new_generations: NewGenerations,
+    /// A database whose size record is among `ops`. Further changes of its size are written into that record when the entry is proposed.
+    pub(super) sized_db: Option<u8>,
+    /// Whether that record lacks such changes.
+    pub(super) is_size_outdated: bool,
     /// The memory for the records of single commands.
     pub(super) arena: Arena,
 }

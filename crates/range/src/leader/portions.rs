@@ -160,7 +160,9 @@ pub(super) fn stage_chunk(
     proposals.propose_open_entry(context.replica);
     proposals.advance_clock_past(context.now, Stamp::from_u64(assumptions.end()), context.replica);
     let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
-    if proposals.append_without_notifying(&mut outcome, IoMode::Blocking, concurrency, context.replica)? != Some(true) {
+    if proposals.append_without_notifying(&mut outcome, None, IoMode::Blocking, concurrency, context.replica)?
+        != Some(true)
+    {
         return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
     }
     mark!(PortionStaged);
@@ -223,7 +225,7 @@ pub(super) fn log_committed_changes(
         }
         let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
         proposals.set_reserved_feed_versions(Some(versions.clone()));
-        let appended = proposals.append(now, &mut outcome, IoMode::Blocking, concurrency, replica);
+        let appended = proposals.append(now, &mut outcome, None, IoMode::Blocking, concurrency, replica);
         proposals.set_reserved_feed_versions(None);
         match (appended?, outcome.reply == Reply::OK) {
             (None, _) => _ = proposals.propose_open_entry(replica),

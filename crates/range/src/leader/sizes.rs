@@ -51,6 +51,12 @@ impl DatabaseSizes {
         self.stored.is_some() || self.size_counter.is_some()
     }
 
+    /// The stored sizes, unless the leader is also counting keys. A write then needs to tell no more than its growth.
+    #[inline]
+    pub(super) fn only_stored(&mut self) -> Option<&mut StoredSize> {
+        self.stored.as_deref_mut().filter(|_| self.size_counter.is_none())
+    }
+
     /// Returns how the writes in `effects` change the key counts and sizes of `view`. If the range stores its database sizes, this also
     /// appends the writes that update those sizes to `effects`.
     pub(super) fn compute_delta_and_size_ops(

@@ -446,10 +446,14 @@ impl<E: Engine> StateMachine<E> {
                 creations.record_entry_keys(&entry.ops, entry.last_stamp);
             }
             if let Some(ownership) = &mut self.ownership {
-                entry.ops.iter().for_each(|op| self.stored_size.apply_op(op));
-                for op in entry.ops.iter().filter(|op| Ownership::is_affected_by(op)) {
-                    Arc::make_mut(ownership).apply_op(op);
-                    self.has_new_ownership = true;
+                for op in
+                    entry.ops.iter().filter(|op| op.key().is_some_and(|key| key.first() == Some(&tag::RANGE_LOCAL)))
+                {
+                    self.stored_size.apply_op(op);
+                    if Ownership::is_affected_by(op) {
+                        Arc::make_mut(ownership).apply_op(op);
+                        self.has_new_ownership = true;
+                    }
                 }
             }
             entry.ops

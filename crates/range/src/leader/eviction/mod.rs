@@ -186,7 +186,7 @@ impl Eviction {
             .evaluate_eviction(&view, mode, wanted);
         let first_op = proposals.open_entry_op_count();
         match evicted.and_then(|mut done| {
-            Ok((proposals.append(context.now, &mut done.outcome, io, concurrency, context.replica)?, done))
+            Ok((proposals.append(context.now, &mut done.outcome, None, io, concurrency, context.replica)?, done))
         }) {
             Ok((Some(has_changed), mut done)) => {
                 if has_changed {

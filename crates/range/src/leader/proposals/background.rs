@@ -32,7 +32,7 @@ impl Proposals {
             .max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
         self.open = Some(OpenEntry::at(Stamp::next(used, replica.corrected_wall_clock_ms(now))));
         let has_changed = self
-            .append_without_notifying(outcome, IoMode::Blocking, concurrency, replica)?
+            .append_without_notifying(outcome, None, IoMode::Blocking, concurrency, replica)?
             .expect("a new entry has room");
         if has_changed {
             self.last_version = self.last_version.max(used);

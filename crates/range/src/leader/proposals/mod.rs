@@ -12,7 +12,7 @@ mod timestamps;
 use std::ops::Range;
 
 use dstore_cache::Cached;
-use dstore_kv::{Arena, Change, Feeds, Indexer, Mode, Outcome, PriorData, ViewError};
+use dstore_kv::{Arena, Change, Feeds, Indexer, Mode, Outcome, PriorData, SizeChange, ViewError};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
@@ -35,6 +35,7 @@ use crate::eval::refusals::changes_too_large;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
 use crate::format::feeds::LocalFeeds;
+use crate::format::stored_size::size_op;
 use crate::format::{entry, request_record};
 use crate::job::Token;
 use crate::replica::Replica;
@@ -222,12 +223,13 @@ impl Proposals {
 
     /// Moves a command's changes and Pub/Sub messages into the current log entry. Returns `Some(true)` if anything was added, `None` if the
     /// entry is too full, and `Some(false)` otherwise. If the changes would not fit even into an empty entry, nothing is added and the
-    /// command's reply becomes an error.
+    /// command's reply becomes an error. `growth` is the effect of the changes on the size of the data, if the caller knows it.
     #[inline]
     pub(super) fn append(
         &mut self,
         now: Now,
         outcome: &mut Outcome,
+        growth: Option<SizeChange>,
         io: IoMode,
         concurrency: &mut ConcurrencyManager,
         replica: &mut Replica<impl Engine>,
@@ -239,13 +241,14 @@ impl Proposals {
                 replica.state().applied().stamp,
             );
         }
-        self.append_without_notifying(outcome, io, concurrency, replica)
+        self.append_without_notifying(outcome, growth, io, concurrency, replica)
     }
 
     /// Adds a command's changes to the current log entry as [`Proposals::append`] does, but notifies neither WATCH nor blocked clients.
     pub(super) fn append_without_notifying(
         &mut self,
         outcome: &mut Outcome,
+        growth: Option<SizeChange>,
         io: IoMode,
         concurrency: &mut ConcurrencyManager,
         replica: &mut Replica<impl Engine>,
@@ -266,7 +269,12 @@ impl Proposals {
         }
         let (orphans, deletions) = self.delete_new_orphans(&mut effects);
         let mut delta = None;
-        self.compute_size_delta(&mut effects, &mut delta, replica)?;
+        let growth = growth.filter(|_| self.sizes.only_stored().is_some() && !planted!(replica, ForgetSizes));
+        match growth {
+            Some(SizeChange { bytes: 0, .. }) => {}
+            Some(growth) => effects.extend(self.first_size_op(growth, replica)),
+            None => self.compute_size_delta(&mut effects, &mut delta, replica)?,
+        }
         // These deletions count only for sizes: they replace longer operations, and no feed or index needs them.
         let deletions = if orphans.is_empty() { Vec::new() } else { effects.drain(deletions).collect() };
         let (versions, bytes) =
@@ -281,6 +289,9 @@ impl Proposals {
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
         self.update_sizes_and_indexer(delta.as_ref());
+        if let Some(growth) = growth.filter(|growth| growth.bytes != 0) {
+            self.add_growth(growth, replica);
+        }
         concurrency.record_logged_writes(stamp, &effects);
         effects.extend(deletions);
         let open = self.append_effects(effects.drain(..), versions, replica);
@@ -344,6 +355,37 @@ impl Proposals {
             )?);
         }
         Ok(())
+    }
+
+    /// The operation that stores the size after `growth`, unless the open entry has a place for that size already.
+    fn first_size_op(&mut self, growth: SizeChange, replica: &Replica<impl Engine>) -> Option<WriteOp> {
+        self.open.as_ref().filter(|open| open.sized_db != Some(growth.db))?;
+        self.sizes.only_stored()?.size_update_op(replica.id(), growth.db, false, growth.bytes)
+    }
+
+    /// Takes in the growth by a command whose writes, which include its [first size](Self::first_size_op), are about to be appended.
+    fn add_growth(&mut self, SizeChange { db, bytes }: SizeChange, replica: &mut Replica<impl Engine>) {
+        let open = self.open.as_mut().expect("the evaluation has opened an entry");
+        let stored = self.sizes.only_stored().expect("only stored sizes take a growth");
+        let (before, after) = (stored.0[db], stored.0[db].saturating_add_signed(bytes));
+        if open.sized_db == Some(db) {
+            stored.0[db] = after;
+            open.is_size_outdated = true;
+        } else if after != before {
+            self.update_size_op(replica);
+            self.open.iter_mut().for_each(|open| open.sized_db = Some(db));
+        }
+    }
+
+    /// Brings the open entry's size record up to date. The new operation takes the place of the old one, so no position changes.
+    fn update_size_op(&mut self, replica: &mut Replica<impl Engine>) {
+        if let Some(open) = &mut self.open
+            && std::mem::take(&mut open.is_size_outdated)
+            && let Some((db, sizes)) = open.sized_db.zip(self.sizes.bytes())
+        {
+            let op = size_op(replica.id(), db, sizes[db]);
+            self.append_effects(std::iter::once(op), 0, replica);
+        }
     }
 
     /// Updates the tracked sizes and the search indexer, once the current command's writes are known to fit into the log entry.
@@ -416,16 +458,21 @@ impl Proposals {
             open.ops.reserve(self.last_entry_ops.min(RESERVED_OPS_MAX));
         }
         for op in effects {
+            let is_internal = !op.key().is_some_and(|key| key::is_users(key));
             if let Some(ownership) = self.shard.as_deref_mut() {
                 if versions > 0 {
                     self.last_version = open.next_version - 1;
                 }
-                self.sizes.apply_op(&op);
-                if Ownership::is_affected_by(&op) {
-                    ownership.apply_op(&op);
+                if is_internal {
+                    self.sizes.apply_op(&op);
+                    if Ownership::is_affected_by(&op) {
+                        ownership.apply_op(&op);
+                    }
                 }
             }
-            self.receipts.apply_op(&op, replica.state().range_and_spans());
+            if is_internal {
+                self.receipts.apply_op(&op, replica.state().range_and_spans());
+            }
             replica.state_mut().client_tracking_mut().record_key_writer(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);
             match self.overlay.add(&op, index, open.ops.len()) {
@@ -452,6 +499,7 @@ impl Proposals {
             return None;
         }
         self.adopt_raft_internal_entries(replica);
+        self.update_size_op(replica);
         let mut open = self.open.take().filter(OpenEntry::must_be_logged)?;
         // Evictions are marked by their positions, which must not move.
         if open.evictions.is_empty() {
