@@ -164,6 +164,13 @@ impl RangeCache {
         &self.owners
     }
 
+    /// The range that gets the requests for all user keys, if there is one. The metadata range lies behind these.
+    #[inline]
+    pub(crate) fn range_of_all_keys(&self) -> Option<RangeId> {
+        let is_behind_keys = |start: &Bytes| start.first().is_some_and(|first| *first > tag::USER);
+        self.starts.get(1).is_none_or(is_behind_keys).then(|| self.owners[0])
+    }
+
     /// The first encoded key and the id of each range that owns keys, in key order.
     pub fn start_keys(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
         self.starts.iter().zip(&self.owners)
@@ -295,6 +302,13 @@ mod tests {
             (cache.owner_of(b"a"), cache.owner_of(b"m"), cache.target_range_for_key(b"m")),
             (Some(RangeId(1)), None, RangeId(1))
         );
+    }
+
+    #[test]
+    fn the_metadata_range_takes_no_user_keys() {
+        let (keys, metadata) = ((1, "\x03", "\x04", 1), (2, "\x05", "\x06", 1));
+        assert_eq!(learned(&[keys, metadata]).range_of_all_keys(), Some(RangeId(1)));
+        assert_eq!(learned(&[keys, metadata, (3, "\x03\x00m", "\x04", 2)]).range_of_all_keys(), None);
     }
 
     #[test]

@@ -226,9 +226,16 @@ impl Queue {
         watches: &mut WatchedKeysByMulti,
     ) -> bool {
         let (None, Some((first, _))) = (&self.sub_batch, self.unsent.front()) else { return false };
-        let (start, joined) = (first.arrived.max(self.answered), self.cross_range_item_count(router, watches));
+        let next = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
+        let evident = router.evident_range(next).filter(|_| !self.joins_next);
+        let joined = if evident.is_some() { 0 } else { self.cross_range_item_count(router, watches) };
+        let start = first.arrived.max(self.answered);
         let late_at = Time::from_nanos(first.arrived.as_nanos().saturating_add(late_after_ns));
-        let mut target = if joined > 0 { Target::Coordinator } else { router.target_of(&first.work) };
+        let mut target = match evident {
+            Some(range) => Target::Range(range),
+            None if joined > 0 => Target::Coordinator,
+            None => router.target_of(&first.work),
+        };
         let (first, transaction) = &mut self.unsent[0];
         if attach_watched_keys(first, transaction.take(), watches)
             && matches!(target, Target::Range(own) if router.watches_other_range(&first.work, own))
@@ -237,7 +244,10 @@ impl Queue {
         }
         // The timeout of a blocking command starts once all earlier commands are answered.
         let wait = blocking_timeout(&first.work);
-        let (count, bytes) = self.measure_sub_batch(router, target, joined);
+        let (count, bytes) = self.measure_sub_batch(target, |at, work| match target {
+            Target::Coordinator => at >= joined,
+            Target::Range(_) => evident.is_none() && router.target_of(work) != target,
+        });
         let take = |(mut item, transaction)| {
             attach_watched_keys(&mut item, transaction, watches);
             item
@@ -277,10 +287,10 @@ impl Queue {
         true
     }
 
-    /// The number of the next commands that go to `target` together, and the bytes of their arguments. The first always goes. If `target` is
-    /// the coordinator, at most `joined` do. A blocking command goes alone, unless it is a pop for a range: that mostly finds an element.
+    /// The number of the next commands that go to `target` together, and the bytes of their arguments. The first always goes. `is_apart` tells
+    /// whether the command at a position goes elsewhere. A blocking command goes alone, unless it is a pop for a range: that mostly finds an element.
     #[inline]
-    fn measure_sub_batch(&self, router: &Router, target: Target, joined: usize) -> (usize, usize) {
+    fn measure_sub_batch(&self, target: Target, is_apart: impl Fn(usize, &Work) -> bool) -> (usize, usize) {
         let (mut count, mut bytes, mut has_watch, mut has_lone) = (0, 0, false, false);
         let pipelines_pops = target != Target::Coordinator;
         for (Item { work, .. }, transaction) in self.unsent.iter().take(BATCH_ITEMS_MAX) {
@@ -295,9 +305,7 @@ impl Queue {
                 let writes = || self.unsent.range(..count.max(1)).any(|(item, _)| item.work.writes());
                 has_lone |= !(pipelines_pops && is_blocking_pop(command.spec) && writes());
             }
-            let is_apart =
-                || if target == Target::Coordinator { count >= joined } else { router.target_of(work) != target };
-            if count > 0 && (is_full || needs_versions || has_lone || is_apart()) {
+            if count > 0 && (is_full || needs_versions || has_lone || is_apart(count, work)) {
                 break;
             }
             (count, bytes) = (count + 1, bytes + more);

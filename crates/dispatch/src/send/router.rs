@@ -45,9 +45,19 @@ impl Router {
     pub(super) fn target_of(&self, work: &Work) -> Target {
         if let [only] = self.ranges.ids_in_key_order()[..] {
             Target::Range(only)
+        } else if let Some(range) = self.evident_range(std::iter::once(work)) {
+            Target::Range(range)
         } else {
             self.owner_of(work).map_or(Target::Coordinator, Target::Range)
         }
+    }
+
+    /// The range of all these items, if that is clear without a look at their keys: one range has all keys, and each item is a command on
+    /// one key.
+    #[inline]
+    pub(super) fn evident_range<'a>(&self, mut items: impl Iterator<Item = &'a Work>) -> Option<RangeId> {
+        let has_one_key = |work: &Work| matches!(work, Work::One(it) if it.spec.has_one_key() && it.args.len() > 1 && !publishes(it.spec));
+        self.ranges.range_of_all_keys().filter(|_| !self.homes.has_blocked_keys() && items.all(has_one_key))
     }
 
     /// How many leading items of a pipeline should run in a shared cross-range transaction, instead of range by range; may be 0.
@@ -131,7 +141,10 @@ impl Router {
     pub(super) fn owner_position(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;
-        let place = |db: u8, name: &Bytes| self.ranges.position_for_key(&key::encode_buf(db, name));
+        let has_one_range = self.ranges.range_of_all_keys().is_some();
+        let place = |db: u8, name: &Bytes| {
+            if has_one_range { 0 } else { self.ranges.position_for_key(&key::encode_buf(db, name)) }
+        };
         let are_together = match work {
             Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(place(*db, name))),
             Work::One(_) | Work::Block { .. } => {
