@@ -13,6 +13,9 @@ use dstore_storage::layout::{Stamp, key};
 /// The number of slots in the table of key creation times. The table takes 64 KiB, so it is cheap to copy when a range splits.
 const CREATION_TIME_TABLE_SLOTS: usize = 1 << 13;
 
+/// The key of each head record ends with these bytes. So do those of a few sub-records, which only adds false positives.
+const HEAD_ENDING: [u8; 2] = [0x00, 0x01];
+
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
 pub(crate) struct CreationTimes {
@@ -37,7 +40,14 @@ impl CreationTimes {
     }
 
     fn slot(&self, data_key: &[u8]) -> &AtomicU64 {
-        &self.slots[crc32c::crc32c(data_key) as usize % CREATION_TIME_TABLE_SLOTS]
+        // Followers hash each written key, and a checksum takes several times as long. Chosen collisions only make a WATCH fail.
+        let mix = |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let hash = data_key.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).fold(0, mix);
+        let last = data_key.last_chunk().map_or_else(
+            || data_key.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte)),
+            |word| u64::from_le_bytes(*word),
+        );
+        &self.slots[(mix(mix(hash, last), 0) >> (u64::BITS - CREATION_TIME_TABLE_SLOTS.ilog2())) as usize]
     }
 
     pub(crate) fn record_creation(&self, data_key: &[u8], stamp: u64) {
@@ -51,7 +61,7 @@ impl CreationTimes {
         for op in ops {
             if let Some(key) = op.key()
                 && key::is_users(key)
-                && key::is_head(key) == Ok(true)
+                && key.ends_with(&HEAD_ENDING)
             {
                 self.record_creation(key, last.as_u64());
             }
