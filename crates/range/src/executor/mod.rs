@@ -192,7 +192,17 @@ impl Executor {
 
     /// Ensures that the loaded users and settings are at least at `version`, reloading them from this node's replica of the metadata range
     /// if needed. Returns false if that replica has not reached `version` either. Also recomputes which databases are full.
+    #[inline]
     pub(crate) fn load_metadata(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
+        let state = &self.settings.state;
+        if self.metadata_version >= version && !state.shared.has_limit() && state.full.is_empty() {
+            return Ok(true);
+        }
+        self.load_metadata_and_limits(version, replica)
+    }
+
+    #[inline(never)]
+    fn load_metadata_and_limits(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.metadata_version < version {
             self.metadata_version =
                 stored_metadata_version(replica)?.max(self.pool.unapplied_metadata_change().version());

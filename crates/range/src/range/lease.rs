@@ -7,13 +7,15 @@ use dstore_wire::{Command, Now, Work, planted};
 
 use super::Range;
 use crate::error::NodeError;
+use crate::format::spans::METADATA_RANGE;
 use crate::replica::leases::{LeaseRegistration, Leases};
 
 impl<E: Engine> Range<E> {
-    /// Makes the range publish its lease in `leases` whenever it leads. The system range never publishes one.
+    /// Makes the range publish its lease in `leases` whenever it leads. The system range and the metadata range have no keys to
+    /// read, so they publish none.
     pub(super) fn set_lease_registry(&mut self, leases: &Arc<Leases>) {
-        *self.replica.lease_registration_mut() =
-            (!self.replica.is_system()).then(|| LeaseRegistration::new(leases.clone()));
+        *self.replica.lease_registration_mut() = (!self.replica.is_system() && self.replica.id() != METADATA_RANGE)
+            .then(|| LeaseRegistration::new(leases.clone()));
     }
 
     /// Tells the node's I/O threads whether they may serve this range's reads, and whether these must wait for a round of heartbeats.
