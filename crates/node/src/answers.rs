@@ -67,13 +67,20 @@ impl Answers {
         }
     }
 
-    /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch.
-    pub(crate) fn encode(&mut self, now: Time, outcome: Outcome, Notes { calls, hint }: Notes, fetches: bool) -> Bytes {
+    /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch. For `stamp`, see [`Executed::stamp`].
+    pub(crate) fn encode(
+        &mut self,
+        now: Time,
+        outcome: Outcome,
+        Notes { calls, hint }: Notes,
+        fetches: bool,
+        stamp: u64,
+    ) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
         let here = NodeId(self.last.node);
         let explained = |answer: Bytes| match batch.stopwatch.is_late(now) {
-            true => Executed::with_waits(&answer, batch.stopwatch.report(now, here)),
-            false => answer,
+            true => Executed::with_stamp(Executed::with_waits(&answer, batch.stopwatch.report(now, here)), stamp),
+            false => Executed::with_stamp(answer, stamp),
         };
         let done = match result {
             Ok(done) => done,

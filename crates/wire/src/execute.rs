@@ -109,6 +109,9 @@ pub struct Hint {
     pub is_crowded: bool,
 }
 
+/// The number of the field [`Executed::stamp`].
+const STAMP_TAG: u32 = 4;
+
 const ONE: u32 = 1;
 const BLOCK: u32 = 2;
 const WATCH: u32 = 3;
@@ -356,7 +359,11 @@ impl Executed {
         if stamp == 0 {
             return answer;
         }
-        [&answer[..], &Executed { stamp, ..Executed::default() }.encode_to_vec()].concat().into()
+        // A vector without spare room becomes `Bytes` without a second allocation.
+        let mut stamped = Vec::with_capacity(answer.len() + prost::encoding::uint64::encoded_len(STAMP_TAG, &stamp));
+        stamped.extend_from_slice(&answer);
+        prost::encoding::uint64::encode(STAMP_TAG, &stamp, &mut stamped);
+        stamped.into()
     }
 
     /// Adds what scripts have called to an encoded answer.

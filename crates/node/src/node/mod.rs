@@ -38,7 +38,7 @@ use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
 use dstore_wire::channels::CLIENTS;
 use dstore_wire::messages::NodeRecord;
-use dstore_wire::{Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
+use dstore_wire::{Done, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
 
 use self::rounds::{Asker, RoundWaiters};
 use crate::NodeError;
@@ -410,11 +410,9 @@ impl<E: Engine> Node<E> {
     }
 
     fn answer_peer(&mut self, now: Now, (request, fetches): (RequestId, bool), outcome: Outcome, notes: &mut Notes) {
-        let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches);
-        self.outputs.push_back(Output::Answer {
-            request,
-            result: Ok(Executed::with_stamp(answer, self.gateway.dispatcher.sender.highest_commit_timestamp())),
-        });
+        let stamp = self.gateway.dispatcher.sender.highest_commit_timestamp();
+        let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches, stamp);
+        self.outputs.push_back(Output::Answer { request, result: Ok(answer) });
     }
 
     fn deliver_outcome(&mut self, now: Now, reply_to: ReplyTo, first: u64, result: Result<Vec<Done>, Refused>) {
