@@ -213,7 +213,9 @@ impl Controller {
     ) -> Result<(), NodeError> {
         self.health.check(now, self.rollback.is_on_probation(), self.membership.registry(), ranges, out);
         self.rebalance(now, ranges, out);
-        if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(now.mono, ranges), ranges)? {
+        if let Some(records) =
+            self.placement.begin_round(now, |ranges| self.gossip.is_informed(now.mono, ranges), ranges)?
+        {
             for range in ranges.served() {
                 self.placement.step(now, range, &records, &mut self.membership, ranges, out)?;
                 ranges.send(now, range, RangeCommand::FollowLevel(self.level()));

@@ -92,16 +92,16 @@ impl Placement {
     }
 
     /// Begins a round, if one is due and this node serves a range. Returns the node records.
-    pub(super) fn begin_round(
+    pub(super) fn begin_round<S: Store>(
         &mut self,
         now: Now,
-        is_informed: bool,
-        ranges: &mut impl Store,
+        is_informed: impl FnOnce(&S) -> bool,
+        ranges: &mut S,
     ) -> Result<Option<Vec<NodeRecord>>, NodeError> {
         if now.mono < self.next_round {
             return Ok(None);
         }
-        (self.next_round, self.is_informed) = (now.mono + ROUND_INTERVAL, is_informed);
+        (self.next_round, self.is_informed) = (now.mono + ROUND_INTERVAL, is_informed(ranges));
         self.led.retain(|id, _| ranges.status(*id).is_some_and(|replica| replica.leads));
         let served = ranges.served();
         if served.is_empty() {

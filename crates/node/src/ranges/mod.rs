@@ -155,6 +155,8 @@ struct Resident<E> {
     deadline: Time,
     load: Load,
     size: PerDatabase,
+    /// The applied entry at which `size` was last compared with the replica's.
+    sized_at: Option<LogIndex>,
 }
 
 /// Data in flight to the log and the engine.
@@ -251,6 +253,7 @@ impl<E: Engine> Ranges<E> {
                 deadline: Time::default(),
                 load: Load::default(),
                 size: PerDatabase::default(),
+                sized_at: None,
             },
         );
         self.summary.deadlines.insert((Time::default(), id));
@@ -367,7 +370,10 @@ impl<E: Engine> Ranges<E> {
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
-            if let Some(size) = resident.range.applied_database_sizes().filter(|size| **size != resident.size).cloned()
+            let applied = resident.range.applied_state().position.index;
+            if resident.sized_at.replace(applied) != Some(applied)
+                && let Some(size) =
+                    resident.range.applied_database_sizes().filter(|size| **size != resident.size).cloned()
             {
                 resident.size = size;
                 self.follow_size(id);

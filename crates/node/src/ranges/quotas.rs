@@ -96,11 +96,18 @@ impl<E: Engine> Ranges<E> {
     /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose report cannot wait.
     #[inline]
     pub(crate) fn share_eviction(&mut self, now: Now) -> Vec<RangeId> {
-        if now.mono < self.quotas.next_look || !self.key_space().has_split() {
+        if now.mono < self.quotas.next_look || !self.key_space().has_split() || !self.has_quota_work() {
             Vec::new()
         } else {
             self.look_at_quotas(now)
         }
+    }
+
+    /// Whether there is a limit, or the last look has left something that the next one must end.
+    fn has_quota_work(&self) -> bool {
+        self.quotas.is_evicting
+            || self.quotas.has_exhausted
+            || self.metadata_range().is_some_and(|metadata| metadata.cluster_settings().has_limit())
     }
 
     #[inline(never)]
