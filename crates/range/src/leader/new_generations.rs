@@ -34,6 +34,11 @@ struct NewGeneration {
 }
 
 impl NewGenerations {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.newest.is_empty()
+    }
+
     /// Remembers the collections that a command has created at `stamp`. Its changes will follow the entry's first `op_count` operations.
     #[inline]
     pub(super) fn note(&mut self, changes: &[Change], stamp: Stamp, op_count: usize) {

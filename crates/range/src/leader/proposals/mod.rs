@@ -267,7 +267,7 @@ impl Proposals {
                 |op| !matches!(op, WriteOp::Delete { key } if key::decode(key).is_ok_and(|it| !it.sub.is_empty())),
             );
         }
-        let (orphans, deletions) = self.delete_new_orphans(&mut effects);
+        let orphans = self.delete_new_orphans(&mut effects);
         let mut delta = None;
         let growth = growth.filter(|_| self.sizes.only_stored().is_some() && !planted!(replica, ForgetSizes));
         match growth {
@@ -276,7 +276,7 @@ impl Proposals {
             None => self.compute_size_delta(&mut effects, &mut delta, replica)?,
         }
         // These deletions count only for sizes: they replace longer operations, and no feed or index needs them.
-        let deletions = if orphans.is_empty() { Vec::new() } else { effects.drain(deletions).collect() };
+        let orphans = orphans.map(|(positions, deletions)| (positions, Vec::from_iter(effects.drain(deletions))));
         let (versions, bytes) =
             self.add_feed_and_index_records(&mut effects, outcome.versions_used, replica, concurrency);
         if bytes > self.entry_bytes_max {
@@ -293,9 +293,11 @@ impl Proposals {
             self.add_growth(growth, replica);
         }
         concurrency.record_logged_writes(stamp, &effects);
-        effects.extend(deletions);
+        if let Some((positions, deletions)) = orphans {
+            effects.extend(deletions);
+            self.open.as_mut().expect("the evaluation has opened an entry").new_generations.mark_dropped(positions);
+        }
         let open = self.append_effects(effects.drain(..), versions, replica);
-        open.new_generations.mark_dropped(orphans);
         open.carries_time |= outcome.needs_time;
         open.untagged = outcome.messages.len();
         if !outcome.messages.is_empty() {
@@ -309,14 +311,17 @@ impl Proposals {
     }
 
     /// Makes `effects` delete the records of a replaced collection if all of them are in the open entry. Returns their positions in that
-    /// entry, and those of the deletions in `effects`.
+    /// entry, and those of the deletions in `effects`; `None` if there are none.
     #[inline]
-    fn delete_new_orphans(&self, effects: &mut Vec<WriteOp>) -> (Vec<usize>, Range<usize>) {
+    fn delete_new_orphans(&self, effects: &mut Vec<WriteOp>) -> Option<(Vec<usize>, Range<usize>)> {
         let open = self.open.as_ref().expect("the evaluation has opened an entry");
+        if open.new_generations.is_empty() {
+            return None;
+        }
         let (positions, first) = (open.new_generations.take_orphans(effects, &open.ops), effects.len());
         let keys = positions.iter().filter_map(|at| open.ops[*at].key());
         effects.extend(keys.map(|key| WriteOp::Delete { key: key.clone() }));
-        (positions, first..effects.len())
+        (!positions.is_empty()).then_some((positions, first..effects.len()))
     }
 
     /// Links the newest Pub/Sub messages to command `at` of `task`, so that its client receives them after the command's reply. Call this
