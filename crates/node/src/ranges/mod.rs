@@ -139,6 +139,10 @@ impl Summary {
         } else if !self.behind.is_empty() {
             self.behind.remove(&id);
         }
+        // A range with input is taken in again after its turn, before the loop waits.
+        if resident.is_touched {
+            return;
+        }
         let deadline = range.deadline();
         if deadline != resident.deadline {
             self.deadlines.remove(&(resident.deadline, id));
