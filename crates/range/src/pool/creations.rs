@@ -13,9 +13,6 @@ use dstore_storage::layout::{Stamp, key};
 /// The number of slots in the table of key creation times. The table takes 64 KiB, so it is cheap to copy when a range splits.
 const CREATION_TIME_TABLE_SLOTS: usize = 1 << 13;
 
-/// The key of each head record ends with these bytes. So do those of a few sub-records, which only adds false positives.
-const HEAD_ENDING: [u8; 2] = [0x00, 0x01];
-
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
 pub(crate) struct CreationTimes {
@@ -59,9 +56,10 @@ impl CreationTimes {
     /// Deleted keys count too, because an entry that creates and then deletes a key contains only the deletion.
     pub(crate) fn record_entry_keys(&self, ops: &[WriteOp], last: Stamp) {
         for op in ops {
+            // Every head's key has this ending. So have those of a few sub-records, which only adds false positives.
             if let Some(key) = op.key()
                 && key::is_users(key)
-                && key.ends_with(&HEAD_ENDING)
+                && key.ends_with(&key::TERMINATOR)
             {
                 self.record_creation(key, last.as_u64());
             }

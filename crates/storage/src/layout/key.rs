@@ -20,7 +20,7 @@ pub type KeyBuf = SmallVec<[u8; KEY_BUF_BYTES]>;
 const KEY_BUF_BYTES: usize = 96;
 
 /// Ends the escaped user key.
-pub(super) const TERMINATOR: [u8; 2] = [0x00, 0x01];
+pub const TERMINATOR: [u8; 2] = [0x00, 0x01];
 /// Replaces a zero byte of the user key.
 const ESCAPED_ZERO: [u8; 2] = [0x00, 0xFF];
 
