@@ -130,8 +130,8 @@ planted_bugs! {
     CountStarts,
     /// A node's greeting is accepted as a member's without a valid proof.
     BelieveGreetings,
-    /// The child of a split takes all keys up to the end of the key space.
-    ChildPastParent,
+    /// A node stores the parent's span for the child of a split.
+    StoreParentSpan,
     /// A node drops a replica although its log is ahead of the report that lacks it.
     DropOnStaleNews,
     /// A range that the archive's position does not name cuts its log as usual.

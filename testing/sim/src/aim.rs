@@ -182,7 +182,7 @@ const AIMS: [Aim; Planted::ALL.len()] = [
         .needs(&[Feature::Members, Feature::Rollbacks])
         .faults(&[Kind::RollBack]),
     aim(Planted::BelieveGreetings, "a node has taken the stranger for a member").faults(&[Kind::Stranger]),
-    aim(Planted::ChildPastParent, "overlap").needs(&[Feature::Sharding, Feature::Churn]).faults(&[]),
+    aim(Planted::StoreParentSpan, "overlap").needs(&[Feature::Sharding, Feature::Churn]).faults(&[]),
     aim(Planted::DropOnStaleNews, "and has dropped its replica")
         .needs(&[Feature::Sharding, Feature::Churn, Feature::Moves])
         .faults(&[Kind::Flush]),

@@ -22,7 +22,7 @@ use dstore_range::{
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
-use dstore_wire::Now;
+use dstore_wire::{Now, planted};
 
 use super::Ranges;
 use crate::cluster::store::Store;
@@ -356,6 +356,10 @@ impl<E: Engine> Ranges<E> {
         self.remove(child);
         self.lifecycle.unborn.remove(&child);
         self.add(now, child, &[], None)?;
+        if planted!(self, StoreParentSpan) {
+            let value = extent(self.all[&parent].range.descriptor()).encode();
+            self.engine().write(&[WriteOp::Put { key: local::span_key(child), value }])?;
+        }
         if child == METADATA_RANGE {
             self.freeze_first_split();
         }

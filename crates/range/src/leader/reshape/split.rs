@@ -204,7 +204,6 @@ impl SplitMergeDriver {
             let expiring = dstore_kv::expiring_counts(&view, range)?
                 .map(|_| local::encode_counts(tally.expiring_key_counts().values()));
             let (keys, bytes) = (tally.key_counts().values().into(), tally.bytes().values().into());
-            let end = if planted!(context.replica, ChildPastParent) { key::user_span().end.into() } else { end };
             let child = SplitChildState { child: split.child.0, end, keys, bytes, expiring };
             (
                 entries::split_ops(range, tally, &view)?,
