@@ -171,7 +171,7 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
 #[test]
 fn a_pinned_history_stays_exact_beyond_its_memory() {
     let (random, since) = (&mut Random(seed()), Stamp::from_u64(100));
-    for mut history in [KeyChangeHistory::new(Stamp::ZERO), KeyChangeHistory::recording_only_when_pinned()] {
+    for mut history in [KeyChangeHistory::new(Stamp::ZERO), KeyChangeHistory::resting_when_unused(Stamp::ZERO)] {
         history.record_write(since, &WriteOp::Delete { key: head(0) });
         history.pin(since);
         history.record_write(Stamp::from_u64(101), &WriteOp::Delete { key: head(1) });
