@@ -12,9 +12,6 @@ pub struct ResetTime {
     /// The era of timestamps that the range is to reach. With 0, it only deletes its expired keys.
     #[prost(uint64, tag = "3")]
     pub era: u64,
-    /// Whether the step was requested before.
-    #[prost(bool, tag = "4")]
-    pub is_repeated: bool,
 }
 
 /// The time of a range.

@@ -166,8 +166,7 @@ impl Asker {
             self.next_at = now + RESHAPE_PENDING_AFTER;
             self.stays = answer.error.is_empty() || !self.random.one_in(4);
             self.answer = Some(answer);
-        } else if let Some(step) = self.question.reset_time.as_mut().filter(|_| answer.error.is_empty()) {
-            step.is_repeated = true;
+        } else if self.question.reset_time.is_some() && answer.error.is_empty() {
             self.next_at = now + RESHAPE_PENDING_AFTER;
             self.answer = Some(answer).filter(|answer| !answer.pending);
         } else if answer.pending {

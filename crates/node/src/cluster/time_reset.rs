@@ -16,9 +16,6 @@ use super::admin::{Answer, done, key_behind, pending, refuse, served_range};
 use super::store::Store;
 use crate::level_20;
 
-/// The remains of deleted values become due for the sweep within this time.
-const REMAINS_DUE_MS: u64 = 200;
-
 /// The time of a replica's applied data.
 pub(crate) fn time_of(now: Now, replica: &ReplicaStatus<'_>, limits: &NodeLimits) -> RangeTime {
     let stamp = replica.applied.stamp;
@@ -40,7 +37,7 @@ pub(super) fn step(now: Now, wanted: &ResetTime, level: u32, ranges: &mut impl S
         ));
     };
     let Some(replica) = ranges.status(range) else { return Ok(pending("")) };
-    let (stamp, time) = (replica.applied.stamp, time_of(now, &replica, ranges.limits()));
+    let time = time_of(now, &replica, ranges.limits());
     let span = replica.shape.map(|shape| &shape.span);
     // The key may have moved to another range in the meantime.
     if !wanted.key.is_empty() && !span.is_some_and(|span| span.contains(&wanted.key)) {
@@ -50,9 +47,6 @@ pub(super) fn step(now: Now, wanted: &ResetTime, level: u32, ranges: &mut impl S
     let is_sweeping = wanted.era == 0 && time.ahead_ms > 0;
     if time.era < wanted.era {
         ranges.send(now, range, RangeCommand::AdvanceClock(first));
-    } else if is_sweeping && !wanted.is_repeated {
-        // Otherwise those remains would stay until the date reaches the wrong time.
-        ranges.send(now, range, RangeCommand::AdvanceClock(stamp.with_ms(stamp.ms() + REMAINS_DUE_MS)));
     } else if !is_sweeping || ranges.allows_new_era(now, range) {
         return Ok(Administered { time: Some(time), next_key, ..done("") });
     }

@@ -29,13 +29,12 @@ fn write_a_year_ahead(cluster: &mut Cluster) {
 }
 
 /// Asks each node in turn until one has taken the step.
-fn take_step(cluster: &mut Cluster, mut step: ResetTime) -> Administered {
+fn take_step(cluster: &mut Cluster, step: ResetTime) -> Administered {
     for node in (1..=cluster.machines.len() as u64).cycle().take(3000) {
         let answer = cluster.administer(node, &Administer { reset_time: Some(step.clone()), ..Administer::default() });
         if !answer.pending && answer.peer_address.is_empty() {
             return answer;
         }
-        step.is_repeated |= answer.pending;
         cluster.pass(1);
     }
     panic!("no node takes {step:?}");

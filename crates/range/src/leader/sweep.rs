@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::{Direction, SweepPosition, View, ViewError, Visitor};
 use dstore_raft::Time;
-use dstore_storage::Engine;
-use dstore_storage::layout::{Stamp, local};
+use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_wire::{NodeLimits, planted};
 
 use super::proposals::Proposals;
@@ -36,6 +36,9 @@ const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum number of expiry index records that one sweep for expired keys reads. This limits how long the sweep blocks the event loop.
 const SWEEP_RECORDS_MAX: usize = 500;
+
+/// The orphans of a write become due within this time.
+const ORPHANS_DUE_MS: u64 = 200;
 
 /// The interval between cleanups of change feed records, which are kept for an hour.
 const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -108,12 +111,17 @@ impl Sweeper {
         self.prefetches.mark_finished(token) || self.feed_prefetches.mark_finished(token)
     }
 
-    /// Notes whether the range's time, which is `stamp`, is far ahead of the date, or has begun a new era.
-    fn follow_time(&mut self, stamp: Stamp, proposals: &mut Proposals, context: &Context<'_, impl Engine>) {
+    /// Notes whether the range's time is far ahead of the date, or has begun a new era.
+    fn follow_time(&mut self, proposals: &mut Proposals, context: &Context<'_, impl Engine>) {
+        let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let date_ms = context.replica.corrected_wall_clock_ms(context.now);
         let is_ahead = context.executor.settings().limits.commands.is_far_ahead(stamp.ms(), date_ms);
         let was_ahead =
             std::mem::replace(&mut proposals.orphans_stamp, is_ahead.then(|| stamp.with_ms(date_ms))).is_some();
+        if is_ahead && !was_ahead {
+            // The time stands still from now on, so the orphans of the last writes would never become due.
+            proposals.advance_clock_past(context.now, stamp.with_ms(stamp.ms() + ORPHANS_DUE_MS), context.replica);
+        }
         // Orphans that are due by the date lie before `from`, and so do all deadlines of a new era.
         if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() || (was_ahead && !is_ahead) {
             self.from = SweepPosition::default();
@@ -128,10 +136,10 @@ impl Sweeper {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Option<bool>, ViewError> {
         proposals.propose_open_entry(context.replica);
+        self.follow_time(proposals, context);
         let settings = context.executor.settings();
         let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        self.follow_time(stamp, proposals, context);
         let (from, io, records_max) =
             (self.from.clone(), self.prefetches.next_io_mode(), records_per_sweep_max(&settings.limits));
         let mut resume = from.clone();
@@ -143,7 +151,7 @@ impl Sweeper {
                 end: &owner.span.end,
                 skipped_ms: Cell::new(u64::MAX),
             };
-            let sweep = match dstore_kv::sweep(&view, owner, stamp, from.clone(), records) {
+            let mut sweep = match dstore_kv::sweep(&view, owner, stamp, from.clone(), records) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
                     let (owner, stamp) = (owner.clone(), Stamp::from_ms(context.now.wall_ms()));
@@ -161,6 +169,7 @@ impl Sweeper {
             resume = sweep.resume.min(view.skipped_ms.get().into());
             let is_complete = sweep.effects.is_empty() && view.skipped_ms.get() == u64::MAX;
             proposals.swept.record(is_complete.then_some(stamp), context.replica);
+            proposals.orphans_stamp.into_iter().for_each(|due| redate_orphans(&mut sweep.effects, owner.range, due));
             let expired = count_expired_keys(&sweep.effects);
             let messages = settings.state.shared.events.messages(&sweep.happened);
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
@@ -216,6 +225,18 @@ impl Sweeper {
             self.feeds_deadline = context.now.mono + FEED_SWEEP_INTERVAL;
         }
         Ok(has_more)
+    }
+}
+
+/// Makes the orphans that a sweep leaves due at another time than its own.
+fn redate_orphans(effects: &mut [WriteOp], range: RangeId, due: Stamp) {
+    for op in effects {
+        if let WriteOp::Put { key: index_key, .. } = op
+            && let Some((_, data_key)) = local::decode_expiry(index_key)
+            && key::decode(data_key).is_ok_and(|decoded| !decoded.sub.is_empty())
+        {
+            *index_key = local::expiry_key(range, due.ms(), data_key);
+        }
     }
 }
 

@@ -33,13 +33,12 @@ fn visit_ranges(cluster: &mut AdminClient, era: u64) -> anyhow::Result<Vec<Range
     let first = |range: u64| ResetTime { range, era, ..ResetTime::default() };
     let (mut steps, mut times) = (vec![first(USER_RANGE.0), first(SYSTEM_RANGE.0)], Vec::new());
     while let Some(step) = steps.pop() {
-        let (began, request) = (Instant::now(), |step| Administer { reset_time: Some(step), ..Administer::default() });
-        let answer = cluster.poll_until_done(request(step.clone()), |_, next| {
+        let (began, request) = (Instant::now(), Administer { reset_time: Some(step.clone()), ..Administer::default() });
+        let answer = cluster.poll_until_done(request, |_, _| {
             ensure!(
                 began.elapsed() < RANGE_TIMEOUT,
                 "a range is not ready: see `dstore cluster status`, and run this command again"
             );
-            *next = request(ResetTime { is_repeated: true, ..step.clone() });
             Ok(())
         })?;
         ensure!(answer.error.is_empty(), "{}", answer.error);
