@@ -135,7 +135,9 @@ fn readings(text: &str) -> Vec<Value> {
         _ => word.replace('_', "").parse().ok().map(Value::Integer),
     };
     let list = Value::Array(text.split(',').map(|item| item.trim().into()).collect());
-    plain.into_iter().chain([text.into(), word.replace('_', "-").into(), list]).collect()
+    // Only a fixed value may have any case: `1M` may mean a month, and must not become a minute.
+    let fixed = word.starts_with(char::is_alphabetic).then(|| word.replace('_', "-").into());
+    plain.into_iter().chain([text.into()]).chain(fixed).chain([list]).collect()
 }
 
 #[cfg(test)]
@@ -184,5 +186,13 @@ mod tests {
             assert!(error.starts_with("line 2: ") && error.contains(remedy) && !error.contains("hunter"), "{error}");
         }
         assert!(read(b"data_dir = 'f\xfcr'").unwrap_err().contains("UTF-8"));
+    }
+
+    #[test]
+    fn a_unit_keeps_its_case() {
+        assert!(read("backup_keep_for = '1m'").is_ok());
+        for month in ["1M", "P1M"] {
+            assert!(read(format!("backup_keep_for = '{month}'")).unwrap_err().contains("is not a time"), "{month}");
+        }
     }
 }
