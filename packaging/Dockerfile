@@ -1,7 +1,7 @@
 # docker build -f packaging/Dockerfile -t dstore .
 #
 # The first build takes about a quarter of an hour on two cores.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN make build && strip --strip-debug target/release/dstore

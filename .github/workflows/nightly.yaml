@@ -28,7 +28,7 @@ jobs:
           - fuzz MINUTES=15 # for each target
           - audit test-alerts
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests make network namespaces and mounts, and keep data in /dev/shm.
       options: --privileged --init --shm-size 8g
     steps:

@@ -18,7 +18,7 @@ jobs:
       matrix:
         targets: [test, test-workflows test-helm test-kubernetes]
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests make network namespaces and mounts.
       options: --privileged --init
     steps:
