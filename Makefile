@@ -55,7 +55,7 @@ check-packages: packages
 
 test-packages: packages
 	@scripts/need --index $(TEST_PACKAGES)
-	@command -v npm >/dev/null || scripts/need nodejs npm
+	@scripts/with-node true
 
 # What `scripts/profile` has recorded, if it was with this version of Rust.
 PROFILE := $(wildcard $(CURDIR)/packaging/profile/rustc-$(word 2,$(shell rustc --version 2>/dev/null)).profdata)
@@ -247,8 +247,7 @@ test-oracle: $(if $(PROGRAM),,build)
 .PHONY: test-frameworks
 test-frameworks: $(if $(PROGRAM),,build)
 	@scripts/need python3 python3-venv
-	@command -v npm >/dev/null || scripts/need nodejs npm
-	python3 tests/ecosystem/frameworks/run.py --dstore $(DSTORE) --cache $(CARGO_TARGET_DIR)/frameworks $(if $(filter 1,$(CHURN)),--churn) $(ARGS)
+	scripts/with-node python3 tests/ecosystem/frameworks/run.py --dstore $(DSTORE) --cache $(CARGO_TARGET_DIR)/frameworks $(if $(filter 1,$(CHURN)),--churn) $(ARGS)
 
 # UNITS names some of its units, such as "type/list sort".
 SUITE_SOURCE := $(CARGO_TARGET_DIR)/redis-source
@@ -259,24 +258,21 @@ test-redis-suite: test-packages build
 
 # BullMQ, Sidekiq, Django and others; docs/manual/clients.md lists them.
 test-applications: test-packages build
-	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
-	python3 tests/ecosystem/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
+	scripts/with-node python3 tests/ecosystem/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
 
 # The same job queues and sessions, while the cluster grows to six nodes and spreads its data.
 .PHONY: test-growth
 test-growth: test-packages build
-	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
-	python3 -u tests/ecosystem/applications/growth.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(KEEP)),--keep)
+	scripts/with-node python3 -u tests/ecosystem/applications/growth.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(KEEP)),--keep)
 
 test-libraries: test-packages build
-	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-redis php-cli php-redis php-predis
 	python3 -m venv $(CARGO_TARGET_DIR)/libraries
 	$(CARGO_TARGET_DIR)/libraries/bin/pip install --quiet --disable-pip-version-check -r tests/ecosystem/libraries/requirements.txt
-	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/ecosystem/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
-	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/ecosystem/libraries/planned_work.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
+	scripts/with-node $(CARGO_TARGET_DIR)/libraries/bin/python3 tests/ecosystem/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
+	scripts/with-node $(CARGO_TARGET_DIR)/libraries/bin/python3 tests/ecosystem/libraries/planned_work.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
 
 test-replies: test-packages build
 	for mib in 128 1024; do REPLIES_MEMORY_MIB=$$mib REPLIES_CLIENTS=50 \

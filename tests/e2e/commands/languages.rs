@@ -13,11 +13,12 @@ use std::process::Command;
 
 use dstore_e2e::connect;
 use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::npm::with_node;
 use dstore_testkit::python;
 use dstore_testkit::scratch::target_directory;
 use dstore_testkit::skipped::skipped;
 
-const IOREDIS: &str = "ioredis@5.4.1";
+const IOREDIS: &str = "ioredis@6.2.0";
 const HIREDIS: &[&str] = &["libhiredis-dev"];
 const REDIS_PM: &[&str] =
     &["libredis-perl", "libio-socket-timeout-perl", "libtry-tiny-perl", "libperlio-via-timeout-perl"];
@@ -60,14 +61,14 @@ fn debian(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
 }
 
 fn javascript() -> Result<Command, String> {
-    let folder = folder("node")?;
-    attempt(Command::new("node").arg("--version"))?;
+    let folder = folder(IOREDIS)?;
+    attempt(with_node("node").arg("--version"))?;
     let modules = folder.join("node_modules");
     if !modules.join("ioredis").exists() {
         let npm = ["install", "--silent", "--no-audit", "--no-fund", IOREDIS];
-        attempt(Command::new("npm").args(npm).arg("--prefix").arg(&folder))?;
+        attempt(with_node("npm").args(npm).arg("--prefix").arg(&folder))?;
     }
-    let mut command = Command::new("node");
+    let mut command = with_node("node");
     command.env("NODE_PATH", modules).arg(script("smoke.js"));
     Ok(command)
 }

@@ -109,7 +109,7 @@ fn each_version_of_redis_py_writes_once_through_cuts() {
 
 #[test]
 fn each_version_of_ioredis_writes_once_through_cuts() {
-    for package in ["ioredis", "ioredis6"] {
+    for package in ["ioredis5", "ioredis"] {
         let mut script = script("retries.js");
         script.env("IOREDIS", package);
         writes_once_through_cuts(package, script);

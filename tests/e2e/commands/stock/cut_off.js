@@ -1,7 +1,8 @@
 // Writes with ioredis in Sentinel and in cluster mode while the first node is cut off. Arguments: the addresses of the nodes.
 // Prints "ready", and waits for a line. Then the same clients write, and so do new ones. Prints the number of acknowledged writes.
 const { once } = require("node:events");
-const Redis = require("ioredis");
+// The version that docs/reference/clients.md lists as tested.
+const Redis = require("ioredis5.9");
 
 const WRITES = 10;
 const nodes = process.argv.slice(2).map((address) => {
