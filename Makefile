@@ -62,6 +62,7 @@ PROFILE := $(wildcard $(CURDIR)/packaging/profile/rustc-$(word 2,$(shell rustc -
 WITH_PROFILE := NEXT_RUSTC_WRAPPER="$$RUSTC_WRAPPER" RUSTC_WRAPPER=$(CURDIR)/scripts/rustc-pinned \
 	RUSTFLAGS="$$RUSTFLAGS -Cprofile-use=$(PROFILE) -Cllvm-args=-no-pgo-warn-mismatch"
 build: packages
+	$(if $(PROFILE),,@echo "No profile is recorded for this version of Rust, so the program is a little slower: see make profile.")
 	$(if $(PROFILE),$(WITH_PROFILE)) cargo build $(CARGO_FLAGS) -p dstore-server
 
 profile: test-packages
