@@ -1,5 +1,8 @@
 //! Compiles the C++ files in `src` against the headers of the RocksDB that is linked.
 
+// These only pin features: see `Cargo.toml`.
+use {either as _, regex as _, syn as _};
+
 const SOURCES: [&str; 4] = ["src/files.cc", "src/guard.cc", "src/samples.cc", "src/trash.cc"];
 
 fn main() {

@@ -125,7 +125,7 @@ fn same_set(theirs: &Answer, ours: &Answer) -> bool {
 
 /// SCAN of the keys that have no type: the last TYPE counts.
 fn asks_for_no_type(request: &Request) -> bool {
-    let options = request.args.get(2..).unwrap_or_default().chunks_exact(2);
+    let options = request.args.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();
     options
         .rev()
         .find(|option| option[0].eq_ignore_ascii_case(b"TYPE"))

@@ -137,7 +137,7 @@ fn closing_bracket(text: &[u8], open: u8, close: u8) -> Option<usize> {
 #[inline]
 fn closing_quote(text: &[u8], mut at: usize) -> Option<usize> {
     loop {
-        at = find(text, at, [b'"', b'\\', b'\\'])?;
+        at = find(text, at, *b"\"\\\\")?;
         if text[at] == b'"' {
             return Some(at);
         }

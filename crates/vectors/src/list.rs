@@ -133,7 +133,7 @@ impl ListWriter {
         for (column, word) in head.chunks_mut(HEADER_COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
             column.as_chunks_mut().0[entry] = word.to_le_bytes();
         }
-        for (numbers, rows) in residual.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * VECTORS_PER_BLOCK)) {
+        for (numbers, rows) in residual.as_chunks().0.iter().zip(bits.as_chunks_mut::<{ 2 * VECTORS_PER_BLOCK }>().0) {
             let signs = f32x16::load_array_ref(simd, numbers).simd_gt(0.0).to_bitmask();
             rows[entry] = signs as u8;
             rows[VECTORS_PER_BLOCK + entry] = (signs >> 8) as u8;

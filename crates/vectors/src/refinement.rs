@@ -50,7 +50,7 @@ impl Refinement<'_> {
         let (squares, start) = (deterministic_zip_sum(residual, residual, |a, b| a * b), out.len());
         let (step, one) = ((squares / residual.len() as f32).sqrt(), f32x16::splat(simd, 1.0));
         out.extend([0; HEADER_BYTES]);
-        for (numbers, rounded) in residual.as_chunks().0.iter().zip(rounded.chunks_exact_mut(16)) {
+        for (numbers, rounded) in residual.as_chunks().0.iter().zip(rounded.as_chunks_mut::<16>().0) {
             let numbers = f32x16::load_array_ref(simd, numbers);
             let signs = numbers.simd_gt(0.0).select(one, -one);
             let are_above = numbers.simd_gt(signs * step);

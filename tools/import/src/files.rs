@@ -258,7 +258,7 @@ fn read_manifest(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
             Ok(Decoded::Message(words, _)) => words,
             _ => Vec::new(),
         };
-        let value = |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| &pair[1][..]);
+        let value = |name: &str| words.as_chunks::<2>().0.iter().find(|pair| pair[0] == name).map(|pair| &pair[1][..]);
         let file =
             value("file").filter(|name| !name.contains(&b'/')).map(|name| path.with_file_name(OsStr::from_bytes(name)));
         match (file, value("type")) {

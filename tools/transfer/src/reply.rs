@@ -47,7 +47,9 @@ pub fn parse_scan_page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
 /// Finds the value of `name` in a reply that is a flat array of names and values, as from XINFO.
 pub fn find_named_field<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
     let pair = parse_array(reply)?
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .find(|pair| matches!(&pair[0], Reply::Bulk(found) | Reply::Status(found) if found == name));
     pair.map(|pair| &pair[1]).context(MALFORMED_REPLY_ERROR)
 }

@@ -284,7 +284,7 @@ impl Coordinator {
         (node, lane): (NodeId, LaneId),
         with_error: bool,
     ) {
-        let own = Some(TransactionName::Lane(lane)).filter(|_| node == self.node());
+        let own = (node == self.node()).then_some(TransactionName::Lane(lane));
         let Some(name) = self.blocked.transaction_for_connection(node, lane).or(own) else { return };
         self.drive_transaction(now, ranges, name, |active, context| active.unblock(with_error, context));
     }

@@ -316,7 +316,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             self.filled.record_write(key, record.as_deref());
             self.deleted.extend(record.is_none().then(|| key.clone()));
             if let Some(writers) = &mut self.writers {
-                let writer = Some(request.origin).filter(|_| request.batch.items[at].tracks == Tracks::WritesOfOthers);
+                let writer = (request.batch.items[at].tracks == Tracks::WritesOfOthers).then_some(request.origin);
                 let known = writers.entry(key.clone()).or_insert(writer);
                 *known = known.filter(|_| *known == writer);
             }

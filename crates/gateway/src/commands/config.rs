@@ -52,7 +52,7 @@ pub(crate) fn set(
     let known = settings.list(&shared, has_password);
     let (mut config, mut stored) = (settings.config().clone(), Vec::new());
     let mut named: Vec<(String, &str)> = Vec::new();
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let name = one_line(&pair[0]).to_ascii_lowercase();
         let Some((_, current)) = known.iter().find(|(known, _)| *known == name) else {
             let text = format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'");
@@ -63,7 +63,7 @@ pub(crate) fn set(
         }
         named.push((name, current));
     }
-    for (pair, (name, current)) in pairs.chunks_exact(2).zip(named) {
+    for (pair, (name, current)) in pairs.as_chunks::<2>().0.iter().zip(named) {
         if let Some(checked) = shared.set(&name, &pair[1]) {
             checked.map_err(|why| failed(&name, &why))?;
             stored.push((name, pair[1].clone()));

@@ -61,7 +61,7 @@ impl Gateway {
         let (user, mut refusal) = (session.user(), None);
         let mut check = |command: &mut Command, in_multi: bool| {
             let Command { spec, args, db, .. } = &*command;
-            let checked = check_command(Some(&**user).filter(|_| !needs_no_right(session, spec)), (spec, args, *db));
+            let checked = check_command((!needs_no_right(session, spec)).then_some(&**user), (spec, args, *db));
             if let Err(Objection::Denied(denied)) = checked {
                 refusal = Some(Refusal::new(denied, (spec, args), user.name(), in_multi));
             }

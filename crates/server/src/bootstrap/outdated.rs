@@ -160,7 +160,7 @@ impl Outdated {
         let cluster = match dir.identity() {
             Some(Identity { membership: Membership::Expected(cluster), .. }) => Some(*cluster),
             Some(Identity { node, membership: Membership::Member(plan) | Membership::Joined(plan) }) => {
-                Some(plan.cluster).filter(|_| node_text(*node) == outdated.node_id)
+                (node_text(*node) == outdated.node_id).then_some(plan.cluster)
             }
             _ => return Ok(None),
         };

@@ -350,7 +350,7 @@ fn random_spans(choices: &mut Choices) -> Spans {
     let mut bounds: Vec<Bytes> = (0..8).map(|_| random_key(choices)).collect();
     bounds.sort();
     bounds.dedup();
-    let pairs = bounds.chunks_exact(2).take(choices.below(4) as usize + 1);
+    let pairs = bounds.as_chunks::<2>().0.iter().take(choices.below(4) as usize + 1);
     let list: Vec<Range<Bytes>> = pairs.map(|pair| pair[0].clone()..pair[1].clone()).collect();
     Spans::new(list).unwrap_or_else(|_| spans(&[("k", "l")]))
 }

@@ -84,7 +84,7 @@ fn check(replies: &[Reply]) -> Result<(), &'static str> {
         Err("an array writer's command has failed")
     } else if elements.len() != members.len() || !elements.iter().zip(members).all(is_element) {
         Err("a sparse array has the wrong elements")
-    } else if rest.chunks_exact(2).take(4).any(|pair| pair[0] != pair[1]) {
+    } else if rest.as_chunks::<2>().0.iter().take(4).any(|pair| pair[0] != pair[1]) {
         // The replies of ARRING and RPUSH, which come last, have nothing in common.
         Err("an array differs from its twin")
     } else {

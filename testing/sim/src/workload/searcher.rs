@@ -301,7 +301,7 @@ impl Search {
         let [Reply::Array(states_before), before, .., Reply::Array(states_after), after] = replies else {
             return Err("a searcher got an invalid reply");
         };
-        self.recovered_parity = Some(query.parity).filter(|_| self.is_recovering && !is_missing_index(after));
+        self.recovered_parity = (self.is_recovering && !is_missing_index(after)).then_some(query.parity);
         let has_created = std::mem::replace(&mut self.lacks_index[query.parity], is_missing_index(after));
         if has_created && is_missing_index(after) {
             return Err("a search misses the index that its MULTI has created");

@@ -163,7 +163,8 @@ fn ask(server: &mut Connection, args: &[&[u8]]) -> anyhow::Result<Reply> {
 pub(super) fn read_other_names(dstore: &mut Connection) -> anyhow::Result<Option<OtherNames>> {
     let Reply::Array(lists) = ask(dstore, &[b"FT._LIST", b"_OTHERS"])? else { return Ok(None) };
     let [aliases @ Reply::Array(_), dictionaries] = &lists[..] else { return Ok(None) };
-    let aliases = parse_strings(aliases)?.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    let aliases =
+        parse_strings(aliases)?.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     Ok(Some(OtherNames { aliases, dictionaries: parse_strings(dictionaries)?.into_iter().collect() }))
 }
 

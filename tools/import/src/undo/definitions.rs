@@ -204,7 +204,7 @@ impl DefinitionWriter {
             return Ok(true);
         }
         let mut found = BTreeSet::new();
-        for pair in parse_array(&self.call(&command(&[b"FT.SYNDUMP", index], &[]))?)?.chunks_exact(2) {
+        for pair in parse_array(&self.call(&command(&[b"FT.SYNDUMP", index], &[]))?)?.as_chunks::<2>().0 {
             let term = parse_string(&pair[0])?;
             found.extend(parse_strings(&pair[1])?.into_iter().map(|group| (group, term.clone())));
         }

@@ -449,7 +449,7 @@ impl Undo {
         (rules, command): (&UndoOptions, &UndoCommand),
     ) -> anyhow::Result<Outcome> {
         let (state, only_copies) = (later.state, self.into_db.is_some() && self.merge.is_none());
-        let definitions = DefinitionPlan::new(state, &self.definitions, Some(scope).filter(|_| !only_copies))?;
+        let definitions = DefinitionPlan::new(state, &self.definitions, (!only_copies).then_some(scope))?;
         let (counts, has_mergeable) = Undo::count_old_keys(state, scope)?;
         later.removals = later.removals.filter(|_| has_mergeable);
         let (used, old_keys) = (BTreeSet::from_iter(counts.keys().copied()), counts.values().sum());

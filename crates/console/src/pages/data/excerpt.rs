@@ -91,7 +91,7 @@ impl Excerpt {
 
     /// Null unless it is an array of names and values with this name.
     pub(super) fn field(&self, name: &str) -> &Excerpt {
-        let mut pairs = self.items().chunks_exact(2);
+        let mut pairs = self.items().as_chunks::<2>().0.iter();
         pairs.find(|pair| pair[0].whole().is_some_and(|text| text == name)).map_or(&Excerpt::Null, |pair| &pair[1])
     }
 }

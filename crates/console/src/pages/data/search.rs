@@ -36,7 +36,7 @@ pub(super) fn search(client: &Client, Search { index, query, from }: &Search) ->
         Limits { items: [usize::MAX, 2 * FIELDS_MAX, 0], ..Limits::PAGE },
     )?;
     let total = reply.item(0).number().unwrap_or(0);
-    let rows = reply.items().get(1..).unwrap_or_default().chunks_exact(2).map(cells).collect();
+    let rows = reply.items().get(1..).unwrap_or_default().as_chunks::<2>().0.iter().map(|row| cells(row)).collect();
     let next = next_offset(offset(from) + DOCUMENTS_MAX, total);
     Ok(Found { total, table: Table { columns: &["Key", "Fields"], rows, next } })
 }

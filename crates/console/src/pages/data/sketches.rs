@@ -16,7 +16,7 @@ fn text(bytes: &[u8]) -> Cell {
 }
 
 fn pairs(columns: &'static [&'static str], reply: &Excerpt) -> Table {
-    Table { columns, rows: reply.items().chunks_exact(2).map(cells).collect(), next: None }
+    Table { columns, rows: reply.items().as_chunks::<2>().0.iter().map(|row| cells(row)).collect(), next: None }
 }
 
 /// The reply of an INFO command.

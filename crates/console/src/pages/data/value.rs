@@ -271,11 +271,11 @@ impl Pager<'_> {
 
     fn hash(&self) -> Result<Table, Failure> {
         let (reply, next) = self.scan(b"HSCAN")?;
-        let pairs = reply.item(1).items().chunks_exact(2);
+        let pairs = reply.item(1).items().as_chunks::<2>().0.iter();
         let mut ask = command(&[b"HPEXPIRETIME", self.key, b"FIELDS", &digits(pairs.len() as u64)]);
         ask.extend(pairs.clone().map(|pair| pair[0].whole().cloned().unwrap_or_default()));
         let deadlines = self.client.read(self.key, ask, Limits::PAGE)?;
-        let row = |(at, pair): (usize, &[Excerpt])| {
+        let row = |(at, pair): (usize, &[Excerpt; 2])| {
             let deadline = match &deadlines {
                 _ if pair[0].whole().is_none() => Cell::Unknown { error: "The name is too long.".to_owned() },
                 refusal @ Excerpt::Error(_) => Cell::of(refusal),
@@ -343,7 +343,7 @@ impl Pager<'_> {
     fn suggestions(&self, beginning: &[u8]) -> Result<Table, Failure> {
         let count = digits(self.count);
         let words: [&[u8]; 7] = [b"FT.SUGGET", self.key, beginning, b"MAX", &count, b"WITHSCORES", b"WITHPAYLOADS"];
-        let rows = self.call(&words, Limits::PAGE)?.items().chunks_exact(3).map(cells).collect();
+        let rows = self.call(&words, Limits::PAGE)?.items().as_chunks::<3>().0.iter().map(|row| cells(row)).collect();
         Ok(Table { columns: &["Suggestion", "Score", "Payload"], rows, next: None })
     }
 }

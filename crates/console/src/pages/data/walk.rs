@@ -99,11 +99,11 @@ impl Walk {
             client.call(&[b"KV.SIZES", &span.start, end, b"COUNT", count.to_string().as_bytes()], Limits::NONE)?;
         let is_allowed =
             |name: &&Bytes| span.allowed.as_ref().is_none_or(|all| all.iter().any(|it| glob_matches(it, name)));
-        let key = |found: &[Excerpt]| {
+        let key = |found: &[Excerpt; 3]| {
             let name = Text(found[0].whole().filter(is_allowed)?.clone());
             Some(Key { db: span.db, name, kind: kind_of(&found[1])?.name(), bytes: found[2].number()? })
         };
-        let keys = reply.item(1).items().chunks_exact(3).filter_map(key).collect();
+        let keys = reply.item(1).items().as_chunks::<3>().0.iter().filter_map(key).collect();
         match reply.item(0).whole().map(|next| next.to_vec()).or(range_end) {
             Some(next) => span.start = next,
             None => drop(self.0.pop_front()),

@@ -57,7 +57,7 @@ pub(crate) fn geoadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     }
     let mut args = vec![Bytes::from_static(b"zadd"), command.args[1].clone()];
     args.extend_from_slice(options);
-    for place in places.chunks_exact(3) {
+    for place in places.as_chunks::<3>().0 {
         let number = score(parse_point(&place[0], &place[1])?) as u64;
         args.extend([Bytes::from(number.to_string()), place[2].clone()]);
     }

@@ -16,7 +16,13 @@ impl Polygon {
         let count = parse_int(count).map_err(|_| Stop::error("ERR invalid number of vertices"))?;
         let pairs = usize::try_from(count).ok().filter(|count| *count >= 3).and_then(|count| args.get(..2 * count));
         let pairs = pairs.ok_or_else(|| Stop::error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
-        pairs.chunks_exact(2).map(|pair| parse_point(&pair[0], &pair[1])).collect::<Result<_, _>>().map(Polygon)
+        pairs
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|pair| parse_point(&pair[0], &pair[1]))
+            .collect::<Result<_, _>>()
+            .map(Polygon)
     }
 
     pub(super) fn vertices(&self) -> usize {

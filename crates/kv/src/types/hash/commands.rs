@@ -37,7 +37,7 @@ fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<i64, Sto
     let mut hash = Hash::open(evaluation, &command.args[1])?;
     hash.preload(pairs.iter().step_by(2));
     let mut added = 0;
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         added += i64::from(!hash.put(evaluation, &pair[0], &pair[1], None)?);
     }
     hash.tell(evaluation, "hset", pairs.iter().step_by(2));

@@ -16,7 +16,7 @@ use crate::eval::stop::Stop;
 /// The idempotent id of an entry's content, whatever the order of its fields. It equals Redis's, since payloads carry it.
 pub(super) fn id_of_content(fields: &[Bytes]) -> Bytes {
     let (mut sums, mut xor) = ([0u64; 2], 0u128);
-    for pair in fields.chunks_exact(2) {
+    for pair in fields.as_chunks::<2>().0 {
         let mut hasher = Xxh3Default::new();
         [&pair[0][..], &(pair[0].len() as u64).to_le_bytes(), &pair[1]]
             .into_iter()

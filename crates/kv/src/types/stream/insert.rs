@@ -18,7 +18,7 @@ pub(super) fn fields_of(entry: &StreamEntry<'_>) -> Vec<Bytes> {
 
 /// Appends an entry to the last of `nodes`, or to a new node if that one is full.
 fn append(nodes: &mut Vec<StreamNodeBuf>, id: StreamId, fields: &[Bytes], limits: &Limits) {
-    let pairs = fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..]));
+    let pairs = fields.as_chunks::<2>().0.iter().map(|pair| (&pair[0][..], &pair[1][..]));
     let bytes = fields.iter().map(Bytes::len).sum();
     if nodes.last().is_none_or(|node| Last::of(node.as_node()).is_full(limits, bytes)) {
         nodes.push(StreamNodeBuf::new(id, pairs.clone().map(|(name, _)| Entry::from(name))));

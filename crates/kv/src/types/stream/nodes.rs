@@ -31,7 +31,7 @@ impl<'a> Stream<'a> {
 
     /// Adds an entry with this id, which must be above the last one. `fields` are alternating names and values.
     pub(crate) fn add(&mut self, evaluation: &mut Evaluation<'a>, id: StreamId, fields: &[Bytes]) -> Result<(), Stop> {
-        let pairs = fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..]));
+        let pairs = fields.as_chunks::<2>().0.iter().map(|pair| (&pair[0][..], &pair[1][..]));
         let bytes = fields.iter().map(Bytes::len).sum();
         if self.last.as_ref().is_some_and(|last| last.is_full(evaluation.context.limits, bytes)) {
             self.flush(evaluation)?;

@@ -339,7 +339,7 @@ fn last_of_each(command: Command<'_>) -> Result<Vec<(&Bytes, &Bytes)>, Stop> {
 
 /// Pairs of keys and values in their order, without those whose key is repeated later.
 fn last_pairs(pairs: &[Bytes]) -> Vec<(&Bytes, &Bytes)> {
-    let pairs = || pairs.chunks_exact(2).enumerate();
+    let pairs = || pairs.as_chunks::<2>().0.iter().enumerate();
     let last: BTreeMap<&Bytes, usize> = pairs().map(|(at, pair)| (&pair[0], at)).collect();
     pairs().filter(|(at, pair)| last[&pair[0]] == *at).map(|(_, pair)| (&pair[0], &pair[1])).collect()
 }

@@ -102,7 +102,7 @@ impl Dropped {
     fn other_spans(&self) -> SmallVec<[RangeInclusive<u64>; 2]> {
         let before = self.times.start().checked_sub(1).map(|to_ms| 0..=to_ms);
         let written = self.written_ms.iter().map(|time_ms| *time_ms..=*time_ms);
-        before.into_iter().chain(written).chain([self.times.end() + 1..=*ALL_TIMES.end()]).collect()
+        before.into_iter().chain(written).chain(std::iter::once(self.times.end() + 1..=*ALL_TIMES.end())).collect()
     }
 }
 

@@ -278,7 +278,7 @@ impl Record {
             Record::RangeState { state, .. } => {
                 let hard = state.hard_state;
                 let words = [state.last.0, hard.term.0, hard.vote, hard.commit.0];
-                for (bytes, word) in fixed.chunks_exact_mut(8).zip(words) {
+                for (bytes, word) in fixed.as_chunks_mut::<8>().0.iter_mut().zip(words) {
                     bytes.copy_from_slice(&word.to_le_bytes());
                 }
                 (KIND_RANGE_STATE, 0, state.begin.index, state.begin.term, &fixed)

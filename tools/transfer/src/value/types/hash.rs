@@ -23,7 +23,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
 fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
     while let Some(pairs) = pages.next_scan_page("HSCAN")? {
         let deadlines = pages.run_unpaged_command(&field_expiry_command(key, &pairs))?;
-        for (pair, deadline) in pairs.chunks_exact(2).zip(parse_array(&deadlines)?) {
+        for (pair, deadline) in pairs.as_chunks::<2>().0.iter().zip(parse_array(&deadlines)?) {
             // HPEXPIRETIME returns -1 for a field without a TTL, and -2 for a field that has expired since the HSCAN.
             let deadline_ms = Some(parse_integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
             sink(Element::Field { name: pair[0][..].into(), value: pair[1][..].into(), deadline_ms })?;

@@ -38,7 +38,9 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
         |from, count| key.build_command("XRANGE", &[from, b"+", b"COUNT", count]),
         |id, [_, fields]| {
             parse_strings(fields)?
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .for_each(|pair| digest.add_stream_entry_field(id.to_bytes(), &pair[0], &pair[1]));
             Ok(())
         },
@@ -103,7 +105,7 @@ fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'
         |from, count| key.build_command("XRANGE", &[from, b"+", b"COUNT", count]),
         |id, [_, fields]| {
             let fields = parse_strings(fields)?;
-            let pairs = fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..]));
+            let pairs = fields.as_chunks::<2>().0.iter().map(|pair| (&pair[0][..], &pair[1][..]));
             let mut node = StreamNodeBuf::new(id, pairs.clone().map(|(name, _)| name.into()));
             node.push(id, pairs);
             sink(Element::Stream(StreamPart::Node(node.as_node())))

@@ -21,7 +21,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
 
 fn read_elements(pages: &mut PageReader<'_>, _: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
     while let Some(pairs) = pages.next_scan_page("ZSCAN")? {
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             let score = parse_number(&pair[1]).context("a score is no number")?;
             sink(Element::Scored { member: pair[0][..].into(), score })?;
         }

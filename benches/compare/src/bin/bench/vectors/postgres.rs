@@ -50,7 +50,7 @@ fn encode(vector: &[u8]) -> Vec<u8> {
     let mut field = (vector.len() as u32 + 4).to_be_bytes().to_vec();
     field.extend((vector.len() as u16 / 4).to_be_bytes());
     field.extend([0, 0]);
-    for float in vector.chunks_exact(4) {
+    for float in vector.as_chunks::<4>().0 {
         field.extend([float[3], float[2], float[1], float[0]]);
     }
     field

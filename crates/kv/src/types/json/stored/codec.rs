@@ -77,7 +77,8 @@ pub(super) fn encode_root(totals: Totals, item: &[u8]) -> Bytes {
 pub(super) fn decode_root(record: &Bytes) -> Option<(Totals, Item)> {
     let mut reader = Reader { rest: record };
     let totals = Totals { number_end: reader.number()?, count: reader.number()?, bytes: reader.number()? };
-    Some((totals, reader.item()?.decode(record))).filter(|_| reader.rest.is_empty())
+    let item = reader.item()?.decode(record);
+    reader.rest.is_empty().then_some((totals, item))
 }
 
 /// Decodes consecutive entries of a page of this kind.
