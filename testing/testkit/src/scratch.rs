@@ -69,7 +69,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Cargo's target directory. The running test is in `<target>/<profile>/deps/`, a program in `<target>/<profile>/`.
+/// Cargo's target directory. The running test is in `<target>/<profile>/build/<package>/<hash>/out/`, a program in `<target>/<profile>/`.
 ///
 /// # Panics
 ///
@@ -86,9 +86,8 @@ pub fn target_directory() -> PathBuf {
 pub fn profile_directory() -> PathBuf {
     let program = std::env::current_exe().expect("the running program has a path");
     let directory = program.parent().expect("a program lies in a directory");
-    let is_test = directory.ends_with("deps") || directory.ends_with("examples");
-    let profile = if is_test { directory.parent() } else { Some(directory) };
-    profile.expect("cargo's directories are nested").to_path_buf()
+    let depth = if directory.ends_with("out") { 4 } else { usize::from(directory.ends_with("examples")) };
+    directory.ancestors().nth(depth).expect("cargo's directories are nested").to_path_buf()
 }
 
 #[cfg(test)]
