@@ -56,7 +56,16 @@ fn proxy_for(uri: &Uri) -> Option<Proxy> {
         return Some(proxy);
     }
     let named = |name| Proxy::new(&std::env::var(name).ok()?).ok();
-    ["ALL_PROXY", "all_proxy", "HTTP_PROXY", "http_proxy"].into_iter().find_map(named)
+    ["ALL_PROXY", "all_proxy", "HTTP_PROXY", "http_proxy"].into_iter().find_map(named).and_then(|proxy| tunnel(&proxy))
+}
+
+/// The same proxy, used through CONNECT. If it forwarded plain HTTP, its own errors and cached answers would pass for the bucket's.
+fn tunnel(proxy: &Proxy) -> Option<Proxy> {
+    let mut builder = Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port()).force_tunnel(true);
+    if let Some(username) = proxy.username() {
+        builder = builder.username(username).password(proxy.password().unwrap_or_default());
+    }
+    builder.resolve_target(proxy.resolve_target()).build().ok()
 }
 
 fn http_error_to_io_error(error: ureq::Error) -> io::Error {
