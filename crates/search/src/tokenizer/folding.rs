@@ -79,7 +79,7 @@ pub fn fold_lower_case(lower: &str) -> Cow<'_, str> {
 pub fn letters_folding_to(first: char) -> &'static [(char, String)] {
     static BY_FIRST: LazyLock<BTreeMap<char, Vec<(char, String)>>> = LazyLock::new(|| {
         let mut by_first: BTreeMap<char, Vec<_>> = BTreeMap::new();
-        for letter in ('\0'..='\u{FFFF}').filter(|&it| may_fold_further(it) && it.to_lowercase().eq([it])) {
+        for letter in ('\0'..='\u{1FFFF}').filter(|&it| may_fold_further(it) && it.to_lowercase().eq([it])) {
             let folded = Folding::Case.fold_unicode(&letter.to_string());
             if let Some(first) = folded.chars().next().filter(|&first| first != letter) {
                 by_first.entry(first).or_default().push((letter, folded));
@@ -96,7 +96,7 @@ fn may_fold_further(letter: char) -> bool {
         letter,
         '\u{B5}' | 'ß' | '\u{149}' | '\u{17F}' | '\u{1F0}' | '\u{345}' | '\u{390}' | '\u{3B0}' | 'ς' | '\u{587}'
     ) || matches!(letter, '\u{3D0}'..='\u{3F5}' | '\u{1C80}'..='\u{1C88}' | '\u{1E96}'..='\u{1E9B}')
-        || matches!(letter, '\u{1F50}'..='\u{1FFF}' | '\u{FB00}'..='\u{FB17}')
+        || matches!(letter, '\u{1F50}'..='\u{1FFF}' | '\u{FB00}'..='\u{FB17}' | '\u{1DF95}')
 }
 
 /// Replaces each capital `I` without a dot by `ı`.
