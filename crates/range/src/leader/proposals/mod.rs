@@ -269,7 +269,7 @@ impl Proposals {
         }
         let orphans = self.delete_new_orphans(&mut effects);
         let mut delta = None;
-        let growth = growth.filter(|_| self.sizes.only_stored().is_some() && !planted!(replica, ForgetSizes));
+        let growth = growth.filter(|_| self.sizes.only_stored().is_some());
         match growth {
             Some(SizeChange { bytes: 0, .. }) => {}
             Some(growth) => effects.extend(self.first_size_op(growth, replica)),
