@@ -241,7 +241,10 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     cluster.check();
 
     finalize(&cluster);
+    // A range that returns to a node waits for the archive.
+    let archiver = follow(&cluster, &new, &backup);
     grow(&mut cluster, &mut collections);
+    assert_eq!(archiver.stop().code(), Some(0), "see backup.stderr");
     cluster.kill_all();
     cluster.start_all();
     let addresses = cluster.addresses(cluster.nodes());

@@ -121,5 +121,8 @@ def check_last_release(program: Program, release: Path) -> None:
     assert_is_whole(cluster.nodes[0])
     assert cluster.status()["upgrade"]["finalizes_in_seconds"] is None
     restart(last_release)
+    # That release serves before it has replayed the system range.
+    client = cluster.nodes[1].connect()
+    until("the node knows the level", lambda: f"raft_feature_level:{LEVEL_MIN}\r" in client("INFO raft"))
     assert_is_whole(cluster.nodes[1])
     last_release.run(f"cluster check {cluster.access}")
