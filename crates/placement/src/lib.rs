@@ -8,7 +8,6 @@
 mod balance;
 mod leaders;
 mod members;
-mod only_range;
 mod places;
 mod reshape;
 mod room;

@@ -55,7 +55,7 @@ class Failure(Exception):
 
 @dataclasses.dataclass
 class Placement:
-    """The answer to INFO placement."""
+    """The answer to INFO placement. It lists no ranges before the first split."""
 
     commands: int
     crossing: int

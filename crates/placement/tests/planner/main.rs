@@ -1,6 +1,5 @@
 //! The planner in a simulated cluster.
 
-mod only_range;
 mod rules;
 mod scale;
 mod scenarios;

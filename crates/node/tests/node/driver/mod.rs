@@ -118,8 +118,7 @@ impl Driver {
             Driver { engine, log, node, now, starts, submitted, longest_payload, replies, events, closed, readings };
         driver.end_turn();
         driver.sync_all();
-        let status = driver.node.status().unwrap();
-        assert!(status.user_range().is_some() && status.ranges.iter().all(|range| range.is_serving));
+        assert!(driver.node.status().unwrap().user_range().unwrap().is_serving);
         driver
     }
 
