@@ -53,8 +53,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// turn, which are freed together (`tcache_ncached_max`).
 #[allow(unsafe_code)] // an exported name; jemalloc declares it as a pointer to a C string, which this is
 #[unsafe(export_name = "malloc_conf")]
-pub static MALLOC_CONF: &[u8; 160] =
-    b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true,oversize_threshold:0,thp:always,lg_extent_max_active_fit:63,tcache_ncached_max:1-256:1024\0";
+pub static MALLOC_CONF: &[u8; 159] =
+    b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true,oversize_threshold:0,thp:always,lg_extent_max_active_fit:63,tcache_ncached_max:1-256:400\0";
 
 fn main() {
     let result = cli::main();
