@@ -48,13 +48,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// another. Memory unused for a second is returned to the kernel, even while the node is idle. Without `oversize_threshold`, pieces of
 /// 8 MB and more would be returned at once. Batches for the engine are as large, and the kernel has to clear the memory of each.
 /// Huge pages (`thp`) save a tenth of the time of pipelined commands: the processor has fewer pages to keep track of. A small node
-/// [does without them](huge_pages). Without `lg_extent_max_active_fit`, freed pieces are neither joined nor reused if their sizes differ much,
-/// and the parts of large replies then exceed the bound of the memory. A thread's cache has room for the small allocations of a whole
-/// turn, which are freed together (`tcache_ncached_max`).
+/// [does without them](huge_pages).
 #[allow(unsafe_code)] // an exported name; jemalloc declares it as a pointer to a C string, which this is
 #[unsafe(export_name = "malloc_conf")]
-pub static MALLOC_CONF: &[u8; 159] =
-    b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true,oversize_threshold:0,thp:always,lg_extent_max_active_fit:63,tcache_ncached_max:1-256:400\0";
+pub static MALLOC_CONF: &[u8; 102] =
+    b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0,background_thread:true,oversize_threshold:0,thp:always\0";
 
 fn main() {
     let result = cli::main();
