@@ -294,7 +294,7 @@ tests:
           - exp_labels: { severity: warning, job: dstore }
             exp_annotations:
               summary: "the archive has a gap within the last day"
-              description: "Its times can be neither restored nor undone. dstore cluster status names them. A cluster's first split leaves one short gap."
+              description: "Its times can be neither restored nor undone. dstore cluster status names them."
       - { eval_time: 10m, alertname: DstoreArchiveGap, exp_alerts: [] }
 
   - name: one of two clusters has no backup, and its CA expires

@@ -236,7 +236,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the archive has a gap within the last day"
-          description: "Its times can be neither restored nor undone. dstore cluster status names them. A cluster's first split leaves one short gap."
+          description: "Its times can be neither restored nor undone. dstore cluster status names them."
 
       - alert: DstoreBackupOld
         expr: min by (job) (dstore_backup_age_seconds) > 36 * 3600

@@ -227,12 +227,7 @@ fn transactions(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
 fn placement(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     let Some(placement) = &snapshot.placement else { return Ok(()) };
     page.gauge("placement_paused", "1 while the planner is paused", None, u64::from(placement.paused))?;
-    page.gauge(
-        "placement_ranges",
-        "Ranges with keys in the cluster; 0 before the first split",
-        None,
-        placement.ranges,
-    )?;
+    page.gauge("placement_ranges", "Ranges with keys in the cluster", None, placement.ranges)?;
     page.gauge("placement_ranges_short", "Ranges with too few live copies", None, placement.ranges_short)?;
     page.gauge("placement_ranges_leaderless", "Ranges without a known leader", None, placement.ranges_leaderless)?;
     let crossing = placement.crossings.percent;

@@ -6,7 +6,7 @@ use dstore_client::placement::PlacementSummary;
 use dstore_config::identity::node_text;
 use dstore_driver::DriverStatus;
 use dstore_node::{
-    CertificateExpiry, Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE,
+    CertificateExpiry, Databases, IndexOverview, METADATA_RANGE, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE,
     TransactionStatus, UpgradeState,
 };
 use dstore_resp::Kind;
@@ -151,7 +151,7 @@ pub struct Snapshot {
     pub ranges: Vec<RangeSnapshot>,
     /// The nodes of the cluster.
     pub members: Vec<MemberSnapshot>,
-    /// Balance, moves and missing copies in the whole cluster; none until sharding is allowed.
+    /// Balance, moves and missing copies in the whole cluster; none at feature level 20 without sharding.
     pub placement: Option<PlacementSummary>,
 }
 
@@ -248,7 +248,7 @@ impl Snapshot {
         }
     }
 
-    /// Whether clients may connect here: a range with user data has a leader, and this node has caught up in all that it uses.
+    /// Whether clients may connect here: a range with keys has a leader, and this node has caught up in all that it uses.
     /// One range without a leader must not take every node out of service.
     ///
     /// # Errors
@@ -264,7 +264,8 @@ impl Snapshot {
         }
         let range = self.user_ranges().next().ok_or("there is no range of user data yet")?;
         let knows_leaders = self.placement.as_ref().is_some_and(|it| it.ranges_leaderless < it.ranges);
-        if !knows_leaders && self.user_ranges().all(|range| range.leader.is_none()) {
+        let mut with_keys = self.user_ranges().filter(|range| range.range != METADATA_RANGE.0);
+        if !knows_leaders && with_keys.all(|range| range.leader.is_none()) {
             return Err(format!("no leader is known in term {}", range.term));
         }
         if self.cut_off {
@@ -534,6 +535,7 @@ mod tests {
         };
         assert_eq!(with(|it| it.ranges[0].leader = None), Ok(()), "another range");
         assert_eq!(with(|it| it.ranges[1].leader = None), Err("no leader is known in term 7".to_owned()));
+        assert!(with(|it| it.ranges[1].range = METADATA_RANGE.0).is_err(), "the metadata range serves no key");
         assert_eq!(with(|it| it.ranges[1].applied = 3999), Err("1001 entries are still to be applied".to_owned()));
         assert_eq!(with(|it| (it.ranges[1].applied, it.ranges[1].is_in_use) = (0, false)), Ok(()), "it arrives");
         assert!(with(|it| it.cut_off = true).is_err_and(|why| why.contains("cut off")), "it remembers a leader");

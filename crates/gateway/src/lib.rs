@@ -34,6 +34,7 @@ mod erasures;
 mod fences;
 mod gateway;
 mod hot_keys;
+mod level_20;
 mod lookups;
 mod output;
 mod permits;

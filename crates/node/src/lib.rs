@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `ranges`, `group_commit` | the replicas, what they share, which of them have work; when entries are sealed |
 //! | `cluster::store` | nothing: it is the controller's only access to the ranges, by statuses and commands |
-//! | `single_range` | what is special about a cluster that has never split |
+//! | `level_20` | what serves and converts a cluster at the feature level of release 0.2.0 |
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
 //! | `cluster::gossip`, `range_reports` | what leaders tell all nodes about their ranges |
 //! | `cluster::rebalancer` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
@@ -70,13 +70,13 @@ mod processor_use;
 mod range_reports;
 mod ranges;
 mod replica_choice;
-mod single_range;
 mod status;
 mod sync_times;
 mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::admin::NOBODY_LEADS;
+pub use cluster::conversion::CONVERTING;
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
 pub use cluster::plans::MERGE_DECLINED;
@@ -119,6 +119,7 @@ pub use dstore_wire::waits::{Cause as WaitCause, Wait};
 pub use dstore_wire::{NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use job::{ReadDone, Reading};
+pub use level_20::founding::unsplit_ranges;
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::console::KeyLocation;
 pub use node::threads::{SampledRead, ThreadReader};

@@ -21,14 +21,11 @@ const READ_BYTES: usize = 1 << 20;
 /// The range that holds all user keys in a new cluster.
 pub const USER_RANGE: RangeId = RangeId(1);
 
-/// The ranges that every cluster has.
+/// The ranges that every node opens, also before it has any data.
 pub(crate) const BOOTSTRAP_RANGES: [RangeId; 2] = [SYSTEM_RANGE, USER_RANGE];
 
 /// The ranges of a cluster that is founded with these [split keys](crate::NodeParts::cuts), by id, each with its stored span.
 pub fn first_ranges(split_keys: &[Bytes]) -> Vec<(RangeId, Option<Range<Bytes>>)> {
-    if split_keys.is_empty() {
-        return BOOTSTRAP_RANGES.map(|range| (range, None)).into();
-    }
     let bounds = [&[Bytes::from_static(&[tag::USER])], split_keys, &[Bytes::from_static(&[tag::USER + 1])]].concat();
     let mut spans: Vec<_> = bounds.windows(2).map(|pair| Some(pair[0].clone()..pair[1].clone())).collect();
     spans.insert(SYSTEM_RANGE.0 as usize, None);

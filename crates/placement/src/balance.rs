@@ -27,6 +27,10 @@ const TARGETS_MAX: usize = 16;
 
 /// Moves one range at a time off each full node.
 pub(crate) fn relieve_full_nodes(round: &mut Round<'_>) {
+    // The only range follows the core, and would come back.
+    if round.core() == 1 {
+        return;
+    }
     for from in 0..round.nodes().len() {
         let source = round.node(from);
         if !source.is_full || source.sheds > 0 {

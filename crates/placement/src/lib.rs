@@ -8,6 +8,7 @@
 mod balance;
 mod leaders;
 mod members;
+mod only_range;
 mod places;
 mod reshape;
 mod room;

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use dstore_ids::NodeId;
 use dstore_wire::placement::{Policy, Reason};
 
+use crate::only_range;
 use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
 
 /// A move is withdrawn once its target is silent for so long. A restart takes less, and the move then goes on.
@@ -49,6 +50,9 @@ pub(crate) fn plan(round: &mut Round<'_>) {
     let core_goal = Goal::new(round, VOTER, core_voters(round));
     revise(round, round.core(), &[core_goal], is_steady);
 
+    if round.core() == 1 {
+        return only_range::plan(round);
+    }
     let counts = [policy.replicas.max(1), policy.far_copies()];
     let goals = ROLES.map(|role| Goal::new(round, role, counts[role] as usize));
     let mut due: Vec<usize> = (0..round.core()).filter(|at| !is_in_order(round, *at, &goals)).collect();
@@ -117,7 +121,7 @@ fn revise(round: &mut Round<'_>, at: usize, goals: &[Goal], is_steady: bool) {
 }
 
 /// Whether a range has moved for too long under one leader. Its target may be heard here, and yet be out of that leader's reach.
-fn is_overdue(round: &Round<'_>, at: usize) -> bool {
+pub(crate) fn is_overdue(round: &Round<'_>, at: usize) -> bool {
     let range = round.range(at);
     range.is_moving
         && range.assigned_ms.min(range.state.led_ms) >= move_ms_max(&round.cluster.policy, range.state.bytes)

@@ -40,7 +40,7 @@ pub(crate) fn split_for_balance(round: &mut Round<'_>, too_large: &[usize]) {
     if !has_spare_nodes(round) || round.has_moves() || !room::wants_even_shares(round) {
         return;
     }
-    let ranges = too_large.iter().copied().chain((round.core() == 0).then_some(0));
+    let ranges = too_large.iter().copied().chain((round.core() <= 1).then_some(0));
     let bytes_min = round.cluster.policy.range_bytes_min.max(1);
     let ranges = ranges.filter(|at| round.range(*at).state.bytes / 2 >= bytes_min && round.may_move(*at));
     if let Some(at) = largest(round, ranges) {

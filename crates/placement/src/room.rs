@@ -19,7 +19,7 @@ fn free_bytes(node: &Node) -> Option<u64> {
 }
 
 /// Whether some node would be better off with less data, and other nodes could take it.
-fn is_cramped(round: &Round<'_>) -> bool {
+pub(crate) fn is_cramped(round: &Round<'_>) -> bool {
     let policy = &round.cluster.policy;
     let uncut_bytes = if round.core() == 0 { round.cluster.core.bytes } else { 0 };
     let is_cramped = |node: &Node| {

@@ -249,9 +249,10 @@ impl<'a> Round<'a> {
         self.may_reshape
     }
 
-    /// Whether a range is at rest, and all its nodes are up.
+    /// Whether a range is at rest, and all its nodes are up. Nothing replaces a learner of the only range, so those do not count.
     pub(crate) fn is_healthy(&self, at: usize) -> bool {
-        self.ranges[at].is_at_rest() && self.ranges[at].members.iter().flatten().all(|node| self.nodes[*node].is_up())
+        let members = &self.ranges[at].members[..if self.core() == 1 { LEARNER } else { ROLES.len() }];
+        self.ranges[at].is_at_rest() && members.iter().flatten().all(|node| self.nodes[*node].is_up())
     }
 
     /// Whether an optional move of a range may begin.
@@ -289,7 +290,7 @@ impl<'a> Round<'a> {
 
     /// Splits a range, if a split may begin.
     pub(crate) fn split(&mut self, at: usize, reason: Reason) {
-        if std::mem::take(&mut self.may_reshape) {
+        if !self.cluster.policy.keeps_one_range && std::mem::take(&mut self.may_reshape) {
             self.step(at, Step::Split(self.ranges[at].state.id, reason), |_| ());
         }
     }

@@ -5,15 +5,15 @@
 
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use dstore_config::Config;
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Membership, node_text};
-use dstore_node::LEVEL_MIN;
 use dstore_node::offline::{last_level, last_member_count};
+use dstore_node::{LEVEL_MAX, LEVEL_MIN, SYSTEM_RANGE};
 use dstore_rpc::NodeId;
 use dstore_storage::log::inspect::inspect;
-use dstore_storage::{MemoryEngine, Reader};
+use dstore_storage::{Log, MemoryEngine, Reader};
 use dstore_storage_rocksdb::{Checked, RocksOptions};
 
 /// Refuses a data directory that needs a migration without consent. Changes nothing.
@@ -24,6 +24,9 @@ use dstore_storage_rocksdb::{Checked, RocksOptions};
 pub fn check(config: &Config) -> anyhow::Result<()> {
     // `DataDir::open` reports an identity that cannot be read.
     let Ok(Some((identity, fence))) = DataDir::peek(&config.data_dir) else { return Ok(()) };
+    if matches!(identity.membership, Membership::Planned(_)) && fence < LEVEL_MAX {
+        return Err(unfinished_founding(&config.data_dir));
+    }
     let (Membership::Member(plan) | Membership::Joined(plan)) = identity.membership else { return Ok(()) };
     if fence >= LEVEL_MIN || config.cluster.migrate {
         return Ok(());
@@ -47,6 +50,25 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Refuses a founder of an older version whose log has not begun. Only that log would tell which ranges its peers have founded.
+///
+/// # Errors
+///
+/// The directory is refused, or cannot be read.
+pub fn check_founder(dir: &DataDir, founders: usize, log: &dyn Log) -> anyhow::Result<()> {
+    let is_old = DataDir::peek(dir.path())?.is_some_and(|(_, fence)| fence < LEVEL_MAX);
+    let has_begun = log.ranges().into_iter().any(|range| range != SYSTEM_RANGE);
+    if is_old && founders > 1 && !has_begun { Err(unfinished_founding(dir.path())) } else { Ok(()) }
+}
+
+fn unfinished_founding(path: &Path) -> anyhow::Error {
+    anyhow!(
+        "an older version has begun to found the cluster of data directory {}. Let that version finish, and then upgrade; or, if \
+         the cluster has never served, remove the data directories of all its nodes",
+        path.display()
+    )
+}
+
 /// Makes programs below [`LEVEL_MIN`] refuse the data directory, before this program adds to its log or data.
 ///
 /// # Errors
@@ -64,8 +86,8 @@ pub fn fence(dir: &DataDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn has_data(engine_dir: &Path) -> bool {
-    std::fs::read_dir(engine_dir).is_ok_and(|mut files| files.next().is_some())
+fn has_data(dir: &Path) -> bool {
+    std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some())
 }
 
 /// Refuses to become a member of a cluster below [`LEVEL_MIN`]. The cluster tells its `level` only when it has recorded the node.

@@ -351,6 +351,7 @@ fn open(
     let log = Arc::new(integrity::open_log(dir, &checked, || open_log(config, dir))?);
     integrity::check_key(dir, &checked, &*log, bootstrapped.identity.node)?;
     phases.end("log");
+    migration::check_founder(dir, bootstrapped.founders.len(), &*log)?;
     migration::fence(dir)?;
     let engine: SharedEngine = Arc::new(checked.open()?);
     phases.end("data");

@@ -90,6 +90,9 @@ pub struct Policy {
     /// Whether the far place is about to become the main one. See [`Policy::far_copies`].
     #[prost(bool, tag = "14")]
     pub is_preparing_switch: bool,
+    /// Whether the keys must stay in one range, because the operator has not consented to sharding.
+    #[prost(bool, tag = "15")]
+    pub keeps_one_range: bool,
 }
 
 /// Data keys that many requests have used together, so that a cut between them cost more than it brought.
@@ -223,6 +226,7 @@ impl PolicyChange {
             far_replicas: self.far_replicas.unwrap_or(old.far_replicas),
             together: self.together.map_or(old.together, |prefixes| prefixes.all),
             lessons: old.lessons,
+            keeps_one_range: old.keeps_one_range,
             has_set_bytes_max: has_set_bytes_max || self.range_bytes_max.is_some(),
             has_set_bytes_min: has_set_bytes_min || self.range_bytes_min.is_some(),
         }

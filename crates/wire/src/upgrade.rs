@@ -33,9 +33,7 @@ pub struct UpgradeRecord {
     /// The level that the cluster rises to once all directories are fenced; 0 until the finalization begins.
     #[prost(uint32, tag = "1")]
     pub target: u32,
-    /// Whether the cluster is new, and rises to the lowest level of its founders once all are known.
-    #[prost(bool, tag = "2")]
-    pub is_founding: bool,
+    // Tag 2 is taken by older records.
     /// The finalization begins when all nodes have run the new program for so long. None if only the operator begins it.
     #[prost(uint64, optional, tag = "3")]
     pub delay_ms: Option<u64>,

@@ -245,14 +245,18 @@ fn found(world: &mut World, interrupted: &AtomicBool) -> Result<()> {
     Ok(())
 }
 
-/// Whether every node runs, answers, and follows the same leader, with no membership change in progress.
+/// Whether every node runs, answers, and follows the same leader, with no membership change in progress. Each must also have a copy of
+/// the only range of keys.
 fn is_whole(world: &World) -> bool {
     let infos: Option<Vec<_>> = (0..world.len()).map(|node| world.watch().fresh(node)).collect();
     let Some(infos) = infos else { return false };
     let term = infos[0].term;
     let is_member = |info: &dstore_testkit::cluster::RaftInfo| info.term == term && info.parts.len() == infos.len();
     let leaders = infos.iter().filter(|info| info.role == "leader").count();
-    !world.is_changing() && leaders == 1 && infos.iter().all(is_member)
+    !world.is_changing()
+        && leaders == 1
+        && infos.iter().all(is_member)
+        && dstore_testkit::cluster::have_their_copies(&infos)
 }
 
 /// The safety phase.

@@ -34,6 +34,8 @@ pub struct Churn {
     pub(crate) pause_mean: Moment,
     /// Share of requests that a fault aims at, in thousandths.
     pub(crate) aim_permille: u64,
+    /// Whether it makes no request during the faults until the upgrade is final.
+    pub(crate) awaits_upgrade: bool,
     is_allowed: bool,
     /// Numbers of splits and of merges that were reported as done.
     done: (u64, u64),
@@ -48,6 +50,7 @@ impl Churn {
             cuts_wanted: *random.pick(&[1, 2, 4, 8, 8, 12]),
             pause_mean: *random.pick(&[MILLI, MILLI, 50 * MILLI, 400 * MILLI]),
             aim_permille: *random.pick(&[0, 0, 100, 400]),
+            awaits_upgrade: false,
             is_allowed,
             done: (0, 0),
             random: random.fork(),
@@ -125,28 +128,37 @@ impl Churn {
 
     /// That fault: its delay after the cue, and its duration.
     pub(crate) fn fault(&mut self, machine: MachineId, present: &[MachineId]) -> (Moment, Kind, Fault, Moment) {
-        let crash = |death| Fault::Crash { machine, death, at: None };
-        let (kind, fault) = match self.random.below(8) {
-            0 | 1 => (Kind::Crash, crash(Death::Kill)),
-            2 => (Kind::Crash, crash(Death::PowerCut)),
-            3 => (Kind::Blackout, crash(Death::Blackout)),
-            4 => (Kind::Stall, Fault::Stall(machine)),
-            5 | 6 => (Kind::Cut, Fault::Cut(1000)),
-            _ => {
-                let others = present.iter().filter(|other| **other != machine);
-                let pairs = others.flat_map(|other| [(*other, machine), (machine, *other)]);
-                (Kind::Partition, Fault::Partition(pairs.collect()))
-            }
-        };
-        let (delay_mean, duration_mean) =
-            (*self.random.pick(&[0, MILLI, 30 * MILLI]), *self.random.pick(&[20 * MILLI, 1000 * MILLI]));
-        (self.random.exponential(delay_mean), kind, fault, MILLI + self.random.exponential(duration_mean))
+        aimed_fault(&mut self.random, machine, present)
     }
 
     /// One of these.
     pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         *self.random.pick(choices)
     }
+}
+
+/// Draws a fault for a node that is changing its ranges: its delay, and its duration.
+pub(crate) fn aimed_fault(
+    random: &mut Random,
+    machine: MachineId,
+    present: &[MachineId],
+) -> (Moment, Kind, Fault, Moment) {
+    let crash = |death| Fault::Crash { machine, death, at: None };
+    let (kind, fault) = match random.below(8) {
+        0 | 1 => (Kind::Crash, crash(Death::Kill)),
+        2 => (Kind::Crash, crash(Death::PowerCut)),
+        3 => (Kind::Blackout, crash(Death::Blackout)),
+        4 => (Kind::Stall, Fault::Stall(machine)),
+        5 | 6 => (Kind::Cut, Fault::Cut(1000)),
+        _ => {
+            let others = present.iter().filter(|other| **other != machine);
+            let pairs = others.flat_map(|other| [(*other, machine), (machine, *other)]);
+            (Kind::Partition, Fault::Partition(pairs.collect()))
+        }
+    };
+    let (delay_mean, duration_mean) =
+        (*random.pick(&[0, MILLI, 30 * MILLI]), *random.pick(&[20 * MILLI, 1000 * MILLI]));
+    (random.exponential(delay_mean), kind, fault, MILLI + random.exponential(duration_mean))
 }
 
 fn request(kind: ReshapeKind, split_key: Bytes) -> Reshape {

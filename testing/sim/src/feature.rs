@@ -75,8 +75,15 @@ features! {
     Rollbacks = "rollbacks", 1 in 2, needs [Members];
     /// Messages of transactions and of placement are lost, delayed and repeated.
     LossyMessages = "lossy-messages", 1 in 2, needs [Sharding], excludes [Outage, Calm];
-    /// The nodes begin one feature level lower, and restart one after the other with the new program.
-    Upgrade = "upgrade", 1 in 22, excludes [Outage, Calm];
+    /// The nodes begin one feature level lower, and restart one after the other with the new program. A cluster without cuts begins
+    /// unsplit, and the finalization converts it.
+    Upgrade = "upgrade", 4 in 9, excludes [Outage, Calm];
+    /// Nobody finalizes the upgrade.
+    OpenUpgrade = "open-upgrade", 1 in 8, needs [Upgrade];
+    /// The operator's first split does not wait for the finalization.
+    EarlySplit = "early-split", 1 in 4, needs [FirstSplit, Upgrade], excludes [OpenUpgrade];
+    /// The cluster is founded with `sharding = false`, and keeps that. Half of the runs with `first-split` begin so too.
+    NoConsent = "no-consent", 1 in 3, excludes [Sharding];
     /// Some processes act like a later release, and send unknown fields and messages.
     LaterRelease = "later-release", 1 in 4;
 

@@ -29,10 +29,10 @@ use crate::replica::Replica;
 use crate::time::{Clock, Moment};
 use crate::workload::{FLOODED_DB, retrier, timer};
 
-/// The keys of a range. None for the system range, and in a cluster without cuts.
+/// The keys of a range. None for the system range, and in an unsplit cluster.
 pub type Span = Option<Range<Bytes>>;
 
-/// The replicas with data on a node. The system range has no shape, nor has the only range of a cluster without cuts.
+/// The replicas with data on a node. The system range has no shape, nor has the only range of an unsplit cluster.
 pub type Shapes = BTreeMap<RangeId, Option<LocalDescriptor>>;
 
 /// Log bytes after which a node flushes its engine. Most runs log less and only have the flushes that the seed causes.
@@ -55,6 +55,10 @@ pub struct ClusterSettings {
     pub has_moves: bool,
     /// Whether the nodes begin at an older feature level, and are upgraded.
     pub has_upgrade: bool,
+    /// Whether an operator then finalizes the upgrade.
+    pub finalizes: bool,
+    /// Whether the cluster is founded in the old shape: without a metadata range, and without spans.
+    pub begins_unsplit: bool,
     /// Whether all dates are far ahead for a while, and an operator resets the time.
     pub has_wrong_date: bool,
     /// Number of I/O threads of each node.
@@ -81,7 +85,7 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Whether the cluster has several ranges of keys, or gets them.
+    /// Whether the cluster has several ranges of keys, or gets them. Otherwise every member must get a copy of the only one.
     pub fn is_sharded(&self) -> bool {
         !self.cuts.is_empty() || self.has_churn
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dstore_node::{Descriptor, METADATA_RANGE, Plan, SYSTEM_RANGE};
+use dstore_node::{Descriptor, METADATA_RANGE, Plan, SYSTEM_RANGE, decode_level};
 use dstore_raft::Configuration;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{system, tag};
@@ -17,6 +17,7 @@ use crate::shapes::{gap, unfinished};
 /// The records about ranges in one node's replica of the system range.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Catalog {
+    level: Option<u32>,
     plan: Option<Plan>,
     policy: Option<Policy>,
     descriptors: BTreeMap<RangeId, Descriptor>,
@@ -28,14 +29,29 @@ impl Catalog {
         let records = machine.records(&span.start[..]..&span.end[..]).into_iter();
         let descriptors = records.map(|(_, stored)| Descriptor::decode(stored).expect("it is a descriptor"));
         Catalog {
+            level: machine.record(&system::level_key()).map(|stored| decode_level(&stored)),
             plan: machine.record(&system::plan_key()).map(|stored| Plan::decode(stored).expect("it is a plan")),
             policy: machine.record(&system::policy_key()).map(|stored| Policy::decode(stored).expect("it is a policy")),
             descriptors: descriptors.map(|descriptor| (RangeId(descriptor.range), descriptor)).collect(),
         }
     }
 
-    pub(crate) fn allows_sharding(&self) -> bool {
+    pub(crate) fn level(&self) -> Option<u32> {
+        self.level
+    }
+
+    /// Whether the planner runs. In an unsplit cluster, that needs the consent to sharding.
+    pub(crate) fn has_planner(&self) -> bool {
         self.plan.is_some()
+    }
+
+    pub(crate) fn allows_sharding(&self) -> bool {
+        self.has_planner() && self.policy.as_ref().is_some_and(|policy| !policy.keeps_one_range)
+    }
+
+    /// Whether it has all records that only an unsplit cluster may lack.
+    pub(crate) fn has_one_shape(&self) -> bool {
+        self.has_planner() && self.policy.is_some() && self.descriptors.contains_key(&METADATA_RANGE)
     }
 
     /// Whether a range was merged away. The id of a split's child is the number of its plan, so that plan is over.
@@ -46,7 +62,7 @@ impl Catalog {
 
     /// Whether a range is only where it is assigned. All others are on every node.
     fn is_placed(&self, range: RangeId) -> bool {
-        self.allows_sharding()
+        self.has_planner()
             && self.descriptors.contains_key(&METADATA_RANGE)
             && ![SYSTEM_RANGE, METADATA_RANGE].contains(&range)
     }
@@ -112,6 +128,10 @@ impl Catalog {
         if assignment.reason() == Reason::Operator || near.is_empty() {
             return true;
         }
+        // Two descriptors are the metadata range and one range of keys.
+        if self.descriptors.len() == 2 {
+            return is_on_every_node(assignment, members);
+        }
         let voters = Vec::from_iter(near.iter().copied().filter(|it| assignment.voters.contains(&node_of(it.id).0)));
         let zones = |nodes: &[&Machine]| BTreeSet::from_iter(nodes.iter().map(|node| node.place.first())).len();
         voters.len() == assignment.voters.len()
@@ -119,6 +139,14 @@ impl Catalog {
             && assignment.learners.len() == far.len().min(policy.far_replicas as usize)
             && (assignment.reason() == Reason::Merge || zones(&voters) == zones(&near).min(voters.len()))
     }
+}
+
+/// Whether a cluster's only range of keys has the voters of the metadata range, and a learner on every other member.
+fn is_on_every_node(assignment: &Assignment, members: &[&Machine]) -> bool {
+    let Some(core) = members[0].members_of(METADATA_RANGE).map(|view| voters(&view)) else { return false };
+    assignment.voters.len() == core.len()
+        && (assignment.reason() == Reason::Merge || core.iter().eq(&assignment.voters))
+        && assignment.voters.len() + assignment.learners.len() == members.len()
 }
 
 fn ids(machines: &[&Machine]) -> BTreeSet<u64> {

@@ -247,6 +247,7 @@ impl Draw<'_> {
         if self.has(Feature::Upgrade) {
             limits.level_max = dstore_node::LEVEL_MIN;
         }
+        limits.allows_sharding = !self.has(Feature::NoConsent);
         if habits.seekers > 0 {
             // The indexer's steps are then so small that a segment with six vectors gets lists.
             limits.portion_bytes_max = limits.portion_bytes_max.min(2_000);
@@ -275,10 +276,12 @@ impl Draw<'_> {
     /// The operator who splits and merges.
     fn churn(&mut self, cuts: &[Bytes], habits: &Habits, temper: &Temper, limits: &mut NodeLimits) -> Option<Churn> {
         let has_moves = self.has(Feature::Moves);
+        let awaits_upgrade = cuts.is_empty() && self.finalizes(temper) && !self.has(Feature::EarlySplit);
         let random = self.stream_if_on(Feature::Churn)?;
         limits.allows_sharding = random.one_in(2) || !cuts.is_empty() || has_moves;
         limits.moved_records_max = *random.pick(&[limits.moved_records_max, 20, 3]);
         let mut churn = Churn::draw(random, all_places(habits), cuts, limits.allows_sharding);
+        churn.awaits_upgrade = awaits_upgrade;
         if temper.is_calm() {
             churn.aim_permille = 0;
         }
@@ -289,16 +292,25 @@ impl Draw<'_> {
         Some(churn)
     }
 
+    /// Whether an operator finalizes an upgrade. A run without faults restarts no node.
+    fn finalizes(&self, temper: &Temper) -> bool {
+        self.has(Feature::Upgrade) && !self.has(Feature::OpenUpgrade) && !temper.is_calm()
+    }
+
     fn settings(&mut self, founders: usize, limits: NodeLimits, cuts: Vec<Bytes>, temper: &Temper) -> ClusterSettings {
+        let begins_unsplit = self.has(Feature::Upgrade) && cuts.is_empty();
+        let ranges = if begins_unsplit { dstore_node::unsplit_ranges() } else { dstore_node::first_ranges(&cuts) };
         ClusterSettings {
             founders,
             machines: founders + if self.has(Feature::Members) { NEWCOMERS_MAX } else { 0 },
             limits,
-            ranges: dstore_node::first_ranges(&cuts).into(),
+            ranges: ranges.into(),
+            begins_unsplit,
             cuts,
             has_churn: self.has(Feature::Churn),
             has_moves: self.has(Feature::Moves),
             has_upgrade: self.has(Feature::Upgrade) && !temper.is_calm(),
+            finalizes: self.finalizes(temper),
             has_wrong_date: self.has(Feature::WrongDate),
             io_threads: self.count(Feature::IoThreads, &[1, 2, 2, 4, 4, 4, 4]),
             zones: 0,

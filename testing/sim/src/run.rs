@@ -49,6 +49,8 @@ pub struct Outcome {
     pub drops: u64,
     /// Whether a rolling upgrade was finalized.
     pub is_upgraded: bool,
+    /// Whether the cluster began unsplit, and has got its metadata range.
+    pub is_converted: bool,
     /// Number of nodes that have detected damage on their disk.
     pub rot_noticed: u64,
     /// Number of operations in all transactions.
@@ -174,6 +176,7 @@ fn judge(mut world: World) -> Outcome {
         reshapes: world.reshapes_done(),
         drops: world.drops,
         is_upgraded: world.is_upgraded(),
+        is_converted: world.is_converted(),
         rot_noticed: world.rot_noticed,
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
         timed,

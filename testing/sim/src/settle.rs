@@ -18,6 +18,9 @@ const SEEKER_RECOVERY_MAX: Moment = 120 * SECOND;
 /// After that, the members must reach their target within this time: some may need the data first, one after the other.
 const MEMBERS_MAX: Moment = 180 * SECOND;
 
+/// After that, the finalization of an upgrade must end within this time, with the conversion of an unsplit cluster.
+const FINALIZATION_MAX: Moment = 30 * SECOND;
+
 /// Maximum time for the last reads, and then for the replicas to become equal.
 const CONVERGENCE_MAX: Moment = 30 * SECOND;
 
@@ -56,6 +59,12 @@ pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment
     let _ = reach(world, TIME_RESET_MAX, World::time_is_right, "the time is not reset")
         && reach(world, recovery_max, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
+        && reach(
+            world,
+            FINALIZATION_MAX,
+            World::has_final_level_and_shape,
+            "the cluster does not get its level and shape",
+        )
         && settle_ranges(world, "splits, merges and moves do not end")
         && {
             world.reshape_once_more();

@@ -181,7 +181,26 @@ fn bulk_removal_is_exact_with_and_without_moves() {
 
 #[test]
 fn data_stays_exact_through_a_rolling_upgrade() {
-    run_until(&[Upgrade], &[], 4, |outcomes| outcomes.iter().any(|outcome| outcome.is_upgraded));
+    run_until(&[Upgrade, Sharding], &[FirstSplit], 4, |outcomes| outcomes.iter().any(|outcome| outcome.is_upgraded));
+}
+
+fn has_converted(outcomes: &[Outcome]) -> bool {
+    outcomes.iter().any(|outcome| outcome.is_converted)
+}
+
+#[test]
+fn the_finalization_converts_an_unsplit_cluster_and_drops_no_copy() {
+    for feature in [Archiver, Members, Watchers, Searchers, NoConsent] {
+        run_until(&[Upgrade, feature], &[Sharding, OpenUpgrade], 2, has_converted);
+    }
+    run_until(&[Upgrade, FirstSplit], &[OpenUpgrade, EarlySplit], 2, has_converted);
+}
+
+#[test]
+fn an_open_upgrade_leaves_a_cluster_unsplit_until_its_first_split() {
+    run_until(&[OpenUpgrade], &[Sharding], 3, |outcomes| !has_converted(outcomes));
+    run_until(&[OpenUpgrade, FirstSplit], &[], 2, has_converted);
+    run_until(&[EarlySplit], &[], 2, has_converted);
 }
 
 #[test]

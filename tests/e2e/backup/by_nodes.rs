@@ -161,7 +161,6 @@ fn a_backup_by_hand_outlives_those_of_the_nodes_but_keeps_no_archive() {
         query::<()>(cluster.address(0), &["SET", "a", "new"]);
         let (time, place) = (next_millisecond(&mut connection), cluster.scratch().path().join("backups"));
         until("the archive of those values is removed", || {
-            // A backup keeps the archive back to its last write.
             query::<()>(cluster.address(0), &["SET", "a", "new"]);
             let listed = run_to_end(&mut dstore(&["backup", "list", &path(&cluster, "backups")]), b"").stdout;
             let listed = String::from_utf8(listed).unwrap();

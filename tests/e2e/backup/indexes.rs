@@ -54,7 +54,7 @@ pub(crate) fn assert_is_built(address: SocketAddr) {
     assert!(said.contains("the indexes agree with their documents"), "{said}");
 }
 
-/// `has_cuts` decides between the two formats of backups.
+/// With `has_cuts`, the ranges also split and merge.
 fn move_documents_and_restore(plan: Plan, has_cuts: bool) {
     let mut cluster = plan.flags(&FILES).flags(&PATIENT).start();
     let (address, addresses) = (cluster.address(0), cluster.addresses(cluster.nodes()));

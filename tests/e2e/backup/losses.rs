@@ -25,10 +25,9 @@ fn first_file(directory: &Path) -> PathBuf {
     if entry.is_dir() { first_file(&entry) } else { entry }
 }
 
-/// A node with one range and one with several, each with the directory of its archive.
-fn plans(name: &str) -> [(Plan, &'static str); 2] {
-    [(Plan::new(name), "log"), (Plan::new(name).cuts("m"), "points")]
-        .map(|(plan, log)| (plan.nodes(1).flags(&FILES), log))
+/// A node with one range of keys, and one with several.
+fn plans(name: &str) -> [Plan; 2] {
+    [Plan::new(name), Plan::new(name).cuts("m")].map(|plan| plan.nodes(1).flags(&FILES))
 }
 
 #[test]
@@ -71,7 +70,7 @@ fn no_cluster_is_founded_on_a_used_place_and_a_restore_asks_which_cluster() {
 
 #[test]
 fn two_clusters_in_one_place_are_searched_apart_and_described_by_their_archives() {
-    let clusters = plans("losses-two").map(|(plan, _)| plan.start());
+    let clusters = plans("losses-two").map(Plan::start);
     let place = path(&clusters[0], "backups");
     let nodes = [0, 1].map(|at| clusters[at].address(0).to_string());
     let followers = nodes.each_ref().map(|node| Following(follow(&place, node)));
@@ -101,7 +100,7 @@ fn two_clusters_in_one_place_are_searched_apart_and_described_by_their_archives(
 
 #[test]
 fn a_copy_without_the_end_of_the_archive_is_neither_verified_nor_restored() {
-    for (plan, log) in plans("losses-tail") {
+    for plan in plans("losses-tail") {
         let cluster = plan.start();
         let (place, copy, data) = (path(&cluster, "backups"), path(&cluster, "copy"), path(&cluster, "restored"));
         let following = Following(follow(&place, &cluster.address(0).to_string()));
@@ -130,11 +129,16 @@ fn a_copy_without_the_end_of_the_archive_is_neither_verified_nor_restored() {
         copy_without(&[]);
         assert!(run(&mut dstore(&["backup", "verify", &copy]), b"").starts_with("complete and undamaged"));
         // It looks like a frame that a crash has torn.
-        fs::File::options().write(true).open(first_file(&Path::new(&copy).join(log))).unwrap().set_len(10).unwrap();
+        fs::File::options()
+            .write(true)
+            .open(first_file(&Path::new(&copy).join("points")))
+            .unwrap()
+            .set_len(10)
+            .unwrap();
         assert_noticed("has lost files");
-        copy_without(&[log]);
+        copy_without(&["points"]);
         assert_noticed("has lost files");
-        copy_without(&[log, "ends"]);
+        copy_without(&["points", "ends"]);
         assert_noticed("has lost the record");
         copy_without(&["backups"]);
         refused(&tool(&["backup", "verify", &copy]), "there is no backup");
@@ -194,7 +198,7 @@ fn lose_files(cluster: &Cluster, names: Option<&[&str]>) {
 
 #[test]
 fn a_place_that_loses_its_files_gets_a_warning_and_a_new_backup() {
-    for (plan, _) in plans("losses-emptied") {
+    for plan in plans("losses-emptied") {
         let mut cluster = plan.start();
         let (place, data) = (path(&cluster, "backups"), path(&cluster, "restored"));
         query::<()>(cluster.address(0), &["MSET", "a", "1", "z", "1"]);

@@ -12,6 +12,7 @@ mod every_type;
 mod history;
 mod import;
 pub(crate) mod indexes;
+mod level_20;
 mod losses;
 mod mistakes;
 pub(crate) mod ranges;
@@ -252,7 +253,7 @@ fn a_stopped_backup_archives_the_last_writes_or_says_that_it_could_not() {
         let backups = cluster.scratch().path().join("backups").to_str().unwrap().to_owned();
         let following = follow(&backups, &cluster.address(0).to_string());
         // It has a connection now, which will be broken when it sees the request to stop.
-        cluster.wait("the archived log", |_| Path::new(&backups).join("log").is_dir().then_some(()));
+        cluster.wait("the archived log", |_| Path::new(&backups).join("points").is_dir().then_some(()));
         send(Signal::STOP, following.id());
         redis::cmd("SET").arg("last").arg("write").exec(&mut connect(cluster.address(0))).unwrap();
         cluster.kill_all();
@@ -284,7 +285,7 @@ fn the_time_of_a_stop_is_restored_and_one_in_a_gap_is_refused() {
     // Returns the time that the program prints when it is stopped. Its first look at the log is earlier.
     let follow_briefly = |files: usize, start: fn(&str, &str) -> Child| {
         let following = start(&backups, &server.address().to_string());
-        let found = || run_to_end(Command::new("find").args([&format!("{backups}/log"), "-type", "f"]), b"").stdout;
+        let found = || run_to_end(Command::new("find").args([&format!("{backups}/points"), "-type", "f"]), b"").stdout;
         until("it has archived something", || (found().lines().count() == files).then_some(()));
         send(Signal::TERM, following.id());
         let output = following.wait_with_output().unwrap();
@@ -369,7 +370,7 @@ fn a_cluster_is_restored_as_it_was_at_a_time_between_backups() {
     refused(&refusal("2020-01-01"), "there is no backup in");
 }
 
-/// The only chunk in a directory of backups.
+/// A chunk in a directory of backups.
 fn chunk(backups: &Path) -> PathBuf {
     let directory = fs::read_dir(backups.join("chunks")).unwrap().next().unwrap().unwrap().path();
     fs::read_dir(directory).unwrap().next().unwrap().unwrap().path()

@@ -14,7 +14,7 @@ use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{Dstore, STEADY, Server, Signal, run, run_to_end, send, start_redis_like, until};
 use dstore_testkit::python::valkey_server;
-use dstore_testkit::ranges::{Churn, split};
+use dstore_testkit::ranges::{Churn, command, split};
 use dstore_testkit::requests::Random;
 use dstore_testkit::seed::seed;
 use redis::FromRedisValue;
@@ -277,6 +277,27 @@ fn points_wait_for_a_quorum_and_restored_keys_still_expire() {
     until("the sweep", || (query::<u64>(node.address(), &["DBSIZE"]) == 2).then_some(()));
 }
 
+#[test]
+fn a_restored_node_has_a_metadata_range_and_the_sharding_of_its_own_settings() {
+    let cluster = Plan::new("restore-shape").nodes(1).flags(&FILES).cuts("m").start();
+    query::<()>(cluster.address(0), &["MSET", "a", "1", "z", "2"]);
+    query::<String>(cluster.address(0), &["FUNCTION", "LOAD", LIBRARY]);
+    back_up(&cluster);
+    let data = path(&cluster, "restored");
+    run(&mut dstore(&["restore", &path(&cluster, "backups"), "--data-dir", &data]), b"");
+    let node = Dstore::on(Path::new(&data)).flags(&FILES).flags(&["--sharding", "false"]);
+    let node = node.start(cluster.scratch()).unwrap();
+    let address = node.address();
+    assert_eq!(query::<u64>(address, &["FCALL", "seven", "0"]), 7);
+    // The time of the point, the range of keys and the metadata range.
+    assert_eq!(query::<Vec<redis::Value>>(address, &["KV.BACKUP", "POINT"]).len(), 3);
+    refused(&run_to_end(&mut command(&[address], &["split", "m"]), b""), "enable-sharding");
+    run(&mut command(&[address], &["enable-sharding"]), b"");
+    split(address, "m");
+    assert_eq!(query::<u64>(address, &["DBSIZE"]), 2);
+    assert_eq!(query::<(u64, u64)>(address, &["MGET", "a", "z"]), (1, 2));
+}
+
 /// Evicts all keys that the expiry index of a node has. So many others must be left.
 pub(crate) fn evict_by_index(address: SocketAddr, left: u64) {
     query::<()>(address, &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl", "maxmemory", "1"]);
@@ -310,18 +331,16 @@ fn no_deadline_is_lost_while_the_index_moves_and_the_restored_cluster_splits_aga
 }
 
 #[test]
-fn the_first_split_begins_a_new_backup_and_leaves_no_gap() {
+fn the_first_split_needs_no_new_backup_and_leaves_no_gap() {
     let mut cluster = Plan::new("backup-first-split").flags(&FILES).flags(&PATIENT).start();
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
     let bank = Bank::open(&cluster);
-    let mut following = Following(follow(&backups, &address.to_string()));
+    let following = Following(follow(&backups, &address.to_string()));
     let (before, uncut) = (bank.done(), next_point(&cluster));
     let expected = before..=bank.done() + CLIENTS;
     split(address, CUTS);
-    let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
-    assert!(lines.any(|line| line.contains("several ranges now")) && lines.any(|line| line.starts_with("archiving")));
     let all = bank.close();
-    following.stop();
+    assert!(!following.stop().contains("a new backup follows"));
     cluster.kill_all();
 
     assert!(run(&mut dstore(&["backup", "verify", &backups]), b"").starts_with("complete and undamaged"));

@@ -121,14 +121,14 @@ fn money_adds_up_at_times_that_were_archived_after_splits_merges_and_a_failover(
 }
 
 #[test]
-fn the_writes_around_the_first_split_are_archived_after_it() {
+fn the_writes_around_a_split_are_archived_after_it() {
     let cluster = Plan::new("resume-split").nodes(1).flags(&FILES).start();
     drop(start_archive(&cluster));
     let before = write_and_flush(&cluster);
     query::<()>(cluster.address(0), &["SET", "at the split", "1", "EX", "5000"]);
     split(cluster.address(0), "m");
     let after = write_and_flush(&cluster);
-    // The archive must go on from the split, not from this backup.
+    // The archive must go on from its own end, not from this backup.
     back_up(&cluster);
     start_archive(&cluster).stop();
 
@@ -141,7 +141,7 @@ fn the_writes_around_the_first_split_are_archived_after_it() {
 }
 
 #[test]
-fn a_restart_after_the_first_split_leaves_a_gap_until_the_next_backup() {
+fn a_restart_after_a_split_leaves_no_gap() {
     let mut cluster = Plan::new("resume-split-restart").nodes(1).flags(&FILES).start();
     drop(start_archive(&cluster));
     let before = write_and_flush(&cluster);
@@ -152,7 +152,7 @@ fn a_restart_after_the_first_split_leaves_a_gap_until_the_next_backup() {
     let after = write_and_flush(&cluster);
     start_archive(&cluster).stop();
 
-    assert!(verify_with_gaps(&cluster).contains("has 1 gap"));
+    assert!(tool(&cluster, "backup verify PLACE", &[]).starts_with("complete and undamaged"));
     assert_eq!([&before, &after].map(|time| restored_keys(&cluster, time)), [200, 200]);
 }
 
@@ -164,10 +164,8 @@ fn discard_log(cluster: &Cluster) {
     until("the log is truncated", || {
         byte = byte.wrapping_add(1);
         redis::cmd("SET").arg("large").arg(vec![byte; 500_000]).exec(&mut connection).unwrap();
-        ["LOG", "ENTRIES"].into_iter().find(|word| {
-            let read = redis::cmd("KV.BACKUP").arg((word, 1, applied)).exec(&mut connection);
-            read.is_err_and(|error| error.code() == Some("GONE"))
-        })
+        let read = redis::cmd("KV.BACKUP").arg(("ENTRIES", 1, applied)).exec(&mut connection);
+        read.is_err_and(|error| error.code() == Some("GONE")).then_some(())
     });
 }
 
@@ -251,11 +249,6 @@ fn a_restored_cluster_and_an_older_copy_of_the_disk_begin_with_a_backup() {
         fs::remove_dir_all(cluster.data(0)).unwrap();
         fs::rename(path(&cluster, "image"), cluster.data(0)).unwrap();
         cluster.restart(0);
-        // While its log is shorter than the archive, a restore would replay the old entries behind a new backup.
-        if redis::cmd("KV.BACKUP").arg("RANGES").exec(&mut connect(cluster.address(0))).is_ok() {
-            let words = ["backup", &path(&cluster, "backups"), "--connect", &cluster.address(0).to_string()];
-            refused(&run_to_end(&mut dstore(&words), b""), "use a new place");
-        }
         write(&cluster, 30);
         start_archive_after_gap(&cluster).stop();
         assert_eq!(names(&cluster).len(), 3);

@@ -195,7 +195,8 @@ fn a_survivor_goes_on_alone_after_the_loss_of_a_majority() {
     assert!(text.contains("GIVEN UP: ") && text.contains("NOTHING WAS CHANGED"), "{text}");
     assert!(!text.contains("STILL ANSWERS") && !text.contains(DIVERGE), "{text}");
     // Forgetting the connections of clients that have gone may have added entries since.
-    let end = text.rsplit("the log ends at ").next().and_then(|rest| rest.split('@').next()?.parse::<u64>().ok());
+    let (_, of_keys) = text.split_once("range 1 (user)").unwrap_or_else(|| panic!("no range of keys: {text}"));
+    let end = of_keys.split("the log ends at ").nth(1).and_then(|rest| rest.split('@').next()?.parse::<u64>().ok());
     let end = end.filter(|end| *end >= applied).unwrap_or_else(|| panic!("not up to {applied}: {text}"));
     assert!(text.contains("entries behind the data will count as decided"), "nothing was flushed: {text}");
     assert!(contents(&data) == before, "it only said what it would do");

@@ -33,7 +33,7 @@ fn a_removal_that_costs_a_copy_needs_consent() {
             assert_eq!(cluster.wait_ended(node), Some(4));
         }
         let text = said(attempt(&cluster, 0, "status --wait=60"));
-        assert_eq!(text.contains("only 1 of 3 voting copies"), sharding == "true", "{text}");
+        assert!(text.contains("only 1 of 3 voting copies"), "{text}");
     }
 }
 

@@ -59,11 +59,14 @@ fn ranges_are_split_listed_and_merged_through_any_node() {
     let mut ids: Vec<String> = cluster.nodes().map(|node| cluster.id(node)).collect();
     ids.sort();
     let [Value::Number(bytes)] = &listed(first, "bytes")[..] else { panic!("there is one range") };
+    let all: Value = serde_json::from_str(&done(first, &["ranges", "--json"])).unwrap();
+    let [reads, writes] = ["reads_per_second", "writes_per_second"].map(|rate| all[0][rate].as_u64().unwrap());
     let one = json!([{
         "id": 1, "start": "", "start_db": 0, "end": null, "end_db": null, "bytes": bytes, "keys": 4,
         "leader": cluster.id(leader), "replicas": ids, "state": "active",
+        "learners": [], "assigned": ids, "reason": null, "reads_per_second": reads, "writes_per_second": writes,
     }]);
-    assert_eq!(serde_json::from_str::<Value>(&done(first, &["ranges", "--json"])).unwrap(), one);
+    assert_eq!(all, one);
 
     done(first, &["split", "m"]);
     done(second, &["split", "m"]);

@@ -32,7 +32,8 @@ fn wait_for_status(cluster: &Cluster, words: &str) -> Value {
 fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
     let flags = ["--sharding", "false", "--repair-after", "90s", "--range-bytes-max", "8MiB", "--placement-paused"];
     let mut cluster = Plan::new("steering-policy").flags(&flags).start();
-    refused(&attempt(&cluster, &["placement"]), "enable-sharding");
+    assert!(administer(&cluster, 0, &["placement", "--json"]).replace(' ', "").contains(r#""sharding":false"#));
+    refused(&attempt(&cluster, &["split", "m"]), "enable-sharding");
     let mut enable = command(&[cluster.address(0)], &["enable-sharding"]);
     until("sharding is on", || run_to_end(&mut enable, b"").status.success().then_some(()));
     let policy = |cluster: &Cluster, changes: &str| {
@@ -42,7 +43,7 @@ fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
     let first = json!({
         "paused": true, "replicas": 3, "repair_after_ms": 90_000, "range_bytes_max": 8 << 20, "range_bytes_min": 4 << 20,
         "move_bytes_per_second": 128 << 20, "leader_place": null, "far_place": null, "far_replicas": 1, "together": [],
-        "range_bytes_max_is_set": true, "range_bytes_min_is_set": false,
+        "range_bytes_max_is_set": true, "range_bytes_min_is_set": false, "sharding": true,
     });
     assert_eq!(policy(&cluster, ""), first);
     let changes = "--resume --replicas 5 --repair-after 1h --range-bytes-max 1GiB --range-bytes-min 1MiB \
@@ -51,7 +52,7 @@ fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
     let second = json!({
         "paused": false, "replicas": 5, "repair_after_ms": 3_600_000, "range_bytes_max": 1 << 30, "range_bytes_min": 1 << 20,
         "move_bytes_per_second": 0, "leader_place": "zone=a", "far_place": "site=b", "far_replicas": 2,
-        "together": ["bull:", "{a}"], "range_bytes_max_is_set": true, "range_bytes_min_is_set": true,
+        "together": ["bull:", "{a}"], "range_bytes_max_is_set": true, "range_bytes_min_is_set": true, "sharding": true,
     });
     assert_eq!(policy(&cluster, changes), second);
     let notes = String::from_utf8(attempt(&cluster, &["placement"]).stderr).unwrap();

@@ -11,11 +11,11 @@ use dstore_e2e::dataset::Dataset;
 use dstore_e2e::{ask, call};
 use dstore_testkit::client::Reply;
 use dstore_testkit::cluster::Plan;
-use dstore_testkit::process::{Dstore, SMALL, dstore_program, run};
+use dstore_testkit::process::{Dstore, SMALL, dstore_program, run, until};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::{number, seed};
 
-use crate::faults::space::{Single, client};
+use crate::faults::space::{Single, begin_backup, client};
 
 /// The files of a data directory, as relative paths, with their lengths.
 fn files(dir: &Path) -> BTreeMap<String, u64> {
@@ -77,7 +77,7 @@ fn killed_with(tables: usize) -> Option<(Single, Original)> {
     let (mut server, mut dataset) = (node.start(), Dataset::new(seed()));
     let mut view = client(&server);
     call(&mut view, &["GET", "k"]);
-    call(&mut view, &["KV.BACKUP", "BEGIN", "1", "0"]);
+    until("a view", || begin_backup(&mut view));
     let mut client = client(&server);
     let mut write = || {
         // With a view and so little space there are no compactions, so each flush adds a table.

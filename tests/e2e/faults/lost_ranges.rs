@@ -174,7 +174,7 @@ fn the_archive_of_one_range_keeps_the_histories_before_and_after_a_recovery_apar
         let node = restore(&cluster, flags);
         assert_eq!(query::<Vec<Option<u64>>>(node.address(), &["MGET", "kept", "lost", "new"]), expected);
     }
-    // An older program names no term.
+    // An older program would mix the two histories.
     let error = redis::cmd("KV.BACKUP").arg(("LOG", 1, 1)).exec(&mut connect(address)).unwrap_err();
     assert!(error.to_string().contains("use a newer"), "{error}");
 }

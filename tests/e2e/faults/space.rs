@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use dstore_e2e::call;
 use dstore_e2e::dataset::{Dataset, name};
-use dstore_e2e::{ask, call};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run, run_to_end, until};
@@ -34,6 +34,22 @@ pub(crate) fn client(server: &Server) -> Client {
 fn ok(client: &mut Client, words: &[&str]) {
     let reply = call(client, words);
     assert!(!matches!(reply, Reply::Error(_)), "{}: {reply:?}", words[0]);
+}
+
+/// Begins a backup, which freezes the data, and selects the first range for `KV.BACKUP NEXT`. None if the cluster refuses.
+pub(crate) fn begin_backup(client: &mut Client) -> Option<()> {
+    let array = |reply: Reply| if let Reply::Array(parts) = reply { Some(parts) } else { None };
+    let text = |reply: &Reply| match reply {
+        Reply::Integer(number) => number.to_string(),
+        Reply::Bulk(digits) => String::from_utf8_lossy(digits).into_owned(),
+        other => panic!("{other:?} is no number"),
+    };
+    let opened = array(call(client, &["KV.BACKUP", "OPEN"]))?;
+    // A point is a time, and then the id, the first key and the index of each range.
+    let point = array(call(client, &["KV.BACKUP", "POINT"]))?;
+    let first = point.into_iter().filter_map(array).find(|range| text(&range[0]) == "1").unwrap();
+    let [node, connection, index] = [&opened[0], &opened[1], &first[2]].map(text);
+    array(call(client, &["KV.BACKUP", "READ", &node, &connection, "1", &index])).map(drop)
 }
 
 /// The size of the engine's files in a data directory.
@@ -82,7 +98,7 @@ fn data_that_a_backup_sees_is_kept_after_flushall_and_goes_when_the_backup_ends(
     let mut server = node.start();
     let mut backup = client(&server);
     ok(&mut backup, &["GET", "k"]);
-    ok(&mut backup, &["KV.BACKUP", "BEGIN", "1", "0"]);
+    until("a backup", || begin_backup(&mut backup));
     ok(&mut client(&server), &["FLUSHALL"]);
     node.disk.leave(45 * MIB).unwrap();
     until("the log names what holds the space", || {
@@ -94,6 +110,7 @@ fn data_that_a_backup_sees_is_kept_after_flushall_and_goes_when_the_backup_ends(
         bytes += chunk.len();
     }
     assert!(bytes > 70_000_000, "the backup has {bytes} bytes");
+    ok(&mut backup, &["KV.BACKUP", "END"]);
     until("the space returns", || (data_bytes(&node.dir) < MIB).then_some(()));
     assert!(server.stop().success());
 }
@@ -277,9 +294,14 @@ impl Squeeze {
 
     fn freeze(&mut self) {
         self.views = (0..ABSENT).map(|node| self.client(node)).collect();
-        for view in &mut self.views {
+        for node in 0..ABSENT {
+            // A point needs a quorum, which may first need space.
             until("a view", || {
-                (!matches!(call(view, &["KV.BACKUP", "BEGIN", "1", "0"]), Reply::Error(_))).then_some(())
+                let begun = begin_backup(&mut self.views[node]);
+                if begun.is_none() {
+                    self.leave(24, 0);
+                }
+                begun
             });
         }
     }
@@ -315,10 +337,7 @@ impl Squeeze {
         let commit = self.cluster.raft(self.cluster.leader()).unwrap().commit;
         until("the log is cut", || {
             self.leave(24, 0);
-            let is_cut = |node| {
-                let words = ["KV.BACKUP", "LOG", "1", &(commit - 1).to_string()];
-                matches!(ask(&self.cluster, node, &words), Reply::Error(text) if text.starts_with("GONE"))
-            };
+            let is_cut = |node| self.cluster.raft(node).is_some_and(|raft| raft.begin >= commit);
             (0..ABSENT).all(is_cut).then_some(())
         });
         self.disks[ABSENT].leave((24 + self.random.below(50)) * MIB).unwrap();

@@ -55,7 +55,7 @@ class Failure(Exception):
 
 @dataclasses.dataclass
 class Placement:
-    """The answer to INFO placement. It lists no ranges before the first split."""
+    """The answer to INFO placement."""
 
     commands: int
     crossing: int

@@ -3,10 +3,12 @@
 //! The reader follows the logs as the archiver does, through splits and merges, but keeps only the names of keys. A transaction across
 //! ranges shows when it finishes, and a restore point includes no transaction that is still prepared.
 
+mod level_20;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use dstore_import::export::{ChangeLog, ChangeSink, ClusterChange};
 use dstore_import::{Client, Target};
@@ -17,12 +19,12 @@ use dstore_storage::snapshot::Records;
 use dstore_storage::{RangeId, WriteOp};
 
 use crate::connection::{dial, has_error_code};
+use crate::level_20::SHARDED_ERROR_CODE;
 use crate::log_source::{
-    ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, check_no_recovery_since_term, fetch_commit_position,
-    fetch_log_entries,
+    ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, fetch_commit_position, fetch_log_entries,
 };
 use crate::point::{LastLogIndexByRange, advance_log_indexes, range_absorbed_by};
-use crate::take::{SHARDED_ERROR_CODE, begin_snapshot, fetch_range_start_keys, request_restore_point};
+use crate::take::request_restore_point;
 
 /// How long to wait for a node to apply the wanted entries, before another node is asked.
 const NODE_LAG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +50,7 @@ struct LogPositions {
     indexes: LastLogIndexByRange,
     /// The terms of these entries, as far as they are known.
     terms: BTreeMap<u64, u64>,
-    /// The last timestamp that was read, as long as the cluster has only one range.
+    /// The last timestamp that was read, as long as the cluster is unsplit.
     single_range_stamp: Option<u64>,
 }
 
@@ -117,15 +119,6 @@ impl LogPositions {
         }
     }
 
-    fn at_end_of_single_range(client: &mut Client) -> anyhow::Result<LogPositions> {
-        let [(range, _)] = fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
-        // Only the start of a backup tells the position of a single range.
-        let [index, term, stamp] = begin_snapshot(client, range)?;
-        client.call(&["KV.BACKUP", "END"])?;
-        let (indexes, terms) = ([(range.0, index)].into(), [(range.0, term)].into());
-        Ok(LogPositions { indexes, terms, single_range_stamp: Some(stamp) })
-    }
-
     fn end_of(&self, range: u64) -> Option<ArchivedLogEnd> {
         let term = self.terms.get(&range).copied().unwrap_or(0);
         Some(ArchivedLogEnd { range, index: *self.indexes.get(&range)?, term })
@@ -163,25 +156,6 @@ impl LogPositions {
         }
         let has_same_ranges = self.indexes.keys().eq(goals.keys());
         ensure!(has_same_ranges, "{LOG_GONE_ERROR_CODE} its logs do not lead to the ranges that it has");
-        Ok(())
-    }
-
-    fn read_single_range(&mut self, client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
-        let range = *self.indexes.keys().next().context("there is no range")?;
-        let newest: u64 = client.call_text(&["KV.STAMP"])?.parse()?;
-        let mut end = self.end_of(range).context("there is no range")?;
-        // This also fails after the first split, from which on the timestamp is not that of this log.
-        check_no_recovery_since_term(client, range, end.term)?;
-        while self.single_range_stamp < Some(newest) {
-            let (_, entries) = fetch_log_entries(client, "LOG", end, NODE_LAG_TIMEOUT)?;
-            ensure!(!entries.is_empty(), "it sent no entry");
-            for record in decode_entries(&entries)? {
-                let (index, entry) = record?;
-                self.advance((range, index), entry.as_ref(), sink)?;
-                self.single_range_stamp = self.single_range_stamp.max(entry.map(|entry| entry.last_stamp.as_u64()));
-                end.index = index;
-            }
-        }
         Ok(())
     }
 

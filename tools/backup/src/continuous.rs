@@ -13,14 +13,13 @@ use dstore_storage::date::time;
 use crate::archive_reporter::BackupTask;
 use crate::error::StoreError;
 use crate::files::{AccessMode, now_ms};
-use crate::first_split::FirstSplit;
-use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
+use crate::follow::{ArchiveResumePosition, ArchiverOutcome, FirstSplit, run_log_archiver};
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::retention::Retention;
 use crate::store::Store;
-use crate::take::{BackupProgress, CompletedBackup, SourceCluster, is_first_split_frozen, take_backup};
+use crate::take::{BackupProgress, CompletedBackup, SourceCluster, take_backup};
 
 /// The pause before a failed backup is taken again, or the store is opened again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,12 +41,13 @@ pub fn archive_continuously(
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<u64> {
     let mut archiver = ContinuousArchiver { place, cluster, retention, should_stop, show, has_archived: false };
-    let mut ended = archiver.resume().transpose().unwrap_or_else(|| archiver.begin_new_archive(None));
+    let mut ended = archiver.resume_or_begin();
+    let mut has_passed_split = false;
     loop {
         match ended.as_ref().err().and_then(anyhow::Error::downcast_ref) {
             Some(error @ StoreError::Vanished { .. }) => {
                 archiver.report_loss(error)?;
-                ended = archiver.begin_new_archive(None);
+                ended = archiver.begin_new_archive();
                 continue;
             }
             Some(error @ StoreError::TimeWasReset) => {
@@ -59,6 +59,7 @@ pub fn archive_continuously(
             _ => {}
         }
         let outcome = ended?;
+        let is_lost = outcome == ArchiverOutcome::Lost;
         let why = match outcome {
             ArchiverOutcome::Stopped { covered_ms } => {
                 cluster.reporter.report_now();
@@ -69,15 +70,19 @@ pub fn archive_continuously(
             }
             ArchiverOutcome::Lost => "the cluster does not have the next part of its log any more",
             ArchiverOutcome::Diverged => "a range was recovered or set back, and its log may not continue the archive",
-            ArchiverOutcome::Sharded(_) => "the cluster has several ranges now",
+            ArchiverOutcome::Split(split) if !has_passed_split => {
+                has_passed_split = true;
+                ended = archiver.pass_first_split(&split);
+                continue;
+            }
+            ArchiverOutcome::Split(_) => "the archive cannot be continued across the cluster's first split",
         };
         archiver.note(&format!("{why}: a new backup follows"));
-        if outcome == ArchiverOutcome::Lost {
+        if is_lost {
             cluster.reporter.set_failure(BackupTask::Gap, Some(LOG_DISCARDED));
         }
         archiver.has_archived = true;
-        let first_split = if let ArchiverOutcome::Sharded(split) = outcome { split } else { None };
-        ended = archiver.begin_new_archive(first_split);
+        ended = archiver.begin_new_archive();
     }
 }
 
@@ -92,6 +97,21 @@ struct ContinuousArchiver<'a> {
 }
 
 impl ContinuousArchiver<'_> {
+    fn resume_or_begin(&mut self) -> anyhow::Result<ArchiverOutcome> {
+        self.resume().transpose().unwrap_or_else(|| self.begin_new_archive())
+    }
+
+    /// Stores where the archive of an unsplit cluster ends, and goes on from there. Returns the reason why archiving ended.
+    fn pass_first_split(&mut self, split: &FirstSplit) -> anyhow::Result<ArchiverOutcome> {
+        self.note("the cluster has a range for its metadata now: the archive goes on with all ranges");
+        self.has_archived = true;
+        self.read_archive(|store, _| {
+            let locked = Store::open(store.location(), AccessMode::Adds)?;
+            Ok(locked.write_continuation(&split.archive, split.continuation())?)
+        })?;
+        self.resume_or_begin()
+    }
+
     /// Resumes the archive of an existing backup, if the nodes still have the log entries that it needs next. Returns the reason why
     /// archiving ended, or `None` if no backup can be resumed.
     fn resume(&mut self) -> anyhow::Result<Option<ArchiverOutcome>> {
@@ -118,14 +138,8 @@ impl ContinuousArchiver<'_> {
                 (self.show)(progress);
             })?;
             (self.show)(&BackupProgress::ArchiverEnded);
+            let needs_no_later_backup = !matches!(ended, ArchiverOutcome::Lost | ArchiverOutcome::Diverged);
             outcome = Some(ended);
-            let needs_no_later_backup = match ended {
-                ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. } => true,
-                ArchiverOutcome::Sharded(split) => {
-                    !is_last && split.is_some_and(|split| is_first_split_frozen(cluster, split))
-                }
-                ArchiverOutcome::Lost | ArchiverOutcome::Diverged => false,
-            };
             if has_resumed || needs_no_later_backup {
                 break;
             }
@@ -159,11 +173,11 @@ impl ContinuousArchiver<'_> {
         }
     }
 
-    /// Takes a backup, of `first_split` if possible, and archives the log after it. Returns the reason why archiving ended.
-    fn begin_new_archive(&mut self, first_split: Option<FirstSplit>) -> anyhow::Result<ArchiverOutcome> {
+    /// Takes a backup, and archives the log after it. Returns the reason why archiving ended.
+    fn begin_new_archive(&mut self) -> anyhow::Result<ArchiverOutcome> {
         let mut unconfirmed = None;
         let backup = loop {
-            match finish_or_retake_backup(self.place, self.cluster, true, first_split, &mut unconfirmed, self.show) {
+            match finish_or_retake_backup(self.place, self.cluster, true, &mut unconfirmed, self.show) {
                 Err(error) if !self.should_stop.load(Ordering::Relaxed) && self.is_retryable(&error) => {
                     self.pause_after_failure(&error);
                 }
@@ -235,7 +249,7 @@ pub fn store_backup(
     cluster: &SourceCluster<'_>,
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<(String, CompletedBackup)> {
-    finish_or_retake_backup(place, cluster, false, None, &mut None, show)
+    finish_or_retake_backup(place, cluster, false, &mut None, show)
 }
 
 /// Takes a new backup, unless the earlier attempt in `unconfirmed` can still be completed. That attempt got an error when it wrote its
@@ -244,7 +258,6 @@ fn finish_or_retake_backup(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
     begins_archive: bool,
-    first_split: Option<FirstSplit>,
     unconfirmed: &mut Option<(String, CompletedBackup)>,
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<(String, CompletedBackup)> {
@@ -264,7 +277,7 @@ fn finish_or_retake_backup(
     }
     let began_ms = cluster.now_ms()?;
     show(&BackupProgress::BackupStarts);
-    let mut taken = take_backup(&store, cluster, began_ms, first_split, show)?;
+    let mut taken = take_backup(&store, cluster, began_ms, show)?;
     let name = format_backup_name(taken.manifest.began_ms);
     taken.manifest.begins_archive = begins_archive;
     taken.manifest.has_end_records = store.begin_end_records(&taken.manifest)?;

@@ -128,6 +128,12 @@ fn commit_ops_in_span(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
     part.changes.iter().cloned().filter_map(write).collect()
 }
 
+/// Divides the writes of an unsplit cluster's entry. Its own timestamp is the effective one.
+fn divide_unsplit_entry(Entry { last_stamp: stamp, ops, .. }: Entry, end: Stamp) -> WritesAroundCutoff {
+    let (earlier, later) = if stamp < end { (ops, Vec::new()) } else { (writes_before_flush(&ops, stamp, end), ops) };
+    WritesAroundCutoff { stamp, earlier, later }
+}
+
 impl Store {
     /// Replays the log entries after a backup, and passes each entry's writes to `take`, divided into those before the timestamp `end` and
     /// the rest. The replay continues until all writes before `end` are known. A gap in the archive stops it early, so the caller must
@@ -142,9 +148,13 @@ impl Store {
         end: Stamp,
         mut take: impl FnMut(WritesAroundCutoff) -> Result<(), E>,
     ) -> Result<ReplayEndPosition, E> {
-        if !backup.uses_restore_points() {
+        let next = self.continuation(backup, end.ms())?;
+        if let Some(next) = &next {
+            self.read_log_until_split((backup, next), |entry| take(divide_unsplit_entry(entry, end)))?;
+        } else if !backup.uses_restore_points() {
             return self.replay_single_range(backup, end, take);
         }
+        let backup = next.as_ref().unwrap_or(backup);
         let damaged = |why: String| self.damaged_file_error("", why);
         backup.check_covers_all_keys().map_err(damaged)?;
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
@@ -199,12 +209,10 @@ impl Store {
                 return Ok(ControlFlow::Continue(()));
             }
             let entry = Entry::decode(&Bytes::copy_from_slice(payload));
-            let Entry { last_stamp: stamp, ops, .. } =
-                entry.map_err(|error| self.damaged_file_error("", error.to_string()))?;
-            let (earlier, later) =
-                if stamp < end { (ops, Vec::new()) } else { (writes_before_flush(&ops, stamp, end), ops) };
+            let entry = entry.map_err(|error| self.damaged_file_error("", error.to_string()))?;
+            let stamp = entry.last_stamp;
             seen_ms = seen_ms.max(stamp.ms());
-            taken = take(WritesAroundCutoff { stamp, earlier, later });
+            taken = take(divide_unsplit_entry(entry, end));
             Ok(if taken.is_ok() && stamp < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         });
         taken?;

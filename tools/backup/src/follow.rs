@@ -1,43 +1,43 @@
 //! [`run_log_archiver`] continuously archives the Raft log of a running cluster, for point-in-time recovery.
 //!
-//! Twice a second, the archiver gets the leader's newest timestamp, and copies a node's log up to that timestamp. The archive then has
-//! every write that was acknowledged before the request. If that node fails, the archiver switches to another: committed entries are the
-//! same everywhere.
+//! Twice a second, the archiver asks for a [`RestorePoint`]: one log index per range, which together form a consistent snapshot with every
+//! write that was acknowledged before the request. [`MultiRangeArchiver`] copies each log up to its index, and then records the restore
+//! point. If its node fails, the archiver switches to another: committed entries are the same everywhere.
 //!
-//! With several ranges, the archiver instead asks for a [`RestorePoint`]: one log index per range, which together form
-//! a consistent snapshot. [`MultiRangeArchiver`] copies each log up to its index, and then records the restore point.
+//! For an unsplit cluster, [`level_20`] instead copies the only log up to the leader's newest timestamp.
 //!
 //! While uploads fail, entries queue in memory. When that backlog is full, reading pauses, and further entries wait in the cluster's log.
 //! The nodes keep that log, because the archiver reports each restore point that is durably stored.
 
+mod level_20;
 mod missing_log;
 mod pending;
 mod points;
 mod resumption;
-mod single_range;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+pub(crate) use self::level_20::FirstSplit;
+use self::level_20::SingleRangeArchiver;
 use self::missing_log::MissingLog;
 use self::pending::PendingPositions;
 use self::points::MultiRangeArchiverState;
 pub(crate) use self::resumption::ArchiveResumePosition;
-use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
 use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code};
 use crate::error::StoreError;
 use crate::files::lock;
-use crate::first_split::FirstSplit;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
+use crate::level_20::SHARDED_ERROR_CODE;
 use crate::location::StoreLocation;
 use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, is_error_reply};
 use crate::manifest::Manifest;
 use crate::point::RestorePoint;
 use crate::reporter::BackupStatusReporter;
-use crate::take::{BackupProgress, BackupSession, SHARDED_ERROR_CODE, SourceCluster};
+use crate::take::{BackupProgress, BackupSession, SourceCluster};
 use crate::watch::PlaceWatch;
 
 /// Pause between two polls of the log. The writes of this interval may be lost if the whole cluster is lost.
@@ -52,7 +52,7 @@ const SHUTDOWN_UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const SHUTDOWN_UPLOAD_FAILURES_MAX: u64 = 5;
 
 /// How archiving the log has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ArchiverOutcome {
     /// The archiver stopped on request, and has stored every write that the cluster acknowledged before that request.
     Stopped {
@@ -69,9 +69,8 @@ pub(crate) enum ArchiverOutcome {
     /// A range went through disaster recovery, and may have discarded log entries that are already archived. Archiving can continue only
     /// from a new backup.
     Diverged,
-    /// The cluster's only range was split, which ends a single-range archive. Archiving can continue only from a new backup. Names the
-    /// split if the archive has reached it.
-    Sharded(Option<FirstSplit>),
+    /// The archive of an unsplit cluster has reached the first split, and is stored up to there. It goes on with restore points.
+    Split(FirstSplit),
 }
 
 /// The error when the archiver is told to stop, but cannot upload its backlog to the bucket.
@@ -135,7 +134,7 @@ fn run_archiver_from_state(
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
             Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                Ok(Some(ArchiverOutcome::Sharded(tail.first_split())))
+                Ok(Some(tail.first_split().map_or(ArchiverOutcome::Lost, ArchiverOutcome::Split)))
             }
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
             Err(error) if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
@@ -171,7 +170,7 @@ enum ArchiverState {
 impl ArchiverState {
     fn first_split(&self) -> Option<FirstSplit> {
         match self {
-            ArchiverState::Range(log) => log.first_split,
+            ArchiverState::Range(log) => log.first_split.clone(),
             ArchiverState::Ranges(_) => None,
         }
     }

@@ -83,6 +83,10 @@ impl Store {
                         .push(Gap { period: Period { from_ms: restorable_ms, to_ms: state_ms }, backup: name });
                 }
                 is_archived |= end.is_some();
+                let (end, backup) = match self.continuation(&backup, u64::MAX)? {
+                    Some(next) => (self.archive_end(&next)?, next),
+                    None => (end, backup),
+                };
                 let end = end.unwrap_or_else(|| backup.restore_point());
                 restorable_ms = restorable_ms.max(end.at_ms);
                 archive = Some((backup, end));

@@ -23,7 +23,7 @@
 //! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `connection` | connects to a node, and interprets its replies |
 //! | `take` | takes a backup of a running cluster |
-//! | `first_split` | the backup with which the archive of several ranges continues that of one |
+//! | `level_20` | backs up an unsplit cluster; `follow` and `changed_keys` have such a module too |
 //! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
 //! | `continuous` | [`archive_continuously`]: resumes an archive, or begins one with a new backup |
@@ -70,12 +70,12 @@ mod era;
 mod error;
 mod exact;
 mod files;
-mod first_split;
 mod follow;
 mod follow_ranges;
 mod format_file;
 mod gaps;
 mod hash;
+mod level_20;
 mod location;
 mod log_source;
 mod manifest;

@@ -172,15 +172,6 @@ pub(crate) fn check_log_not_rewritten(
     Ok(())
 }
 
-/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if the only range of a cluster has gone through disaster recovery since `term`. A node of an
-/// older release rejects the check with `ERR`. That counts as success, because a cluster with such a node cannot have been recovered.
-pub(crate) fn check_no_recovery_since_term(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
-    match call_backup_subcommand(client, "LOG", &[range, u64::MAX, term]) {
-        Err(error) if !has_error_code(&error, "ERR") => Err(error),
-        _ => Ok(()),
-    }
-}
-
 /// Whether the error is a node's reply rather than a transport failure, so that the connection is still usable.
 pub(crate) fn is_error_reply(error: &anyhow::Error) -> bool {
     let text = error.root_cause().to_string();

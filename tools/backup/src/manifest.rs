@@ -49,7 +49,8 @@ pub struct Manifest {
     /// Whether a node took this backup, because of `backup_to`. The nodes remove no other backups.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_by_node: bool,
-    /// Whether the backup has the state right after the cluster's first split, where the archive of its only range ends.
+    /// Whether the backup has the state right after the cluster's first split, where the archive of its only range ends. Release 0.2.0
+    /// took such backups. Now only a [continuation](crate::Store::continuation) has this mark.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_at_first_split: bool,
     /// Whether the archive after this backup records where it ends. If the records are missing then, they were lost.

@@ -1,11 +1,8 @@
 //! [`take_backup`]: takes a backup of a running cluster.
 //!
-//! A node takes a snapshot of its storage engine, which this tool downloads chunk by chunk. The snapshot must contain
-//! every write acknowledged before the backup began, so the leader is asked for its newest timestamp first. If the node
-//! fails, the backup restarts on another node, and reuses the chunks already stored.
-//!
-//! With several ranges, the snapshots are taken at log positions that together form a consistent state (a [`RestorePoint`]). They are
-//! downloaded in parallel through one node.
+//! The nodes freeze all ranges at log positions that together form a consistent state (a [`RestorePoint`]), which has every write that was
+//! acknowledged before. The ranges are downloaded in parallel through one node, chunk by chunk. If that node fails, the backup restarts on
+//! another, and reuses the chunks already stored.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,8 +25,8 @@ use crate::connection::{
 use crate::download::BackupDownload;
 use crate::error::StoreError;
 use crate::files::now_ms;
-use crate::first_split::FirstSplit;
 use crate::gaps::Gap;
+use crate::level_20::SHARDED_ERROR_CODE;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position, is_error_reply};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
@@ -45,8 +42,6 @@ pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of consecutive checks that must find the cluster's log diverged from the archived log before the backup fails.
 const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;
-/// The error code with which a cluster of several ranges rejects the `KV.BACKUP` subcommands meant for an unsplit cluster.
-pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";
 /// The default of [`SourceCluster::upload_backlog_bytes_max`].
 const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
@@ -189,8 +184,6 @@ pub struct CompletedBackup {
 
 /// Copies a snapshot of the cluster's data into the backup store. The caller must commit the backup by storing the returned manifest.
 ///
-/// With `first_split`, the snapshot is of that moment if a node still has it.
-///
 /// # Errors
 ///
 /// The store cannot be written, the user may not take backups, or no node answers for a minute.
@@ -198,7 +191,6 @@ pub(crate) fn take_backup(
     store: &Arc<Store>,
     cluster: &SourceCluster<'_>,
     began_ms: u64,
-    first_split: Option<FirstSplit>,
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<CompletedBackup> {
     let mut session = BackupSession::new(cluster, show);
@@ -212,25 +204,23 @@ pub(crate) fn take_backup(
             Err(error) => return session.count_if_node_failed(&node, Err(error)),
         }
         let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
-        let mut first_split = first_split;
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
             Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                let taken = session.back_up_all_ranges((&node, &mut client), &cluster, &download, &mut first_split);
+                let taken = session.back_up_all_ranges((&node, &mut client), &cluster, &download);
                 (FORMAT_MULTI_RANGE, taken)
             }
             taken => (FORMAT_SINGLE_RANGE, taken.map(|range| vec![range])),
         };
         session.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
         let manifest = taken.and_then(|ranges| {
-            let split_ms = first_split.filter(|_| format == FORMAT_MULTI_RANGE).map(|split| split.at_ms);
             let manifest = Manifest {
                 format,
-                began_ms: split_ms.unwrap_or(began_ms),
+                began_ms,
                 cluster,
                 ranges,
                 begins_archive: false,
                 is_by_node: session.cluster.is_own_node,
-                is_at_first_split: split_ms.is_some(),
+                is_at_first_split: false,
                 has_end_records: false,
             };
             let manifest = manifest.with_recovery_epoch();
@@ -278,19 +268,6 @@ fn check_archive_not_diverged(
     Err(StoreError::OtherHistory { path: store.backend().display_path("") }.into())
 }
 
-/// The ranges of a cluster, each with its first key.
-pub(crate) fn fetch_range_start_keys(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
-    let Reply::Array(ranges) = client.call(&["KV.BACKUP", "RANGES"])? else { bail!("the ranges are no list") };
-    let range = |range: Reply| match range {
-        Reply::Array(parts) => match &parts[..] {
-            [id, Reply::Bulk(start)] => Ok((RangeId(parse_u64_reply(id)?), start.clone())),
-            other => bail!("a range is described by {other:?}"),
-        },
-        other => bail!("a range is described by {other:?}"),
-    };
-    ranges.into_iter().map(range).collect()
-}
-
 /// Asks the cluster for a complete restore point: one log position for every range, which together form a consistent state. Also returns a
 /// map from each range's start key to its id.
 pub(crate) fn request_restore_point(client: &mut Client) -> anyhow::Result<(RestorePoint, BTreeMap<Bytes, RangeId>)> {
@@ -327,22 +304,6 @@ impl OpenBackup {
         let [node, connection, range, index] = [self.node, self.connection, range.0, index].map(|it| it.to_string());
         parse_u64_array_reply(client.call(&["KV.BACKUP", "READ", &node, &connection, &range, &index])?)
     }
-
-    /// Whether a node still has the data of the first split, and hands it out for this backup.
-    fn finds_first_split(self, client: &mut Client, split: FirstSplit) -> anyhow::Result<bool> {
-        match self.select_range(client, RangeId(split.range), split.index) {
-            Err(error) if is_error_reply(&error) => Ok(false),
-            selected => selected.map(|_| true),
-        }
-    }
-}
-
-/// Whether a node still has the data of the first split. False if the cluster does not answer.
-pub(crate) fn is_first_split_frozen(cluster: &SourceCluster<'_>, split: FirstSplit) -> bool {
-    let asked = BackupSession::new(cluster, &mut |_| {})
-        .connect()
-        .and_then(|(_, _, mut client)| OpenBackup::open(&mut client)?.finds_first_split(&mut client, split));
-    asked.unwrap_or(false)
 }
 
 /// The state that taking a backup and archiving both need: node selection, retries and progress reports.
@@ -426,44 +387,15 @@ impl<'a> BackupSession<'a> {
         Err(last.unwrap_or_else(|| anyhow::anyhow!("no address of a node is given")))
     }
 
-    /// Backs up the only range of a cluster that was never split. On a split cluster, this fails with [`SHARDED_ERROR_CODE`].
-    fn back_up_single_range(
-        &mut self,
-        (node, client): (&str, &mut Client),
-        cluster_id: &str,
-        download: &BackupDownload,
-    ) -> anyhow::Result<RangeBackup> {
-        let [(range, start)] = &fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
-        let position @ [index, term, _] = begin_snapshot(client, *range)?;
-        self.retain_log_after(&RestorePoint::of_single_range(range.0, index, term));
-        self.begin_spool(
-            node,
-            cluster_id,
-            LastSpooledPositions::SingleRange(ArchivedLogEnd { range: range.0, index, term }),
-        );
-        download.download_range_snapshot(client, (*range, start), position, || {
-            self.progressed = Instant::now();
-            self.report_progress(node, download)
-        })
-    }
-
-    /// Downloads and stores the snapshots of all ranges, taken at one consistent restore point. That is `first_split`, which is cleared if
-    /// no node has its data.
+    /// Downloads and stores the snapshots of all ranges, taken at one consistent restore point.
     fn back_up_all_ranges(
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
         download: &BackupDownload,
-        first_split: &mut Option<FirstSplit>,
     ) -> anyhow::Result<Vec<RangeBackup>> {
         let (backup, target) = (OpenBackup::open(client)?, &self.cluster.target);
-        let (point, starts) = match *first_split {
-            Some(split) if backup.finds_first_split(client, split)? => split.restore_point(),
-            _ => {
-                *first_split = None;
-                request_restore_point(client)?
-            }
-        };
+        let (point, starts) = request_restore_point(client)?;
         self.retain_log_after(&point);
         self.begin_spool(node, cluster_id, LastSpooledPositions::from_log_indexes(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
@@ -497,14 +429,14 @@ impl<'a> BackupSession<'a> {
     }
 
     /// Has the nodes keep their logs after `point`, if an archive is to begin there.
-    fn retain_log_after(&self, point: &RestorePoint) {
+    pub(crate) fn retain_log_after(&self, point: &RestorePoint) {
         self.cluster.reporter.set_position(point);
         self.cluster.reporter.set_failure(BackupTask::Store, None);
         self.cluster.reporter.set_failure(BackupTask::Archive, None);
         self.cluster.reporter.report_now();
     }
 
-    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: LastSpooledPositions) {
+    pub(crate) fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: LastSpooledPositions) {
         let mut target = self.cluster.target.clone();
         target.addresses.insert(0, node.to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
@@ -531,7 +463,7 @@ impl<'a> BackupSession<'a> {
     }
 
     /// Shows how far the download has come. Fails if the backup was cancelled.
-    fn report_progress(&mut self, node: &str, download: &BackupDownload) -> anyhow::Result<()> {
+    pub(crate) fn report_progress(&mut self, node: &str, download: &BackupDownload) -> anyhow::Result<()> {
         if let Some(error) = self.cluster.spool.take_spooling_error() {
             (self.show)(&BackupProgress::NoSpool(&error.to_string()));
         }
@@ -543,21 +475,5 @@ impl<'a> BackupSession<'a> {
             written_bytes: self.written_bytes + download.sum_progress_counter(|progress| progress.written_bytes),
         });
         self.cluster.check_not_cancelled()
-    }
-}
-
-/// Asks the node to take a snapshot of `range` that includes every acknowledged write. Returns the snapshot's log index, term and
-/// timestamp.
-pub(crate) fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
-    let newest = client.call_text(&["KV.STAMP"])?;
-    let until = Instant::now() + NODE_CATCH_UP_TIMEOUT;
-    loop {
-        match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
-            Ok(reply) => return parse_u64_array_reply(reply),
-            Err(error) if has_error_code(&error, "TRYAGAIN") && Instant::now() < until => {
-                std::thread::sleep(RETRY_INTERVAL);
-            }
-            Err(error) => return Err(error),
-        }
     }
 }

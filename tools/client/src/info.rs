@@ -66,7 +66,7 @@ pub struct NodeInfo {
     /// The path of the file with the cluster's secret, on the node's machine; none if not reported.
     #[serde(skip)]
     pub cluster_secret_file: Option<String>,
-    /// The node's view of which nodes hold each range; none until sharding is enabled.
+    /// The node's view of which nodes hold each range; none at feature level 20 without sharding.
     #[serde(skip)]
     pub placement: Option<PlacementOverview>,
     /// The state of the rolling upgrade. `None` if the node runs a release too old to report it (before feature level 15).

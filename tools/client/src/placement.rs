@@ -29,7 +29,7 @@ pub struct PlacementSummary {
     pub copies: u64,
     /// The configured replication factor. It exceeds `copies` if the cluster has too few nodes.
     pub replicas: u64,
-    /// The number of ranges with user data; 0 if the key space is not split.
+    /// The number of ranges with user data; 0 in an unsplit cluster at feature level 20.
     pub ranges: u64,
     /// The number of ranges whose replicas are not yet on their assigned nodes.
     pub ranges_moving: u64,
@@ -206,15 +206,19 @@ impl PlacementSummary {
         }
     }
 
-    /// Formats the node and range tables for the terminal. Empty if the cluster is not split and has no location
-    /// labels.
+    /// Formats the node and range tables for the terminal. A cluster whose only range is at rest shows just its location labels, if any.
     pub fn format_tables(&self) -> String {
-        if self.ranges == 0 && self.nodes.iter().all(|node| node.place.is_empty()) {
+        let is_plain = match self.ranges {
+            0 => true,
+            1 => self.notable.is_empty() && self.crowded.is_empty() && !self.paused,
+            _ => false,
+        };
+        if is_plain && self.nodes.iter().all(|node| node.place.is_empty()) {
             return String::new();
         }
         let head = ["node", "place", "replicas", "leads", "commands/s", "size", "of its share"].map(str::to_owned);
         let rows = Vec::from_iter([head].into_iter().chain(self.nodes.iter().map(NodeLoad::table_row)));
-        if self.ranges == 0 {
+        if is_plain {
             return format!("\n{}", aligned(&Vec::from_iter(rows.into_iter().map(|[node, place, ..]| [node, place]))));
         }
         let paused = if self.paused { "; the planner is paused" } else { "" };
@@ -355,6 +359,17 @@ mod tests {
         assert!(text.contains("moved by hand") && text.contains("there is a choice: 7\n"), "{text}");
         overview.policy.far_place = "zone=c".to_owned();
         assert!(PlacementSummary::from_overview(&overview).crowded.is_empty());
+    }
+
+    #[test]
+    fn an_only_range_gets_tables_once_it_lacks_a_copy() {
+        let nodes = (1..=3).map(|node| PlacedNode { node, ..PlacedNode::default() }).collect();
+        let ranges = vec![PlacedRange { range: 1, leader: 1, voters: vec![1, 2, 3], ..PlacedRange::default() }];
+        let mut overview = PlacementOverview { nodes, ranges, copies: 3, ..PlacementOverview::default() };
+        assert_eq!(PlacementSummary::from_overview(&overview).format_tables(), "");
+        overview.nodes[2].silent_ms = Some(0);
+        let text = PlacementSummary::from_overview(&overview).format_tables();
+        assert!(text.contains("1 of 1 ranges has fewer than 3 live copies"), "{text}");
     }
 
     #[test]

@@ -192,7 +192,7 @@ fn of_slow_syncs(slow: &SlowSyncs<'_>, status: &ClusterStatus) -> Option<Warning
     if !slow.is_awaited {
         return Some(mild(what, format!("Writes hardly wait for it at the moment. {repair}")).at_once());
     }
-    let copies = status.placement.as_ref().filter(|it| it.ranges > 0).map_or(status.nodes.len() as u64, |it| it.copies);
+    let copies = status.placement.as_ref().filter(|it| it.ranges > 1).map_or(status.nodes.len() as u64, |it| it.copies);
     let reason = match copies {
         1 => ", because the data has only one copy",
         2 => ", because the data has only two copies",
@@ -308,7 +308,8 @@ fn of_members(status: &ClusterStatus) -> Option<Warning> {
     let nodes = status.nodes.iter().filter(|node| node.state != "removed").count();
     // Not `part`: it leaves out a node until that votes in all ranges that every node holds.
     let voters = status.nodes.iter().filter(|node| node.overall_part == VOTER_ROLE_NAME).count();
-    if let Some(placement) = status.placement.as_ref().filter(|it| it.ranges > 0 && it.copies < 3 && voters >= 3) {
+    // The only range of keys has as many voters as the cluster, whatever the policy says.
+    if let Some(placement) = status.placement.as_ref().filter(|it| it.ranges > 1 && it.copies < 3 && voters >= 3) {
         let what = format!(
             "A range stops when one of its nodes fails: the number of its copies is only {}.",
             placement.copies

@@ -105,7 +105,7 @@ impl Sender {
         } else {
             mark!(BatchToldNotExecuted);
             let nodes = match target {
-                Target::Range(range) if self.ranges().ids_in_key_order().len() > 1 => format!("range {range}"),
+                Target::Range(range) if self.ranges().range_of_all_keys() != Some(range) => format!("range {range}"),
                 _ => "nodes".to_owned(),
             };
             let text = format!("NOQUORUM not executed: no quorum of {nodes} answered within {timeout_ms} ms");

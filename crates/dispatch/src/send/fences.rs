@@ -49,6 +49,7 @@ impl Sender {
     /// Sets the enabled keyspace notifications. `events` is `None` if the cluster has no subscriber.
     #[inline]
     pub fn set_keyspace_events(&mut self, events: Option<Events>) {
+        // The metadata range counts: wherever it exists, a coordinator on any node may publish, as for the first EVAL of a script.
         let events = events.filter(|_| self.ranges().ids_in_key_order().len() > 1);
         self.fences.are_needed = events.is_some();
         self.fences.events = events.unwrap_or_default();

@@ -197,7 +197,7 @@ impl Queue {
     pub(super) fn plan_parallel_run(&self, router: &Router) -> Vec<usize> {
         // Commands that a range may already have run must stay in this queue, because retries are recognized by the queue's id.
         let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
-        if router.ranges.ids_in_key_order().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
+        if router.ranges.range_of_all_keys().is_some() || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
         }
         let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);

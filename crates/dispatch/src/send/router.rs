@@ -6,7 +6,7 @@ use dstore_raft::Time;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
-use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
+use dstore_wire::{Batch, Command, Item, Work, has_caller, joining, publishes};
 
 use super::contention_routes::ContentionRoutes;
 use crate::cache::RangeCache;
@@ -40,7 +40,8 @@ impl Router {
     }
 
     /// The range that owns all keys of a command or MULTI block; else the coordinator. A search is routed by the key
-    /// prefixes of its index, and KV.SIZES by its start key. Other commands without keys go to the coordinator.
+    /// prefixes of its index, and KV.SIZES by its start key. Other commands without keys go to the coordinator, unless one range has
+    /// all keys and they [need nothing else](needs_only_user_keys).
     #[inline]
     pub(super) fn target_of(&self, work: &Work) -> Target {
         if let [only] = self.ranges.ids_in_key_order()[..] {
@@ -156,6 +157,9 @@ impl Router {
                     if let (CommandId::KvSizes, Some(start)) = (command.spec.id, command.args.get(1)) {
                         return is_with_others(place(command.db, start));
                     }
+                    if has_one_range && needs_only_user_keys(command) {
+                        return is_with_others(0);
+                    }
                     searched_index(command)
                         .and_then(|name| self.ranges.range_position_for_index(name))
                         .is_some_and(&mut is_with_others)
@@ -169,5 +173,42 @@ impl Router {
     fn wakes_forwarded_clients(&self, work: &Work) -> bool {
         let mut keys = work.commands().iter().filter(|command| !command.may_wait()).flat_map(Command::data_keys);
         work.writes() && keys.any(|key| self.homes.target_for_blocked_key(&key).is_some())
+    }
+}
+
+/// Whether a command that names no keys can run in a range that has all user keys. Trying is safe: the range refuses the command if it has
+/// been split, if its node has another version of the metadata, or if a script must be stored.
+///
+/// FLUSHDB and changes to the metadata always need a transaction.
+fn needs_only_user_keys(command: &Command) -> bool {
+    use CommandId::{DbSize, Keys, RandomKey, Scan};
+    matches!(command.spec.id, DbSize | Keys | RandomKey | Scan)
+        || has_caller(command.spec)
+        || searched_index(command).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_range::{METADATA_RANGE, metadata_span};
+
+    use super::*;
+    use crate::send::queue::tests::item;
+
+    #[test]
+    fn commands_without_keys_go_to_the_range_that_has_all_keys() {
+        let (mut router, metadata) = (Router::new(RangeCache::new(RangeId(1))), metadata_span());
+        router.ranges.update_span(RangeId(1), (&Bytes::new(), &metadata.start), 1);
+        router.ranges.update_span(METADATA_RANGE, (&metadata.start, &metadata.end), 1);
+        let lines = ["DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "EVAL return(1) 0", "FCALL f 0", "FT.SEARCH i *"];
+        for line in lines {
+            assert_eq!(router.target_of(&item(line).work), Target::Range(RangeId(1)), "{line}");
+        }
+        for line in ["FLUSHDB", "SCRIPT FLUSH", "FUNCTION LIST"] {
+            assert_eq!(router.target_of(&item(line).work), Target::Coordinator, "{line}");
+        }
+        router.ranges.update_span(RangeId(4), (&key::encode(0, b"m"), &metadata.start), 2);
+        for line in lines {
+            assert_eq!(router.target_of(&item(line).work), Target::Coordinator, "{line}");
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! [`Contact`]: whether this node is cut off from its cluster, so that clients should use another node.
 //!
 //! An election must not count: requests wait for its end, and clients never notice it. So a node that lacks leaders is cut off at once only if
-//! it also lacks connections to most nodes, and otherwise after [`ELECTIONS_MAX`] election timeouts. One range without a leader never counts,
-//! since every node would go out of service for it.
+//! it also lacks connections to most nodes, and otherwise after [`ELECTIONS_MAX`] election timeouts. One range without a leader does not count
+//! while others serve keys, since every node would go out of service for it.
 
 use dstore_dispatch::RangeCache;
 use dstore_raft::{NodeId, Time};
+use dstore_storage::layout::tag;
 
 use crate::env::Env;
 use crate::pubsub::PubSub;
@@ -66,7 +67,9 @@ pub(super) fn is_up(me: u64, node: u64, pubsub: &PubSub) -> bool {
     node == me || pubsub.linked_nodes().any(|linked| linked == NodeId(node))
 }
 
-/// The number of ranges whose leader this node can send requests to.
+/// The number of ranges whose leader this node can send requests to. The metadata range alone counts as none: it serves no key.
 fn reached(me: u64, map: &RangeCache, pubsub: &PubSub) -> usize {
-    map.leaders().filter(|(_, NodeId(leader))| is_up(me, *leader, pubsub)).count()
+    let ranges = || map.leaders().filter(|(_, NodeId(leader))| is_up(me, *leader, pubsub)).map(|(range, _)| range);
+    let has_keys = |range| map.span(range).is_none_or(|span| !span.start.starts_with(&[tag::LIBRARY]));
+    if ranges().any(has_keys) { ranges().count() } else { 0 }
 }

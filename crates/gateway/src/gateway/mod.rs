@@ -328,7 +328,7 @@ impl Gateway {
             self.publish_topology(env);
             let ranges = self.dispatcher.ranges();
             let leader = ranges.leaders().next().map(|(_, leader)| leader);
-            if self.pubsub.review_outages(leader, ranges.ids_in_key_order().len() > 1) {
+            if self.pubsub.review_outages(leader, !crate::level_20::is_unsplit(ranges)) {
                 self.abort_exposed_subscribers(env);
             }
             let stuck = self.maintenance.check(env.now.mono, &mut self.sessions, &mut self.out);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{AppliedState, backup_spans_of};
 use dstore_storage::snapshot::Export;
-use dstore_storage::{Engine, LogIndex, RangeId};
+use dstore_storage::{Engine, RangeId};
 
 use crate::backup_pieces::messages::Wanted;
 use crate::ranges::Ranges;
@@ -35,16 +35,6 @@ impl FrozenRange {
         let replica = ranges.get(range).filter(|replica| !replica.is_receiving_snapshot())?;
         let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.descriptor()?)));
         Some(FrozenRange { range, applied: replica.applied_state(), export: Some(export) })
-    }
-
-    /// The state that the cluster's first split left, if this node has kept it and it has this index.
-    pub(super) fn at_first_split<E: Engine>(
-        ranges: &Ranges<E>,
-        range: RangeId,
-        index: LogIndex,
-    ) -> Option<FrozenRange> {
-        let (applied, export) = ranges.export_first_split(range, index)?;
-        Some(FrozenRange { range, applied, export: Some(export) })
     }
 }
 

@@ -1,8 +1,9 @@
 //! [`Backups`]: hands out frozen data and log entries to clients that take a backup. See `docs/internals/backup.md`.
 //!
-//! A cluster's only range is read from this node. Several ranges are frozen wherever a point was evaluated, and this node relays them.
+//! The ranges are frozen wherever a point was evaluated, and this node relays them. [`level_20`] serves an unsplit cluster.
 
 mod frozen;
+mod level_20;
 mod logs;
 mod open;
 mod searches;
@@ -13,12 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
-use dstore_range::{AppliedState, SYSTEM_RANGE, backup_spans_of};
+use dstore_range::AppliedState;
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
-use dstore_storage::layout::Stamp;
-use dstore_storage::snapshot::Export;
-use dstore_storage::{Engine, LogError, LogIndex, Position, RangeId, Term};
+use dstore_storage::{Engine, LogError, Position, RangeId};
 use dstore_wire::SessionId;
 use prost::Message as _;
 
@@ -27,13 +26,12 @@ use self::frozen::FrozenRanges;
 use self::open::OpenBackups;
 pub(crate) use self::searches::numbers;
 use self::searches::{GONE, Searches};
+use crate::NodeError;
 use crate::backup_pieces::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
 use crate::backup_pieces::{Asker, BackupDone, BackupRead, PieceSource};
 use crate::cluster::store::Store;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::Ranges;
-use crate::ranges::archive_retention::epoch;
-use crate::{NodeError, metadata};
 
 /// Time after which the logs are no longer kept for a client that has archived them.
 const ARCHIVE_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -44,9 +42,6 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(18);
 /// The same for a tip, which needs no disk. The archive of all other ranges waits meanwhile.
 const TIP_TIMEOUT: Duration = Duration::from_secs(1);
 
-const RECOVERED: &str = "DIVERGED the range was recovered after this backup";
-/// An older program would mix two histories in one archive. The last words make it exit.
-const NEEDS_TERM: &str = "DIVERGED this cluster was recovered: use a newer `dstore backup` (ERR unknown command)";
 const NO_ROOM: &str = "ERR this node hands out other backups already";
 const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too long";
 
@@ -105,7 +100,7 @@ impl Backups {
                 Some(export) => return read(PieceSource::Data(export)),
                 None => Reply::error(NOT_BEGUN),
             },
-            BackupStep::Log(range, after, term) => match only_log(range, after, term, ranges) {
+            BackupStep::Log(range, after, term) => match level_20::only_log(range, after, term, ranges) {
                 Ok(source) => return read(source),
                 Err(reply) => reply,
             },
@@ -125,32 +120,6 @@ impl Backups {
             }
         };
         Ok(Some((session, reply)))
-    }
-
-    /// Freezes a cluster's only range, if it has everything up to a stamp.
-    fn begin<E: Engine>(
-        &mut self,
-        now: Time,
-        session: SessionId,
-        (range, stamp): (RangeId, Stamp),
-        gateway: &Gateway,
-        ranges: &Ranges<E>,
-    ) -> Result<Reply, NodeError> {
-        let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
-        let applied = replica.applied_state();
-        let is_behind = replica.is_receiving_snapshot() || applied.stamp < stamp || applied.position.index.0 == 0;
-        let is_recovering = epoch(applied.position.term) < epoch(replica.raft_status().term);
-
-        if is_behind || is_recovering || !ranges.key_space().is_whole(replica.descriptor()) {
-            return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
-        } else if !self.open.make_room(session, gateway) {
-            return Ok(Reply::error(NO_ROOM));
-        }
-        // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
-        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None));
-        let applied = metadata::applied(export.reader(), range)?;
-        self.open.begin(now, session, Some(export));
-        Ok(numbers(&announce(range, applied)))
     }
 
     /// Searches for a client that archives the logs, and has all nodes keep these.
@@ -236,8 +205,6 @@ impl Backups {
         let (range, mut piece) = (RangeId(wanted.range), Piece::default());
         let source = match wanted.kind() {
             Kind::Position => {
-                let at_split = FrozenRange::at_first_split(ranges, range, LogIndex(wanted.index));
-                self.keep(NodeId(wanted.node), wanted.connection, at_split);
                 if let Some(applied) = self.frozen.applied(&wanted) {
                     (piece.is_found, piece.position) = (true, announce(range, applied).into());
                 }
@@ -354,33 +321,8 @@ impl Backups {
     }
 }
 
-/// The entries of a cluster's only range that continue a backup of this term, or the reply in their place.
-fn only_log<E: Engine>(
-    range: RangeId,
-    after: LogIndex,
-    term: Option<Term>,
-    ranges: &Ranges<E>,
-) -> Result<PieceSource, Reply> {
-    let replica = ranges.get(range).filter(|_| range != SYSTEM_RANGE).ok_or_else(|| missing(range))?;
-    let (applied, archived_epoch) = (replica.applied_state().position, term.map_or(0, epoch));
-    if !ranges.key_space().is_whole(replica.descriptor()) {
-        // Behind the first split, this log lacks writes. The gateway is about to refuse it.
-        Err(Reply::error("TRYAGAIN the range is being split"))
-    } else if epoch(replica.raft_status().term) > archived_epoch {
-        Err(Reply::error(if term.is_some() { RECOVERED } else { NEEDS_TERM }))
-    } else if epoch(applied.term) < archived_epoch || applied.index <= after {
-        Err(Reply::Null)
-    } else {
-        Ok(PieceSource::Log(ranges.resources().log.clone(), range, after..applied.index))
-    }
-}
-
 fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wanted {
     Wanted { kind: kind.into(), range: range.0, index: index.0, term: Some(term.0), ..Wanted::default() }
-}
-
-fn missing(range: RangeId) -> Reply {
-    Reply::error(format!("ERR there is no range {range} here"))
 }
 
 /// Logs where the backup of a range is taken. Returns index, term and stamp.

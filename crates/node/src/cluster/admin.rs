@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_range::{
-    ConsistencyCheckStatus, IndexVerdict, RangeCommand, SYSTEM_RANGE, TransferLeaderError, metadata_span,
+    ConsistencyCheckStatus, IndexVerdict, METADATA_RANGE, RangeCommand, SYSTEM_RANGE, TransferLeaderError,
+    metadata_span,
 };
 use dstore_rpc::NodeId;
 use dstore_storage::RangeId;
@@ -117,21 +118,34 @@ fn redirect(range: RangeId, registry: &Registry, ranges: &impl Store) -> Adminis
 /// Hands over all ranges that this node leads.
 fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut impl Store) -> Answer {
     let me = ranges.me();
-    let led = ranges.led().into_iter().find(|range| *range != SYSTEM_RANGE);
+    let (has_cuts, keys_leader) = (ranges.has_cuts(), ranges.leader(metadata::USER_RANGE));
+    let mut led = ranges.led().into_iter().find(|range| *range != SYSTEM_RANGE);
     let is_named = wanted.to != 0 || !wanted.names.is_empty();
-    let to = match is_named.then(|| registry.find(NodeId(wanted.to), &wanted.names)) {
+    let found = is_named.then(|| registry.find(NodeId(wanted.to), &wanted.names));
+    if let Some(&Ok(to)) = found.as_ref()
+        && !has_cuts
+        && led == Some(METADATA_RANGE)
+        && keys_leader != Some(to)
+    {
+        // The named node is to lead the only range of keys, so the request goes on to that range's leader.
+        if to != me {
+            _ = ranges.hand_over(now, METADATA_RANGE, Some(to));
+        }
+        led = None;
+    }
+    let to = match found {
         Some(Ok(to)) if led.is_some() && to == me => return refuse(format!("node {me:016x} leads already")),
         Some(Err(why)) if led.is_some() => return refuse(why),
         // The leader may know nodes that this node does not.
         to => to.and_then(Result::ok),
     };
-    if let Some(only) = ranges.key_space().only_range() {
-        return hand_over_together(now, led.unwrap_or(only), to, registry, ranges);
-    }
-    match (led, ranges.leader(metadata::USER_RANGE)) {
+    match (led, keys_leader) {
+        (Some(metadata::USER_RANGE), _) if !has_cuts => {
+            hand_over_together(now, metadata::USER_RANGE, to, registry, ranges)
+        }
         (Some(_), _) => hand_over_each(now, to, ranges),
         // Another node's ranges could only come back here.
-        (None, _) if !is_named => Ok(done(format!("node {me:016x} leads no range with keys"))),
+        (None, _) if !is_named && has_cuts => Ok(done(format!("node {me:016x} leads no range with keys"))),
         (None, Some(NodeId(id))) => {
             Ok(error(TransferLeaderError::NotLeader { leader: Some(id) }.to_string(), registry.address(NodeId(id))))
         }

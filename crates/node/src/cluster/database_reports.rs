@@ -107,7 +107,7 @@ impl Controller {
     ) {
         let mut counts = Vec::from(counts);
         while counts.pop_if(|counts| *counts == DatabaseCounts::default()).is_some() {}
-        let bytes = ranges.key_space().only_range().and_then(|only| ranges.status(only)?.database_bytes);
+        let bytes = ranges.key_space().measured_range().and_then(|only| ranges.status(only)?.database_bytes);
         let report =
             DatabaseReport { counts, bytes: bytes.map(|bytes| bytes.values().into()).unwrap_or_default(), indexes };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);

@@ -12,6 +12,7 @@ use dstore_storage::layout::{local, system};
 use dstore_wire::upgrade::{FENCED, Fenced, UpgradeRecord, UpgradeState, UpgradeStatus};
 use dstore_wire::{NodeLimits, Now};
 
+use super::conversion::first_level_max;
 use super::migration::unapplied_level;
 use super::rollback::has_taken_part;
 use super::store::Store;
@@ -56,7 +57,9 @@ impl FeatureLevel {
         let assumed = match (unapplied_level(ranges.data(), ranges.log())?, &restored) {
             (Some(logged), _) if logged < LEVEL_MIN => logged,
             (_, Some(stored)) => decode_level(stored).max(LEVEL_MIN),
-            _ if founders == 1 && !has_taken_part(ranges.log()) => supported(ranges.limits()),
+            _ if founders > 0 && !has_taken_part(ranges.log()) => {
+                supported(ranges.limits()).min(first_level_max(ranges))
+            }
             _ => LEVEL_MIN,
         };
         let mut level = FeatureLevel { assumed, is_restored: restored.is_some(), ..FeatureLevel::default() };
@@ -115,8 +118,7 @@ impl FeatureLevel {
         }
     }
 
-    /// Tells the system range's leader of the fence, while a finalization waits for it. A leader at level 20 may found a cluster below
-    /// that level, and then waits for the fence of a migration too.
+    /// Tells the system range's leader of the fence, while a finalization waits for it.
     pub(super) fn report_fence(&self, ranges: &impl Store, out: &mut Outbox) {
         if self.fence > self.of_cluster()
             && let Some(to) = ranges.leader(SYSTEM_RANGE).filter(|leader| *leader != ranges.me())
@@ -128,7 +130,7 @@ impl FeatureLevel {
 
     pub(crate) fn status(&self, now: Now, limits: &NodeLimits) -> UpgradeStatus {
         let (level, level_max) = (self.of_cluster(), supported(limits));
-        let state = if level == level_max || self.stored.is_none() || self.upgrade.is_founding {
+        let state = if level == level_max || self.stored.is_none() {
             UpgradeState::None
         } else if self.upgrade.target.max(self.fence) > level {
             UpgradeState::Finalizing

@@ -19,7 +19,7 @@ use dstore_wire::upgrade::UpgradeRecord;
 
 use super::membership::Registry;
 use super::store::Store;
-use super::upgrade::{logged_level, logged_upgrade, store};
+use super::upgrade::{logged_level, store};
 use crate::{NodeError, SYSTEM_RANGE, metadata};
 
 /// Raises the cluster to [`LEVEL_MIN`] if it is below. This node has just begun to serve the system range.
@@ -30,8 +30,7 @@ pub(super) fn raise_level(now: Now, ranges: &mut impl Store) -> Result<(), NodeE
     }
     tracing::info!("migrating the cluster from feature level {level} to {LEVEL_MIN}");
     // An operator's delay was meant for the level that is reached now. It must not finalize the next upgrade.
-    let UpgradeRecord { is_founding, .. } = logged_upgrade(ranges)?;
-    store(now, UpgradeRecord { is_founding, ..UpgradeRecord::default() }, ranges);
+    store(now, UpgradeRecord::default(), ranges);
     ranges.write_system(now, level_write_op(system::level_key(), LEVEL_MIN));
     Ok(())
 }

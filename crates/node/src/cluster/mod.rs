@@ -5,6 +5,7 @@
 pub(crate) mod admin;
 mod archives;
 pub(crate) mod backup_times;
+pub(crate) mod conversion;
 mod copies;
 pub(crate) mod database_reports;
 pub(crate) mod event_log;
@@ -46,7 +47,7 @@ use dstore_storage::layout::system;
 use dstore_storage::{LogIndex, RangeId, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::messages::Descriptor;
-use dstore_wire::placement::{NodeReport, RESERVE_REPLICA, ReplicaReservation};
+use dstore_wire::placement::{NodeReport, Policy, RESERVE_REPLICA, ReplicaReservation};
 
 use self::archives::Archives;
 use self::database_reports::DatabaseReports;
@@ -233,7 +234,7 @@ impl Controller {
         ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        if !self.gossip.is_due(now.mono) || !(ranges.key_space().has_split() || self.is_placing(ranges)) {
+        if !self.gossip.is_due(now.mono) || !conversion::sends_reports(ranges) {
             return Ok(());
         }
         let floor = ranges.limits().free_bytes_floor;
@@ -375,7 +376,7 @@ impl Controller {
     }
 }
 
-/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the consent to sharding, the policy, the level and the pass.
+/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the record of plans, the policy, the level and the pass.
 fn bootstrap(now: Now, controller: &Controller, ranges: &mut impl Store) -> Result<(), NodeError> {
     let mut descriptors = Vec::new();
     for replica in ranges.statuses().filter(|replica| replica.id != SYSTEM_RANGE) {
@@ -389,9 +390,10 @@ fn bootstrap(now: Now, controller: &Controller, ranges: &mut impl Store) -> Resu
             ..Descriptor::default()
         });
     }
-    let allows_sharding = ranges.limits().allows_sharding || descriptors.len() > 1;
-    let consent = allows_sharding.then(|| plans::consent(ranges.ids()));
-    let policy = allows_sharding.then(|| metadata::put(system::policy_key(), &rebalancer::policy(ranges)));
+    // Two descriptors are the metadata range and one range of keys.
+    let keeps_one_range = !ranges.limits().allows_sharding && descriptors.len() <= 2;
+    let policy = metadata::put(system::policy_key(), &Policy { keeps_one_range, ..rebalancer::policy(ranges) });
+    let placing = conversion::begins_with_planner(ranges).then(|| [conversion::first_record(ranges), policy]);
     let Some(system) = ranges.status(SYSTEM_RANGE).filter(|it| it.serving.is_some()) else { return Ok(()) };
     let members = system.members.members();
     if ranges.read_system(&system::descriptor_key(USER_RANGE))?.is_none() {
@@ -400,7 +402,7 @@ fn bootstrap(now: Now, controller: &Controller, ranges: &mut impl Store) -> Resu
             ranges.write_system(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
         }
         controller.write_first_level(now, ranges);
-        consent.into_iter().chain(policy).for_each(|op| ranges.write_system(now, op));
+        placing.into_iter().flatten().for_each(|op| ranges.write_system(now, op));
     }
     if ranges.read_system(&system::pass_key())?.is_none() {
         ranges.write_system(now, WriteOp::Put { key: system::pass_key(), value: controller.membership.pass() });

@@ -58,8 +58,7 @@ struct View {
     nodes: BTreeMap<NodeId, NodeRecord>,
     drains: BTreeMap<NodeId, u64>,
     ranges: BTreeMap<RangeId, RangeView>,
-    /// None while a new cluster settles on its first level.
-    level: Option<u32>,
+    level: u32,
     backups: BackupTimes,
 }
 
@@ -183,7 +182,7 @@ impl View {
             nodes: cluster.registry().all().map(|record| (record.id(), record.clone())).collect(),
             drains: descriptors.drains.clone(),
             ranges: descriptors.ranges.iter().filter(|(id, _)| **id != METADATA_RANGE).map(range_view).collect(),
-            level: (!cluster.level.upgrade().is_founding).then(|| cluster.level()),
+            level: cluster.level(),
             backups,
         })
     }
@@ -229,8 +228,8 @@ impl View {
     /// Compares the feature level, and the record of backups.
     fn compare_records(&self, before: &View, events: &mut Vec<ClusterEvent>) {
         let event = |kind, serial| ClusterEvent { serial, ..ClusterEvent::of(kind) };
-        if let Some((level, _)) = self.level.zip(before.level).filter(|(level, old)| level > old) {
-            events.push(event(EventKind::Finalized, level.into()));
+        if self.level > before.level {
+            events.push(event(EventKind::Finalized, self.level.into()));
         }
         if self.backups.backup_ms > before.backups.backup_ms {
             events.push(event(EventKind::Backup, self.backups.backup_ms));

@@ -134,7 +134,7 @@ impl Controller {
 
     fn check_cancellable(&self, plan: &Plan) -> Result<(), Failure> {
         if plan.right == METADATA_RANGE.0 {
-            refuse("the step that prepares a cluster's first split cannot be cancelled")
+            refuse("the step that gives the metadata its range cannot be cancelled")
         } else {
             Ok(())
         }

@@ -21,8 +21,9 @@ use super::membership::Membership;
 use super::operations::stalled_range;
 use super::rebalancer::core_voters;
 use crate::cluster::store::Store;
+use crate::level_20::unsplit;
 use crate::output::Outbox;
-use crate::{NodeError, metadata, single_range};
+use crate::{NodeError, metadata};
 
 /// Interval at which the members of ranges led here are compared with their target.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,7 +71,7 @@ impl Placement {
         let is_at_rest =
             replica.shape.is_none_or(|shape| shape.phase.is_none() && shape.generation < descriptors.horizon());
         let may_change = self.is_informed && is_at_rest && !descriptors.is_reshaping(id);
-        if !single_range::follows_assignment(id, replica.shape) {
+        if !unsplit::follows_assignment(id, replica.shape) {
             // The planner does not see the system range. That follows the metadata range, whose report names extra voters during a change.
             let told = ranges.reports().get(descriptors.core()).filter(|it| it.is_current && id == SYSTEM_RANGE);
             let is_settled = |voters: &Vec<NodeId>| {

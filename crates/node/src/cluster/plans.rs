@@ -9,16 +9,18 @@ use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::messages::{Administered, Descriptor};
+use dstore_wire::placement::Policy;
 use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 
-use super::Controller;
 use super::admin::{Answer, done, pending, refuse, require_served};
 use super::membership::Registry;
 use super::operations::{held_by, obstacle_to_removal, stalled_range};
+use super::rebalancer::is_settled;
+use super::{Controller, conversion};
 use crate::NodeError;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
-use crate::metadata::{self, USER_RANGE};
+use crate::metadata;
 
 /// Each node hears of all ranges, and each transaction looks at all of them.
 const RANGES_MAX: usize = 4096;
@@ -35,12 +37,6 @@ pub(super) const NEEDS_CONSENT: &str =
 /// The refusal of a merge that was begun and given up. Tools, also those of other versions, try again when they see this text.
 pub const MERGE_DECLINED: &str = "the ranges are not merged: a node is down or lags, or work on their keys does not end; see `dstore cluster status`";
 
-/// The record that allows sharding in a cluster with these ranges.
-pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
-    let number = ranges.fold(METADATA_RANGE, RangeId::max).0;
-    metadata::put(system::plan_key(), &Plan { number, ..Plan::default() })
-}
-
 /// Handles an operator's request, on the leader of the system range.
 pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ranges: &mut impl Store) -> Answer {
     require_served(SYSTEM_RANGE, ranges)?;
@@ -48,17 +44,21 @@ pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ra
     let (descriptors, Ok(kind)) = (Descriptors::read(ranges.data())?, ReshapeKind::try_from(wanted.kind)) else {
         return refuse("this version does not know what is asked");
     };
-    let last = match (&descriptors.plan, kind) {
-        (Some(_), ReshapeKind::Allow) => return Ok(done("sharding is on")),
-        (Some(last), _) => last,
-        (None, _) if logged.is_some() || descriptors.ranges.is_empty() => return Ok(pending("")),
-        (None, ReshapeKind::Allow) => {
-            ranges.write_system(now, consent(descriptors.ranges.keys().copied()));
-            tracing::info!(target: "audit", event = "sharding enabled", what = "");
-            return Ok(pending(""));
-        }
-        (None, _) => return refuse(NEEDS_CONSENT),
+    let last = match &descriptors.plan {
+        Some(last) => last,
+        None if logged.is_some() || descriptors.ranges.is_empty() => return Ok(pending("")),
+        None => return conversion::ask_without_consent(now, kind, ranges),
     };
+    match (descriptors.policy.as_ref().filter(|policy| policy.keeps_one_range), kind) {
+        (None, ReshapeKind::Allow) => return Ok(done("sharding is on")),
+        (None, _) => {}
+        (Some(policy), ReshapeKind::Allow) if is_settled(ranges) => {
+            let policy = Policy { keeps_one_range: false, ..policy.clone() };
+            return Ok(allow(now, metadata::put(system::policy_key(), &policy), ranges));
+        }
+        (Some(_), ReshapeKind::Allow) => return Ok(pending("")),
+        (Some(_), _) => return refuse(NEEDS_CONSENT),
+    }
     if !is_valid_split_key(&wanted.split_key, ranges.limits().commands.key_bytes_max) {
         return refuse("a range cannot begin there: the key is too long, or the database does not exist");
     }
@@ -66,6 +66,13 @@ pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ra
         return Ok(Administered { plan: wanted.plan, ..pending("") });
     }
     reshape(now, wanted, (&descriptors, last), controller, ranges)
+}
+
+/// Logs the record by which an operator allows splits.
+pub(super) fn allow(now: Now, record: WriteOp, ranges: &mut impl Store) -> Administered {
+    ranges.write_system(now, record);
+    tracing::info!(target: "audit", event = "sharding enabled", what = "");
+    pending("")
 }
 
 /// Answers a valid request for a split or a merge. `last` is the latest plan, and is applied.
@@ -99,9 +106,7 @@ fn reshape(
             if descriptors.ranges.values().any(|range| begins_range(range) && range.has_planned_split) =>
         {
             // The cut is the operator's from now on: the planner must not remove it.
-            if let Some(range) =
-                range_around(&wanted.split_key, descriptors).filter(|_| super::rebalancer::is_settled(ranges))
-            {
+            if let Some(range) = range_around(&wanted.split_key, descriptors).filter(|_| is_settled(ranges)) {
                 ranges.write_system(now, put(&Descriptor { has_planned_split: false, ..range.clone() }));
             }
             Ok(pending(""))
@@ -168,7 +173,7 @@ pub(super) fn has_most_ranges(descriptors: &Descriptors) -> bool {
 /// No plan begins then: a node that leaves must know all ranges that it votes in. A node that only waits for stalled ranges does not count.
 pub(super) fn is_node_leaving(registry: &Registry, ranges: &impl Store) -> bool {
     let is_stuck = |node| {
-        ranges.key_space().has_split()
+        conversion::is_done(ranges)
             && obstacle_to_removal(node, ranges).is_some()
             && held_by(node, ranges).all(|range| ranges.is_stalled(range))
     };
@@ -215,12 +220,12 @@ fn is_valid_split_key(split_key: &[u8], key_bytes_max: usize) -> bool {
 }
 
 /// The next plan on the way to making or removing a cut, with the open ones parked in it.
-fn plan_for(kind: ReshapeKind, split_key: &Bytes, descriptors: &Descriptors) -> Option<Plan> {
+pub(super) fn plan_for(kind: ReshapeKind, split_key: &Bytes, descriptors: &Descriptors) -> Option<Plan> {
     let last = descriptors.plan.clone()?;
     let number = last.number + 1;
     let owner = range_around(split_key, descriptors)?.range;
-    let (split_key, left, right) = if !descriptors.ranges.contains_key(&METADATA_RANGE) {
-        (metadata_span().start, USER_RANGE.0, METADATA_RANGE.0)
+    let (split_key, left, right) = if let Some(cut) = conversion::missing_cut(descriptors) {
+        cut
     } else if kind == ReshapeKind::Split {
         (split_key.clone(), owner, number)
     } else {

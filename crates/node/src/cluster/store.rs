@@ -19,8 +19,8 @@ use dstore_wire::placement::{MetadataReport, RangeReport, ReplicaReservation};
 use dstore_wire::{NodeLimits, Now};
 
 use crate::descriptors::Descriptors;
+use crate::level_20::unsplit::KeySpace;
 use crate::range_reports::RangeReports;
-use crate::single_range::KeySpace;
 
 /// After so many seconds without a leader, no other operation waits for a range. An election takes less.
 const STALLED_AFTER_S: u64 = 5;
@@ -152,6 +152,11 @@ pub(crate) trait Store {
     /// Whether a range was merged away, as far as this node knows.
     fn is_gone(&self, id: RangeId) -> bool {
         self.descriptors().is_gone(id)
+    }
+
+    /// Whether the keys of clients are in several ranges, according to the descriptors. One descriptor is the metadata range's.
+    fn has_cuts(&self) -> bool {
+        self.descriptors().ranges.len() > 2
     }
 
     /// Whether every node holds a range.

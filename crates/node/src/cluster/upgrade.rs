@@ -3,7 +3,7 @@
 //! The level rises by a *finalization*:
 //!
 //! ```text
-//!  open ──the operator, or the end of a delay──> finalizing ──every node has fenced its directory──> the level rises
+//!  open ──the operator, or the end of a delay──> finalizing ──every node has fenced its directory──> converting ──> the level rises
 //! ```
 //!
 //! A finalization begins only while all nodes are up and support the level. A node that goes back before it has fenced its directory
@@ -12,18 +12,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::NodeId;
-use dstore_range::{LEVEL_MIN, SYSTEM_RANGE, decode_level, level_write_op};
+use dstore_range::{SYSTEM_RANGE, decode_level, level_write_op};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::upgrade::{Fenced, Finalize, UpgradeRecord};
 
-use super::Controller;
 use super::admin::{Answer, done, pending, refuse, require_served};
 use super::inspections::CONTACT_AGE_MAX;
 use super::level::supported;
 use super::store::Store;
+use super::{Controller, conversion};
 use crate::{NodeError, metadata};
 
 /// The fences that peers have reported. A fence is never lifted, so no report expires.
@@ -31,14 +31,14 @@ use crate::{NodeError, metadata};
 pub(super) struct Fences(BTreeMap<NodeId, u32>);
 
 impl Controller {
-    /// Writes the level of a new cluster: the lowest of its founders. If one of them is not known yet, the level rises later.
+    /// Writes the level of a new cluster. All founders support the same one, or they would not have agreed to found it.
     pub(super) fn write_first_level(&self, now: Now, ranges: &mut impl Store) {
-        let lowest = self.lowest_level(&self.founders);
-        let level = if self.level.is_restored() { self.level() } else { lowest.max(LEVEL_MIN) };
+        let level = if self.level.is_restored() {
+            self.level()
+        } else {
+            supported(ranges.limits()).min(conversion::first_level_max(ranges))
+        };
         ranges.write_system(now, level_write_op(system::level_key(), level));
-        if lowest == 0 && level < supported(ranges.limits()) {
-            store(now, UpgradeRecord { is_founding: true, ..UpgradeRecord::default() }, ranges);
-        }
     }
 
     pub(crate) fn handle_fenced(&mut self, now: Now, from: NodeId, fenced: Fenced) {
@@ -54,7 +54,10 @@ impl Controller {
         ranges: &mut impl Store,
     ) -> Result<(), NodeError> {
         let level_max = supported(ranges.limits());
-        if self.level() == level_max || !ranges.serves(SYSTEM_RANGE) {
+        if !ranges.serves(SYSTEM_RANGE) {
+            return Ok(());
+        } else if self.level() == level_max {
+            self.convert_if_final(now, ranges);
             return Ok(());
         }
         let (level, upgrade) = (logged_level(ranges)?, logged_upgrade(ranges)?);
@@ -64,14 +67,10 @@ impl Controller {
         let lowest = self.lowest_level(&nodes).min(recorded);
         if upgrade.target > level {
             // Nodes fence once the target is applied. By then, `records` has every node that was let in without it.
-            if self.unfenced(&nodes, upgrade.target).is_empty() {
+            if self.unfenced(&nodes, upgrade.target).is_empty() && self.convert(now, ranges) {
                 raise(now, upgrade.target, ranges);
                 store(now, UpgradeRecord::default(), ranges);
             }
-        } else if upgrade.is_founding && lowest > level {
-            store(now, UpgradeRecord { target: lowest, ..upgrade }, ranges);
-        } else if upgrade.is_founding && nodes.iter().any(|node| (1..=level).contains(&self.level_of(*node))) {
-            store(now, UpgradeRecord::default(), ranges);
         } else if let Some(delay_ms) = upgrade.delay_ms {
             let date_ms = agreed_date_ms(now, ranges);
             let since_ms = (lowest >= level_max).then(|| upgrade.since_ms.unwrap_or(date_ms));
@@ -131,6 +130,9 @@ impl Controller {
                 "the finalization has begun, but {why}. It ends by itself once each node runs the new version, or is removed"
             ));
         }
+        if unfenced.is_empty() {
+            return Ok(pending(conversion::CONVERTING));
+        }
         let names = Vec::from_iter(unfenced.iter().map(|node| self.registry().name_for_operators(*node)));
         Ok(pending(format!("the level is not yet on the disks of: {}", names.join(", "))))
     }
@@ -189,11 +191,11 @@ pub(super) fn logged_upgrade(ranges: &impl Store) -> Result<UpgradeRecord, NodeE
     Ok(metadata::decode(ranges.read_system(&system::upgrade_key())?).unwrap_or_default())
 }
 
-/// A node has changed its program: restarts the operator's delay, and ends the founding. A leader with an older program does neither.
+/// A node has changed its program: restarts the operator's delay.
 pub(super) fn handle_program_change(now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
     let upgrade = logged_upgrade(ranges)?;
-    if upgrade.since_ms.is_some() || upgrade.is_founding {
-        store(now, UpgradeRecord { since_ms: None, is_founding: false, ..upgrade }, ranges);
+    if upgrade.since_ms.is_some() {
+        store(now, UpgradeRecord { since_ms: None, ..upgrade }, ranges);
     }
     Ok(())
 }

@@ -24,8 +24,8 @@ pub(crate) struct Subscribers {
     all: BTreeMap<NodeId, Subscriber>,
     /// When this node last began to lead a range.
     took_office_at: Time,
-    /// Whether the key space is cut. Until then every node applies all entries, and no changes are sent.
-    is_split: bool,
+    /// Whether changes are sent. They are not while this node has bare routes, at feature level 20.
+    sends_changes: bool,
 }
 
 #[derive(Debug, Default)]
@@ -37,9 +37,9 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    fn post(&mut self, to: NodeId, is_split: bool, message: Invalidation, out: &mut Outbox) {
+    fn post(&mut self, to: NodeId, sends_changes: bool, message: Invalidation, out: &mut Outbox) {
         self.sent += 1;
-        let is_whole = is_split && self.until.is_some();
+        let is_whole = sends_changes && self.until.is_some();
         let body = INVALIDATION.encode(&Invalidation { number: self.sent, is_whole, ..message });
         out.push_back(Output::Send { to, method: INVALIDATION.number, body });
     }
@@ -51,9 +51,9 @@ impl Subscribers {
         self.all.values().any(|subscriber| subscriber.until.is_some())
     }
 
-    /// The key space is cut.
-    pub(crate) fn note_split(&mut self) {
-        self.is_split = true;
+    /// From now on, this node sends all changes of the ranges that it leads.
+    pub(crate) fn begin_sending(&mut self) {
+        self.sends_changes = true;
     }
 
     /// This node begins to lead a range.
@@ -68,10 +68,10 @@ impl Subscribers {
         }
         let was_subscribed = subscriber.until.replace(now + SUBSCRIBED_FOR).is_some();
         if wanted.renews && !was_subscribed {
-            subscriber.post(from.node, self.is_split, Invalidation { all: true, ..Invalidation::default() }, out);
+            subscriber.post(from.node, self.sends_changes, Invalidation { all: true, ..Invalidation::default() }, out);
         } else if !wanted.renews {
             let settled_us = Some(now.since(self.took_office_at).as_micros() as u64);
-            subscriber.post(from.node, self.is_split, Invalidation { settled_us, ..Invalidation::default() }, out);
+            subscriber.post(from.node, self.sends_changes, Invalidation { settled_us, ..Invalidation::default() }, out);
         }
     }
 
@@ -79,7 +79,7 @@ impl Subscribers {
     pub(crate) fn tick(&mut self, now: Time, out: &mut Outbox) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
             let all = subscriber.until.take_if(|until| *until <= now).is_some();
-            subscriber.post(*node, self.is_split, Invalidation { all, ..Invalidation::default() }, out);
+            subscriber.post(*node, self.sends_changes, Invalidation { all, ..Invalidation::default() }, out);
         }
     }
 
@@ -87,7 +87,7 @@ impl Subscribers {
     pub(crate) fn publish(&mut self, range: RangeId, changes: &AppliedChanges, out: &mut Outbox) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
             for message in messages(*node, range, changes) {
-                subscriber.post(*node, self.is_split, message, out);
+                subscriber.post(*node, self.sends_changes, message, out);
             }
         }
     }
@@ -105,7 +105,7 @@ impl Subscribers {
             if (1..=MESSAGE_BYTES_MAX).contains(&own.clone().map(|(key, _)| bytes_of(key)).sum()) {
                 let keys = own.map(|(key, writer)| changed_key(*node, key, Some(*writer))).collect();
                 let writers = Some(Writers { range: range.0, term: entry.term.0, index: entry.index.0, keys });
-                subscriber.post(*node, self.is_split, Invalidation { writers, ..Invalidation::default() }, out);
+                subscriber.post(*node, self.sends_changes, Invalidation { writers, ..Invalidation::default() }, out);
             }
         }
     }
@@ -113,7 +113,7 @@ impl Subscribers {
     /// Tells all subscribers of a flush that has found nothing to delete.
     pub(crate) fn publish_flush(&mut self, out: &mut Outbox) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
-            subscriber.post(*node, self.is_split, Invalidation { is_flush: true, ..Invalidation::default() }, out);
+            subscriber.post(*node, self.sends_changes, Invalidation { is_flush: true, ..Invalidation::default() }, out);
         }
     }
 }

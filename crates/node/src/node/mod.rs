@@ -307,9 +307,7 @@ impl<E: Engine> Node<E> {
     fn drain_range(&mut self, now: Now, range: RangeId) {
         use dstore_range::Output as FromRange;
         let mut applied = 0;
-        if self.ranges.key_space().has_split()
-            && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
-        {
+        if let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
             applied = replica.applied_state().stamp.as_u64();
             self.gateway.dispatcher.sender.observe_commit_timestamp(applied);
         }

@@ -19,8 +19,8 @@ use crate::NodeError;
 use crate::cluster::membership::Announced;
 use crate::cluster::store::Store;
 use crate::descriptors::cut;
+use crate::level_20::unsplit::estimate_bytes;
 use crate::operator_calls::{NO_LEADER, progress, row};
-use crate::single_range::estimate_bytes;
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
 use crate::status::totals::Totals;
@@ -79,11 +79,10 @@ impl<E: Engine> Node<E> {
 
     /// Carries out a client's KV.SHARDING, or passes it on to the system range's leader.
     pub(super) fn handle_operator_request(&mut self, now: Now, session: SessionId, request: OperatorRequest) {
-        let is_about_one_range = matches!(request, OperatorRequest::List) && !self.ranges.key_space().has_split();
         let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
             (_, OperatorRequest::Administer(request)) => return self.relay(now, session, request),
             (_, OperatorRequest::Crossings) => Ok(self.list_crossings()),
-            (Some(leader), request) if leader != self.ranges.me() && !is_about_one_range => {
+            (Some(leader), request) if leader != self.ranges.me() => {
                 return self.outputs.push_back(self.operator_calls.begin(session, request, leader));
             }
             (_, OperatorRequest::List) => self.list_ranges(Vec::new()),
@@ -261,7 +260,7 @@ impl<E: Engine> Node<E> {
         Ok(overview)
     }
 
-    /// Where the ranges of the cluster are, as far as this node knows. None until sharding is allowed.
+    /// Where the ranges of the cluster are, as far as this node knows. None before the cluster has a plan record.
     pub fn placement(&self, now: Now) -> Result<Option<PlacementOverview>, NodeError> {
         placement(&self.view(), now)
     }
@@ -269,7 +268,6 @@ impl<E: Engine> Node<E> {
     /// The work for which this node keeps data frozen, in words.
     pub fn frozen_for(&self) -> String {
         let mut holders: Vec<String> = self.backups.describe().collect();
-        holders.extend(self.ranges.has_frozen_first_split().then(|| "the backup of the first split".to_owned()));
         holders.extend(self.cluster.snapshots.sending().map(|(_, to)| format!("the snapshot for node {:016x}", to.0)));
         let summed = self.ranges.iter().filter(|range| range.status().is_checksumming);
         holders.extend(summed.map(|range| format!("the checksum of range {}", range.id())));

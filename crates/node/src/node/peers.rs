@@ -286,7 +286,7 @@ impl<E: Engine> Node<E> {
         let replica_term = execute.replica_term.map(Term);
         let is_congested = self.ranges.is_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
-        let last_to_leave = self.ranges.key_space().only_range().unwrap_or(SYSTEM_RANGE);
+        let last_to_leave = self.ranges.key_space().last_range_to_leave();
         let has_left =
             self.cluster.registry().is_removed(from.node) && !self.ranges.has_member(last_to_leave, from.node);
         let refused = if has_left || !self.admits(from.node) || is_too_old(from, self.cluster.registry()) {

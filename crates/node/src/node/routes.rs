@@ -26,10 +26,10 @@ impl<E: Engine> Node<E> {
         let local = self.ranges.local(range);
         let leader = local.map_or_else(|| self.ranges.leadership(range), |replica| replica.leader());
         let is_served_here = local.is_some_and(|it| it.serving_term().is_some());
-        if !self.ranges.key_space().has_split() {
+        if self.ranges.key_space().has_bare_routes() {
             return self.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
         }
-        self.subscribers.note_split();
+        self.subscribers.begin_sending();
         if let Some(LocalDescriptor { span, generation, .. }) = self.ranges.shape(range) {
             self.gateway.dispatcher.sender.ranges_mut().update_span(range, (&span.start, &span.end), *generation);
         }

@@ -533,6 +533,26 @@ mod tests {
     }
 
     #[test]
+    fn a_founder_with_a_metadata_range_that_never_flushed_keeps_its_shapes() {
+        // The power fails after each number of batches.
+        for batches in 0..=8 {
+            let (engine, log) = (MemoryEngine::new(), MemoryLog::new());
+            for range in [SYSTEM_RANGE, USER_RANGE, METADATA_RANGE] {
+                submit(&log, vec![LogOp::Reset { range, begin: Position::new(1, 1) }]);
+                append(&log, range, 2, 2, EntryKind::Blank, Bytes::new());
+            }
+            carry_out(&engine, &log, batches, 0);
+            carry_out(&engine, &log, usize::MAX, usize::MAX);
+            assert_recovered(&engine, &log, [Position::new(2, 2); 2]);
+            for (range, span) in metadata::first_ranges(&[]) {
+                assert_eq!(dstore_range::stored_descriptor(&engine, range).unwrap().map(|shape| shape.span), span);
+            }
+            assert_eq!(metadata::applied(&engine, METADATA_RANGE).unwrap().position, Position::new(2, 2));
+            assert!(engine.get(&system::descriptor_key(METADATA_RANGE)).unwrap().is_some());
+        }
+    }
+
+    #[test]
     fn data_ahead_of_the_log_is_what_counts() {
         let (engine, log) = bootstrapped();
         BOOTSTRAP_RANGES.iter().for_each(|range| apply(&engine, *range, Position::new(9, 4), &three()));

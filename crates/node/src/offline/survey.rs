@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::{Configuration, NodeId, Restored};
 use dstore_range::{
-    LocalDescriptor, SplitMergePhase, boundary_ops, metadata_span, read_moved_away_entry, stored_descriptor,
-    to_storage_position, tombstone_ops,
+    LocalDescriptor, METADATA_RANGE, SplitMergePhase, boundary_ops, metadata_span, read_moved_away_entry,
+    stored_descriptor, to_storage_position, tombstone_ops,
 };
 use dstore_storage::layout::{Stamp, local, tag};
 use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term, WriteOp};
@@ -16,7 +16,7 @@ use dstore_wire::messages::NodeRecord;
 use super::recovery::{RecoveryError, WriteBatch};
 use super::state::{Content, NodeInfo, RangeState};
 use super::transactions::Ledger;
-use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE, node_written_by, ranges_in};
+use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE, first_ranges, node_written_by, ranges_in};
 use crate::{AppliedState, Entry, NodeError};
 
 /// Bytes of entries per read from the log.
@@ -54,6 +54,8 @@ pub struct Survey {
     pub(super) ranges: BTreeMap<RangeId, RangeRecovery>,
     /// Replicas whose keys a snapshot has taken. The crash came before their removal.
     replaced: Vec<RangeId>,
+    /// The first shapes of a founder whose data has none yet.
+    unflushed: Vec<(RangeId, LocalDescriptor)>,
     /// Each step replays a range up to an entry.
     steps: Vec<(RangeId, LogIndex)>,
     /// The left and the right range of the first merge that may be committed, but that this node cannot carry out. The left range's log
@@ -77,20 +79,49 @@ impl Survey {
     ///
     /// The node never caught up, or its data or log cannot be read.
     pub fn of(data: &dyn Reader, log: &dyn Log, node: u64, founders: &[u64]) -> Result<Survey, RecoveryError> {
-        let records = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
-        let mut survey = Survey { node, founders: founders.to_vec(), records, ..Survey::default() };
         let mut shapes = BTreeMap::new();
         for range in ranges_in(data)? {
             shapes.insert(range, stored_descriptor(data, range)?);
         }
         // Once the key space is cut, range 1 is like any other: it may be dropped, or may never have come.
         let is_split = shapes.values().any(Option::is_some) || read_moved_away_entry(data, USER_RANGE)?.is_some();
-        if is_split && metadata::applied(data, USER_RANGE)?.position == Position::default() {
+        let is_empty = metadata::applied(data, USER_RANGE)?.position == Position::default();
+        if is_split && is_empty {
             shapes.remove(&USER_RANGE);
         }
+        let stored = Survey::from_shapes(data, log, (node, founders), &shapes)?;
+        let is_unflushed_founder = is_empty && !is_split && !founders.is_empty();
+        if !is_unflushed_founder || stored.ranges.contains_key(&METADATA_RANGE) || log.status(METADATA_RANGE).is_none()
+        {
+            return Ok(stored);
+        }
+
+        // No split has created the metadata range, so the cluster was founded with it.
+        let first = Vec::from_iter(
+            first_ranges(&[])
+                .into_iter()
+                .filter_map(|(range, span)| Some((range, LocalDescriptor::at_bootstrap(span?)))),
+        );
+        shapes.extend(first.iter().map(|(range, shape)| (*range, Some(shape.clone()))));
+        let founded = Survey { unflushed: first, ..Survey::from_shapes(data, log, (node, founders), &shapes)? };
+        // Any other log belongs to a range that the cluster was founded with too. Its cut is unknown here.
+        let is_followed = |range| founded.steps.iter().any(|(followed, _)| *followed == range);
+        let has_all_logs = log.ranges().into_iter().all(is_followed);
+        Ok(if has_all_logs { founded } else { stored })
+    }
+
+    /// Follows the logs of the ranges that begin with these shapes.
+    fn from_shapes(
+        data: &dyn Reader,
+        log: &dyn Log,
+        (node, founders): (u64, &[u64]),
+        shapes: &BTreeMap<RangeId, Option<LocalDescriptor>>,
+    ) -> Result<Survey, RecoveryError> {
+        let records = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
+        let mut survey = Survey { node, founders: founders.to_vec(), records, ..Survey::default() };
         let replaces =
             |new: &LocalDescriptor, old: &LocalDescriptor| new.overlaps(old) && new.generation > old.generation;
-        for (&range, shape) in &shapes {
+        for (&range, shape) in shapes {
             if shape.as_ref().is_some_and(|old| shapes.values().flatten().any(|new| replaces(new, old))) {
                 survey.replaced.push(range);
                 continue;
@@ -160,7 +191,16 @@ impl Survey {
         for range in &self.replaced {
             write(&tombstone_ops(*range, None, data)?)?;
         }
-        // A founder may have no data yet: write the bootstrap state.
+        // A founder may have no data yet: write the bootstrap state. The shapes come in one batch, because a repetition goes by them.
+        let founders = Configuration::new(self.founders.iter().map(|node| NodeId(*node)), []);
+        let first = Vec::from_iter(self.unflushed.iter().flat_map(|(range, shape)| {
+            let span = WriteOp::Put { key: local::span_key(*range), value: shape.encode() };
+            let applied = AppliedState { position: founding(), ..AppliedState::default() };
+            [span, put_members(*range, &founders), put(*range, applied)]
+        }));
+        if !first.is_empty() {
+            write(&first)?;
+        }
         for found in self.ranges.values().filter(|found| BOOTSTRAP_RANGES.contains(&found.range)) {
             let applied = AppliedState { position: found.applied, ..metadata::applied(data, found.range)? };
             write(&[put_members(found.range, &found.members_applied), put(found.range, applied)])?;

@@ -268,7 +268,6 @@ impl<E: Engine> Ranges<E> {
                 self.give_up_position(now, &target, "a range was recovered, and the archive needs a new backup")?;
             }
         }
-        self.release_first_split(disk.space);
         Ok(())
     }
 

@@ -27,9 +27,10 @@ use dstore_wire::{Now, planted};
 use super::Ranges;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
-use crate::metadata::{self, USER_RANGE, all_ranges, first_ranges};
-use crate::single_range;
-use crate::single_range::extent;
+use crate::level_20::founding::is_founded_unsplit;
+use crate::level_20::unsplit;
+use crate::level_20::unsplit::extent;
+use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE, all_ranges, first_ranges};
 
 /// More ranges than any node has: a peer that asks for more is faulty.
 const REPLICAS_MAX: usize = 100_000;
@@ -81,8 +82,11 @@ impl<E: Engine> Ranges<E> {
     ) -> Result<(), NodeError> {
         let (engine, log) = (self.engine().clone(), self.resources.log.clone());
         let mut ids = all_ranges(&engine, &*log)?;
-        let is_new = metadata::applied(&engine, USER_RANGE)?.position.index == LogIndex(0);
-        let mut first = first_ranges(if founders.is_empty() || !is_new { &[] } else { split_keys });
+        let founds = !founders.is_empty() && metadata::applied(&engine, USER_RANGE)?.position.index == LogIndex(0);
+        let mut first = Vec::from(BOOTSTRAP_RANGES.map(|id| (id, None)));
+        if founds && !(split_keys.is_empty() && is_founded_unsplit(&engine, &*log, &self.resources.limits)?) {
+            first = first_ranges(split_keys);
+        }
         // Last, so that all others exist if it does.
         first.sort_by_key(|(id, _)| *id == USER_RANGE);
         if read_moved_away_entry(&engine, USER_RANGE)?.is_some() {
@@ -319,7 +323,7 @@ impl<E: Engine> Ranges<E> {
         if shape.span.start != before.span.start || shape.generation <= before.generation {
             Ok(false)
         } else if let Some((child, first)) = shape.split_child() {
-            let fits = single_range::may_create(replica.descriptor(), child, &first);
+            let fits = unsplit::may_create(replica.descriptor(), child, &first);
             let is_free = self.get(child).is_none_or(|empty| !empty.has_data() && !empty.status().is_writing);
             if fits && is_free && replica.status().durable > replica.applied_state().position.index {
                 self.split(now, id, child)
@@ -359,9 +363,6 @@ impl<E: Engine> Ranges<E> {
         if planted!(self, StoreParentSpan) {
             let value = extent(self.all[&parent].range.descriptor()).encode();
             self.engine().write(&[WriteOp::Put { key: local::span_key(child), value }])?;
-        }
-        if child == METADATA_RANGE {
-            self.freeze_first_split();
         }
         let mut resident = self.all.remove(child).expect("it was added");
         resident.range.inherit_from_parent(now.mono, &self.all[&parent].range);
@@ -414,7 +415,7 @@ impl<E: Engine> Ranges<E> {
         let own = self.get(id).filter(|own| own.has_data());
         if id == SYSTEM_RANGE {
             return shape.map(|_| "the system range has no span".to_owned());
-        } else if !single_range::may_have(id, shape)
+        } else if !unsplit::may_have(id, shape)
             || own.is_some_and(|own| extent(own.descriptor()).span.start != new.span.start)
         {
             return Some(format!("range {id} has other keys here"));

@@ -13,8 +13,8 @@ use dstore_wire::{Now, planted};
 
 use super::Ranges;
 use crate::cluster::store::Store;
+use crate::level_20::unsplit;
 use crate::range_reports::ReportedRange;
-use crate::single_range;
 
 impl<E: Engine> Ranges<E> {
     /// A range's replica, if that is expected to follow its leader closely. Any other may be empty, or lag for ever.
@@ -66,7 +66,7 @@ impl<E: Engine> Ranges<E> {
         now: Now,
         id: RangeId,
     ) -> Result<Option<(NodeId, ReplicaReservation)>, NodeError> {
-        let Some(reported) = self.reports.get(id).filter(|it| single_range::follows_assignment(id, it.shape.as_ref()))
+        let Some(reported) = self.reports.get(id).filter(|it| unsplit::follows_assignment(id, it.shape.as_ref()))
         else {
             return Ok(None);
         };

@@ -2,7 +2,6 @@
 
 pub(crate) mod archive_quota;
 pub(crate) mod archive_retention;
-mod first_split;
 mod in_doubt;
 mod lifecycle;
 mod local_replicas;
@@ -35,7 +34,6 @@ use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::{NodeLimits, Now, PerRange};
 
 use self::archive_retention::ArchiveRetention;
-use self::first_split::FirstSplit;
 use self::lifecycle::Lifecycle;
 use self::metadata_replicas::MetadataReplicas;
 use self::quotas::Quotas;
@@ -47,8 +45,8 @@ use self::stalls::Leaderless;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
 use crate::group_commit::GroupCommit;
+use crate::level_20::unsplit::KeySpace;
 use crate::range_reports::RangeReports;
-use crate::single_range::KeySpace;
 
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -78,7 +76,6 @@ pub(crate) struct Ranges<E> {
     failure: Option<NodeError>,
     lifecycle: Lifecycle,
     retention: ArchiveRetention,
-    first_split: Option<FirstSplit>,
     /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
     jobs: BTreeMap<RangeId, usize>,
     sizes: RangeSizes,
@@ -206,7 +203,6 @@ impl<E: Engine> Ranges<E> {
             failure: None,
             lifecycle: Lifecycle::default(),
             retention: ArchiveRetention::default(),
-            first_split: None,
             jobs: BTreeMap::new(),
             sizes: RangeSizes::default(),
             gc: ReplicaGc::default(),
@@ -465,9 +461,10 @@ impl<E: Engine> Ranges<E> {
             sum += load;
             load != UncommittedWriteCounts::default()
         });
-        if sum.open_entries > 0 && self.key_space().has_split() {
-            // The least, so that a range with a slow follower delays no other.
-            let queueing = self.writing.iter().filter_map(|id| self.get(*id)).map(Range::commit_queueing_delay).min();
+        if sum.open_entries > 0 {
+            // The least, so that a range with a slow follower delays no other. The only range of keys queues behind no other leader.
+            let delays = self.writing.iter().filter_map(|id| self.get(*id)).map(Range::commit_queueing_delay);
+            let queueing = if self.has_cuts() { delays.min() } else { None };
             self.group_commit.set_queueing(queueing.unwrap_or_default());
         }
         let seals = self.group_commit.should_seal(now, sum);

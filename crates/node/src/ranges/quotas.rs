@@ -1,4 +1,4 @@
-//! [`Quotas`]: a node's part in keeping the limits of a cluster with cuts. It gives the ranges that it
+//! [`Quotas`]: a node's part in keeping the limits of the cluster. It gives the ranges that it
 //! leads their shares of what must be evicted. See `docs/internals/eviction.md`.
 
 use std::time::Duration;
@@ -96,11 +96,7 @@ impl<E: Engine> Ranges<E> {
     /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose report cannot wait.
     #[inline]
     pub(crate) fn share_eviction(&mut self, now: Now) -> Vec<RangeId> {
-        if now.mono < self.quotas.next_look || !self.key_space().has_split() || !self.has_quota_work() {
-            Vec::new()
-        } else {
-            self.look_at_quotas(now)
-        }
+        if now.mono < self.quotas.next_look || !self.has_quota_work() { Vec::new() } else { self.look_at_quotas(now) }
     }
 
     /// Whether there is a limit, or the last look has left something that the next one must end.

@@ -14,8 +14,8 @@ use dstore_wire::planted;
 use super::Ranges;
 use super::lifecycle::write;
 use crate::cluster::store::Store;
+use crate::level_20::unsplit::extent;
 use crate::metadata;
-use crate::single_range::extent;
 
 /// Records of one span that are deleted in a second.
 const DELETIONS_MAX: usize = 10_000;
@@ -41,7 +41,7 @@ impl<E: Engine> Ranges<E> {
         for (id, applied) in Vec::from_iter(gone.map(|replica| (replica.id(), replica.applied_state().position))) {
             self.drop_replica(id, to_raft_entry_id(applied))?;
         }
-        if self.has_pending_change() || !self.key_space().has_split() || self.gc.is_clean {
+        if self.has_pending_change() || self.key_space().keeps_all_keys() || self.gc.is_clean {
             return Ok(());
         }
         self.gc.is_clean = !self.delete_uncovered_keys()?;

@@ -14,8 +14,9 @@ use dstore_wire::placement::RangeReport;
 use super::Ranges;
 use crate::cluster::health::Space;
 use crate::cluster::store::Store;
+use crate::level_20::unsplit;
+use crate::metadata;
 use crate::output::{Outbox, Output};
-use crate::{metadata, single_range};
 
 /// A range tells its size at once when its part of a quota has changed by this share, and by this share of an average range's limit.
 const SIZE_SHARE: u64 = 100;
@@ -71,11 +72,7 @@ pub(super) fn report_of<E: Engine>(
         voters,
         learners,
         bytes: replica.status().data_bytes().unwrap_or_else(|| {
-            single_range::reported_bytes(
-                &replica.status(),
-                &ranges.engine().stats(),
-                ranges.descriptors().policy.as_ref(),
-            )
+            unsplit::reported_bytes(&replica.status(), &ranges.engine().stats(), ranges.descriptors().policy.as_ref())
         }),
         keys,
         reads,

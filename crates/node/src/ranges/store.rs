@@ -13,8 +13,8 @@ use dstore_wire::{NodeLimits, Now};
 use super::{Ranges, in_doubt, metadata_replicas, reporting, snapshots};
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
+use crate::level_20::unsplit::KeySpace;
 use crate::range_reports::RangeReports;
-use crate::single_range::KeySpace;
 
 impl<E: Engine> Store for Ranges<E> {
     fn me(&self) -> NodeId {

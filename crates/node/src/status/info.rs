@@ -29,7 +29,7 @@ use crate::{NodeError, metadata};
 /// INFO counts up to this many scripts.
 const SCRIPTS_MAX: usize = 10_000;
 
-/// The section that only a cluster with cuts has.
+/// The section that a cluster at feature level 20 may lack.
 const TRANSACTIONS: &str = "Transactions";
 
 type Lines = fn(&Info<'_>) -> Vec<String>;
@@ -147,7 +147,7 @@ fn collect<'a>(
     clients: &'a ClientStats<'a>,
 ) -> Result<Info<'a>, NodeError> {
     let mut totals = Totals::of(node.ranges)?;
-    if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.key_space().has_split()) {
+    if let Some(told) = node.ranges.key_space().measured_range().and_then(|range| clients.told.get(&range)) {
         totals.take_sizes(told);
     }
     let mut status = node.status(clients.dispatcher, now, &clients.counts.lookups, &totals)?;
@@ -187,7 +187,10 @@ fn collect<'a>(
 
 /// The replica of the first range. A node without one poses as a follower that has what the leader has last reported.
 fn first_range(status: &NodeStatus, ranges: &Ranges<impl Engine>) -> RangeStatus {
-    let own = status.ranges.iter().find(|replica| replica.range == USER_RANGE && replica.is_in_use);
+    let is_assigned = ranges.descriptors().assignment(USER_RANGE).is_some_and(|it| it.has(ranges.me()));
+    // A learner's replica is not in use, but operators watch its own progress.
+    let is_kept = |replica: &RangeStatus| replica.is_in_use || (is_assigned && replica.applied > 0);
+    let own = status.ranges.iter().find(|replica| replica.range == USER_RANGE && is_kept(replica));
     own.cloned().unwrap_or_else(|| {
         let (term, index) = ranges.reports().get(USER_RANGE).map_or((0, 0), |it| (it.report.term, it.report.index));
         let leader = ranges.leader(USER_RANGE).map(|leader| leader.0);

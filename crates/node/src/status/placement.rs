@@ -20,7 +20,7 @@ use crate::ranges::Ranges;
 /// A connected node seems to be down when it has sent no report for so many election timeouts.
 const SILENT_TIMEOUTS: u64 = 4;
 
-/// None until sharding is allowed. A range at rest has the reason `Operator` only while it is pinned.
+/// None before the cluster has a plan record. A range at rest has the reason `Operator` only while it is pinned.
 pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Option<PlacementOverview>, NodeError> {
     let NodeView { ranges, cluster, .. } = *node;
     if ranges.descriptors().plan.is_none() {

@@ -24,10 +24,10 @@ pub struct TransactionStatus {
     pub prepared: u64,
 }
 
-/// None if the key space is not cut.
+/// None only at feature level 20.
 pub(super) fn status(node: &NodeView<'_, impl Engine>, dispatcher: &Dispatcher) -> Option<TransactionStatus> {
     let open = dispatcher.open_transactions();
-    node.ranges.key_space().has_split().then(|| TransactionStatus {
+    node.ranges.key_space().shows_ranges().then(|| TransactionStatus {
         counts: dispatcher.transaction_counts(),
         open: open.len() as u64,
         waiting: open.iter().filter(|open| open.awaits_lock).count() as u64,

@@ -117,10 +117,9 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     fn lacking_figures(&self) -> BTreeMap<RangeId, u64> {
         let known = self.ranges.reports().iter().map(|reported| RangeId(reported.report.range));
         let remote = known.filter(|range| self.ranges.up_to_date(*range).is_none());
-        // Without cuts only the leader measures the data.
         let has_limit = self.ranges.metadata_range().is_some_and(|it| it.cluster_settings().has_limit());
         let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));
-        remote.chain(self.ranges.key_space().only_range().filter(|_| has_limit)).filter_map(with_leader).collect()
+        remote.chain(self.ranges.key_space().measured_range().filter(|_| has_limit)).filter_map(with_leader).collect()
     }
 
     fn figures(&self, now: Now, ranges: &[u64], with_expires: bool) -> Vec<RangeTold> {
@@ -264,8 +263,8 @@ impl<E: Engine> NodeView<'_, E> {
     fn member_status(&self, record: &NodeRecord) -> MemberStatus {
         let id = record.id();
         let nodes = self.cluster.registry().members().count();
-        let holds_all =
-            self.ranges.descriptors().policy.as_ref().is_none_or(|policy| nodes <= policy.replicas as usize);
+        let holds_all = !self.ranges.has_cuts()
+            || self.ranges.descriptors().policy.as_ref().is_none_or(|policy| nodes <= policy.replicas as usize);
         // A range that was moved by hand gets no further copy for a while. It needs none if it survives as many failures without.
         let does_without = |replica: &Range<E>| {
             self.ranges.descriptors().assignment(replica.id()).is_some_and(|it| {

@@ -178,7 +178,7 @@ fn logs_are_cut_only_up_to_the_oldest_position() {
     cut_logs(cluster);
     assert_eq!(begins(cluster, USER_RANGE), [first; 3]);
     assert!(backups(cluster, 1).log.is_some_and(|log| log.entries >= 20));
-    assert!(ask(cluster, 3, &format!("KV.BACKUP LOG 1 {first}")).starts_with('$'));
+    assert!(ask(cluster, 3, &format!("KV.BACKUP ENTRIES 1 {first}")).starts_with('$'));
 
     let third = keep(cluster, "/a")[&USER_RANGE];
     cluster.pass(20);

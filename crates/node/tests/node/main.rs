@@ -10,6 +10,7 @@ mod caches;
 mod channels;
 mod cold;
 mod connections;
+mod conversion;
 mod cut_off;
 mod databases;
 mod discovery;

@@ -20,9 +20,10 @@ const EXPIRING: usize = 4;
 /// The entries of each range, from the founding on.
 type Logs = BTreeMap<RangeId, Vec<storage::Entry>>;
 
-/// A cluster after some splits and merges, and the number of entries that range 1 had before them.
+/// A cluster of level 20 after some splits and merges, and the number of entries that range 1 had before them.
 fn churned() -> (Cluster, usize) {
-    let mut cluster = Cluster::founded_by(&FOUNDERS);
+    let unsplit = dstore_node::NodeLimits { level_max: dstore_node::LEVEL_MIN, ..crate::driver::limits() };
+    let mut cluster = Cluster::with_limits(unsplit, &[], &FOUNDERS);
     cluster.pass(300);
     let client = cluster.connect(1);
     for letter in LETTERS {

@@ -172,26 +172,22 @@ fn one_wrong_clock_does_not_end_the_delay() {
 }
 
 #[test]
-fn a_new_cluster_has_the_lowest_level_of_its_founders() {
+fn a_new_cluster_has_the_level_of_its_founders_even_while_one_is_missing() {
     assert_eq!(status(&Cluster::of_one(), 1).level, LEVEL_MAX);
-    assert_level(&mut found(&[LEVEL_MAX; 3]), LEVEL_MAX);
-    for levels in [[OLD, LEVEL_MAX, LEVEL_MAX], [LEVEL_MAX, OLD, LEVEL_MAX], [LEVEL_MAX, LEVEL_MAX, OLD]] {
-        assert_level(&mut found(&levels), OLD);
-    }
-    for late in [OLD, LEVEL_MAX] {
-        let mut cluster = found(&[LEVEL_MAX; 2]);
-        assert_level(&mut cluster, OLD);
-        start_founder(&mut cluster, 3, late);
-        assert_level(&mut cluster, late);
+    for level in [OLD, LEVEL_MAX] {
+        assert_level(&mut found(&[level; 3]), level);
+        let mut cluster = found(&[level; 2]);
+        assert_level(&mut cluster, level);
+        start_founder(&mut cluster, 3, level);
+        assert_level(&mut cluster, level);
         run(&mut cluster, &[3], LEVEL_MAX);
-        assert_level(&mut cluster, late);
+        assert_level(&mut cluster, level);
     }
 }
 
 #[test]
-fn a_founding_that_an_old_leader_has_completed_finalizes_no_later_upgrade() {
-    let mut cluster = found(&[LEVEL_MAX; 2]);
-    run_at_once(&mut cluster, &[1, 2], OLD);
+fn a_founding_that_a_late_founder_has_completed_finalizes_no_later_upgrade() {
+    let mut cluster = found(&[OLD; 2]);
     start_founder(&mut cluster, 3, OLD);
     cluster.pass(500);
     run_at_once(&mut cluster, &[1, 2, 3], LEVEL_MAX);

@@ -1,5 +1,6 @@
 //! The planner in a simulated cluster.
 
+mod only_range;
 mod rules;
 mod scale;
 mod scenarios;

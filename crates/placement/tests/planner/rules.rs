@@ -6,10 +6,11 @@ use dstore_wire::placement::Reason;
 
 use crate::world::{Counts, GIB, MIB, World};
 
-/// A cluster with one small range on the first three nodes.
+/// A cluster with a small range on the first three nodes, which is not its only one.
 fn small(nodes: u64) -> World {
     let mut world = World::new(1, nodes, 0);
     world.add(1, &[1, 2, 3], 10 * MIB);
+    world.add_idle();
     world
 }
 
@@ -79,6 +80,7 @@ fn a_first_assignment_drops_extra_copies_unless_paused() {
     for is_paused in [false, true] {
         let mut world = World::new(1, 6, 0);
         world.add(1, &[1, 2, 3, 4, 5], MIB);
+        world.add_idle();
         (world.cluster.ranges[0].assignment, world.cluster.ranges[0].learners) = (None, vec![6]);
         world.cluster.policy.is_paused = is_paused;
         assert_eq!(world.run(5), Counts { moves: 1, ..Counts::default() });

@@ -70,6 +70,12 @@ impl World {
         }
     }
 
+    /// Adds an empty range that gets no step, because it never ends its split.
+    pub(crate) fn add_idle(&mut self) {
+        self.add(1, &[1, 2, 3], 0);
+        self.cluster.ranges.last_mut().expect("it was added").is_reshaping = true;
+    }
+
     pub(crate) fn node(&mut self, id: u64) -> &mut NodeState {
         self.cluster.nodes.get_mut(&NodeId(id)).expect("a node")
     }

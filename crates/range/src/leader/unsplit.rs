@@ -2,6 +2,9 @@
 //!
 //! Such a range keeps the storage format of older releases, and its writes pay nothing for transactions. It stores no
 //! span and no size, holds the cluster metadata itself, and keeps its change feeds under node-wide keys.
+//!
+//! An unsplit range of keys exists only at feature level 20, and this file goes with that level. Each function then keeps its case for a
+//! range with a span, and moves to its caller. The system range never has a span: it runs no commands, and needs only an empty history.
 
 use std::sync::Arc;
 

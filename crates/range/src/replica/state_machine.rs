@@ -323,8 +323,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Applies committed entries, and removes their writes from the leader's `overlay` of unapplied writes. Returns
-    /// early without an error if the engine is busy, and after the cluster's first split, whose state the node freezes for backups.
-    /// See [`Self::has_apply_backlog`].
+    /// early without an error if the engine is busy; see [`Self::has_apply_backlog`].
     pub(crate) fn apply(&mut self, mut overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         while self.has_apply_backlog() {
             let batch = self.next_apply_batch();
@@ -358,7 +357,6 @@ impl<E: Engine> StateMachine<E> {
                 division.apply_delta(changes);
                 self.pending_split.take_if(|_| batch.has_range_deletion);
             }
-            let is_first_split = batch.shape.is_some() && self.ownership.is_none();
             if let Some(shape) = batch.shape {
                 self.install_descriptor(*shape)?;
             }
@@ -369,9 +367,6 @@ impl<E: Engine> StateMachine<E> {
                 mark!(CheckOfReplicas);
                 let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.descriptor()));
                 self.pending_checksum = Some((check, batch.applied.position, checksum));
-            }
-            if is_first_split {
-                break;
             }
         }
         Ok(())

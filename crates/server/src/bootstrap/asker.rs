@@ -79,7 +79,7 @@ impl Asker {
         let tell = self.client(config).ok().and_then(|mut client| {
             let options = CallOptions::deadline(Instant::now() + ASK_TIMEOUT);
             let node = client.connect().ok()?.identity.node;
-            Some(client.call(founders::ASK, &self.tell, options).ok()?.heard(node))
+            Some(client.call(founders::ASK, &self.tell, options).ok()?.heard_at_any_level(node))
         });
         match tell {
             Some(Heard::Founder { plan: Some(plan), .. }) if plan.cluster == cluster => plan.founders,

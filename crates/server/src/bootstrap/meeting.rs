@@ -12,6 +12,7 @@ use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{self, Membership, Plan};
 use dstore_config::{PeerAddress, random};
 use dstore_net::{Address, Application, EventLoop, LoopConfig, Net, TimerId};
+use dstore_node::LEVEL_MAX;
 use dstore_rpc::driver::{self, Host, Rpc, RpcTimer};
 use dstore_rpc::service::{Incoming, Origin, Reply};
 use dstore_rpc::{Admission, Answer, ClusterId, Config, Identity, NodeId, Secrets};
@@ -163,6 +164,8 @@ impl Table {
     }
 
     fn note(&mut self, membership: Membership) -> anyhow::Result<()> {
+        // An older program would found other ranges by this plan.
+        DataDir::fence(self.dir.path(), LEVEL_MAX)?;
         Ok(self.dir.set_identity(identity::Identity { node: self.node, membership })?)
     }
 

@@ -2,6 +2,7 @@
 
 use dstore_config::PeerAddress;
 use dstore_config::identity::{Founder, Plan};
+use dstore_node::LEVEL_MAX;
 use dstore_rpc::service::{Incoming, Origin, Outcome, Reply};
 use dstore_rpc::{Answer, ClusterId, NodeId};
 use prost::Message;
@@ -26,6 +27,9 @@ pub struct Tell {
     /// Its own index in `peers`.
     #[prost(uint32, tag = "5")]
     pub place: u32,
+    /// The feature level at which it founds. That decides the cluster's first ranges, so all founders need the same.
+    #[prost(uint32, tag = "6")]
+    level: u32,
 }
 
 dstore_rpc::service! {
@@ -51,11 +55,20 @@ impl Tell {
             nodes: founders().map(|founder| founder.node.0).collect(),
             addresses: founders().map(|founder| founder.address.clone()).collect(),
             place: place as u32,
+            level: LEVEL_MAX,
         }
     }
 
-    /// Interprets this message from node `node`.
+    /// Interprets this message from the founder `node`.
     pub fn heard(self, node: NodeId) -> Heard {
+        if self.level != LEVEL_MAX {
+            return Heard::Away("runs another version of dstore, and all founders need the same".to_owned());
+        }
+        self.heard_at_any_level(node)
+    }
+
+    /// Interprets this message from `node`, which may be a member of a cluster already.
+    pub fn heard_at_any_level(self, node: NodeId) -> Heard {
         let plan = if self.cluster.is_empty() {
             None
         } else {

@@ -2,13 +2,14 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `cluster` | the cluster's id. Once it is there, neither it nor any `pod-N` changes |
-//! | `pod-N` | before that: the id on the new volume of pod N. Afterwards: that of a founder |
+//! | `cluster` | the cluster's id. Once it is there, neither it nor any pod's entry changes |
+//! | `pod-N-level-L` | before that: the id on the new volume of pod N. Afterwards: that of a founder |
 //! | `stopping` | the process that was last allowed to stop |
 
 use std::collections::BTreeMap;
 
 use dstore_config::identity::{IdentityError, cluster_of, node_of, node_text};
+use dstore_node::LEVEL_MAX;
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -89,8 +90,9 @@ impl Record {
     }
 }
 
+/// The level decides a new cluster's first ranges. So pods of different levels do not see each other's entries, and found nothing together.
 fn pod_key(ordinal: usize) -> String {
-    format!("pod-{ordinal}")
+    format!("pod-{ordinal}-level-{LEVEL_MAX}")
 }
 
 #[cfg(test)]

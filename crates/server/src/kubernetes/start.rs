@@ -59,6 +59,7 @@ pub(super) fn become_member(
                 tracing::info!("founded cluster {cluster} with {} nodes", nodes.len());
                 let founder = |(ordinal, node)| Founder { node, address: pod.address(ordinal).to_string() };
                 let plan = Plan { cluster, founders: nodes.into_iter().enumerate().map(founder).collect() };
+                DataDir::fence(dir.path(), dstore_node::LEVEL_MAX)?;
                 dir.set_identity(Identity { node, membership: Membership::Member(plan) })?;
                 return bootstrap::establish_membership(dir, config);
             }

@@ -66,12 +66,7 @@ impl std::fmt::Debug for Export {
 impl Export {
     /// Begins with the current state of `engine`. `id` identifies the snapshot; the receiver checks it.
     pub fn begin<E: Engine + ?Sized>(engine: &E, id: u64, spans: Spans) -> Export {
-        Export::of_view(engine.freeze(Caching::Pass), id, spans)
-    }
-
-    /// Like [`Export::begin`], with a state that was frozen earlier.
-    #[must_use]
-    pub fn of_view(view: Box<dyn Reader + Send + Sync>, id: u64, spans: Spans) -> Export {
+        let view = engine.freeze(Caching::Pass);
         Export { walk: Walk::new(view, spans), id, number: 0, chunk_bytes: CHUNK_BYTES, ended: false }
     }
 

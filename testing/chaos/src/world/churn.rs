@@ -7,10 +7,10 @@ use std::process::Command;
 use super::AGAIN;
 use super::process::Process;
 
-/// The flags of a node in a run with churn: the planner splits, moves and repairs by itself too. Without churn, it keeps the one range.
+/// The flags of a node in a run with churn: the planner splits, moves and repairs by itself too. Without churn, it only places the one range.
 pub(super) fn placement_flags(node: usize, has_churn: bool) -> String {
     if !has_churn {
-        return "--placement-paused true".to_owned();
+        return "--sharding false".to_owned();
     }
     format!("--replicas 3 --repair-after 3s --range-bytes-max 32MiB --range-bytes-min 1MiB --place zone={}", node % 4)
 }

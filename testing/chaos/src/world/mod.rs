@@ -285,10 +285,7 @@ impl World {
         self.certificates.iter().for_each(|certificates| certificates.flags(&mut dstore));
         dstore.args(&entry).arg("--cluster-secret-file").arg(&self.secret);
         dstore.args(["--voters-max", &self.voters.to_string()]);
-        // Another build may not know these.
-        if dstore.get_program() == self.programs[0] {
-            dstore.args(churn::placement_flags(node, self.has_churn).split(' '));
-        }
+        dstore.args(churn::placement_flags(node, self.has_churn).split(' '));
         let place = &mut self.nodes[node].place;
         let bound = process::bound_to_us(&place.watched(&dstore));
         let command = match &self.network {
@@ -304,13 +301,18 @@ impl World {
 
     /// The program for a node's start with this number.
     fn program(&self, node: usize, start: usize) -> &Path {
-        &self.programs[(node + start) % self.programs.len()]
+        &self.programs[self.program_number(node, start)]
+    }
+
+    /// The last program founds the cluster: it is the older one, and all founders need the same.
+    fn program_number(&self, node: usize, start: usize) -> usize {
+        if start == 0 { self.programs.len() - 1 } else { (node + start) % self.programs.len() }
     }
 
     /// How often each of the two programs was started.
     pub fn starts(&self) -> [usize; 2] {
-        let all = self.nodes.iter().enumerate().flat_map(|(node, of)| (0..of.starts).map(move |start| node + start));
-        let others = all.clone().filter(|number| number % self.programs.len() == 1).count();
+        let all = self.nodes.iter().enumerate().flat_map(|(node, of)| (0..of.starts).map(move |start| (node, start)));
+        let others = all.clone().filter(|(node, start)| self.program_number(*node, *start) == 1).count();
         [all.count() - others, others]
     }
 
@@ -535,9 +537,10 @@ impl World {
         self.beside_clients(&dstore)
     }
 
-    /// Whether all moves have ended, and each range has its copies.
+    /// Whether all moves have ended, and each range has its copies. The older of two programs founds a cluster that places no range.
     pub fn ranges_are_at_rest(&self) -> bool {
-        !self.has_churn || self.as_client(&["status", "--json"]).output().is_ok_and(|it| churn::is_at_rest(&it.stdout))
+        self.programs.len() > 1
+            || self.as_client(&["status", "--json"]).output().is_ok_and(|it| churn::is_at_rest(&it.stdout))
     }
 
     /// Lets ranges split, merge and move among the clients' keys, until [`World::end_churn`].

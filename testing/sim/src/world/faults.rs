@@ -1,6 +1,7 @@
 //! Begins and ends faults of the network, processes, disks and clocks.
 
-use dstore_node::{Space, USER_RANGE};
+use dstore_node::{METADATA_RANGE, SYSTEM_RANGE, Space, USER_RANGE};
+use dstore_storage::RangeId;
 
 use super::World;
 use super::event::{Ending, Event};
@@ -14,16 +15,21 @@ const DEAF_MIN: Moment = 2 * SECOND;
 /// Time after such a pause until its peers can reach it again.
 const DEAF_AFTER: Moment = 300 * MILLI;
 
+/// The ranges whose leaders faults aim at in a cluster with one range of keys, each as often as it is listed.
+const AIMED_RANGES: [RangeId; 6] = [USER_RANGE, USER_RANGE, USER_RANGE, USER_RANGE, SYSTEM_RANGE, METADATA_RANGE];
+
 impl World {
-    /// The leader that a fault aims at: with cuts, that of a random range.
+    /// The leader that a fault aims at: that of a random range. Without cuts, it is mostly the range of keys.
     fn leader(&mut self) -> Option<MachineId> {
         let running = || Some(Vec::from_iter(self.machines.iter().flat_map(Machine::running_ranges)));
         let range = match &mut self.reshapes {
             Some(reshapes) => reshapes.churn.pick(&running().filter(|ranges| !ranges.is_empty())?),
-            None if self.settings.cuts.is_empty() => USER_RANGE,
+            None if self.settings.cuts.is_empty() => *self.timing.pick(&AIMED_RANGES),
             None => self.timing.pick(&self.settings.ranges[..]).0,
         };
-        self.machines.iter().find(|machine| machine.leads(range)).map(|machine| machine.id)
+        let leader_of = |range| self.machines.iter().find(|machine| machine.leads(range)).map(|machine| machine.id);
+        // An unsplit cluster has no metadata range.
+        leader_of(range).or_else(|| leader_of(USER_RANGE).filter(|_| range == METADATA_RANGE))
     }
 
     pub(super) fn fault(&mut self) {

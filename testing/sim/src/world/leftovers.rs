@@ -49,9 +49,6 @@ impl World {
 
     /// Describes the first transaction record that must still be removed.
     pub(super) fn leftover_transaction(&self) -> Option<String> {
-        if !self.settings.is_sharded() {
-            return None;
-        }
         let members = self.written_members();
         let running: Vec<u64> =
             members.iter().filter(|member| member.is_up()).map(|member| node_of(member.id).0).collect();

@@ -82,6 +82,7 @@ impl World {
             return;
         }
         self.watch_for_cue(number);
+        self.aim_at_conversion(number);
         self.check_retention(number);
         let machine = &self.machines[number];
         if matches!(machine.crash_at, Some((CrashAt::Lead, _))) && machine.leads_anew() {
@@ -254,13 +255,13 @@ impl World {
 
     /// Replicas at the same position must have equal data. Comparing all positions would dominate the run time.
     fn sample(&mut self, number: MachineId) {
-        let (is_sharded, machine) = (self.settings.is_sharded(), &mut self.machines[number]);
+        let machine = &mut self.machines[number];
         let changes = machine.engine.changes();
         if machine.sampled_changes.replace(changes) == Some(changes) {
             return;
         }
-        let ranges = if is_sharded { self.checked_ranges(number) } else { self.ranges() };
-        for range in ranges {
+        self.check_conversion(number);
+        for range in self.checked_ranges(number) {
             let machine = &mut self.machines[number];
             let Some(applied) = machine.applied(range) else { continue };
             if machine.sampled.insert(range, applied) == Some(applied) {
@@ -268,7 +269,7 @@ impl World {
             }
             // An old disk may have the tombstone of a replica that its node has got again since.
             let is_trusted = |machine| !self.rollbacks.runs_on_snapshot(machine);
-            if is_sharded && let Some(what) = dropped_voter(&self.machines, &self.machines[number], range, is_trusted) {
+            if let Some(what) = dropped_voter(&self.machines, &self.machines[number], range, is_trusted) {
                 self.fail(format!("range {range}: {what}"));
             }
             let applied = applied.encode();

@@ -93,7 +93,7 @@ impl World {
             Fault::Remove(machine) => {
                 if self.members().len() > 1 && self.members().contains(machine) && self.operator.errand.is_none() {
                     self.count(Kind::Remove);
-                    let may_drain = self.settings.is_sharded() && !self.nemesis.one_in(4);
+                    let may_drain = !self.nemesis.one_in(4);
                     self.remove(*machine, if may_drain { self.now } else { 0 });
                     if may_drain && self.nemesis.one_in(3) {
                         self.operator.errand = Some(Errand::RemoveByMistake(*machine));
@@ -160,6 +160,7 @@ impl World {
     /// Asks for a removal. With the `id` 0, it is final at once.
     fn remove(&mut self, machine: MachineId, id: u64) {
         self.operator.doomed.insert(machine);
+        self.conversion.excuse(machine);
         self.operator.errand = Some(Errand::Remove(machine));
         let remove = Remove { node: node_of(machine).0, id, ..Remove::default() };
         self.operate(Administer { remove: Some(remove), ..Administer::default() });
@@ -373,7 +374,7 @@ impl World {
             && members.iter().all(|member| self.machines[*member].process.is_some())
             && self.members_agree().is_some_and(|voters| voters.iter().all(|voters| *voters >= 3))
             && !self.moves.as_ref().is_some_and(Moves::is_frugal)
-            && (!self.settings.is_sharded() || is_redundant(&self.written_members()))
+            && is_redundant(&self.written_members())
     }
 
     /// The number of voters of each range that is on every node, if all members have the same stable view of it and there are no other members.
@@ -381,7 +382,10 @@ impl World {
         let members = self.members();
         let mut voters = Vec::new();
         let mut ranges = self.ranges();
-        if ranges.contains(&METADATA_RANGE) && Catalog::read(&self.machines[members[0]]).allows_sharding() {
+        if self.settings.is_sharded()
+            && ranges.contains(&METADATA_RANGE)
+            && Catalog::read(&self.machines[members[0]]).has_planner()
+        {
             ranges = vec![SYSTEM_RANGE, METADATA_RANGE];
         }
         for range in ranges {

@@ -5,6 +5,7 @@
 //! one or many events, as on a busy machine.
 
 mod clients;
+mod conversion;
 mod event;
 mod faults;
 mod leftovers;
@@ -40,6 +41,7 @@ use crate::random::{Random, Streams};
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{Client, ClientAction, Flood, Flooder, Habits, Recorder, Retrier, Retry, Visitor, Work, Worker};
+use conversion::Conversion;
 use event::{Ending, Event};
 use members::Operator;
 use moves::Moves;
@@ -48,7 +50,7 @@ use retention::RetentionCheck;
 use rollback::Rollbacks;
 use wrong_date::TimeReset;
 
-/// With several ranges, a condition is costly to check. It is checked so often, and not after each event.
+/// A condition is costly to check. It is checked so often, and not after each event.
 const POLL: Moment = 20 * MILLI;
 
 /// A client and its connection.
@@ -115,6 +117,7 @@ pub struct World {
     operator: Operator,
     rollbacks: Rollbacks,
     retention: RetentionCheck,
+    conversion: Conversion,
     time_reset: TimeReset,
     reshapes: Option<Reshapes>,
     moves: Option<Moves>,
@@ -134,11 +137,8 @@ impl World {
         self.failures.push(what);
     }
 
-    /// All ranges. If there are several, those in the engine of any member.
+    /// All ranges: those in the engine of any member.
     fn ranges(&self) -> Vec<RangeId> {
-        if !self.settings.is_sharded() {
-            return self.settings.ranges.iter().map(|(range, _)| *range).collect();
-        }
         let stored = self.members().into_iter().flat_map(|member| self.machines[member].shapes().into_keys());
         BTreeSet::from_iter(stored.chain([SYSTEM_RANGE, USER_RANGE])).into_iter().collect()
     }
@@ -205,6 +205,7 @@ impl World {
             operator: Operator::default(),
             rollbacks: Rollbacks::default(),
             retention: RetentionCheck::default(),
+            conversion: Conversion::default(),
             time_reset: TimeReset::default(),
         };
         world.schedule_first_events();
@@ -229,7 +230,7 @@ impl World {
         }
     }
 
-    /// Begins the trace, with the features, and the spans of the ranges if there are cuts.
+    /// Begins the trace, with the features and the spans of the ranges.
     pub fn begin_trace(&mut self, prints: bool, features: &FeatureSet) {
         self.trace = Trace::new(prints);
         self.trace.note(self.now, format_args!("features: {features}"));
@@ -259,9 +260,6 @@ impl World {
 
     /// Like [`World::run`], but may notice a little later that it is `done`.
     pub fn wait(&mut self, until: Moment, done: fn(&World) -> bool) {
-        if !self.settings.is_sharded() {
-            return self.run(until, done);
-        }
         while self.now < until && !self.queue.is_empty() && !self.has_failed() && !done(self) {
             self.run(self.now + POLL, |_| false);
             if self.now % SECOND < POLL
@@ -315,7 +313,7 @@ impl World {
         self.clients.iter().all(|client| client.client.is_done())
     }
 
-    /// The members with a replica of a range. Without cuts, each must have one.
+    /// The members with a replica of a range. With only one range of keys, each must have one.
     fn holders(&self, range: RangeId) -> impl Iterator<Item = &Machine> {
         let members = self.members().into_iter().map(|member| &self.machines[member]);
         members.filter(move |member| !self.settings.is_sharded() || member.applied(range).is_some())
@@ -338,7 +336,7 @@ impl World {
 
     /// Compares replicas at the same position byte by byte, and audits one of them.
     pub fn compare_replicas(&mut self) {
-        let mut failures = Vec::new();
+        let mut failures = Vec::from_iter(self.lost_by_conversion_at_rest());
         for range in self.ranges() {
             let holders: Vec<&Machine> = self.holders(range).collect();
             let (name, first) = (holders[0].name(), holders[0].replica(range));
@@ -401,15 +399,17 @@ impl World {
         for (number, client) in self.clients.iter().enumerate().filter(|(_, client)| !client.client.is_done()) {
             text += &format!("\n    client {number} at {:?} is not done", client.client.machine().map(|node| node + 1));
         }
-        if self.settings.is_sharded() {
-            text += &format!("\n    {:?}", Catalog::read(&self.machines[self.members()[0]]));
-            for machine in self.members().into_iter().map(|member| &self.machines[member]) {
-                text += &format!("\n    {} has {:?}", machine.name(), machine.shapes());
-            }
+        text += &format!("\n    {:?}", Catalog::read(&self.machines[self.members()[0]]));
+        for machine in self.members().into_iter().map(|member| &self.machines[member]) {
+            text += &format!("\n    {} has {:?}", machine.name(), machine.shapes());
         }
-        for what in
-            [self.leftover_transaction(), self.unfinished_reshape(), self.unswept_record()].into_iter().flatten()
-        {
+        let left = [
+            self.wrong_level_or_shape(),
+            self.leftover_transaction(),
+            self.unfinished_reshape(),
+            self.unswept_record(),
+        ];
+        for what in left.into_iter().flatten() {
             text += &format!("\n    {what}");
         }
         text

@@ -11,7 +11,7 @@ use crate::churn::{Churn, Cue};
 use crate::network::Machine as MachineId;
 use crate::placement::unsettled;
 use crate::process::Surroundings;
-use crate::time::SECOND;
+use crate::time::{MILLI, SECOND};
 
 /// The state of that operator.
 #[derive(Debug)]
@@ -47,6 +47,9 @@ impl World {
     pub(super) fn reshape(&mut self) {
         let (number, present, has_faults) =
             (self.reshaping_machine(), self.present(), self.now < self.temper.faults_until);
+        if has_faults && self.reshapes.as_ref().is_some_and(|it| it.churn.awaits_upgrade) && !self.is_upgraded() {
+            return self.push(self.now + 100 * MILLI, Event::Reshape);
+        }
         let Some(reshapes) = self.reshapes.as_mut().filter(|reshapes| reshapes.asked.is_none()) else { return };
         reshapes.asked = if has_faults { Some(reshapes.churn.request()) } else { reshapes.owed.front().cloned() };
         let Some(asked) = reshapes.asked.clone() else { return };
@@ -145,6 +148,6 @@ impl World {
         if self.moves.as_ref().is_some_and(|moves| !moves.is_done()) {
             return Some("the operator waits for the planner to be resumed".to_owned());
         }
-        self.settings.is_sharded().then(|| unsettled(&self.written_members()))?
+        unsettled(&self.written_members())
     }
 }

@@ -1,6 +1,6 @@
 //! A rolling upgrade under faults. The nodes begin at the feature level of the last release.
 
-use dstore_node::Administer;
+use dstore_node::{Administer, LEVEL_MAX, LEVEL_MIN};
 use dstore_wire::upgrade::Finalize;
 
 use super::World;
@@ -8,6 +8,7 @@ use super::event::Event;
 use crate::machine::Death;
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
+use crate::placement::Catalog;
 use crate::time::{MILLI, Moment};
 
 /// The time between two restarts, and between two requests to finalize.
@@ -21,27 +22,72 @@ impl World {
 
     /// Restarts one node after the other with the new program.
     pub(super) fn upgrade(&mut self) {
-        self.settings.limits.level_max = dstore_node::LEVEL_MAX;
+        self.settings.limits.level_max = LEVEL_MAX;
         let mut at = self.now;
         for machine in self.present() {
             let restart = Fault::Crash { machine, death: Death::Kill, at: None };
             self.push(at, Event::Aimed(Kind::Crash, restart, STEP / 2));
             at += STEP;
         }
-        self.push(at, Event::Finalize);
+        if self.settings.finalizes {
+            self.push(at, Event::Finalize);
+        }
     }
 
-    /// Asks to finalize the upgrade, until that succeeds or the faults end.
+    /// Asks to finalize the upgrade, until that succeeds.
     pub(super) fn finalize(&mut self) {
-        let Some(number) = self.upgrading_machine().filter(|_| self.now < self.temper.faults_until) else { return };
-        if self.is_upgraded() {
-            return;
+        let Some(number) = self.upgrading_machine().filter(|_| !self.is_upgraded()) else { return };
+        if self.now >= self.temper.faults_until {
+            self.restart_old_programs();
         }
         if self.machines[number].asker.as_ref().is_none_or(|asker| asker.answer().is_some()) {
             let finalize = Some(Finalize { is_immediate: true, delay_ms: None, id: 1 });
             self.ask_from(number, Administer { finalize, ..Administer::default() });
         }
         self.push(self.now + STEP, Event::Finalize);
+    }
+
+    /// A restart counts as a fault, so a narrowed run may have left it out.
+    fn restart_old_programs(&mut self) {
+        for number in self.present() {
+            if self.machines[number].node_status().is_some_and(|status| status.upgrade.level_max < LEVEL_MAX) {
+                self.crash(number, false);
+                self.start(number);
+            }
+        }
+    }
+
+    /// Whether the finalization has ended, if there is one, and all members know the level and the shape that the cluster must end with.
+    pub fn has_final_level_and_shape(&self) -> bool {
+        self.wrong_level_or_shape().is_none()
+    }
+
+    /// Describes how the cluster differs from that.
+    pub(super) fn wrong_level_or_shape(&self) -> Option<String> {
+        let settings = &self.settings;
+        if settings.finalizes && !self.is_upgraded() {
+            return Some("the operator waits for the finalization".to_owned());
+        }
+        let stays_old = !settings.finalizes && (settings.has_upgrade || settings.limits.level_max == LEVEL_MIN);
+        let level = if stays_old { LEVEL_MIN } else { LEVEL_MAX };
+        self.written_members().into_iter().find_map(|member| {
+            let catalog = Catalog::read(member);
+            let what = if catalog.level() != Some(level) {
+                format!("the level is {:?}, not {level}", catalog.level())
+            } else if !stays_old && !catalog.has_one_shape() {
+                "the cluster lacks its metadata range, its record of plans or its policy".to_owned()
+            } else if settings.has_churn {
+                // That operator gives the consent, and splits at any level.
+                return None;
+            } else if stays_old && settings.begins_unsplit && catalog.has_one_shape() {
+                "the cluster was converted without a finalization".to_owned()
+            } else if catalog.allows_sharding() != settings.limits.allows_sharding {
+                format!("the consent to sharding has changed to {}", catalog.allows_sharding())
+            } else {
+                return None;
+            };
+            Some(format!("{}: {what}", member.name()))
+        })
     }
 
     /// Whether the cluster has reported an upgrade as final.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use plan::{Plan, write_secret};
-pub use status::RaftInfo;
+pub use status::{RaftInfo, ReplicaInfo, have_their_copies};
 
 use crate::client::Client;
 use crate::namespaces::{Network, dial};

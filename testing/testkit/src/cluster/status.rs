@@ -16,7 +16,43 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Time limit for a status request. If a busy node exceeds it, it is asked again.
 const TELL_WITHIN: Duration = Duration::from_secs(5);
 
-/// The status that a node reports in `INFO raft`.
+/// The range that holds all keys until the cluster splits.
+const FIRST_RANGE: u64 = 1;
+/// Every range with a higher id comes from a split.
+const METADATA_RANGE: u64 = 2;
+
+/// A line `raft_rangeN:` of `INFO raft`: one of the node's replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaInfo {
+    /// The id of its range.
+    pub range: u64,
+    /// The highest index that it has applied.
+    pub applied: u64,
+    /// Number of voters that it knows.
+    pub voters: usize,
+}
+
+impl ReplicaInfo {
+    fn parse(line: &str) -> Option<ReplicaInfo> {
+        let (_, fields) = line.trim_end().strip_prefix("raft_range")?.split_once(':')?;
+        let (fields, voters) = fields.split_once(",voters=")?;
+        let number = |name: &str| fields.split(',').find_map(|field| field.strip_prefix(name)?.parse().ok());
+        let voters = voters.split(|letter: char| !letter.is_ascii_hexdigit()).filter(|id| !id.is_empty()).count();
+        Some(ReplicaInfo { range: number("id=")?, applied: number("applied=")?, voters })
+    }
+}
+
+/// Whether each of these nodes has a copy of the only range of keys. True if one of them shows that there are several.
+pub fn have_their_copies(infos: &[RaftInfo]) -> bool {
+    has_several_ranges(infos) || infos.iter().all(RaftInfo::has_first_range)
+}
+
+fn has_several_ranges(infos: &[RaftInfo]) -> bool {
+    infos.iter().flat_map(|info| &info.replicas).any(|replica| replica.range > METADATA_RANGE)
+}
+
+/// The status that a node reports in `INFO raft`. The role and the indexes are those of the first range. A node without a copy of it
+/// poses as a follower that has caught up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftInfo {
     /// `leader`, `follower`, ...
@@ -33,6 +69,8 @@ pub struct RaftInfo {
     pub id: String,
     /// All nodes that it knows, with their roles: `voter`, `learner` or `none`.
     pub parts: Vec<(String, String)>,
+    /// Its replicas, without that of the system range. An unsplit cluster lists none.
+    pub replicas: Vec<ReplicaInfo>,
 }
 
 impl RaftInfo {
@@ -50,6 +88,7 @@ impl RaftInfo {
             begin: number("raft_last")?.saturating_sub(number("raft_log_entries")?),
             id: field("raft_node")?,
             parts: text.lines().filter_map(Self::part).collect(),
+            replicas: text.lines().filter_map(ReplicaInfo::parse).collect(),
         })
     }
 
@@ -58,6 +97,14 @@ impl RaftInfo {
         let (_, fields) = line.trim_end().strip_prefix("raft_member")?.split_once(':')?;
         let field = |name: &str| fields.split(',').find_map(|field| field.strip_prefix(name)).map(str::to_owned);
         Some((field("id=")?, field("part=")?))
+    }
+
+    fn first_replica(&self) -> Option<&ReplicaInfo> {
+        self.replicas.iter().find(|replica| replica.range == FIRST_RANGE && replica.applied > 0)
+    }
+
+    fn has_first_range(&self) -> bool {
+        self.replicas.is_empty() || self.first_replica().is_some()
     }
 
     /// Number of voters that it knows.
@@ -84,7 +131,8 @@ impl Cluster {
         self.wait("a node's id", |cluster| cluster.raft(node).map(|info| info.id))
     }
 
-    /// Waits until every node that was not removed knows exactly these members, of which `voters` vote.
+    /// Waits until every node that was not removed knows exactly these members, of which `voters` vote. The only range of keys must
+    /// have as many voters, and a copy on each node.
     ///
     /// # Panics
     ///
@@ -94,7 +142,9 @@ impl Cluster {
         self.wait("members that are as they should be", |cluster| {
             let infos: Vec<RaftInfo> = living.iter().map(|node| cluster.raft(*node)).collect::<Option<_>>()?;
             let is_right = |info: &RaftInfo| info.voters() == voters && info.parts.len() == living.len();
-            infos.iter().all(is_right).then_some(())
+            let mut firsts = infos.iter().filter_map(RaftInfo::first_replica);
+            let has_votes = has_several_ranges(&infos) || firsts.all(|first| first.voters == voters);
+            (infos.iter().all(is_right) && has_votes && have_their_copies(&infos)).then_some(())
         });
     }
 
@@ -155,7 +205,7 @@ impl Cluster {
         is_wanted(leader).then_some(leader)
     }
 
-    /// Waits until a node has applied everything that was committed when this was called.
+    /// Waits until a node has applied everything that was committed when this was called. It must have a copy of the only range of keys.
     ///
     /// # Panics
     ///
@@ -163,7 +213,11 @@ impl Cluster {
     pub fn wait_caught_up(&self, node: usize) {
         let leader = self.leader();
         let target = self.wait("the leader's state", |cluster| Some(cluster.raft(leader)?.commit));
-        self.wait("a node that catches up", |cluster| (cluster.raft(node)?.applied >= target).then_some(()));
+        self.wait("a node that catches up", |cluster| {
+            let info = cluster.raft(node)?;
+            let all = || Vec::from_iter(cluster.living().into_iter().filter_map(|other| cluster.raft(other)));
+            (info.applied >= target && (info.has_first_range() || has_several_ranges(&all()))).then_some(())
+        });
     }
 
     /// Waits until the nodes lead the same number of ranges with keys, give or take one. All nodes must vote.
@@ -197,7 +251,8 @@ impl Cluster {
             let living = cluster.living().into_iter();
             let all: Vec<RaftInfo> = living.map(|node| cluster.raft(node)).collect::<Option<_>>()?;
             let first = all.first()?;
-            all.iter().all(|info| info.applied == first.commit && info.commit == first.commit).then_some(first.commit)
+            let is_equal = |info: &RaftInfo| info.applied == first.commit && info.commit == first.commit;
+            (all.iter().all(is_equal) && have_their_copies(&all)).then_some(first.commit)
         })
     }
 
@@ -240,6 +295,7 @@ mod tests {
     fn what_a_node_says_of_itself_is_read() {
         let text = "# Raft\r\nraft_node:ab\r\nraft_role:leader\r\nraft_term:7\r\nraft_leader:1\r\nraft_commit:12\r\n\
             raft_applied:11\r\nraft_last:13\r\nraft_log_entries:3\r\nraft_members:2\r\n\
+            raft_ranges:1\r\nraft_range0:id=1,role=leader,applied=11,voters=ab\r\n\
             raft_member0:id=ab,peer=:1,client=:2,part=voter\r\nraft_member1:id=cd,peer=:3,client=:4,part=learner\r\n";
         let part = |id: &str, part: &str| (id.to_owned(), part.to_owned());
         let expected = RaftInfo {
@@ -250,6 +306,7 @@ mod tests {
             begin: 10,
             id: "ab".into(),
             parts: vec![part("ab", "voter"), part("cd", "learner")],
+            replicas: vec![ReplicaInfo { range: 1, applied: 11, voters: 1 }],
         };
         assert_eq!(expected.voters(), 1);
         assert_eq!(RaftInfo::parse(text), Some(expected));

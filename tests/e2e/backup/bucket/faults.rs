@@ -56,11 +56,11 @@ fn a_wrong_answer_never_shortens_a_restore() {
     let (scratch, service, place) = (Scratch::new("bucket-get"), Service::shared(), "s3://backups/get");
     archive(&scratch, &service.url(), place);
     let internal = || error(200, "InternalError");
-    for (part, wrong) in [("%2Flog", internal()), ("%2Flog", answer(200, "<html/>")), ("/get/", internal())] {
+    for (part, wrong) in [("%2Fpoints", internal()), ("%2Fpoints", answer(200, "<html/>")), ("/get/", internal())] {
         assert_eq!(keys(&restore(&scratch, &once(&service, "GET", part, wrong), &[place]).0), 20, "{part}");
     }
     for (wrong, why) in [(error(404, "NoSuchKey"), "No such file"), (answer(200, ""), "is damaged")] {
-        let mut command = dstore(&once(&service, "GET", "/log/", wrong), &["restore", place, "--data-dir"]);
+        let mut command = dstore(&once(&service, "GET", "/points/", wrong), &["restore", place, "--data-dir"]);
         refused(&run_to_end(command.arg(scratch.path().join("refused")), b""), why);
     }
     // A manifest does not stay behind without its chunks.
@@ -111,7 +111,7 @@ fn each_byte_of_the_log_is_uploaded_once() {
     let seen = uploads.clone();
     let proxy = serve(move |request| {
         let answer = request.forward(port);
-        if request.is("PUT", "/log/") && answer.starts_with(b"HTTP/1.1 200") {
+        if request.is("PUT", "/points/") && answer.starts_with(b"HTTP/1.1 200") {
             seen.lock().unwrap().push((request.target.clone(), request.body.len()));
         }
         answer
@@ -156,7 +156,7 @@ fn endless_answers_are_cut_off() {
     const FLOOD_MIB: usize = 128;
     let (scratch, service, place) = (Scratch::new("bucket-flood"), Service::shared(), "s3://backups/flood");
     archive(&scratch, &service.url(), place);
-    let files = ["FORMAT", "list-type", "/flood/backups/", "/chunks/", "/log/"].map(|part| (part, 200, "more than"));
+    let files = ["FORMAT", "list-type", "/flood/backups/", "/chunks/", "/points/"].map(|part| (part, 200, "more than"));
     for (part, status, why) in files.into_iter().chain([("FORMAT", 403, "403")]) {
         let (port, is_all_read) = (service.port(), Arc::new(AtomicBool::new(false)));
         let flag = is_all_read.clone();
@@ -213,7 +213,7 @@ fn a_new_backup_after_a_truncated_log_waits_for_the_bucket() {
     following.wait("the log is truncated", |_| {
         value = vec![value.first().map_or(0, |byte: &u8| byte.wrapping_add(1)); 500_000];
         redis::cmd("SET").arg("large").arg(&value).exec(&mut connection).unwrap();
-        let read = redis::cmd("KV.BACKUP").arg("LOG").arg(1).arg(applied + 3).exec(&mut connection);
+        let read = redis::cmd("KV.BACKUP").arg("ENTRIES").arg(1).arg(applied + 3).exec(&mut connection);
         read.is_err_and(|error| error.code() == Some("GONE"))
     });
     following.signal(Signal::CONT);

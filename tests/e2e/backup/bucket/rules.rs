@@ -117,7 +117,7 @@ fn a_bucket_without_the_last_files_of_the_log_is_not_restored() {
     let following = Following::start(&scratch, &mut service.dstore(&["backup", place]), server.address());
     write(&server, 0..10);
     following.stop().unwrap();
-    let proxy = serve(move |request| match request.is("GET", "%2Flog") {
+    let proxy = serve(move |request| match request.is("GET", "%2Fpoints") {
         true => answer(200, "<ListBucketResult/>"),
         false => request.forward(port),
     });

@@ -151,7 +151,7 @@ def check(mistake: Callable[[list[bytes]], object]) -> str:
     return output
 
 
-# The first split ends an archive, so it comes before that.
+# The archive begins with several ranges of keys.
 assert is_set(client, {b"tenant:first:%d" % number: b"" for number in range(100)})
 until("there are several ranges", lambda: "tenant:" in program.run("cluster", "ranges", "--connect", addresses[0]))
 fill()

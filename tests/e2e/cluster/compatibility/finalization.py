@@ -60,3 +60,11 @@ def check(program: Program, release: Path) -> None:
     assert {*map(level_of, stored.NODES), state()["feature_level"]} == {newest}
     assert "upgrade" not in program.run(f"cluster status --wait=80 {connect}")
     until("the metric says so", lambda: "dstore_upgrade_open 0" in page(cluster.admin(0), "/metrics"))
+
+    # The conversion has kept the data and its copies, and has given no consent to sharding.
+    stored.replay(stored.connect_when_swept(cluster.nodes[1]), "all")
+    [only] = json.loads(program.run(f"cluster ranges --json {connect}"))
+    assert len(only["replicas"]) == len(stored.NODES), only
+    refused = program.attempt(f"cluster split logged:m {connect}")
+    assert refused.returncode == 1 and "enable-sharding" in refused.stderr, refused
+    program.run(f"cluster check {cluster.access}")

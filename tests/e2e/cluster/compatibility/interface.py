@@ -177,7 +177,7 @@ def start_with_cuts(program, admin):
     node.connect()("FT.CREATE index SCHEMA text TEXT")
     node.connect()("CONFIG SET maxmemory-db", "0 1gb noeviction")
     program.run(f"cluster split m --connect {node.address()}")
-    until("the metrics show the split", lambda: "dstore_ranges" in " ".join(routes(admin)))
+    until("the metrics show the ranges", lambda: "dstore_ranges" in " ".join(routes(admin)))
     return node
 
 

@@ -229,6 +229,7 @@ impl Store {
     ///
     /// A record or the last file of a writer cannot be read.
     pub fn check_archive_ends(&self, backups: &[Manifest]) -> Result<ArchiveEndCheck, StoreError> {
+        let backups = &self.with_continuations(backups)?;
         // The records are read before the files, so a running archiver can only be ahead of them.
         let (records, losses) = self.read_end_records(|id| backups.iter().any(|backup| backup.cluster_id() == id))?;
         let mut archives: BTreeMap<ArchiveId, Vec<&EndRecord>> =

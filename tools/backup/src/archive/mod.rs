@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER             the entries after INDEX, in frames
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER-LAST-TIME   the same up to LAST: everything that was acknowledged until TIME, in ms
+//! DIR/log/CLUSTER/RANGE/split                    where that log ends, and `points` goes on (`first_split.rs`)
 //! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
 //! DIR/ends/CLUSTER/...                           how far each writer has come (`ends.rs`)
 //! ```
@@ -16,6 +17,7 @@
 
 mod ends;
 mod file;
+mod first_split;
 mod frame;
 mod points;
 mod read;
@@ -23,6 +25,7 @@ mod upload;
 mod write;
 
 pub use self::ends::{ArchiveEndCheck, ArchiveLoss};
+pub(crate) use self::first_split::last_unsplit_index;
 pub(crate) use self::points::MultiRangeArchiveWriter;
 pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;

@@ -543,8 +543,8 @@ impl Store {
         {
             return Ok(run.len());
         }
-        // Keep files back to the last write before the backup began, because a restore may target any time after that write.
-        Ok(self.find_replay_start(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
+        // No restore targets a time before the backup's. Its last write may be far older, and an idle cluster's files would pile up.
+        Ok(self.find_replay_start(run, (state, backup.snapshot_time_ms()))?.map_or(0, |(first, _)| first))
     }
 
     /// Checks the frames of a file, and passes them to `take` until `take` returns `Break`.

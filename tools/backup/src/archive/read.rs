@@ -1,6 +1,9 @@
 //! Replays, verifies and prunes the archived Raft log.
 //!
 //! The files of several writers may overlap. A replay delivers each entry once, in order, and never skips a gap.
+//!
+//! This file reads the log of an unsplit cluster itself, and leaves all other archives to `points.rs`. Stores keep such logs for good, so
+//! these readers outlive feature level 20.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
@@ -112,9 +115,14 @@ impl Store {
                 until.insert((directory.clone(), index), gapless_log_extent(&files, &ends, index).end.covered_ms);
             }
         }
+        let last_point_ms = |backup: &Manifest| {
+            self.plan_replay_until_gap(backup, u64::MAX).map(|plan| plan.last_complete_restore_point_ms())
+        };
         let of = |backup: &Manifest| {
             if backup.uses_restore_points() {
-                return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_restore_point_ms().unwrap_or(0));
+                return Ok(last_point_ms(backup)?.unwrap_or(0));
+            } else if let Some(next) = self.continuation(backup, u64::MAX)? {
+                return Ok(last_point_ms(&next)?.unwrap_or_else(|| next.snapshot_time_ms()));
             }
             let found = |range: &RangeBackup| until[&(range_log_directory(&backup.cluster, range.range), range.index)];
             Ok(backup.ranges.iter().map(found).min().unwrap_or(0))
@@ -123,6 +131,7 @@ impl Store {
     }
 
     /// The last log positions, one per range, that the archive after a backup reaches without a gap. `None` if nothing is archived.
+    /// It does not look beyond the first split: see [`Store::continuation`].
     pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<RestorePoint>, StoreError> {
         let Some(range) = backup.ranges.first().filter(|_| !backup.uses_restore_points()) else {
             return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_restore_point().cloned());
@@ -207,6 +216,7 @@ impl Store {
             }
             count += files.len();
         }
+        let backups = &self.with_continuations(backups)?;
         Ok(count
             + if backups.iter().any(Manifest::uses_restore_points) {
                 self.verify_multi_range_archives(backups)?
@@ -231,9 +241,17 @@ impl Store {
                     self.backend().remove(&file.listed.name)?;
                 }
             }
+            if index == u64::MAX {
+                self.remove_continuation(&directory)?;
+            }
         }
-        self.prune_multi_range_archives(backups)?;
-        self.prune_end_records(backups)
+        let backups = match self.with_continuations(backups) {
+            // It is unknown what the continuation needs. That must not prevent the removal of backups.
+            Err(StoreError::Damaged { .. } | StoreError::Cold { .. }) => return Ok(()),
+            all => all?,
+        };
+        self.prune_multi_range_archives(&backups)?;
+        self.prune_end_records(&backups)
     }
 
     /// Returns the last time that a replay after `backup` reaches, or 0, and the gap that ends it there, if there is one. It reads the whole
@@ -251,7 +269,12 @@ impl Store {
             Err(
                 gap @ (StoreError::NotArchived { covered_ms: ms, .. } | StoreError::Interrupted { end_ms: ms, .. }),
             ) => Ok((ms, Some(gap))),
-            end => Ok((end?, None)),
+            end => match (end?, self.continuation(backup, u64::MAX)?) {
+                (_, Some(next)) => {
+                    self.find_end_of_replay(&next).map(|(ms, gap)| (ms.max(next.snapshot_time_ms()), gap))
+                }
+                (ms, None) => Ok((ms, None)),
+            },
         }
     }
 

@@ -5,8 +5,8 @@
 
 use std::sync::atomic::AtomicBool;
 
+use super::level_20::SingleRangeArchiver;
 use super::points::MultiRangeArchiverState;
-use super::single_range::SingleRangeArchiver;
 use super::{ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, run_archiver_from_state};
 use crate::archive::ArchiveWriter;
 use crate::connection::RETRY_INTERVAL;
@@ -82,9 +82,11 @@ impl ArchiveResumePosition {
                 std::thread::sleep(RETRY_INTERVAL);
             }
         };
-        let tail = if backup.uses_restore_points() {
+        let next = store.continuation(&backup, u64::MAX)?;
+        let start = next.as_ref().unwrap_or(&backup);
+        let tail = if start.uses_restore_points() {
             ArchiverState::Ranges(Box::new(MultiRangeArchiverState::resume(
-                MultiRangeArchiver::resume(store, &backup, make_room)?,
+                MultiRangeArchiver::resume(store, start, make_room)?,
                 !is_last,
             )))
         } else {

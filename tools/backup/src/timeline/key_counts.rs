@@ -109,7 +109,8 @@ impl Store {
     /// The backup or its archive cannot be read.
     pub fn count_keys_after_replay(&self, backup: &Manifest, until_ms: u64) -> anyhow::Result<(u64, u64)> {
         let mut counts = KeyCounts::new(backup);
-        let reached_ms = replay_after_backup(self, backup, until_ms, &mut |item| {
+        let next = self.continuation(backup, until_ms)?;
+        let reached_ms = replay_after_backup(self, (backup, next.as_ref()), until_ms, &mut |item| {
             if let ArchiveItem::Entry(range, stamped) = item {
                 counts.apply_entry(range, &stamped.entry);
             }

@@ -13,6 +13,7 @@ use dstore_storage::{RangeId, WriteOp};
 
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::walk::Period;
+use crate::archive::last_unsplit_index;
 use crate::era::in_era_of;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
@@ -133,15 +134,9 @@ impl ChangeReader {
                 client_change(effect).map_or(Ok(()), |it| take(TailItem::Change(stamp, it)))
             })
         };
-        if position.uses_restore_points() {
-            if position.snapshot_time_ms() < start.ms() {
-                store.plan_replay_until_gap(position, start.ms() - 1)?.advance_manifest_positions(position);
-            }
-            let route = store.plan_replay_until_gap(position, u64::MAX)?;
-            store.replay((position, &route), take)?;
-            route.advance_manifest_positions(position);
-            self.end_ms = self.end_ms.max(position.snapshot_time_ms());
-        } else if let [range] = &position.ranges[..] {
+        if !position.uses_restore_points()
+            && let [range] = &position.ranges[..]
+        {
             let mut entries = 0;
             let read = store.read_log((position, range), u64::MAX, |payload| {
                 entries += 1;
@@ -155,6 +150,20 @@ impl ChangeReader {
                 Some(&StoreError::NotArchived { covered_ms, .. }) => Ok(covered_ms),
                 _ => Err(error),
             })?);
+            // The archiver may have reached the split only after the log was read.
+            let index = position.ranges[0].index;
+            if let Some(next) = store.continuation(position, u64::MAX)?.filter(|it| last_unsplit_index(it) == index) {
+                *position = next;
+            }
+        }
+        if position.uses_restore_points() {
+            if position.snapshot_time_ms() < start.ms() {
+                store.plan_replay_until_gap(position, start.ms() - 1)?.advance_manifest_positions(position);
+            }
+            let route = store.plan_replay_until_gap(position, u64::MAX)?;
+            store.replay((position, &route), take)?;
+            route.advance_manifest_positions(position);
+            self.end_ms = self.end_ms.max(position.snapshot_time_ms());
         }
         Ok(())
     }

@@ -61,23 +61,23 @@ pub(super) fn walk_archive(
     let first = backups.partition_point(|(state_ms, ..)| *state_ms <= period.from_ms).saturating_sub(1);
     let from_ms = backups.get(first).context("there are no backups yet")?.0.max(period.from_ms);
     ensure!(from_ms <= period.to_ms, "there is no backup from before {} UTC", time(period.to_ms));
-    let (mut end_ms, mut archive) = (0, None);
+    // The archives that the last replay has read: two if it has crossed the first split.
+    let (mut end_ms, mut archives) = (0, Vec::new());
     for (state_ms, earlier_end_ms, name) in &backups[first..] {
         let gap = Period { from_ms: end_ms, to_ms: *state_ms };
-        if archive.is_some() && end_ms < period.to_ms.min(*earlier_end_ms) {
+        if !archives.is_empty() && end_ms < period.to_ms.min(*earlier_end_ms) {
             take(ArchiveItem::Gap(gap))?;
         }
         if *state_ms > period.to_ms {
             return Ok(Period { from_ms, ..period });
         }
         let backup = store.read_manifest(name)?;
-        let own_archive = Some((backup.cluster.clone(), backup.format));
-        if archive != own_archive || *state_ms > end_ms {
+        if !archives.contains(&(backup.cluster.clone(), backup.format)) || *state_ms > end_ms {
             take(ArchiveItem::Backup(&backup))?;
-            end_ms = replay_after_backup(store, &backup, period.to_ms.saturating_add(LATE_COMMIT_MARGIN_MS), take)?
-                .max(*state_ms)
-                .max(end_ms);
-            archive = own_archive;
+            let until_ms = period.to_ms.saturating_add(LATE_COMMIT_MARGIN_MS);
+            let next = store.continuation(&backup, until_ms)?;
+            end_ms = replay_after_backup(store, (&backup, next.as_ref()), until_ms, take)?.max(*state_ms).max(end_ms);
+            archives = [backup].into_iter().chain(next).map(|it| (it.cluster, it.format)).collect();
         }
     }
     ensure!(from_ms <= end_ms, "{} UTC is not archived: the log ends at {} UTC", time(from_ms), time(end_ms));
@@ -85,10 +85,10 @@ pub(super) fn walk_archive(
 }
 
 /// Calls `take` with the archived log entries that follow `backup`, up to `until_ms` or the first gap in the archive. Returns the time up
-/// to which no entry is missing.
+/// to which no entry is missing. `next` is the backup's [continuation](Store::continuation).
 pub(super) fn replay_after_backup(
     store: &Store,
-    backup: &Manifest,
+    (backup, next): (&Manifest, Option<&Manifest>),
     until_ms: u64,
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
@@ -98,6 +98,12 @@ pub(super) fn replay_after_backup(
         return Ok(route.last_complete_restore_point_ms().unwrap_or(0));
     }
     let range = backup.ranges.first().context("the backup has no range")?;
+    if let Some(next) = next {
+        store.read_log_until_split((backup, next), |entry| {
+            take(ArchiveItem::Entry(RangeId(range.range), StampedEntry::of_single_range(entry)))
+        })?;
+        return Ok(replay_after_backup(store, (next, None), until_ms, take)?.max(next.snapshot_time_ms()));
+    }
     let mut last_ms = 0;
     let read = store.read_log::<anyhow::Error>((backup, range), until_ms, |payload| {
         if !payload.is_empty() {

@@ -52,7 +52,7 @@ pub struct ClusterStatus {
     pub leader: Option<String>,
     /// The nodes, ordered by id.
     pub nodes: Vec<NodeStatus>,
-    /// The summary of replica placement; none until sharding is enabled.
+    /// The summary of replica placement; none at feature level 20 without sharding.
     pub placement: Option<PlacementSummary>,
     /// The version of the data formats that the cluster writes (its feature level), and the state of its rolling upgrade. `None` if no node
     /// reports them.
@@ -342,7 +342,8 @@ impl ClusterStatus {
             let led = with_keys.filter(|replica| replica.role == "leader" && replica.range != METADATA_RANGE.0);
             Some(format!("{} by {}", led.count(), node.address))
         }));
-        if !leaders.is_empty() {
+        let mut replicas = self.nodes.iter().flat_map(|node| &node.info).flat_map(|info| &info.ranges);
+        if replicas.any(|replica| replica.range > METADATA_RANGE.0) {
             let _ =
                 writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
             text += "a voter votes in at least one range; a learner only holds copies\n";
@@ -390,12 +391,6 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         status.mark_metadata_range_down(replicas.of_range(METADATA_RANGE.0).next().is_some());
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
-    if !placed.is_empty()
-        && status.verdict == HealthVerdict::Healthy
-        && status.nodes.iter().any(|node| node.part != VOTER_ROLE_NAME)
-    {
-        status.summary += " in the system range";
-    }
     // Prefer the cluster's list of ranges to the nodes' lists of replicas, which may include deleted ranges and miss those whose nodes are
     // all down.
     let ids = if placed.is_empty() { replicas.range_ids() } else { placed.keys().copied().collect() };
@@ -422,6 +417,12 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
                 &live_nodes,
             ),
         );
+    }
+    if !placed.is_empty()
+        && status.verdict == HealthVerdict::Healthy
+        && status.nodes.iter().any(|node| node.part != node.overall_part)
+    {
+        status.summary += " in the system range";
     }
     status.upgrade =
         UpgradeProgress::from_replies(&Vec::from_iter(asked.iter().filter(|asked| view.should_list_node(asked))));

@@ -18,8 +18,8 @@ use dstore_config::terminal::{complain, printable};
 use dstore_config::token::JoinToken;
 use dstore_config::{PeerAddress, random, secrets};
 use dstore_node::{
-    Administer, Administered, Cancel, Check, Finalize, HandOver, Invite, ListOperations, Move, NOBODY_LEADS, NodeNames,
-    Operations, Policy, PolicyChange, Recover, Remove, SYSTEM_RANGE, USER_RANGE,
+    Administer, Administered, CONVERTING, Cancel, Check, Finalize, HandOver, Invite, ListOperations, Move,
+    NOBODY_LEADS, NodeNames, Operations, Policy, PolicyChange, Recover, Remove, SYSTEM_RANGE, USER_RANGE,
 };
 use dstore_rpc::Secrets;
 
@@ -331,11 +331,14 @@ impl AdminClient {
     ///
     /// A node is down, runs an older version, or cannot write to its disk.
     pub(crate) fn finalize_upgrade(&mut self) -> anyhow::Result<String> {
-        let (finalize, began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
+        let (finalize, mut began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
         success_message_or_error(&self.poll_until_done(
             Administer { finalize, ..Administer::default() },
             |pending, _| {
-                if began.elapsed() >= UPGRADE_FINALIZE_TIMEOUT {
+                // The conversion reads all data, so it has no deadline.
+                if pending.done == CONVERTING {
+                    began = Instant::now();
+                } else if began.elapsed() >= UPGRADE_FINALIZE_TIMEOUT {
                     bail!("the upgrade is not final yet, see `dstore cluster upgrade`: {}", pending.done);
                 }
                 Ok(())

@@ -190,9 +190,7 @@ pub enum ClusterCommand {
 
 /// The consequences of `enable-sharding`, as shown in its help and its output.
 const ENABLE_SHARDING_NOTICE: &str = "The cluster now splits and moves ranges by itself. With more nodes than replicas, a node no longer holds all data.\n\
-    From the first split on, also after all cuts are removed again:\n  \
-    - Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.\n  \
-    - Older versions of `dstore backup` are refused, and no node can go back to an older version.";
+    Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.";
 
 /// `dstore cluster ranges`.
 #[derive(Args)]

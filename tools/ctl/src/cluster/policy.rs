@@ -100,6 +100,7 @@ pub(crate) fn format_table(policy: &Policy) -> String {
     };
     let rows = [
         ("planner", if policy.is_paused { "paused" } else { "running" }.to_owned()),
+        ("sharding", if policy.keeps_one_range { "off" } else { "on" }.to_owned()),
         ("replicas", policy.replicas.to_string()),
         ("repair-after", Period(policy.repair_after_ms).to_string()),
         ("range-bytes-max", size(policy.range_bytes_max, default.range_bytes_max, policy.has_set_bytes_max)),
@@ -118,6 +119,7 @@ pub(crate) fn to_json(policy: &Policy) -> Value {
     let label = |label: &str| (!label.is_empty()).then(|| label.to_owned());
     json!({
         "paused": policy.is_paused,
+        "sharding": !policy.keeps_one_range,
         "replicas": policy.replicas,
         "repair_after_ms": policy.repair_after_ms,
         "range_bytes_max": policy.range_bytes_max,

@@ -65,10 +65,9 @@ impl Backups {
         let ends = store.check_archive_ends(&archived)?;
         let newest = BTreeMap::from_iter(archived.iter().map(|backup| (backup.cluster_id(), backup)));
         let mut behind = Vec::new();
-        for backup in newest.into_values().filter(|backup| backup.uses_restore_points()) {
-            let plan = store.plan_replay_until_gap(backup, u64::MAX)?;
-            let ranges = plan.last_restore_point().and_then(|point| point.behind.as_ref());
-            behind.extend(ranges.filter(|ranges| !ranges.is_empty()).map(describe_lagging_ranges));
+        for backup in newest.into_values() {
+            let ranges = last_restore_point(store, backup)?.and_then(|point| point.behind);
+            behind.extend(ranges.as_ref().filter(|ranges| !ranges.is_empty()).map(describe_lagging_ranges));
         }
         Ok(ArchiveSurvey { ends, gaps: find_archive_gaps(store, &self.manifests)?, behind })
     }
@@ -114,8 +113,7 @@ pub(super) fn print_backups(store: &Store, allows_gap: bool) -> anyhow::Result<O
         let from_ms = manifest.snapshot_time_ms();
         // Backups whose log archives end at the same time share one note in the output.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
-        let partial =
-            (is_last && manifest.uses_restore_points()).then(|| describe_uneven_archive_end(store, manifest)).flatten();
+        let partial = is_last.then(|| describe_uneven_archive_end(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
@@ -149,9 +147,18 @@ pub(super) fn print_backups(store: &Store, allows_gap: bool) -> anyhow::Result<O
 /// Builds a note for the user if the logs archived after `backup` do not end at a moment that is consistent across ranges. The note gives
 /// the archive's end time and the ranges that lag. Returns `None` if the end is consistent or cannot be read.
 fn describe_uneven_archive_end(store: &Store, backup: &Manifest) -> Option<String> {
-    let route = store.plan_replay_until_gap(backup, u64::MAX).ok()?;
-    let RestorePoint { at_ms, behind, .. } = route.last_restore_point()?;
-    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lagging_ranges(behind.as_ref()?)))
+    let RestorePoint { at_ms, behind, .. } = last_restore_point(store, backup).ok()??;
+    Some(format!("the archive goes on until {} UTC, but {}", time(at_ms), describe_lagging_ranges(&behind?)))
+}
+
+/// The restore point at which the archive after `backup` ends. The archive of an unsplit cluster has none.
+fn last_restore_point(store: &Store, backup: &Manifest) -> Result<Option<RestorePoint>, StoreError> {
+    let next = store.continuation(backup, u64::MAX)?;
+    let start = next.as_ref().unwrap_or(backup);
+    if !start.uses_restore_points() {
+        return Ok(None);
+    }
+    Ok(store.plan_replay_until_gap(start, u64::MAX)?.last_restore_point().cloned())
 }
 
 /// Builds a message that names the ranges whose archived logs end early. `behind` maps the id of each such range to the time at which its

@@ -8,7 +8,7 @@ use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::Look;
 use dstore_config::identity::{Identity, Membership, format_for, node_text};
 use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
-use dstore_node::{USER_RANGE, ranges_in, spans_of};
+use dstore_node::{USER_RANGE, ranges_in, spans_of, stored_descriptor};
 use dstore_storage::layout::{Generation, key, local, receipt};
 use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
 use dstore_storage::{Bytes, Direction, RangeId, Reader};
@@ -199,7 +199,9 @@ fn print_key_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Resu
         }
     }
     writeln!(page, "keys         {}", if counts.is_empty() { "none".to_owned() } else { counts.join(", ") })?;
-    if ranges.last() > Some(&USER_RANGE) {
+    let first = stored_descriptor(view, USER_RANGE)?;
+    let has_all_keys = first.is_some_and(|shape| shape.span.end[..] == key::user_span().end[..]);
+    if ranges.last() > Some(&USER_RANGE) && !has_all_keys {
         writeln!(page, "             in the ranges above; other nodes may have more")?;
     }
     Ok(())

@@ -129,6 +129,24 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(())
     }
 
+    /// Takes over from the restore of an unsplit cluster, which has filled the engine up to this continuation.
+    pub(super) fn begin_at_first_split(&mut self, continuation: &Manifest) -> Result<(), RestoreError> {
+        for stored in &continuation.ranges {
+            let span = stored.data_span().map_err(RestoreError::Damaged)?;
+            self.ranges.insert(RangeId(stored.range), SourceRange { span, keys: BTreeMap::new() });
+        }
+        self.last = Stamp::from_u64(continuation.last_stamp());
+        // `finish` writes these records anew.
+        let mut taken = Vec::new();
+        for key in (0..=u8::MAX).map(|db| local::count_key(USER_RANGE, db)).chain([local::level_key(USER_RANGE)]) {
+            if let Some(value) = self.engine.get(&key)? {
+                self.apply_range_local_write(USER_RANGE, &key, Some(value))?;
+                taken.push(WriteOp::Delete { key });
+            }
+        }
+        Ok(write_batch_with_retries(self.engine, &taken)?)
+    }
+
     /// Restores one range's keys and expiry index, and adds the bytes read to the progress counter `added`. Returns the records that hold
     /// the range's key counts and the cluster's format version.
     fn restore_range_snapshot(

@@ -3,8 +3,8 @@
 //! The node bootstraps like the first node of any new cluster, except that its storage engine already holds data. It inherits no Raft log,
 //! membership or node id from the old cluster. The directory is marked as incomplete until the end, so no node starts on partial data.
 //!
-//! If the backup has several ranges, their logs are replayed up to a consistent snapshot, and the ranges are [merged](merge) into one.
-//! Alternatively, each of several nodes restores a [subset](part) of the ranges.
+//! If the backup has several ranges, their logs are replayed up to a consistent snapshot, and the ranges are [merged](merge) into one
+//! range of keys. Alternatively, each of several nodes restores a [subset](part) of the ranges.
 
 mod data;
 mod definitions;
@@ -13,28 +13,26 @@ mod moment;
 mod part;
 pub(crate) mod partial;
 mod selection;
+mod unsplit;
 
 use std::fs;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
 use clap::Args;
 use dstore_backup::{
-    AccessMode, ConsistentLogPrefixes, Manifest, RangeBackup, ReplayPlan, RestorePoint, Store, StoreError,
-    StoreLocation, TransactionResolution, try_map_in_parallel,
+    AccessMode, ConsistentLogPrefixes, Manifest, ReplayPlan, RestorePoint, Store, StoreError, StoreLocation,
+    TransactionResolution, try_map_in_parallel,
 };
 use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
 use dstore_config::terminal::{complain, say};
 use dstore_node::offline::{NewRange, begin_restored, begin_system};
-use dstore_node::{Entry, EntryError, LEVEL_MAX, USER_RANGE, decode_level, ranges_in};
+use dstore_node::{Entry, EntryError, LEVEL_MAX, LocalDescriptor, USER_RANGE, decode_level, first_ranges, ranges_in};
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, local};
-use dstore_storage::snapshot::Spans;
-use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
+use dstore_storage::{Engine, EngineError, Reader};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
@@ -44,9 +42,13 @@ use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;
 use self::part::NodeRestorePart;
 pub(crate) use self::selection::{BackupSelection, name_prefix};
+use self::unsplit::SingleRangeRestore;
 use crate::debug::recover::write_batch_with_retries;
 use crate::key_file::{KeyFileArg, place_arguments};
 use crate::progress::ProgressLine;
+
+/// Data up to this feature level is restored as an unsplit cluster, which the release of that level can open.
+const UNSPLIT_LEVEL_MAX: u32 = 20;
 
 /// The arguments of `dstore restore`.
 #[derive(Args)]
@@ -97,6 +99,8 @@ pub(crate) struct RestorePlan {
     pub name: String,
     /// The backup's manifest, which lists its ranges and their chunks.
     pub manifest: Manifest,
+    /// Where the replay goes on with restore points, if it begins before the cluster's first split and ends after it.
+    continuation: Option<Manifest>,
     replay: LogReplayExtent,
     /// The losses that the user has accepted.
     pub accepted: Outcome,
@@ -105,7 +109,7 @@ pub(crate) struct RestorePlan {
 /// How far the archived log is replayed after the backup.
 enum LogReplayExtent {
     Nothing,
-    /// For a cluster with one range: replay the entries up to this time, in milliseconds since the Unix epoch.
+    /// For an unsplit cluster: replay the entries up to this time, in milliseconds since the Unix epoch.
     ToTime(u64),
     /// For a cluster with several ranges, the replay ends at a restore point: an archived set of log positions, one for each range. If
     /// these positions do not form a consistent snapshot, the second field says how to resolve the unfinished transactions.
@@ -124,20 +128,27 @@ pub(crate) struct RestoreSummary {
 
 impl RestorePlan {
     fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<RestorePlan> {
+        let continuation = until_ms.map_or(Ok(None), |ms| store.continuation(&manifest, ms))?;
+        let start = continuation.as_ref().unwrap_or(&manifest);
         let replay = match until_ms {
-            Some(ms) if manifest.uses_restore_points() => {
-                let route = store.plan_replay(&manifest, ms)?;
-                if let Some(prefixes) = store.find_consistent_log_prefixes((&manifest, &route), ms)? {
+            Some(ms) if start.uses_restore_points() => {
+                let route = store.plan_replay(start, ms)?;
+                if let Some(prefixes) = store.find_consistent_log_prefixes((start, &route), ms)? {
                     LogReplayExtent::BetweenPoints(Box::new(prefixes))
                 } else {
-                    let settlement = store.plan_transaction_resolution((&manifest, &route))?;
+                    let settlement = store.plan_transaction_resolution((start, &route))?;
                     LogReplayExtent::ToPoint(route, settlement)
                 }
             }
             Some(ms) => LogReplayExtent::ToTime(ms),
             None => LogReplayExtent::Nothing,
         };
-        Ok(RestorePlan { name, manifest, replay, accepted: Outcome::complete() })
+        Ok(RestorePlan { name, manifest, continuation, replay, accepted: Outcome::complete() })
+    }
+
+    /// The log positions at which `replay` begins.
+    fn replay_start(&self) -> &Manifest {
+        self.continuation.as_ref().unwrap_or(&self.manifest)
     }
 
     /// If the restored data will not be consistent across ranges, returns which ranges' logs end early and which transactions are
@@ -162,26 +173,30 @@ impl RestorePlan {
         engine: &RocksEngine,
         line: &mut ProgressLine,
     ) -> anyhow::Result<RestoreSummary> {
-        let manifest = &self.manifest;
-        if !manifest.uses_restore_points() {
+        let (manifest, mut merged, mut unsplit_entries) = (&self.manifest, MultiRangeRestore::new(engine), 0);
+        if manifest.uses_restore_points() {
+            merged.restore_range_snapshots(store, manifest, line)?;
+        } else {
             let [range] = &manifest.ranges[..] else { bail!("the backup is damaged: it does not have one range") };
             let mut restoring = SingleRangeRestore::new(store, (manifest, range), engine)?;
-            let entries = restoring.run(&self.replay, line)?;
-            return Ok(RestoreSummary { last: restoring.last, state_ms: restoring.state_ms, entries });
+            let Some(next) = &self.continuation else {
+                let entries = restoring.run(&self.replay, line)?;
+                return Ok(RestoreSummary { last: restoring.last, state_ms: restoring.state_ms, entries });
+            };
+            unsplit_entries = restoring.run_until_split(next, line)?;
+            merged.begin_at_first_split(next)?;
         }
-        let mut merged = MultiRangeRestore::new(engine);
-        let restored = self.restore_ranges(store, &mut merged, line)?;
+        let restored = self.replay_ranges(store, &mut merged, line)?;
         merged.finish()?;
-        Ok(restored)
+        Ok(RestoreSummary { entries: unsplit_entries + restored.entries, ..restored })
     }
 
-    fn restore_ranges(
+    fn replay_ranges(
         &self,
         store: &Store,
         merged: &mut MultiRangeRestore<'_>,
         line: &mut ProgressLine,
     ) -> Result<RestoreSummary, RestoreError> {
-        merged.restore_range_snapshots(store, &self.manifest, line)?;
         let mut entries = 0;
         let apply = |range, entry: Entry| {
             entries += 1;
@@ -190,11 +205,11 @@ impl RestorePlan {
         };
         match &self.replay {
             LogReplayExtent::ToPoint(route, settlement) => {
-                store.replay((&self.manifest, route), apply)?;
+                store.replay((self.replay_start(), route), apply)?;
                 settlement.iter().try_for_each(|settlement| partial::roll_forward_transactions(settlement, merged))?;
             }
             LogReplayExtent::BetweenPoints(prefixes) => {
-                store.replay_logs_to_cutoff((&self.manifest, prefixes), apply)?;
+                store.replay_logs_to_cutoff((self.replay_start(), prefixes), apply)?;
                 partial::roll_forward_transactions(&prefixes.settlement, merged)?;
             }
             LogReplayExtent::Nothing | LogReplayExtent::ToTime(_) => {}
@@ -216,7 +231,7 @@ impl RestorePlan {
 
     /// The time to which a multi-range backup is restored, in milliseconds since the Unix epoch.
     fn restore_point_time_ms(&self) -> u64 {
-        self.manifest.snapshot_time_ms().max(self.restore_point().map_or(0, |point| point.at_ms))
+        self.replay_start().snapshot_time_ms().max(self.restore_point().map_or(0, |point| point.at_ms))
     }
 }
 
@@ -261,7 +276,13 @@ impl Restore {
         let (RestoreSummary { state_ms, entries, .. }, keys) =
             restore_into_data_dir(path, identity, |engine, line| {
                 let restored = choice.restore_as_single_range(&store, engine, line)?;
-                write_batch_with_retries(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
+                let level = engine.get(&local::level_key(USER_RANGE))?.as_deref().map_or(0, decode_level);
+                if level <= UNSPLIT_LEVEL_MAX {
+                    write_batch_with_retries(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
+                } else {
+                    // The system range stays empty, so the node founds it with its own settings.
+                    begin_ranges(engine, &founding_ranges(node.0), (restored.last, level), line)?;
+                }
                 Ok(restored)
             })?;
         say(&format!(
@@ -317,15 +338,10 @@ impl Restore {
         };
         let (restored, keys) = restore_into_data_dir(path, Identity { node, membership }, |engine, line| {
             let mut merged = MultiRangeRestore::for_ranges(engine, &own);
-            let restored = choice.restore_ranges(&store, &mut merged, line)?;
+            merged.restore_range_snapshots(&store, &choice.manifest, line)?;
+            let restored = choice.replay_ranges(&store, &mut merged, line)?;
             let level = merged.feature_level();
-            let begin = |(): &mut (), range: &NewRange, _: &_| {
-                write_batch_with_retries(engine, &range.begin_restored(engine, restored.last, level)?)
-            };
-            try_map_in_parallel(&own, begin, || {
-                line.show(|_| "counting the keys".to_owned());
-                Ok(())
-            })?;
+            begin_ranges(engine, &own, (restored.last, level), line)?;
             if part.is_for_first_node() {
                 write_batch_with_retries(engine, &begin_system(engine, node.0, &all, level)?)?;
             }
@@ -345,6 +361,29 @@ impl Restore {
         ));
         Ok(choice.accepted)
     }
+}
+
+/// The range of keys and the metadata range with which `node` would found a cluster.
+fn founding_ranges(node: u64) -> Vec<NewRange> {
+    let spans = first_ranges(&[]).into_iter().filter_map(|(range, span)| Some((range, span?)));
+    spans.map(|(range, span)| NewRange { range, shape: LocalDescriptor::at_bootstrap(span), node }).collect()
+}
+
+/// Writes the first records of ranges whose data is restored. `last` is the last timestamp in the data, and `level` its feature level.
+fn begin_ranges(
+    engine: &RocksEngine,
+    ranges: &[NewRange],
+    (last, level): (Stamp, u32),
+    line: &mut ProgressLine,
+) -> anyhow::Result<()> {
+    let begin = |(): &mut (), range: &NewRange, _: &_| {
+        write_batch_with_retries(engine, &range.begin_restored(engine, last, level)?)
+    };
+    try_map_in_parallel(ranges, begin, || {
+        line.show(|_| "counting the keys".to_owned());
+        Ok(())
+    })?;
+    Ok(())
 }
 
 /// Fills a new data directory by calling `restore`. Stores the node's identity last, so that no node starts on partial data. Also returns
@@ -446,6 +485,8 @@ fn check_log_archived_until(
     resumes_ms: Option<u64>,
 ) -> anyhow::Result<()> {
     let resumes = resumes_ms.map(|ms| format!("; the archive resumes at {} UTC", time(ms))).unwrap_or_default();
+    let next = store.continuation(manifest, until_ms)?;
+    let manifest = next.as_ref().unwrap_or(manifest);
     if manifest.uses_restore_points() {
         let end_ms =
             store.plan_replay_until_gap(manifest, u64::MAX)?.end_ms().unwrap_or(0).max(manifest.snapshot_time_ms());
@@ -457,125 +498,5 @@ fn check_log_archived_until(
         );
         return Ok(());
     }
-    for range in &manifest.ranges {
-        let mut is_passed = false;
-        let read = store.read_log::<RestoreError>((manifest, range), until_ms, |payload| {
-            is_passed =
-                !payload.is_empty() && Entry::decode(&Bytes::copy_from_slice(payload))?.last_stamp.ms() > until_ms;
-            Ok(if is_passed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        });
-        let (covered_ms, cause) = match read {
-            Ok(covered_ms) => (covered_ms, String::new()),
-            Err(RestoreError::Backup(gap @ StoreError::NotArchived { covered_ms, .. })) => {
-                (covered_ms, format!(" ({gap})"))
-            }
-            Err(error) => return Err(error.into()),
-        };
-        ensure!(
-            is_passed || covered_ms >= until_ms,
-            "{} UTC is not archived: the log ends at {} UTC{cause}{resumes}",
-            time(until_ms),
-            time(covered_ms.max(Stamp::from_u64(range.stamp).ms()))
-        );
-    }
-    Ok(())
-}
-
-/// The state of a restore from the backup of a cluster that has only one range.
-struct SingleRangeRestore<'a> {
-    store: &'a Store,
-    backup: (&'a Manifest, &'a RangeBackup),
-    engine: &'a RocksEngine,
-    spans: Spans,
-    level_key: Bytes,
-    /// The newest write timestamp in the restored data.
-    last: Stamp,
-    state_ms: u64,
-}
-
-impl<'a> SingleRangeRestore<'a> {
-    /// Prepares to restore a range into an engine without data.
-    fn new(
-        store: &'a Store,
-        backup: (&'a Manifest, &'a RangeBackup),
-        engine: &'a RocksEngine,
-    ) -> anyhow::Result<SingleRangeRestore<'a>> {
-        let range = RangeId(backup.1.range);
-        let spans = backup.1.spans().map_err(|why| anyhow::anyhow!("the backup of range {range} is damaged: {why}"))?;
-        let (level_key, last) = (local::level_key(range), Stamp::from_u64(backup.1.stamp));
-        Ok(SingleRangeRestore { store, backup, engine, spans, level_key, last, state_ms: backup.0.snapshot_time_ms() })
-    }
-
-    /// Restores the backup, and replays the archived log. Returns the number of replayed entries.
-    fn run(&mut self, replay: &LogReplayExtent, line: &mut ProgressLine) -> anyhow::Result<u64> {
-        self.copy_backup_records_to_engine(&mut byte_progress_callback(line, self.backup.1.bytes))?;
-        let &LogReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
-        let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
-        // Recheck the log's end: files may have been deleted since planning.
-        ensure!(
-            until_ms == u64::MAX || self.state_ms == until_ms,
-            "{} UTC is not archived: the log ends at {} UTC",
-            time(until_ms),
-            time(self.state_ms)
-        );
-        Ok(entries)
-    }
-
-    /// Fails if the record is a feature level (cluster format version) that this release does not support.
-    fn check_feature_level(&self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
-        let level = if *key == *self.level_key { decode_level(value) } else { 0 };
-        if level > LEVEL_MAX { Err(RestoreError::Level(level)) } else { Ok(()) }
-    }
-
-    /// Copies the backup's records into the engine. Calls `show` with the size of each record.
-    fn copy_backup_records_to_engine(
-        &self,
-        show: &mut dyn FnMut(u64) -> Result<(), RestoreError>,
-    ) -> Result<(), RestoreError> {
-        let mut stage = self.engine.stage(&self.spans)?;
-        self.store.read_range_records::<RestoreError>(self.backup.1, |key, value| {
-            self.check_feature_level(key, value)?;
-            stage.put(key, value)?;
-            show((key.len() + value.len()) as u64)
-        })?;
-        Ok(stage.commit(&[])?)
-    }
-
-    /// Applies a log entry's writes to the restored data. Skips writes to keys that backups do not cover, since those keys hold the old
-    /// cluster's internal state.
-    fn apply_log_writes(&self, mut ops: Vec<WriteOp>) -> Result<(), RestoreError> {
-        ops.retain(|op| match op {
-            WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. } => {
-                self.spans.contain(key)
-            }
-        });
-        for op in &ops {
-            if let WriteOp::Put { key, value } = op {
-                self.check_feature_level(key, value)?;
-            }
-        }
-        Ok(write_batch_with_retries(self.engine, &ops)?)
-    }
-
-    /// Applies the archived Raft log entries up to the time `until_ms` to the restored data, and returns how many it applied.
-    fn replay(&mut self, until_ms: u64, show: &mut dyn FnMut(Stamp)) -> Result<u64, RestoreError> {
-        let (mut entries, mut last, mut seen_ms) = (0, self.last, self.state_ms);
-        let covered_ms = self.store.read_log::<RestoreError>(self.backup, until_ms, |payload| {
-            if payload.is_empty() {
-                return Ok(ControlFlow::Continue(()));
-            }
-            let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
-            seen_ms = seen_ms.max(last_stamp.ms());
-            // Omit the whole entry if its last write is after the target time: by that time, none of its writes had been acknowledged.
-            if last_stamp.ms() > until_ms {
-                return Ok(ControlFlow::Break(()));
-            }
-            self.apply_log_writes(ops)?;
-            (entries, last) = (entries + 1, last_stamp);
-            show(stamp);
-            Ok(ControlFlow::Continue(()))
-        })?;
-        (self.last, self.state_ms) = (last, covered_ms.max(seen_ms).min(until_ms));
-        Ok(entries)
-    }
+    unsplit::check_log_archived_until(store, manifest, until_ms, &resumes)
 }

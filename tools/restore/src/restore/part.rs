@@ -89,11 +89,11 @@ impl NodeRestorePart {
 }
 
 fn check_enough_ranges(count: u16, manifest: &Manifest) -> anyhow::Result<()> {
+    let most = manifest.ranges.len().saturating_sub(1);
     ensure!(
-        manifest.uses_restore_points(),
+        manifest.uses_restore_points() && (most > 1 || count == 1),
         "the backup has one range: restore it onto one node, with --data-dir alone"
     );
-    let most = manifest.ranges.len().saturating_sub(1);
     ensure!(
         usize::from(count) <= most,
         "the backup has {most} ranges: restore it onto at most as many nodes, and let others join"

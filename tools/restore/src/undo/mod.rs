@@ -302,8 +302,10 @@ impl Undo {
             keep_after = TimestampCutoff::before(keep_after.end.with_ms(Stamp::MS_MAX));
         }
         let mut removals = self.merge.map(|_| RemovalTracker::new(state, keep_after.end));
-        let (mistake, margin_ms) =
-            (origin.moment.end, if origin.backup.uses_restore_points() { CLOCK_MARGIN_MS } else { 0 });
+        let mistake = origin.moment.end;
+        let has_several_clocks =
+            origin.backup.uses_restore_points() || store.continuation(&origin.backup, mistake.ms())?.is_some();
+        let margin_ms = if has_several_clocks { CLOCK_MARGIN_MS } else { 0 };
         let first_ms = mistake.ms().saturating_sub(margin_ms).max(origin.backup.snapshot_time_ms() + 1);
         let before_mistake = if margin_ms == 0 { mistake } else { mistake.with_ms(first_ms).min(mistake) };
         let own = ChangeReader::new(cluster, if has_end_of_mistake { before_mistake } else { keep_after.end });

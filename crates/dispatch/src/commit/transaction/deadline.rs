@@ -70,6 +70,9 @@ impl Transaction {
 
     pub(super) fn time_out(&mut self, context: &mut Context<'_>) {
         let why = match &self.obstacle {
+            StallCause::Range(_) if context.outbox.ranges.range_of_all_keys().is_some() => {
+                "no quorum of nodes answered".to_owned()
+            }
             StallCause::Range(range) => format!("no quorum of range {range} answered"),
             StallCause::Busy(range) => format!("the leader of range {range} did not catch up with its writes"),
             StallCause::Replicas => "this node's replicas did not catch up".to_owned(),

@@ -243,7 +243,7 @@ impl Health {
         let (me, core) = (ranges.me(), ranges.status(SYSTEM_RANGE)?.members);
         let judges = if core.voters().len() >= 3 { core.voters().to_vec() } else { Vec::from_iter(core.members()) };
 
-        if judges.len() < ranges.key_space().clock_judges_min() {
+        if judges.len() < 2 {
             return None;
         }
         // A node that decides alone on the members must come up in the end, so that the others can be removed if they are lost.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{
-    ADMINISTER, Administer, Administered, AppliedState, ClientAddress, Member, Node, NodeLimits, NodeParts, Now,
-    Output, Part, Reading, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
+    ADMINISTER, Administer, Administered, AppliedState, ClientAddress, LEVEL_MIN, METADATA_RANGE, Member, Node,
+    NodeLimits, NodeParts, Now, Output, Part, Reading, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
 use dstore_rpc::{
@@ -139,12 +139,27 @@ impl Cluster {
 
     /// Three nodes that vote, of which the first has bootstrapped the cluster.
     pub(crate) fn of_three() -> Cluster {
-        let mut cluster = Cluster::of_one();
-        cluster.until("the node leads", |cluster| cluster.leader(USER_RANGE) == Some(1));
+        Cluster::grown_to_three(limits())
+    }
+
+    /// The same at level 20, where one range has the keys and the metadata.
+    pub(crate) fn unsplit_of_three() -> Cluster {
+        Cluster::grown_to_three(NodeLimits { level_max: LEVEL_MIN, ..limits() })
+    }
+
+    fn grown_to_three(limits: NodeLimits) -> Cluster {
+        let mut cluster = Cluster::with_limits(limits, &[], &[(1, "one:1")]);
+        cluster.until("the node leads", Cluster::has_leaders);
         cluster.join(2, "two:1");
         cluster.join(3, "three:1");
-        cluster.until("three vote", |cluster| cluster.vote(&[1, 2, 3]));
+        cluster.until("three vote", |cluster| cluster.vote(&[1, 2, 3]) && cluster.has_leaders());
         cluster
+    }
+
+    /// Whether each range that a running node holds has a leader.
+    pub(crate) fn has_leaders(&self) -> bool {
+        let running = self.machines.values().filter(|machine| !machine.away);
+        running.flat_map(|machine| machine.node.status().unwrap().ranges).all(|it| self.leader(it.range).is_some())
     }
 
     pub(crate) fn machine(&mut self, id: u64) -> &mut Machine {
@@ -669,7 +684,9 @@ impl Cluster {
                 let stored = machine.engine.get_persisted(&AppliedState::key(range)).unwrap();
                 (range, AppliedState::decode(stored.as_deref()).unwrap().position.index)
             };
-            let flushed: Vec<(RangeId, LogIndex)> = [SYSTEM_RANGE, USER_RANGE].into_iter().map(applied).collect();
+            let metadata = machine.node.applied(METADATA_RANGE).map(|_| METADATA_RANGE);
+            let flushed: Vec<(RangeId, LogIndex)> =
+                [SYSTEM_RANGE, USER_RANGE].into_iter().chain(metadata).map(applied).collect();
             machine.node.handle_flushed(self.now, &flushed);
         }
         self.settle();

@@ -118,7 +118,8 @@ impl Driver {
             Driver { engine, log, node, now, starts, submitted, longest_payload, replies, events, closed, readings };
         driver.end_turn();
         driver.sync_all();
-        assert!(driver.node.status().unwrap().user_range().unwrap().is_serving);
+        let status = driver.node.status().unwrap();
+        assert!(status.user_range().is_some() && status.ranges.iter().all(|range| range.is_serving));
         driver
     }
 

@@ -53,22 +53,23 @@ fn indexed(cluster: &Cluster, range: u64) -> Vec<String> {
 
 #[test]
 fn the_first_split_keeps_keys_deadlines_scripts_and_users() {
-    let mut cluster = Cluster::of_three();
-    run(&mut cluster, 2, "SET a 1 EX 100; SET b 2; SET x 3 EX 200; RPUSH y 4; ACL SETUSER app on nopass ~* +@all");
-    let sha = run(&mut cluster, 2, "SCRIPT LOAD return(redis.call('get','x'))");
-    split(&mut cluster, "m");
-    assert_layout(&mut cluster, &[("", 2), ("m", 2)]);
-    assert_eq!((indexed(&cluster, 1), indexed(&cluster, 4)), (vec!["a".to_owned()], vec!["x".to_owned()]));
-    let sha = sha.trim_matches(|c: char| !c.is_ascii_hexdigit());
-    let expected = run(&mut cluster, 1, "GET x");
-    assert_eq!(run(&mut cluster, 3, &format!("AUTH app any; EVALSHA {} 0", &sha[sha.len() - 40..])), expected);
+    for mut cluster in [Cluster::unsplit_of_three(), Cluster::of_three()] {
+        run(&mut cluster, 2, "SET a 1 EX 100; SET b 2; SET x 3 EX 200; RPUSH y 4; ACL SETUSER app on nopass ~* +@all");
+        let sha = run(&mut cluster, 2, "SCRIPT LOAD return(redis.call('get','x'))");
+        split(&mut cluster, "m");
+        assert_layout(&mut cluster, &[("", 2), ("m", 2)]);
+        assert_eq!((indexed(&cluster, 1), indexed(&cluster, 4)), (vec!["a".to_owned()], vec!["x".to_owned()]));
+        let sha = sha.trim_matches(|c: char| !c.is_ascii_hexdigit());
+        let expected = run(&mut cluster, 1, "GET x");
+        assert_eq!(run(&mut cluster, 3, &format!("AUTH app any; EVALSHA {} 0", &sha[sha.len() - 40..])), expected);
 
-    merge(&mut cluster, "m");
-    assert_layout(&mut cluster, &[("", 4)]);
-    assert_eq!(indexed(&cluster, 1), ["a", "x"]);
-    assert_eq!(indexed(&cluster, 4), [""; 0]);
-    cluster.pass(21_000);
-    assert_layout(&mut cluster, &[("", 2)]);
+        merge(&mut cluster, "m");
+        assert_layout(&mut cluster, &[("", 4)]);
+        assert_eq!(indexed(&cluster, 1), ["a", "x"]);
+        assert_eq!(indexed(&cluster, 4), [""; 0]);
+        cluster.pass(21_000);
+        assert_layout(&mut cluster, &[("", 2)]);
+    }
 }
 
 #[test]
@@ -159,19 +160,20 @@ fn nothing_is_left_of_a_range_that_was_merged_away() {
 
 #[test]
 fn a_feed_has_each_change_once_across_the_first_split_and_a_merge() {
-    let mut cluster = Cluster::of_three();
-    let begun = run(&mut cluster, 2, "KV.WATCH k");
-    let from = begun.split(|c: char| !c.is_ascii_digit()).max_by_key(|digits| digits.len()).unwrap().to_owned();
-    let mut written = Vec::new();
-    for (round, kind) in [ReshapeKind::Split, ReshapeKind::Merge].into_iter().cycle().take(5).enumerate() {
-        for name in ["ka", "kz", "kb", "ky"] {
-            written.push(format!("value-{round}-{name}"));
-            run(&mut cluster, 2, &format!("SET {name} {}", written.last().unwrap()));
+    for mut cluster in [Cluster::unsplit_of_three(), Cluster::of_three()] {
+        let begun = run(&mut cluster, 2, "KV.WATCH k");
+        let from = begun.split(|c: char| !c.is_ascii_digit()).max_by_key(|digits| digits.len()).unwrap().to_owned();
+        let mut written = Vec::new();
+        for (round, kind) in [ReshapeKind::Split, ReshapeKind::Merge].into_iter().cycle().take(5).enumerate() {
+            for name in ["ka", "kz", "kb", "ky"] {
+                written.push(format!("value-{round}-{name}"));
+                run(&mut cluster, 2, &format!("SET {name} {}", written.last().unwrap()));
+            }
+            assert_eq!(cluster.reshape(kind, "km").error, "");
+            let reply = run(&mut cluster, 3, &format!("KV.WATCH k FROM {from}"));
+            let values = Vec::from_iter(reply.match_indices("value-").map(|(at, _)| &reply[at..at + 10]));
+            assert_eq!(values, written, "round {round}");
         }
-        assert_eq!(cluster.reshape(kind, "km").error, "");
-        let reply = run(&mut cluster, 3, &format!("KV.WATCH k FROM {from}"));
-        let values = Vec::from_iter(reply.match_indices("value-").map(|(at, _)| &reply[at..at + 10]));
-        assert_eq!(values, written, "round {round}");
     }
 }
 

@@ -61,7 +61,7 @@ fn backups_are_shared_and_freed_with_their_user() {
     let whole = format!("KV.BACKUP BEGIN {} 0", dstore_node::USER_RANGE.0);
     for (revocation, is_cut) in REVOCATIONS.into_iter().zip([false, true, false, true]) {
         let (mut cluster, line) =
-            if is_cut { (cut_cluster(), "KV.BACKUP OPEN") } else { (Cluster::of_three(), &*whole) };
+            if is_cut { (cut_cluster(), "KV.BACKUP OPEN") } else { (Cluster::unsplit_of_three(), &*whole) };
         let granted = |cluster: &mut Cluster, user: &str| {
             (0..5).filter(|_| run(cluster, 2, &format!("AUTH {user} any; {line}")).starts_with('*')).count()
         };

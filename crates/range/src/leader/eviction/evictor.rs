@@ -132,7 +132,7 @@ pub(super) struct Evictor {
     /// Delays the next scan until the range has applied about this many keys, so that the scan sees a recent burst of writes. The number is
     /// the lowest key count since the wait began, including unapplied writes.
     awaited_keys: Option<u64>,
-    /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
+    /// This range's share of the cluster's evictions. None in the only range of keys, which evicts the whole excess.
     allowance: Option<EvictionAllowance>,
     /// Whether the evictor still waits to learn the lowest eviction score in the cluster (the floor). Only random policies need that score,
     /// as the base of their random scores. With a base of zero, this range would lose its keys before any other range.
@@ -145,7 +145,7 @@ pub(super) struct Evictor {
 impl Evictor {
     /// Creates an evictor for a quota. `is_late` means that other ranges may have been evicting for a long time, as when this leader was
     /// just elected. Random eviction then waits to learn how far they have got, so that this range loses only its fair share of keys.
-    pub(super) fn new(quota: Quota, is_split: bool, is_late: bool) -> Evictor {
+    pub(super) fn new(quota: Quota, is_shared: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
             usage: QuotaUsage::default(),
@@ -160,14 +160,20 @@ impl Evictor {
             evicted: Vec::new(),
             pauses_until: Time::default(),
             awaited_keys: None,
-            allowance: is_split.then(EvictionAllowance::default),
-            lacks_floor: is_split && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
+            allowance: is_shared.then(EvictionAllowance::default),
+            lacks_floor: is_shared && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
             orphans: VecDeque::new(),
         }
     }
 
     pub(super) fn set_allowance(&mut self, allowance: EvictionAllowance) {
         (self.allowance, self.lacks_floor) = (Some(allowance), false);
+    }
+
+    /// Only a range that shares the keys with others needs an allowance. The only range of keys evicts the whole excess at once.
+    pub(super) fn set_shared(&mut self, is_shared: bool) {
+        self.allowance = is_shared.then(|| self.allowance.unwrap_or_default());
+        self.lacks_floor &= is_shared;
     }
 
     pub(super) fn set_usage(&mut self, usage: QuotaUsage) {

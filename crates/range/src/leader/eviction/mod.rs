@@ -12,7 +12,7 @@ use dstore_kv::{
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, Group};
 use dstore_storage::Engine;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, tag};
 use dstore_wire::eviction::Scores;
 use dstore_wire::{Batch, Command};
 
@@ -104,7 +104,7 @@ impl Eviction {
     }
 
     /// Keeps one evictor for each quota that is near its limit. An evictor keeps its candidates if only the limit has changed.
-    fn sync_evictors_with_quotas(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
+    fn sync_evictors_with_quotas(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_shared: bool) {
         let mut before = std::mem::take(&mut self.evictors);
         let is_late = !std::mem::replace(&mut self.has_checked_quotas, true);
         for quota in
@@ -112,7 +112,8 @@ impl Eviction {
         {
             let is_alike = |it: &Evictor| (it.quota.databases, it.quota.policy) == (quota.databases, quota.policy);
             let kept = before.iter().position(is_alike).map(|at| before.swap_remove(at));
-            let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_split, is_late));
+            let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_shared, is_late));
+            evictor.set_shared(is_shared);
             evictor.quota = quota;
             self.evictors.push(evictor);
         }
@@ -126,11 +127,13 @@ impl Eviction {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
-        let (size, is_split) = (
-            unsplit::cluster_data_size(self, proposals, context.replica, context.executor),
-            proposals.ownership().is_some(),
-        );
-        self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_split);
+        let size = unsplit::cluster_data_size(self, proposals, context.replica, context.executor);
+        let is_shared = context
+            .replica
+            .state()
+            .span()
+            .is_some_and(|span| span.start[..] != [tag::USER] || span.end[..] != [tag::USER + 1]);
+        self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_shared);
         // Pause while a background write holds locks: eviction could skip all candidates as locked, and conclude that nothing can be
         // evicted.
         let is_held =

@@ -352,3 +352,21 @@ fn a_lost_file_is_noticed_and_only_files_before_all_backups_are_removed() {
     kept.store.prune_log(&[]).unwrap();
     assert_eq!(kept.paths().len(), 0);
 }
+
+#[test]
+fn files_after_the_last_write_before_a_backup_are_removed_too() {
+    let (kept, mut model) = (TestStore::new(), Model::new());
+    let mut logs = kept.follow(&model.backup());
+    model.fill_file();
+    let backups = [Manifest { began_ms: 60, ..model.backup() }];
+    model.now_ms = 50;
+    model.archive(&mut logs);
+    model.now_ms = 60;
+    model.run(9);
+    let (end_ms, paths) = (model.archive(&mut logs), kept.paths());
+    kept.store.prune_log(&backups).unwrap();
+    assert_eq!((paths.len(), kept.paths()), (2, paths[1..].to_vec()));
+    kept.store.verify_logs(&backups).unwrap();
+    assert_eq!(kept.restore(&backups[0], 60).unwrap().1, History::new());
+    assert_eq!(kept.restore(&backups[0], u64::MAX).unwrap(), (Some(end_ms), model.history(&backups[0], end_ms)));
+}

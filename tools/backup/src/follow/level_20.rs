@@ -1,5 +1,5 @@
 //! [`SingleRangeArchiver`] archives the Raft log of an unsplit cluster, up to its first split. Entries are appended only at consecutive
-//! indexes.
+//! indexes. This file goes with level 20.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use dstore_import::Client;
-use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
-use dstore_storage::layout::Stamp;
+use dstore_range::{Entry, METADATA_RANGE, TERMS_SKIPPED_ON_RECOVERY};
+use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::snapshot::Records;
 
 use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
@@ -16,18 +16,59 @@ use crate::archive::ArchiveWriter;
 use crate::connection::{has_error_code, node_time_ms};
 use crate::error::StoreError;
 use crate::files::StorageBackend;
-use crate::first_split::FirstSplit;
+use crate::level_20::{SHARDED_ERROR_CODE, check_no_recovery_since_term};
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NotYetApplied, check_log_not_rewritten,
-    check_no_recovery_since_term, fetch_log_entries, is_error_reply,
+    fetch_log_entries,
 };
-use crate::manifest::Manifest;
-use crate::point::{RestorePoint, range_created_by};
+use crate::manifest::{FORMAT_MULTI_RANGE, Manifest, RangeBackup, without_recovery_epoch};
+use crate::point::{INITIAL_LOG_INDEX, RestorePoint, range_created_by};
 use crate::store::Store;
-use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT, SHARDED_ERROR_CODE};
+use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT};
+
+/// The log entry that splits the metadata range off a cluster's only range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FirstSplit {
+    /// The name of the archive that ends before it: the cluster's id with its recovery epoch.
+    pub(crate) archive: String,
+    pub(crate) range: u64,
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    /// The entry's last timestamp.
+    pub(crate) stamp: Stamp,
+}
+
+impl FirstSplit {
+    /// The [continuation](Store::continuation) of the archive.
+    pub(crate) fn continuation(&self) -> Manifest {
+        let range = |range, index, term, tag: u8| RangeBackup {
+            range,
+            index,
+            term,
+            stamp: self.stamp.as_u64(),
+            spans: vec![[[tag], [tag + 1]].map(hex::encode)],
+            ..RangeBackup::default()
+        };
+        Manifest {
+            format: FORMAT_MULTI_RANGE,
+            began_ms: self.stamp.ms(),
+            cluster: without_recovery_epoch(&self.archive).to_owned(),
+            // The term of a new range is unknown until its first entry is archived.
+            ranges: vec![
+                range(self.range, self.index, self.term, tag::USER),
+                range(METADATA_RANGE.0, INITIAL_LOG_INDEX, 0, tag::LIBRARY),
+            ],
+            begins_archive: true,
+            is_at_first_split: true,
+            ..Manifest::default()
+        }
+    }
+}
 
 /// Archives the Raft log of a cluster that has only one range.
 pub(super) struct SingleRangeArchiver {
+    /// The archive's name.
+    cluster: String,
     range: u64,
     /// The Raft term at the backup's log index.
     term: u64,
@@ -48,6 +89,7 @@ impl SingleRangeArchiver {
         let range = backup.ranges.first().context("the backup has no range")?;
         let archive = ArchiveWriter::new(files, &backup.cluster, range.range, range.index);
         Ok(SingleRangeArchiver {
+            cluster: backup.cluster.clone(),
             range: range.range,
             term: range.term,
             stamp: range.stamp,
@@ -64,6 +106,7 @@ impl SingleRangeArchiver {
         let (index, stamp) = store.last_index_and_timestamp((backup, range))?;
         let archive = ArchiveWriter::new(store.location().open(false)?, &backup.cluster, range.range, index);
         Ok(SingleRangeArchiver {
+            cluster: backup.cluster.clone(),
             range: range.range,
             term: range.term,
             stamp,
@@ -144,9 +187,11 @@ impl SingleRangeArchiver {
         for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
             let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
             if let Some(split) = entry.filter(|entry| range_created_by(entry).is_some()) {
-                let at_ms = split.stamp.ms();
-                self.append_entries(&earlier, (0, at_ms.saturating_sub(1)))?;
-                self.first_split = Some(FirstSplit { range: self.range, index: self.archive.last_index() + 1, at_ms });
+                // Later writes may share the millisecond of the split.
+                let stamp = split.last_stamp;
+                self.append_entries(&earlier, (0, stamp.ms().saturating_sub(1)))?;
+                let (archive, index) = (self.cluster.clone(), self.archive.last_index() + 1);
+                self.first_split = Some(FirstSplit { archive, range: self.range, index, term, stamp });
                 return Ok(true);
             }
             Records::push(&mut earlier, index, payload);
@@ -164,11 +209,8 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
         let followed = self.archive_log_while_unsplit(client, log, control);
-        if followed.as_ref().is_err_and(|error| has_error_code(error, SHARDED_ERROR_CODE))
-            && let Err(error) = self.archive_until_first_split(client, log, control)
-            && !is_error_reply(&error)
-        {
-            return Err(error);
+        if followed.as_ref().is_err_and(|error| has_error_code(error, SHARDED_ERROR_CODE)) {
+            self.archive_until_first_split(client, log, control)?;
         }
         followed
     }

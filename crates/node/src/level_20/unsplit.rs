@@ -1,16 +1,9 @@
-//! What is special about a cluster that has never split.
+//! What is special about an *unsplit* cluster, which exists only at feature level 20. This file goes with that level.
 //!
-//! Its only range has the format of the releases before sharding, which old data and mixed clusters need. That range stores no shape and no
-//! size, contains the metadata, and has a replica on every node. Elsewhere it is a range like any other, with the [`extent`] of all keys.
+//! Its only range has the format of release 0.2.0 before a first split. That range stores no shape and no size, contains the metadata, and
+//! has a replica on every node. Elsewhere it is a range like any other, with the [`extent`] of all keys.
 //!
-//! The remaining differences are the callers of [`KeySpace::only_range`] and [`KeySpace::has_split`]:
-//!
-//! | reason | difference before the first split |
-//! |---|---|
-//! | peers at feature level 20 | no range reports without consent to sharding; no streams of changed keys; the leader tells the sizes |
-//! | operators and their tools | backups without points; the texts of a handover; fewer fields in INFO and in the list of ranges |
-//! | the cost of a request | no stamps or shares of eviction pass between ranges; a route has no span; group commit and backpressure ignore other leaders |
-//! | safety | no keys count as garbage; no split begins while a node is being removed |
+//! Each difference is one function here. To delete the file, replace each call by what the function returns once the cluster has split.
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
@@ -47,8 +40,34 @@ impl KeySpace {
     }
 
     /// The range with all keys, before the first split.
-    pub(crate) fn only_range(self) -> Option<RangeId> {
+    fn only_range(self) -> Option<RangeId> {
         (!self.has_split).then_some(USER_RANGE)
+    }
+
+    /// The range whose size only its leader measures and tells, because no replica stores it.
+    pub(crate) fn measured_range(self) -> Option<RangeId> {
+        self.only_range()
+    }
+
+    /// The range that keeps the records of a removed node's requests. The node is served until it has left that range.
+    pub(crate) fn last_range_to_leave(self) -> RangeId {
+        self.only_range().unwrap_or(SYSTEM_RANGE)
+    }
+
+    /// Whether a route is only a leader: it has no span, and no changed keys are sent, because every node applies all entries.
+    #[inline]
+    pub(crate) fn has_bare_routes(self) -> bool {
+        !self.has_split
+    }
+
+    /// Whether all stored keys count as owned, although no shape covers them.
+    pub(crate) fn keeps_all_keys(self) -> bool {
+        !self.has_split
+    }
+
+    /// Whether the status lists ranges and transactions. Tools take a list of ranges as the sign of a metadata range.
+    pub(crate) fn shows_ranges(self) -> bool {
+        self.has_split
     }
 
     /// Whether a replica with this shape has all keys of the cluster. A new node may have one of several ranges before it knows of the others.
@@ -74,11 +93,6 @@ impl KeySpace {
             return Some(metadata);
         }
         get(USER_RANGE).filter(|first| first.span().is_none())
-    }
-
-    /// How many nodes it takes to judge a clock. With one range, a second node has no keys of its own to protect.
-    pub(crate) fn clock_judges_min(self) -> usize {
-        if self.has_split { 2 } else { 3 }
     }
 }
 

@@ -1,5 +1,8 @@
 //! All that a node does only for feature level 20, which is that of release 0.2.0. The release that no longer serves at that level
-//! deletes this file.
+//! deletes this module.
+
+pub(crate) mod founding;
+pub(crate) mod unsplit;
 
 use dstore_wire::Batch;
 use dstore_wire::messages::NodeRecord;

@@ -7,6 +7,8 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking, as tests do
 
+mod conversion;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -176,6 +178,14 @@ fn finalize(cluster: &Cluster) {
     let address = cluster.address(0).to_string();
     run(&mut dstore(&["cluster", "status", "--wait", "--connect", &address]), b"");
     run(&mut dstore(&["cluster", "upgrade", "--finalize", "--connect", &address]), b"");
+}
+
+fn wait_for_level(cluster: &Cluster, level: &str) {
+    for node in cluster.nodes() {
+        cluster.wait("the feature level", |cluster| {
+            cluster.info(node, "raft", "raft_feature_level").filter(|it| it == level)
+        });
+    }
 }
 
 fn finish_loads(cluster: &Cluster, recorder: Recorder, retriers: Retriers) {
@@ -475,12 +485,39 @@ fn the_release_restores_backups_and_opens_restored_data_until_the_upgrade_is_fin
 
 #[test]
 #[ignore = "needs the last release: `make test-upgrade`"]
-fn a_node_of_the_release_founds_a_cluster_with_two_new_ones() {
-    // The first founder leads first.
+fn a_node_of_the_release_founds_no_cluster_with_new_ones() {
+    // The first founder makes the plan.
     for old in [0, 2] {
         let mut cluster = Plan::new("upgrade-founding").flags(&SMALL).prepare();
         cluster.use_program(old, &old_program());
+        let founders = Vec::from_iter(cluster.nodes().map(|node| cluster.spawn(node)));
+        for new in cluster.others(old) {
+            until("the old founder is refused", || cluster.stderr(new).contains("runs another version").then_some(()));
+        }
+        drop(founders);
+
+        cluster.use_program(old, &dstore_program());
         cluster.start_all();
+        let (addresses, mut collections) = (cluster.addresses(cluster.nodes()), Collections::default());
+        addresses.iter().for_each(|address| collections.grow(*address));
+        collections.assert_whole(&addresses);
+        wait_for_level(&cluster, "21");
+    }
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn a_node_of_the_release_keeps_the_upgrade_open_and_cannot_join_after_it() {
+    // The first founder leads first.
+    for old in [0, 2] {
+        let mut cluster = Plan::new("upgrade-mixed").flags(&SMALL).program(&old_program()).start();
+        cluster.wait_members(3);
+        for node in cluster.others(old) {
+            cluster.kill(node);
+            cluster.use_program(node, &dstore_program());
+            cluster.restart(node);
+            cluster.wait_caught_up(node);
+        }
         let (addresses, mut collections) = (cluster.addresses(cluster.nodes()), Collections::default());
         for address in &addresses {
             collections.grow(*address);
