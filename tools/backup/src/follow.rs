@@ -224,6 +224,16 @@ impl<'a> ArchiverControl<'a> {
         self.watch.lost_file().map_or(Ok(()), |name| Err(StoreError::Vanished { path: path(name) }))
     }
 
+    /// Whether a stop is requested. The last round then begins in a later millisecond than the writes before the request, so that readers
+    /// know the archive to have them.
+    fn is_last_round(&self) -> bool {
+        let is_last = self.should_stop.load(Ordering::Relaxed);
+        if is_last {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        is_last
+    }
+
     /// Sleeps between two polling rounds, but wakes up for a stop request.
     fn pause(&self, length: Duration) {
         let until = Instant::now() + length;

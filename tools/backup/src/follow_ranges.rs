@@ -262,9 +262,10 @@ impl MultiRangeArchiver {
         Ok(())
     }
 
-    /// Whether entries were added since the last restore point.
-    pub(crate) fn has_entries_since_last_point(&self) -> bool {
-        self.reached != self.last_point.indexes
+    /// Whether entries were added since the last restore point, or that point shares its millisecond with a write. Only a later
+    /// millisecond tells a reader that the archive has this write: another one may have followed the point within the same.
+    pub(crate) fn needs_restore_point(&self) -> bool {
+        self.reached != self.last_point.indexes || self.written_ms >= self.last_point.at_ms
     }
 
     /// Returns the ranges whose logs were not fully archived at the last restore point, each with the time up to which it is archived.

@@ -26,6 +26,12 @@ pub(crate) struct RunningCluster {
     pub(crate) last_stamp: Option<Stamp>,
 }
 
+/// The time that an archive must reach to have the write with this timestamp. An archive that ends in the write's own millisecond may have
+/// ended just before the write.
+pub(crate) fn archived_by_ms(write: Stamp) -> u64 {
+    write.ms() + 1
+}
+
 #[derive(Args)]
 pub(crate) struct ArchiveAccess {
     #[command(flatten)]

@@ -2,7 +2,6 @@
 //! indexes. This file goes with level 20.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -223,7 +222,7 @@ impl BackupSession<'_> {
     ) -> anyhow::Result<u64> {
         loop {
             // Read the stop flag before the log, so that every write acknowledged before the stop is archived.
-            let (ends, asked) = (control.should_stop.load(Ordering::Relaxed), Instant::now());
+            let (ends, asked) = (control.is_last_round(), Instant::now());
             // Read the node's clock first, so that the log up to `stamp` has every write acknowledged by `now_ms`.
             let now_ms = node_time_ms(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
@@ -259,7 +258,8 @@ impl BackupSession<'_> {
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_flush_due(), now_ms.saturating_sub(archive.appended_until_ms()));
             // Even without new entries, record that the archive is complete up to `now_ms`.
-            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_HEARTBEAT_INTERVAL_MS) {
+            let ends_with_write = Stamp::from_u64(log.stamp).ms() >= archive.appended_until_ms();
+            if idle_ms > 0 && (ends || is_due || ends_with_write || idle_ms >= IDLE_HEARTBEAT_INTERVAL_MS) {
                 archive.append(archive.last_index(), now_ms, &[])?;
             }
             if is_due {

@@ -4,7 +4,6 @@
 //! point is a consistent snapshot, and needs a leader in every range. During an outage the loop writes *partial* ones, in which some ranges
 //! may lag, so that the healthy ranges are still archived.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
@@ -112,7 +111,7 @@ impl MultiRangeArchiverState {
     fn is_restore_point_due(&self, at_ms: u64) -> bool {
         let archive = &self.logs.sequence.archive;
         archive.is_flush_due()
-            || self.logs.has_entries_since_last_point()
+            || self.logs.needs_restore_point()
             || at_ms >= archive.appended_until_ms() + IDLE_HEARTBEAT_INTERVAL_MS
     }
 }
@@ -135,7 +134,7 @@ impl BackupSession<'_> {
                 points.standby.set_nodes(&self.cluster.target, look.nodes);
                 look_at = Instant::now() + NODE_DISCOVERY_INTERVAL;
             }
-            let (ends, asked) = (control.should_stop.load(Ordering::Relaxed), Instant::now());
+            let (ends, asked) = (control.is_last_round(), Instant::now());
             if asked < points.retry_at {
                 let has_leader = self.archive_partial_restore_point(client, points, control)?;
                 ensure!(has_leader, "it reaches the leader of no range");

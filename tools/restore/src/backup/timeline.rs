@@ -15,7 +15,7 @@ use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use indicatif::HumanCount;
 
-use crate::archive_access::ArchiveAccess;
+use crate::archive_access::{ArchiveAccess, archived_by_ms};
 use crate::archive_losses::{ArchiveEnd, ArchiveLosses};
 use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time};
 use crate::cluster_choice::{ClusterArg, ClusterChoice};
@@ -141,7 +141,7 @@ impl ArchiveSelection {
         self.needed_ms = now_ms.min(period.to_ms);
         if let Some(stamp) = running.filter(|it| it.id == self.cluster_id).and_then(|it| it.last_stamp) {
             // Without this answer, only the archive's next heartbeat shows that the cluster is idle.
-            self.needed_ms = stamp.ms().min(period.to_ms);
+            self.needed_ms = archived_by_ms(stamp).min(period.to_ms);
             self.has_ended_at_reset = store.has_ended_at_reset(&self.cluster_id, stamp)?;
         }
         let awaited_ms = self.needed_ms.max(period.from_ms);

@@ -39,7 +39,7 @@ pub(super) struct ArchiveWatcher<'a> {
     pub(super) keep_after: TimestampCutoff,
     /// Whether the user has given `keep_after`. The running cluster's archive is then read from the target time on.
     pub(super) has_end_of_mistake: bool,
-    /// The time of the cluster's last write before the undo began.
+    /// The time that the archive must reach to have the cluster's last write before the undo began.
     pub(super) written_ms: u64,
     /// Whether the cluster's time was reset after its last backup in `store`, which has ended the archive there.
     pub(super) has_ended_at_reset: bool,

@@ -59,7 +59,7 @@ use self::removals::RemovalTracker;
 use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
-use crate::archive_access::ArchiveAccess;
+use crate::archive_access::{ArchiveAccess, archived_by_ms};
 use crate::archive_losses::ArchiveLosses;
 use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
 use crate::cluster_choice::{ClusterArg, ClusterChoice};
@@ -321,7 +321,7 @@ impl Undo {
             removals,
             keep_after,
             has_end_of_mistake,
-            written_ms: last_stamp.map_or(u64::MAX, Stamp::ms).min(state.now_ms()),
+            written_ms: last_stamp.map_or(u64::MAX, archived_by_ms).min(state.now_ms()),
             has_ended_at_reset,
             losses: self.losses,
             databases: BTreeSet::new(),

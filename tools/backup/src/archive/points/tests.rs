@@ -370,3 +370,15 @@ fn files_after_the_last_write_before_a_backup_are_removed_too() {
     assert_eq!(kept.restore(&backups[0], 60).unwrap().1, History::new());
     assert_eq!(kept.restore(&backups[0], u64::MAX).unwrap(), (Some(end_ms), model.history(&backups[0], end_ms)));
 }
+
+#[test]
+fn a_point_in_the_millisecond_of_a_write_is_followed_by_another() {
+    let (kept, mut model) = (TestStore::new(), Model::new());
+    let mut logs = kept.follow(&model.backup());
+    model.write(0, Bytes::new());
+    model.archive(&mut logs);
+    assert!(logs.needs_restore_point());
+    model.now_ms += 1;
+    model.archive(&mut logs);
+    assert!(!logs.needs_restore_point());
+}
