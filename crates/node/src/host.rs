@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_range::{NodeError, ScratchStorage};
+use dstore_range::NodeError;
 use dstore_storage::PowerHistogram;
+use dstore_storage::scratch::ScratchStorage;
 use dstore_wire::Now;
 use dstore_wire::dates::CertificateExpiry;
 

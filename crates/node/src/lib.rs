@@ -90,9 +90,9 @@ pub use dstore_gateway::{
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
     AbsorbedRange, AppliedState, ConsistencyCheckStatus, Entry, EntryError, FreezePoint, JobPurpose, LEVEL_MAX,
-    LEVEL_MIN, LOG_RETENTION_FLUSHES_MAX, LocalDescriptor, METADATA_RANGE, MemoryScratch, NodeError, SYSTEM_RANGE,
-    ScratchFile, ScratchStorage, SplitChildState, SplitMergePhase, Tombstone, decode_level, is_prepared, metadata_span,
-    read_moved_away_entry, spans_of, stored_descriptor, stored_span, transaction_of,
+    LEVEL_MIN, LOG_RETENTION_FLUSHES_MAX, LocalDescriptor, METADATA_RANGE, NodeError, SYSTEM_RANGE, SplitChildState,
+    SplitMergePhase, Tombstone, decode_level, is_prepared, metadata_span, read_moved_away_entry, spans_of,
+    stored_descriptor, stored_span, transaction_of,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

@@ -51,7 +51,6 @@ mod range;
 mod replica;
 mod rounds;
 mod scheduler;
-mod scratch;
 mod shares;
 mod tally;
 
@@ -95,7 +94,6 @@ pub use replica::retention::LOG_RETENTION_FLUSHES_MAX;
 pub use replica::start::RangeOpenArgs;
 pub use replica::tombstone::{Tombstone, read_moved_away_entry};
 pub use replica::validator::TIMESTAMP_MAX;
-pub use scratch::{BlockAddress, MemoryScratch, ScratchBlocks, ScratchFile, ScratchStorage};
 pub use shares::{EvictionAllowance, divide_eviction_bytes};
 
 /// The number of terms that a range skips when it is recovered from a lost quorum. The lost nodes may have reached later terms than any

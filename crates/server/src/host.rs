@@ -8,12 +8,12 @@ use bytes::Bytes;
 use dstore_config::data_dir::DataDir;
 use dstore_config::tls::Certificates;
 use dstore_config::{memory, processors, secrets};
-use dstore_node::{CertificateExpiry, Host, LogUse, ScratchStorage, Usage};
+use dstore_node::{CertificateExpiry, Host, LogUse, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
+use dstore_storage::scratch::{DiskScratch, ScratchStorage};
 
 use crate::history::COPIED;
-use crate::scratch::DiskScratch;
 
 /// This process.
 pub struct Process {

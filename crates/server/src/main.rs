@@ -28,7 +28,6 @@ mod reclaim;
 mod removed;
 mod restart;
 mod run;
-mod scratch;
 mod workers;
 
 use dstore_config::private;

@@ -26,10 +26,10 @@ use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::{RdbClientState, RdbRequest, RdbStep, SessionId};
 use dstore_restore::NodeExport;
+use dstore_storage::scratch::SPARE_BYTES;
 
 use crate::backups::{own_node, parse_cluster_id};
 use crate::exit::one_line;
-use crate::scratch::SPARE_BYTES;
 
 /// The directory for temporary files, within the data directory.
 const SCRATCH: &str = "rdb-export";

@@ -27,6 +27,7 @@ use dstore_net::{Address, EventLoop, Mailbox};
 use dstore_node::{Node, NodeLimits, NodeParts, ServerInfo, start_count};
 use dstore_rpc::driver::Rpc;
 use dstore_storage::log::disk::Directory;
+use dstore_storage::scratch::DiskScratch;
 use dstore_storage::{Log, LogError, SegmentLog, SegmentOptions};
 use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -45,7 +46,6 @@ use crate::machine::Machine;
 use crate::rdb_transfers::{self, RdbTransfers};
 use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
-use crate::scratch::DiskScratch;
 use crate::workers::{SharedEngine, Workers};
 use crate::{VERSION, audit, integrity, io_threads, migration, password_file};
 

@@ -17,6 +17,7 @@ mod join;
 pub mod layout;
 pub mod log;
 mod position;
+pub mod scratch;
 pub mod snapshot;
 mod spans;
 #[cfg(feature = "suite")]

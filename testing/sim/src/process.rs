@@ -14,9 +14,10 @@ use dstore_driver::{
 };
 use dstore_net::sys::sim::SimWorld;
 use dstore_net::{EventLoop, LoopError};
-use dstore_node::{Host, LogUse, MemoryScratch, Node, Now, ScratchStorage, Space, Usage};
+use dstore_node::{Host, LogUse, Node, Now, Space, Usage};
 use dstore_rpc::driver::Host as _;
 use dstore_rpc::{CallOptions, TraceId};
+use dstore_storage::scratch::{MemoryScratch, ScratchStorage};
 use dstore_storage::{LogIndex, MemoryEngine, RangeId};
 
 use crate::io_threads::IoThreads;

@@ -7,8 +7,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -16,6 +14,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use dstore_import::{Client, Target};
 use dstore_range::Entry;
+use dstore_storage::scratch::{BlockAddress, ScratchStorage};
 use dstore_storage::snapshot::Records;
 
 use crate::connection::dial;
@@ -33,15 +32,14 @@ const FULL_LOG_FETCH_BYTES_MIN: usize = 64 << 10;
 /// If the archiver copies all new log entries within this time, it has caught up with the cluster. The temporary file that buffered the
 /// logs during the backup is then dropped.
 const CAUGHT_UP_THRESHOLD: Duration = Duration::from_secs(5);
-
-/// Creates a temporary file, and returns it with its size limit.
-type TempFileFactory = fn() -> std::io::Result<(File, u64)>;
+/// The file takes at most so many bytes, and a quarter of the free space.
+const FILE_BYTES_MAX: u64 = 16 << 30;
 
 /// Buffers log entries in a temporary file, from the start of a backup until the archiver has caught up.
 /// `Spool::default()` buffers nothing.
 #[derive(Debug, Default)]
 pub struct Spool {
-    create_file: Option<TempFileFactory>,
+    storage: Option<Arc<dyn ScratchStorage>>,
     /// The current spool file. Dropping it stops the thread that fills it.
     file: RefCell<Option<Arc<Mutex<SpoolFile>>>>,
 }
@@ -58,10 +56,9 @@ pub(crate) enum LastSpooledPositions {
 }
 
 impl Spool {
-    /// Creates a spool that buffers no log entries yet. Once started, the spool calls `create_file` to get a new temporary file and that
-    /// file's size limit.
-    pub fn new(create_file: TempFileFactory) -> Spool {
-        Spool { create_file: Some(create_file), ..Spool::default() }
+    /// Creates a spool that buffers no log entries yet. Once started, it gets its file from `storage`.
+    pub fn new(storage: Arc<dyn ScratchStorage>) -> Spool {
+        Spool { storage: Some(storage), ..Spool::default() }
     }
 
     /// Discards any spooled entries, and starts a thread that copies the log entries after the positions `ends` into a new temporary file.
@@ -71,10 +68,12 @@ impl Spool {
         cluster_id: &str,
         mut ends: LastSpooledPositions,
     ) -> std::io::Result<()> {
-        let Some(create_file) = self.create_file else { return Ok(()) };
+        let Some(storage) = &self.storage else { return Ok(()) };
         self.file.take();
-        let (file, bytes_max) = create_file()?;
-        let file = Arc::new(Mutex::new(SpoolFile::new(file, bytes_max)?));
+        // The first entry would only find that there is no room, and not why.
+        storage.create()?;
+        let bytes_max = FILE_BYTES_MAX.min(storage.free_bytes() / 4);
+        let file = Arc::new(Mutex::new(SpoolFile::new(storage.clone(), bytes_max)?));
         let (filled, cluster_id) = (Arc::downgrade(&file), cluster_id.to_owned());
         std::thread::spawn(move || {
             for address in target.addresses.iter().cycle().take_while(|_| spool_file_has_room(&filled)) {
@@ -210,13 +209,13 @@ struct EntryBatch {
     /// The index of the log entry that precedes this batch of entries.
     after: u64,
     term: u64,
-    span: Range<u64>,
+    address: BlockAddress,
 }
 
 impl SpoolFile {
-    fn new(file: File, bytes_max: u64) -> std::io::Result<SpoolFile> {
+    fn new(storage: Arc<dyn ScratchStorage>, bytes_max: u64) -> std::io::Result<SpoolFile> {
         Ok(SpoolFile {
-            file: EncryptedScratch::new(file)?,
+            file: EncryptedScratch::new(storage)?,
             batches: BTreeMap::new(),
             bytes_max,
             is_full: false,
@@ -233,16 +232,16 @@ impl SpoolFile {
         let bytes_max = if self.batches.len() < SPOOLED_BATCHES_MAX { self.bytes_max } else { 0 };
         let appended = self.file.append(entries, bytes_max);
         self.is_full |= appended.is_err();
-        let span = appended.map_err(|error| self.failure = Some(error)).ok().context("the spool is full")?;
+        let address = appended.map_err(|error| self.failure = Some(error)).ok().context("the spool is full")?;
         let index = end.index + count;
-        self.batches.insert((end.range, index), EntryBatch { after: end.index, term, span });
+        self.batches.insert((end.range, index), EntryBatch { after: end.index, term, address });
         Ok(ArchivedLogEnd { index, term, ..end })
     }
 
     fn read(&mut self, ArchivedLogEnd { range, index, .. }: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         let (&(_, last), piece) = self.batches.range((range, index + 1)..=(range, u64::MAX)).next()?;
         let (skipped, mut entries) = (index.checked_sub(piece.after)?, Vec::new());
-        let batch = self.file.read(&piece.span).ok()?;
+        let batch = self.file.read(piece.address).ok()?;
         for (index, payload) in Records::parse(&batch).ok()?.skip(skipped as usize) {
             Records::push(&mut entries, index, payload);
         }
@@ -253,9 +252,35 @@ impl SpoolFile {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt as _;
+    use std::io;
+
+    use dstore_storage::scratch::ScratchFile;
 
     use super::*;
+
+    /// One file, whose bytes the test can change.
+    #[derive(Clone, Debug, Default)]
+    struct OpenFile(Arc<Mutex<Vec<u8>>>);
+
+    impl ScratchStorage for OpenFile {
+        fn create(&self) -> io::Result<Box<dyn ScratchFile>> {
+            Ok(Box::new(self.clone()))
+        }
+
+        fn free_bytes(&self) -> u64 {
+            u64::MAX
+        }
+    }
+
+    impl ScratchFile for OpenFile {
+        fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+            io::Write::write_all(&mut *lock(&self.0), bytes)
+        }
+
+        fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+            io::Read::read_exact(&mut &lock(&self.0)[offset as usize..], bytes)
+        }
+    }
 
     fn piece(indexes: std::ops::RangeInclusive<u64>) -> Bytes {
         let mut entries = Vec::new();
@@ -265,19 +290,19 @@ mod tests {
 
     #[test]
     fn a_file_gives_only_the_undamaged_entries_that_continue_a_log() {
-        let raw = tempfile::tempfile().unwrap();
-        let mut file = SpoolFile::new(raw.try_clone().unwrap(), u64::MAX).unwrap();
+        let raw = OpenFile::default();
+        let mut file = SpoolFile::new(Arc::new(raw.clone()), u64::MAX).unwrap();
         let end = |range, index| ArchivedLogEnd { range, index, term: 0 };
         let saved = file.append(end(1, 4), 7, &piece(5..=8)).unwrap();
         file.append(end(2, 1), 3, &piece(2..=20)).unwrap();
         let saved = file.append(saved, 8, &piece(9..=9)).unwrap();
-        file.bytes_max = raw.metadata().unwrap().len();
+        file.bytes_max = lock(&raw.0).len() as u64;
         assert!(file.append(saved, 8, &piece(10..=10)).is_err() && file.failure.is_some());
 
         let read = |file: &mut SpoolFile, end| file.read(end).map(|(last, entries)| (last.term, last.index, entries));
         let expected = [None, Some((7, 8, piece(5..=8))), Some((7, 8, piece(8..=8))), Some((8, 9, piece(9..=9))), None];
         assert_eq!([3, 4, 7, 8, 9].map(|index| read(&mut file, end(1, index))), expected);
-        raw.write_all_at(b"x", 20).unwrap();
+        lock(&raw.0)[20] ^= 1;
         assert_eq!([end(1, 4), end(2, 1)].map(|end| read(&mut file, end)), [None, Some((3, 20, piece(2..=20)))]);
     }
 }

@@ -58,7 +58,7 @@ impl SpillingKeySet {
         &mut self,
     ) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
         self.spill()?;
-        let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read()?.peekable();
+        let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read().peekable();
         Ok(std::iter::from_fn(move || {
             Some(records.next()?.map(|Command { database, args: mut names, .. }| {
                 while names.len() < KEYS_PER_READ_BATCH

@@ -94,14 +94,14 @@ pub(crate) fn copy_value_if_absent(
 /// Creates a key with these commands, unless the key exists in the cluster.
 fn create_large_key_if_absent(
     to: RenameDestination<'_>,
-    mut commands: CommandFile,
+    commands: CommandFile,
     applier: &mut TransactionApplier,
     target: &Target,
 ) -> anyhow::Result<()> {
     let (mut cluster, report) = (Connection::to_cluster(target), applier.report().clone());
     let check_interrupt = || report.check_interrupt();
     let mut pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
-        for command in commands.try_clone_handle()?.read()? {
+        for command in commands.clone().read() {
             let mut command = command?;
             command.args[1] = temporary.name.clone();
             sink(command)?;

@@ -10,9 +10,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use anyhow::Context as _;
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::command_file::create_scratch_file;
 use dstore_transfer::reply::parse_integer;
 
 use crate::connection::Connection;
@@ -72,7 +72,8 @@ fn written_keys_of(command: &Command) -> Vec<Key> {
 impl OverwriteDetector {
     pub(crate) fn new(directory: &Path) -> anyhow::Result<OverwriteDetector> {
         Ok(OverwriteDetector(Mutex::new(WrittenKeys {
-            file: create_scratch_file(directory)?,
+            file: tempfile::tempfile_in(directory)
+                .with_context(|| format!("cannot write to {}", directory.display()))?,
             hasher: RandomState::new(),
         })))
     }

@@ -188,7 +188,7 @@ impl ReplicationLink {
         from: Option<&ReplicationPosition>,
         directory: &Path,
     ) -> anyhow::Result<(ReplicationLink, PsyncReply)> {
-        let queue = create_spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
+        let queue = create_spool(directory);
         let (writer, stream) = queue?;
         let (connection, begin) = psync_handshake(server, from, REPLCONF_DEFAULT)
             .or_else(|_| psync_handshake(server, from, REPLCONF_DISKLESS))?;

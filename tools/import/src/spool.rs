@@ -1,18 +1,15 @@
-//! A queue of bytes on disk: one thread writes, another reads, and what was read is deleted.
+//! A [`ScratchQueue`] between two threads: one writes, and the other waits for bytes.
 //!
 //! A server disconnects a replica that reads too slowly. So the replication stream is read at once, and is buffered here until the cluster
-//! can apply it. The files have no names, so nothing is left behind, even if the process is killed.
+//! can apply it.
 
-use std::collections::VecDeque;
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The size of each file of the disk queue. A file's disk space is freed once the reader has read the whole file.
-const BYTES_PER_SPOOL_FILE: u64 = 64 << 20;
+use dstore_storage::scratch::ScratchQueue;
+use dstore_transfer::command_file::create_queue;
 
 #[derive(Debug)]
 struct SharedSpool {
@@ -20,87 +17,57 @@ struct SharedSpool {
     changed: Condvar,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct SpoolState {
-    /// The files that the reader has not opened yet.
-    files: VecDeque<Arc<File>>,
-    /// The total number of bytes written to the queue. The reader's position never exceeds this number.
-    written: u64,
+    queue: ScratchQueue,
     /// Why the writer has closed the queue; none while it is open.
     end: Option<String>,
 }
 
-/// The writing end of the disk queue.
+/// The writing end of the queue.
 #[derive(Debug)]
-pub(crate) struct SpoolWriter {
-    shared: Arc<SharedSpool>,
-    directory: PathBuf,
-    file: Arc<File>,
-    at: u64,
-}
+pub(crate) struct SpoolWriter(Arc<SharedSpool>);
 
-/// The reading end of the disk queue. A read blocks until data is available.
+/// The reading end of the queue. A read blocks until data is available.
 #[derive(Debug)]
-pub(crate) struct SpoolReader {
-    shared: Arc<SharedSpool>,
-    file: Option<Arc<File>>,
-    at: u64,
-}
+pub(crate) struct SpoolReader(Arc<SharedSpool>);
 
-/// Creates a byte queue backed by temporary files in `directory`, and returns its writing and reading ends.
+/// Creates a queue that spills to `directory`, and returns its writing and reading ends.
 ///
 /// # Errors
 ///
 /// The directory cannot be written to.
-pub(crate) fn create_spool(directory: &Path) -> io::Result<(SpoolWriter, SpoolReader)> {
-    let shared = Arc::new(SharedSpool { state: Mutex::default(), changed: Condvar::new() });
-    let file = shared.add_file(directory)?;
-    let writer = SpoolWriter { shared: shared.clone(), directory: directory.to_owned(), file, at: 0 };
-    Ok((writer, SpoolReader { shared, file: None, at: 0 }))
+pub(crate) fn create_spool(directory: &Path) -> anyhow::Result<(SpoolWriter, SpoolReader)> {
+    let state = Mutex::new(SpoolState { queue: create_queue(directory)?, end: None });
+    let shared = Arc::new(SharedSpool { state, changed: Condvar::new() });
+    Ok((SpoolWriter(shared.clone()), SpoolReader(shared)))
 }
 
 impl SharedSpool {
     fn state(&self) -> MutexGuard<'_, SpoolState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// Creates a temporary file in `directory`, and appends it to the files that hold the queue's data.
-    fn add_file(&self, directory: &Path) -> io::Result<Arc<File>> {
-        let file = Arc::new(tempfile::tempfile_in(directory)?);
-        self.state().files.push_back(file.clone());
-        Ok(file)
-    }
 }
 
 impl SpoolWriter {
     /// Appends bytes.
-    pub(crate) fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            if self.at > 0 && self.at.is_multiple_of(BYTES_PER_SPOOL_FILE) {
-                self.file = self.shared.add_file(&self.directory)?;
-            }
-            let left = BYTES_PER_SPOOL_FILE - self.at % BYTES_PER_SPOOL_FILE;
-            let (now, later) = bytes.split_at(bytes.len().min(left as usize));
-            (&*self.file).write_all(now)?;
-            self.at += now.len() as u64;
-            self.shared.state().written = self.at;
-            self.shared.changed.notify_all();
-            bytes = later;
-        }
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.state().queue.write_all(bytes)?;
+        self.0.changed.notify_all();
         Ok(())
     }
 
     /// Ends the queue. The reader gets `why` as an error after the last byte.
     pub(crate) fn close_with_error(self, why: String) {
-        self.shared.state().end = Some(why);
-        self.shared.changed.notify_all();
+        self.0.state().end = Some(why);
+        self.0.changed.notify_all();
     }
 }
 
 impl SpoolReader {
     /// Bytes that wait to be read.
     pub(crate) fn unread_bytes(&self) -> u64 {
-        self.shared.state().written - self.at
+        self.0.state().queue.unread_bytes()
     }
 
     /// Waits up to `patience` for data. Returns whether any is available.
@@ -109,15 +76,13 @@ impl SpoolReader {
     ///
     /// The queue has ended, and everything was read.
     pub(crate) fn wait_for_data(&self, patience: Duration) -> io::Result<bool> {
-        let idle = |state: &mut SpoolState| state.written == self.at && state.end.is_none();
-        let (state, _) = self
-            .shared
-            .changed
-            .wait_timeout_while(self.shared.state(), patience, idle)
-            .unwrap_or_else(PoisonError::into_inner);
+        let idle = |state: &mut SpoolState| state.queue.unread_bytes() == 0 && state.end.is_none();
+        let (state, _) =
+            self.0.changed.wait_timeout_while(self.0.state(), patience, idle).unwrap_or_else(PoisonError::into_inner);
+        let has_data = state.queue.unread_bytes() > 0;
         match &state.end {
-            Some(why) if state.written == self.at => Err(io::Error::other(why.clone())),
-            _ => Ok(state.written > self.at),
+            Some(why) if !has_data => Err(io::Error::other(why.clone())),
+            _ => Ok(has_data),
         }
     }
 }
@@ -125,21 +90,7 @@ impl SpoolReader {
 impl Read for SpoolReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while !self.wait_for_data(Duration::from_secs(3600))? {}
-        let left = (BYTES_PER_SPOOL_FILE - self.at % BYTES_PER_SPOOL_FILE).min(self.unread_bytes());
-        let wanted = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        if self.file.is_none() {
-            self.file = self.shared.state().files.pop_front();
-        }
-        let file = self.file.as_ref().ok_or(io::ErrorKind::UnexpectedEof)?;
-        let count = file.read_at(&mut buffer[..wanted], self.at % BYTES_PER_SPOOL_FILE)?;
-        if count == 0 && wanted > 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "a file of the queue was cut"));
-        }
-        self.at += count as u64;
-        if self.at.is_multiple_of(BYTES_PER_SPOOL_FILE) {
-            self.file = None;
-        }
-        Ok(count)
+        self.0.state().queue.read(buffer)
     }
 }
 
@@ -152,7 +103,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (mut writer, mut reader) = create_spool(directory.path()).unwrap();
         let piece: Vec<u8> = (0..1_000_003_u32).map(|at| at as u8).collect();
-        let pieces = (2 * BYTES_PER_SPOOL_FILE / piece.len() as u64 + 1) as usize;
+        let pieces = 135;
         let written = std::thread::spawn({
             let piece = piece.clone();
             move || {
@@ -168,7 +119,7 @@ mod tests {
         }
         assert_eq!(reader.read(&mut read).unwrap_err().to_string(), "the source has left");
         written.join().unwrap();
-        assert!(reader.shared.state().files.is_empty());
+        assert_eq!(reader.unread_bytes(), 0);
     }
 
     #[test]

@@ -23,7 +23,6 @@ use bytes::Bytes;
 use dstore_rdb::{FileReader, Kind, TimeSeriesValue};
 use dstore_resp::hash_slot;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::command_file::create_scratch_file;
 
 use crate::applier::CHECKPOINT_KEY;
 use crate::compare::{FetchedValue, KeyComparer, KeyComparisonResult, KeyDifference, rdb_version_for_type};
@@ -200,7 +199,8 @@ impl KeyVerificationRound<'_, '_> {
             return Ok(Vec::new());
         }
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
-        let file = create_scratch_file(self.directory)?;
+        let file = tempfile::tempfile_in(self.directory)
+            .with_context(|| format!("cannot write to {}", self.directory.display()))?;
         let mut fetched = self.sides.download_source_values(database, &names, &file)?;
         let mut reopenings = Vec::new();
         for (difference, fetched) in wanted.iter().zip(&mut fetched) {

@@ -1,28 +1,31 @@
-//! [`CommandFile`]: a list of commands in an anonymous temporary file.
+//! [`CommandFile`]: a list of commands that spills to disk.
 
-use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Context;
+use dstore_storage::scratch::{DiskScratch, ScratchQueue};
 
 use crate::command::Command;
 
-/// A list of commands that is spilled to disk: written once, and then read in order.
+/// A list of commands that is read in order. A clone is cheap.
+#[derive(Clone)]
 pub struct CommandFile {
-    file: BufWriter<File>,
+    file: ScratchQueue,
     count: u64,
 }
 
-/// A file that is deleted when it is closed.
-pub fn create_scratch_file(directory: &Path) -> anyhow::Result<File> {
-    tempfile::tempfile_in(directory).with_context(|| format!("cannot write to {}", directory.display()))
+/// Creates an empty queue that spills to `directory`.
+pub fn create_queue(directory: &Path) -> anyhow::Result<ScratchQueue> {
+    let storage = Arc::new(DiskScratch::new(directory.to_owned(), 0));
+    ScratchQueue::new(storage).with_context(|| format!("cannot write to {}", directory.display()))
 }
 
 impl CommandFile {
     /// Creates an empty list with its file in `directory`.
     pub fn new(directory: &Path) -> anyhow::Result<CommandFile> {
-        Ok(CommandFile { file: BufWriter::new(create_scratch_file(directory)?), count: 0 })
+        Ok(CommandFile { file: create_queue(directory)?, count: 0 })
     }
 
     /// The number of commands in the list.
@@ -41,18 +44,10 @@ impl CommandFile {
         })
     }
 
-    /// Returns a second handle to the list, which must be completely written. Both handles share one file offset, so only one of them may
-    /// be read at a time.
-    pub fn try_clone_handle(&mut self) -> io::Result<CommandFile> {
-        self.file.flush()?;
-        Ok(CommandFile { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })
-    }
-
     /// Reads the commands back in the order in which they were pushed.
-    pub fn read(self) -> io::Result<impl Iterator<Item = io::Result<Command>>> {
-        let mut file = BufReader::new(self.file.into_inner()?);
-        file.rewind()?;
-        Ok((0..self.count).map(move |_| {
+    pub fn read(self) -> impl Iterator<Item = io::Result<Command>> {
+        let CommandFile { mut file, count } = self;
+        (0..count).map(move |_| {
             let mut command = Command { database: read_u64_le(&mut file)?, args: Vec::new(), change: None };
             for _ in 0..read_u64_le(&mut file)? {
                 let mut arg = vec![0; read_u64_le(&mut file)? as usize];
@@ -60,7 +55,7 @@ impl CommandFile {
                 command.args.push(arg.into());
             }
             Ok(command)
-        }))
+        })
     }
 }
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dstore_kv::{ClusterReceipts, SegmentCache, UseTable};
 use dstore_rpc::Identity;
+use dstore_storage::scratch::{MemoryScratch, ScratchStorage};
 use dstore_transaction::messages::{Id, Part};
 use dstore_wire::{NodeLimits, ReplyBudget};
 
@@ -22,8 +23,6 @@ use self::absent_keys::KeyChurn;
 use self::data_size::ClusterSize;
 use self::removals::RemovedKeyCounts;
 use self::spools::Spools;
-
-use crate::scratch::{MemoryScratch, ScratchStorage};
 
 /// One event loop iteration may read this many times `portion_bytes_max`, which is the byte limit for a single read on the event loop.
 const LOOP_READ_BUDGET_FACTOR: u64 = 4;

@@ -12,10 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use dstore_kv::RowSpool;
 use dstore_rpc::Identity;
+use dstore_storage::scratch::{BlockAddress, ScratchBlocks, ScratchStorage};
 use dstore_wire::spool::{SPOOL_BLOCK_BYTES, SPOOL_BYTES_MAX, SpoolHandle};
 use prost::Message as _;
-
-use crate::scratch::{BlockAddress, ScratchBlocks, ScratchStorage};
 
 /// A spool expires after this many ticks, of a second each, without renewal.
 const LEASE_TICKS: u32 = 60;
@@ -164,7 +163,7 @@ impl RowSpool for SpoolWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scratch::MemoryScratch;
+    use dstore_storage::scratch::MemoryScratch;
 
     #[test]
     fn a_user_has_a_share_of_the_disk_until_its_leases_expire() {

@@ -1,43 +1,37 @@
-//! [`EncryptedScratch`]: an append-only temporary file for log entries. The backups may be encrypted, and then no entry may reach a disk in
-//! the clear. Decrypting also detects damage.
+//! [`EncryptedScratch`]: [`ScratchBlocks`] for log entries. The backups may be encrypted, and then no entry may reach a disk in the clear.
 
-use std::fs::File;
 use std::io;
-use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_storage::scratch::{BlockAddress, ScratchBlocks, ScratchStorage};
 
 use super::cipher::Cipher;
 
-/// A file of encrypted blocks. The caller keeps the span of each block.
+/// A temporary file of encrypted blocks. The caller keeps the address of each block.
 #[derive(Debug)]
 pub(crate) struct EncryptedScratch {
-    file: File,
+    storage: Arc<dyn ScratchStorage>,
+    file: ScratchBlocks,
     cipher: Cipher,
-    bytes: u64,
 }
 
 impl EncryptedScratch {
-    pub(crate) fn new(file: File) -> io::Result<EncryptedScratch> {
-        Ok(EncryptedScratch { file, cipher: Cipher::ephemeral()?, bytes: 0 })
+    pub(crate) fn new(storage: Arc<dyn ScratchStorage>) -> io::Result<EncryptedScratch> {
+        Ok(EncryptedScratch { storage, file: ScratchBlocks::default(), cipher: Cipher::ephemeral()? })
     }
 
-    /// Appends a block, and returns its span in the file. Fails if the file would exceed `file_bytes_max`.
-    pub(crate) fn append(&mut self, block: &[u8], file_bytes_max: u64) -> io::Result<Range<u64>> {
+    /// Appends a block. Fails if the file would exceed `file_bytes_max`.
+    pub(crate) fn append(&mut self, block: &[u8], file_bytes_max: u64) -> io::Result<BlockAddress> {
         let mut message = Vec::new();
-        self.cipher.encrypt(&self.bytes.to_le_bytes(), block, &mut message)?;
-        let span = self.bytes..self.bytes + message.len() as u64;
-        if span.end > file_bytes_max {
+        self.cipher.encrypt(&[], block, &mut message)?;
+        if self.file.file_bytes() + message.len() as u64 > file_bytes_max {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        self.file.write_all_at(&message, span.start)?;
-        self.bytes = span.end;
-        Ok(span)
+        self.file.write(&message, &*self.storage)
     }
 
-    pub(crate) fn read(&self, span: &Range<u64>) -> io::Result<Vec<u8>> {
-        let mut message = vec![0; (span.end - span.start) as usize];
-        self.file.read_exact_at(&mut message, span.start)?;
-        let block = self.cipher.decrypt(&span.start.to_le_bytes(), &mut message);
-        block.map(<[u8]>::to_vec).ok_or_else(|| io::Error::other("a temporary file is damaged"))
+    pub(crate) fn read(&self, address: BlockAddress) -> io::Result<Bytes> {
+        self.file.read(address, |message| self.cipher.decrypt(&[], &mut Vec::from(message)).map(Bytes::copy_from_slice))
     }
 }

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_range::Entry;
+use dstore_storage::scratch::{BlockAddress, DiskScratch};
 
 use crate::encryption::EncryptedScratch;
 
@@ -24,7 +25,7 @@ pub(super) struct Backlog {
 enum Queued {
     /// Encoded again, since a decoded entry would keep its whole frame of the archive in memory.
     InMemory(Bytes),
-    Spilled(Range<u64>),
+    Spilled(BlockAddress),
 }
 
 impl Backlog {
@@ -38,10 +39,11 @@ impl Backlog {
             self.memory_bytes_left = left;
             Queued::InMemory(payload)
         } else {
-            let file = self.file.take().map_or_else(|| EncryptedScratch::new(tempfile::tempfile()?), Ok)?;
-            let span = self.file.insert(file).append(&payload, u64::MAX)?;
+            let create = || EncryptedScratch::new(Arc::new(DiskScratch::new(std::env::temp_dir(), 0)));
+            let file = self.file.take().map_or_else(create, Ok)?;
+            let address = self.file.insert(file).append(&payload, u64::MAX)?;
             self.spilled_entries += 1;
-            Queued::Spilled(span)
+            Queued::Spilled(address)
         };
         self.queues.entry(range).or_default().push_back(queued);
         Ok(())
@@ -54,11 +56,11 @@ impl Backlog {
                 self.memory_bytes_left += payload.len();
                 payload
             }
-            Some(Queued::Spilled(span)) => {
-                let payload = self.file.as_ref().expect("it has this entry").read(&span)?;
+            Some(Queued::Spilled(address)) => {
+                let payload = self.file.as_ref().expect("it has this entry").read(address)?;
                 self.spilled_entries -= 1;
                 self.file.take_if(|_| self.spilled_entries == 0);
-                Bytes::from(payload)
+                payload
             }
         };
         Entry::decode(&payload).map(Some).map_err(io::Error::other)

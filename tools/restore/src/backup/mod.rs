@@ -23,6 +23,7 @@ use dstore_config::terminal::{complain, say};
 use dstore_config::{ByteSize, Period};
 use dstore_import::Target;
 use dstore_storage::date::time;
+use dstore_storage::scratch::DiskScratch;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -38,8 +39,6 @@ use crate::progress::ProgressLine;
 const NICENESS: i32 = 10;
 /// The pause before a claimed bucket is tried again.
 const CLAIM_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Size limit of the temporary file that buffers log entries during a backup. The file also takes at most a quarter of the free disk space.
-const SPOOL_BYTES_MAX: u64 = 16 << 30;
 
 /// The arguments of `dstore backup`.
 #[derive(Args)]
@@ -205,7 +204,7 @@ fn follow(
     retention: &Retention,
     allows_gap: bool,
 ) -> anyhow::Result<Outcome> {
-    cluster.spool = Spool::new(create_spool_file);
+    cluster.spool = Spool::new(Arc::new(DiskScratch::new(std::env::temp_dir(), 0)));
     cluster.reporter = ArchiveReporter::start(cluster.target.clone(), place)?;
     let (is_stopped, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     for signal in [SIGINT, SIGTERM] {
@@ -236,14 +235,6 @@ fn follow(
     })?;
     line.print_message(&format!("stopped: everything until {} UTC is archived", time(covered_ms)));
     Ok(outcome)
-}
-
-/// Creates the file that buffers log entries during a backup, and returns it with its size limit. The file is unlinked, so it never
-/// outlives the process.
-fn create_spool_file() -> std::io::Result<(std::fs::File, u64)> {
-    let file = tempfile::tempfile()?;
-    let space = rustix::fs::fstatvfs(&file)?;
-    Ok((file, SPOOL_BYTES_MAX.min(space.f_bavail.saturating_mul(space.f_frsize) / 4)))
 }
 
 /// Keeps a backup from slowing down the cluster. Lowers this process's CPU priority, in case a node runs on the same machine, and returns a

@@ -87,7 +87,7 @@ impl CommandBuilder {
             groups = extras.add_to(&groups)?;
         }
         sink(self.key.build_command("RESTORE", &[b"0", &groups]))?;
-        entries.read()?.try_for_each(|command| sink(command?))
+        entries.read().try_for_each(|command| sink(command?))
     }
 
     fn begin_command(&mut self, name: &str, args: &[&[u8]], sink: &mut CommandSink<'_>) -> anyhow::Result<()> {

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{Job, ScratchStorage};
+use dstore_range::Job;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
+use dstore_storage::scratch::ScratchStorage;
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose};
 use dstore_transaction::messages::{Id, Subject, TransactionName};
 use dstore_wire::{Batch, Charge, Command, Item, NodeLimits, ReplyBudget, Work};

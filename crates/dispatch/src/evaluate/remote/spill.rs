@@ -11,7 +11,7 @@ use std::{fmt, io};
 use bytes::Bytes;
 use crc32c::crc32c;
 use dstore_kv::{Direction, ViewError};
-use dstore_range::{BlockAddress, ScratchBlocks, ScratchStorage};
+use dstore_storage::scratch::{BlockAddress, ScratchBlocks, ScratchStorage};
 
 use super::layer::RecordLayer;
 
@@ -98,7 +98,8 @@ impl SpillFileHandle {
         } else if spill.cache_bytes >= BLOCK_CACHE_BYTES_MAX {
             (spill.cache, spill.cache_bytes) = Default::default();
         }
-        let layer = spill.file.read(block.address, RecordLayer::decode)?;
+        let layer =
+            spill.file.read(block.address, RecordLayer::decode).map_err(|error| ViewError::Unreadable(error.into()))?;
         spill.cache_bytes += layer.bytes();
         Ok(spill.cache.entry(block.address).or_insert(Arc::new(layer)).clone())
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_node::{Host, LogUse, ScratchStorage, Usage};
+use dstore_node::{Host, LogUse, Usage};
+use dstore_storage::scratch::ScratchStorage;
 use dstore_storage::{Log, MemoryLog};
 
 use super::Nowhere;

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::Limits;
 use dstore_node::{
-    ClientAddress, Host, LogUse, Member, MemoryScratch, Node, NodeLimits, NodeParts, Now, Output, Reading,
-    ScratchStorage, ServerInfo, SessionId, Usage,
+    ClientAddress, Host, LogUse, Member, Node, NodeLimits, NodeParts, Now, Output, Reading, ServerInfo, SessionId,
+    Usage,
 };
 use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply, encode};
 use dstore_rpc::{ClusterId, Identity, Incarnation, NodeId, PublicKey};
+use dstore_storage::scratch::{MemoryScratch, ScratchStorage};
 use dstore_storage::{Log, LogOp, MemoryEngine, MemoryLog, RangeId};
 
 pub(crate) struct Nowhere;

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dstore_kv::ViewError;
+use dstore_storage::scratch::{BlockAddress, ScratchBlocks};
 use dstore_transaction::messages::WireChange;
 use dstore_wire::Charge;
 use prost::Message as _;
 
 use crate::pool::NodeResources;
-use crate::scratch::{BlockAddress, ScratchBlocks};
 
 /// Estimated memory per block in the in-memory block index: the block's location and its separator key.
 const INDEX_ENTRY_BYTES: usize = 160;
@@ -64,7 +64,9 @@ impl BlockFile {
         let decode = |encoded: Bytes| Some(StoredBlock::decode(encoded).ok()?.records);
         match location {
             BlockLocation::Memory(encoded) => Ok(decode(encoded.clone()).expect("the block was encoded here")),
-            BlockLocation::File(address) => self.lock().file.read(*address, decode),
+            BlockLocation::File(address) => {
+                self.lock().file.read(*address, decode).map_err(|error| ViewError::Unreadable(error.into()))
+            }
         }
     }
 

@@ -1,12 +1,11 @@
-//! [`DiskScratch`]: files without names in the data directory.
+//! [`DiskScratch`]: files without names in a directory.
 
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-use dstore_config::space;
-use dstore_node::{ScratchFile, ScratchStorage};
+use super::{ScratchFile, ScratchStorage};
 
 /// The free space is measured again after so many bytes.
 const MEASURE_AFTER_BYTES: usize = 1 << 20;
@@ -32,11 +31,17 @@ impl DiskScratch {
     pub fn new(dir: PathBuf, free_bytes_floor: u64) -> DiskScratch {
         DiskScratch { dir, free_bytes_floor }
     }
+
+    /// The free space above the floor.
+    fn measure(&self) -> io::Result<u64> {
+        let figures = rustix::fs::statvfs(&self.dir)?;
+        Ok(figures.f_bavail.saturating_mul(figures.f_frsize).saturating_sub(self.free_bytes_floor))
+    }
 }
 
 impl ScratchStorage for DiskScratch {
     fn free_bytes(&self) -> u64 {
-        space::measure(&self.dir).map_or(0, |(_, free_bytes)| free_bytes.saturating_sub(self.free_bytes_floor))
+        self.measure().unwrap_or(0)
     }
 
     fn create(&self) -> io::Result<Box<dyn ScratchFile>> {
@@ -49,8 +54,7 @@ impl ScratchFile for DiskFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.unmeasured_bytes += bytes.len();
         if self.unmeasured_bytes >= MEASURE_AFTER_BYTES {
-            let (_, free_bytes) = space::measure(&self.scratch.dir)?;
-            if free_bytes.saturating_sub(self.scratch.free_bytes_floor) < SPARE_BYTES + bytes.len() as u64 {
+            if self.scratch.measure()? < SPARE_BYTES + bytes.len() as u64 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             self.unmeasured_bytes = 0;

@@ -1,11 +1,18 @@
-//! [`ScratchStorage`]: temporary files for data that does not fit into memory. Only background jobs use these files; the event loop never
-//! does.
+//! The one way to spill to disk, for nodes and tools: files without names, so that a crash leaves nothing behind.
+//!
+//! [`ScratchBlocks`] is such a file, whose blocks are read by address. [`ScratchQueue`] builds a queue of bytes on it. Both get their files
+//! from a [`ScratchStorage`]. In a node, only background jobs use these files; the event loop never does.
+
+mod disk;
+mod queue;
 
 use std::{fmt, io};
 
 use bytes::Bytes;
 use crc32c::crc32c;
-use dstore_kv::ViewError;
+
+pub use self::disk::{DiskScratch, SPARE_BYTES};
+pub use self::queue::ScratchQueue;
 
 /// Creates files that vanish when they are dropped, or when the process ends.
 pub trait ScratchStorage: fmt::Debug + Send + Sync {
@@ -26,7 +33,7 @@ pub trait ScratchFile: Send {
     ///
     /// # Errors
     ///
-    /// The disk has failed, or the node needs its remaining space.
+    /// The disk has failed, or is nearly full.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
 
     /// Fills `bytes` from this offset.
@@ -46,6 +53,12 @@ pub struct ScratchBlocks {
     has_failed: bool,
 }
 
+impl fmt::Debug for ScratchBlocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScratchBlocks").field("bytes", &self.bytes).finish_non_exhaustive()
+    }
+}
+
 /// The place of a block in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockAddress {
@@ -60,7 +73,8 @@ impl ScratchBlocks {
         self.bytes
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
+    /// Whether a write has failed, so that the file takes no further block.
+    pub fn has_failed(&self) -> bool {
         self.has_failed
     }
 
@@ -88,14 +102,14 @@ impl ScratchBlocks {
     ///
     /// # Errors
     ///
-    /// The disk has failed, or the block is damaged: the node must stop.
-    pub fn read<T>(&self, address: BlockAddress, decode: impl FnOnce(Bytes) -> Option<T>) -> Result<T, ViewError> {
+    /// The disk has failed, or the block is damaged.
+    pub fn read<T>(&self, address: BlockAddress, decode: impl FnOnce(Bytes) -> Option<T>) -> io::Result<T> {
         let mut block = vec![0; address.bytes as usize];
         if let Some(file) = &self.file {
-            file.read(address.offset, &mut block).map_err(|error| ViewError::Unreadable(error.into()))?;
+            file.read(address.offset, &mut block)?;
         }
         let intact = (crc32c(&block) == address.checksum).then(|| block.into());
-        intact.and_then(decode).ok_or_else(|| ViewError::Unreadable("a scratch file is damaged".into()))
+        intact.and_then(decode).ok_or_else(|| io::Error::other("a temporary file is damaged"))
     }
 }
 
