@@ -8,7 +8,7 @@ use dstore_wire::placement::Reason;
 
 use crate::members::{WITHDRAW_AFTER_MS, is_overdue};
 use crate::room::is_cramped;
-use crate::round::{LEARNER, Round, VOTER};
+use crate::round::{LEARNER, Node, Round, VOTER};
 
 pub(crate) fn plan(round: &mut Round<'_>) {
     let (range, core, policy) = (round.range(0), round.range(round.core()), &round.cluster.policy);
@@ -17,6 +17,7 @@ pub(crate) fn plan(round: &mut Round<'_>) {
     }
     let is_assigned = |at: &usize| range.members.iter().any(|nodes| nodes.contains(at));
     let has_copy = |at: &usize| range.has_copy(round.node(*at));
+    let votes = |at: &usize| range.state.voters.contains(&round.node(*at).id.0);
     let mut nodes = Vec::from_iter((0..round.nodes().len()).filter(|at| may_hold(round, *at, is_assigned(at))));
 
     // An operator's move has chosen the voters for a while.
@@ -24,14 +25,26 @@ pub(crate) fn plan(round: &mut Round<'_>) {
     let may_vote = |at: &usize| {
         let node = round.node(*at);
         let is_available = voted.contains(at) || node.is_up() || (node.stays() && has_copy(at));
-        (preferred.contains(at) && !range.is_pinned) || (node.role == VOTER && is_available)
+        // A learner may lack the data. Its promotion must not keep the vote from a node that has it.
+        let is_stuck = !votes(at) && (node.is_full || node.silent_ms >= WITHDRAW_AFTER_MS);
+        !is_stuck && ((preferred.contains(at) && !range.is_pinned) || (node.role == VOTER && is_available))
     };
     nodes.sort_by_key(|at| {
         let (node, is_preferred) = (round.node(*at), preferred.contains(at));
         Reverse((policy.is_paused || !node.is_dead, is_preferred, voted.contains(at), node.is_heard(), has_copy(at)))
     });
     let count = core.members[VOTER].len().max(policy.replicas as usize);
-    let voters = Vec::from_iter(nodes.iter().copied().filter(may_vote).take(count));
+    let mut voters = Vec::from_iter(nodes.iter().copied().filter(may_vote).take(count));
+    // A voter that drains keeps its copy while a node that could replace it is only silent.
+    let may_come = |at: usize| {
+        let node = round.node(at);
+        node.stays() && node.role == VOTER && !voters.contains(&at) && has_room(round, node)
+    };
+    if (0..round.nodes().len()).any(may_come) {
+        let draining = (0..round.nodes().len()).filter(|at| round.node(*at).is_leaving && round.node(*at).is_heard());
+        let missing = count - voters.len();
+        voters.extend(draining.filter(votes).take(missing));
+    }
     if voters.iter().filter(|at| round.node(**at).is_heard()).count() * 2 <= voters.len() {
         return;
     }
@@ -66,6 +79,11 @@ fn may_hold(round: &Round<'_>, at: usize, is_assigned: bool) -> bool {
     } else if is_assigned {
         !node.is_dead && !node.is_full && node.silent_ms < WITHDRAW_AFTER_MS && !is_overdue(round, 0)
     } else {
-        node.is_up() && node.has_room(range.state.bytes)
+        node.is_up() && has_room(round, node)
     }
+}
+
+/// Whether a node is offered a copy. A range's size is that before compression, so a range that no split can make smaller is tried anyway.
+fn has_room(round: &Round<'_>, node: &Node) -> bool {
+    node.has_room(round.range(0).state.bytes) || (round.cluster.policy.keeps_one_range && !node.is_full)
 }

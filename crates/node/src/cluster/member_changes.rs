@@ -49,6 +49,8 @@ pub(super) struct Target {
     pub(super) goal: Goal,
     /// The nodes that should not vote.
     pub(super) far: Vec<NodeId>,
+    /// How many of those should have a copy.
+    pub(super) far_copies: usize,
     /// The nodes with a record in the system range.
     pub(super) nodes: Vec<NodeId>,
     /// Nodes that were removed, by those records or by the range's own.
@@ -99,8 +101,11 @@ impl MemberChanges<'_> {
         let configuration = &self.status.configuration;
         let is_assigned = |node: &NodeId| voters.contains(node) || learners.contains(node);
         // A far copy stays until the one that replaces it has the data.
-        let lacks_copy =
-            learners.iter().any(|node| !self.is_removed(*node) && !self.ready_learners().any(|ready| ready == *node));
+        let far = self.ready_learners().filter(|node| learners.contains(node) && self.target.far.contains(node));
+        let lacks_copy = far.count() < self.target.far_copies
+            && learners
+                .iter()
+                .any(|node| !self.is_removed(*node) && !self.ready_learners().any(|ready| ready == *node));
         let is_needed = |node: &NodeId| lacks_copy && self.target.far.contains(node) && self.answers(*node);
         let old = configuration.learners().iter().filter(|node| !is_assigned(node) && !is_needed(node));
         let new = reserved
@@ -304,11 +309,21 @@ mod tests {
     #[test]
     fn a_far_copy_goes_only_when_its_replacement_has_the_data() {
         let goal = Goal::Assigned { voters: vec![NodeId(1)], learners: vec![NodeId(3)], reserved: Vec::new() };
-        let target = &Target { goal, far: vec![NodeId(2), NodeId(3)], ..Target::default() };
+        let target = &Target { goal, far: vec![NodeId(2), NodeId(3)], far_copies: 1, ..Target::default() };
         let step =
             |status: &Status| MemberChanges { now: NOW, status, target, caught_up_at: status.commit }.next_step();
         assert_eq!(step(&leader_of(&[1], &[2], &[])), Step::Nothing);
         assert_eq!(step(&leader_of(&[1], &[2, 3], &[])), Step::Change(vec![Remove(NodeId(2))]));
+    }
+
+    #[test]
+    fn a_far_copy_does_not_wait_for_a_silent_learner_if_enough_others_have_the_data() {
+        let (far, learners) = (Vec::from([2, 3, 4].map(NodeId)), vec![NodeId(3), NodeId(4)]);
+        let goal = Goal::Assigned { voters: vec![NodeId(1)], learners, reserved: Vec::new() };
+        let (target, status) =
+            (&Target { goal, far, far_copies: 1, ..Target::default() }, &leader_of(&[1], &[2, 3, 4], &[4]));
+        let changes = MemberChanges { now: NOW, status, target, caught_up_at: status.commit };
+        assert_eq!(changes.next_step(), Step::Change(vec![Remove(NodeId(2))]));
     }
 
     #[test]

@@ -140,6 +140,7 @@ impl Placement {
         let mut target = Target {
             goal,
             far: records.iter().filter(is_far).map(|record| record.id()).collect(),
+            far_copies: ranges.descriptors().policy.as_ref().map_or(0, |policy| policy.far_copies() as usize),
             nodes: records.iter().map(|record| record.id()).collect(),
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),

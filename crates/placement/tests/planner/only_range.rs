@@ -60,3 +60,29 @@ fn data_that_needs_the_room_of_new_nodes_is_split_and_not_copied_unless_sharding
     world.cluster.policy.keeps_one_range = true;
     assert_eq!(members_after(&mut world, 600), [vec![1, 2, 3], vec![4, 5, 6]]);
 }
+
+#[test]
+fn a_node_that_drains_keeps_its_vote_while_its_replacement_is_silent() {
+    let mut world = founded(4, 3, MIB);
+    world.down.insert(4);
+    world.node(4).silent_ms = 5_000;
+    world.node(3).is_leaving = true;
+    assert_eq!(members_after(&mut world, 20)[0], [1, 2, 3]);
+    world.down.clear();
+    assert_eq!(members_after(&mut world, 10), [vec![1, 2, 4], vec![]]);
+}
+
+#[test]
+fn a_range_that_may_not_split_is_copied_to_a_node_with_little_room() {
+    let mut world = founded(4, 3, 100 * MIB);
+    (world.cluster.policy.keeps_one_range, world.node(4).free_bytes) = (true, Some(200 * MIB));
+    assert_eq!(members_after(&mut world, 10), [vec![1, 2, 3], vec![4]]);
+}
+
+#[test]
+fn a_learner_whose_disk_is_full_leaves_the_vote_to_another() {
+    let mut world = founded(4, 3, MIB);
+    (world.cluster.ranges[0].voters, world.cluster.ranges[0].learners) = (vec![1, 2], vec![3, 4]);
+    world.node(3).is_full = true;
+    assert_eq!(members_after(&mut world, 10)[0], [1, 2, 4]);
+}
