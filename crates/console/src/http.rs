@@ -44,6 +44,8 @@ pub struct Request {
     pub host: String,
     /// The header `Cookie`.
     pub cookies: String,
+    /// Whether a header says that a proxy has passed it on.
+    pub is_proxied: bool,
     /// Whether the body is said to be JSON.
     pub is_json: bool,
     /// The body; empty for a `GET`.
@@ -111,6 +113,7 @@ fn decode_head(head: &[u8]) -> Result<(Request, usize), Refusal> {
             "content-length" => body_bytes = value.parse().map_err(|_| Refusal::Malformed)?,
             "content-type" => request.is_json = value.split(';').next() == Some("application/json"),
             "cookie" => value.clone_into(&mut request.cookies),
+            "forwarded" | "via" | "x-forwarded-for" | "x-real-ip" => request.is_proxied = true,
             "host" => value.clone_into(&mut request.host),
             "transfer-encoding" => return Err(Refusal::Malformed),
             _ => {}

@@ -58,6 +58,8 @@ pub struct ClusterOverview {
     pub nodes: BTreeMap<NodeId, Result<Overview, String>>,
     /// The wanted users as they are now; none if one does not exist.
     pub users: BTreeMap<Bytes, Option<Viewer>>,
+    /// Whether `users` has every change that was acknowledged before the request.
+    pub are_users_confirmed: bool,
     /// This node's copy of the samples of all nodes, also of those that have died.
     pub history: Vec<Arc<Sample>>,
     /// This node's copy of the cluster's events.
@@ -121,6 +123,7 @@ mod tests {
                 identity,
                 nodes: BTreeMap::new(),
                 users: BTreeMap::new(),
+                are_users_confirmed: true,
                 history: Vec::new(),
                 events: Vec::new(),
                 now_s: 0,

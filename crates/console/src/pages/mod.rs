@@ -194,12 +194,16 @@ impl Console {
         match viewer {
             Some(viewer) if viewer.is_open() && !is_local(request, from) => error(401, NO_PASSWORD),
             Some(viewer) if viewer.may_look() => {
-                let visit = Visit { viewer, has_session, query: &request.query };
+                // The user may have lost its rights without this node's knowing.
+                let limited = (!cluster.are_users_confirmed).then(|| viewer.without_keys());
+                let visit = Visit { viewer: limited.as_ref().unwrap_or(viewer), has_session, query: &request.query };
                 let page = Page::new(cluster, *surveyed_at, &mut self.observations, visit);
-                let largest = if self.audience.admits(from) {
+                let largest = if !self.audience.admits(from) {
+                    Largest::refused(NO_DATA)
+                } else if cluster.are_users_confirmed {
                     self.data.largest(viewer, from)
                 } else {
-                    Largest::refused(NO_DATA)
+                    Largest::refused(NO_USERS)
                 };
                 let state = State { page, largest };
                 Response::new(200, JSON, serde_json::to_vec(&state).expect("plain data has a JSON form"))
@@ -237,14 +241,14 @@ impl Console {
     }
 }
 
-/// Whether a request comes from this machine, and not from the page of a web site whose name was pointed here.
+/// Whether a request comes from this machine: not through a proxy, and not from the page of a web site whose name was pointed here.
 fn is_local(request: &Request, from: IpAddr) -> bool {
     let host = match request.host.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => host,
         _ => &*request.host,
     };
     let is_number = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    from.to_canonical().is_loopback() && (is_number || host.eq_ignore_ascii_case("localhost"))
+    from.to_canonical().is_loopback() && !request.is_proxied && (is_number || host.eq_ignore_ascii_case("localhost"))
 }
 
 /// An error, whose text the page shows.

@@ -87,6 +87,7 @@ pub(crate) fn cluster() -> ClusterOverview {
         history: Vec::new(),
         events: Vec::new(),
         now_s: 1010,
+        are_users_confirmed: true,
         users: users([ann(), user("default", &["on", ">other", "+@all", "~*"])]),
     }
 }
@@ -258,6 +259,10 @@ fn an_index_is_shown_with_a_name_of_any_bytes_to_a_user_that_reads_all_keys() {
     let page = json(&console.show(now, &request, SOMEBODY));
     assert_eq!(page["indexes"][0]["name"], r"<b>\xff");
     assert_eq!(page["indexes"][0]["documents"], 7);
+    let unconfirmed = ClusterOverview { are_users_confirmed: false, ..changed(|_, it| it.indexes = vec![index()]) };
+    console.learn(now, unconfirmed);
+    let page = json(&console.show(now, &request, SOMEBODY));
+    assert!(page["user"] == "bob" && page["indexes"][0].is_null(), "bob may have lost his rights: {page}");
 }
 
 const HIDDEN_KEY: &str = "(hidden from you)";
@@ -297,6 +302,7 @@ fn nobody_looks_without_a_password_except_on_the_machine_of_a_node_that_wants_no
         assert_eq!(console.show(now, &at(host), HERE).status, 200, "{host}");
     }
     assert_eq!(console.show(now, &at("evil.example:7201"), HERE).status, 401, "a name that was pointed here");
+    assert_eq!(console.show(now, &Request { is_proxied: true, ..at("127.0.0.1:7201") }, HERE).status, 401);
     let response = console.show(now, &at("10.0.0.1:7201"), SOMEBODY);
     assert!(response.status == 401 && json(&response)["error"].as_str().unwrap().contains("own machine"));
 }

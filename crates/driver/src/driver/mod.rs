@@ -3,6 +3,7 @@
 //! Input is passed to the core as it is read: from sockets in [`sockets`], from I/O threads in [`delegated`], other mail and timers here. At the end of the turn the core
 //! processes all of it, and its outputs are carried out until there are none.
 
+mod console;
 mod delegated;
 mod sockets;
 
@@ -10,15 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_net::{Application, Net, TimerId};
-use dstore_node::{
-    Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, RdbRequest, RdbStep, ReplyRun, SessionId,
-};
+use dstore_node::{Announced, Node, NodeError, Now, Output, RdbRequest, RdbStep, ReplyRun, SessionId};
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
 use dstore_rpc::service::Answer;
 use dstore_rpc::{CallOptions, TraceId};
 use dstore_storage::Log;
 
+use self::console::{ConsoleRequest, HeldRequest};
 pub use self::delegated::start_io_threads;
 pub use self::sockets::{PLACES_BESIDE_CLIENTS, listen_for_clients, listen_for_peers, loop_config};
 use crate::clients::{Census, ClientLimits, Clients, Request};
@@ -29,7 +29,7 @@ use crate::peers::{PeerAdmission, Peers};
 use crate::platform::{Job, Mail, Platform};
 use crate::shutdown::{Fatal, Shutdown, ShutdownStep};
 use crate::snapshots::{Action, SnapshotLimits, Snapshots};
-use crate::status::{ClusterOverview, DriverStatus, OVERVIEW_TIMEOUT, OverviewCollector, OverviewRequest};
+use crate::status::{DriverStatus, OverviewCollector};
 use crate::visits::{Visit, Visited, Visits};
 
 /// Maximum rounds of follow-up work in one turn. The rest is done in the next turn, without delay.
@@ -44,6 +44,7 @@ pub struct Driver<P: Platform> {
     io: IoThreads,
     peers: Peers<Self>,
     snapshots: Snapshots,
+    console_requests: Vec<HeldRequest>,
     overviews: OverviewCollector,
     visits: Visits,
     internal: InternalClients,
@@ -119,6 +120,7 @@ impl<P: Platform> Driver<P> {
             log: NodeLog::new(parts.log, parts.unflushed_bytes_max, parts.replay),
             peers: Peers::new(parts.identity, parts.rpc, parts.admission),
             snapshots: Snapshots::new(parts.snapshot_limits),
+            console_requests: Vec::new(),
             overviews: OverviewCollector::default(),
             visits: Visits::default(),
             internal: InternalClients::default(),
@@ -480,31 +482,6 @@ impl<P: Platform> Driver<P> {
             placement: self.node.placement(self.platform.now()).unwrap_or_default(),
         }
     }
-
-    /// Asks the core and all connected peers for their overviews.
-    fn collect_overviews(&mut self, now: Instant, OverviewRequest { after_s, users, done }: OverviewRequest) {
-        let (identity, peers) = (self.peers.identity(), self.peers.connected());
-        let own = self.node.overview(self.platform.now(), after_s).map_err(|error| error.to_string());
-        let users = users.iter().map(|name| (name.clone(), self.node.viewer(name))).collect();
-        let history = self.node.samples().iter().cloned().collect();
-        let events = self.node.cluster_events().iter().cloned().collect();
-        let now_s = self.platform.now().wall_ms() / 1000;
-        let own = ClusterOverview { identity, nodes: [(identity.node, own)].into(), users, history, events, now_s };
-        let round = self.overviews.begin(own, peers.len(), done);
-        for node in peers {
-            let options = CallOptions::deadline(now + OVERVIEW_TIMEOUT);
-            self.peers.rpc().call(
-                now,
-                node,
-                OVERVIEW,
-                &OverviewAsked { after_s },
-                options,
-                move |driver, _, answer| {
-                    driver.overviews.handle_answer(round, node, answer);
-                },
-            );
-        }
-    }
 }
 
 impl<P: Platform> Application for Driver<P> {
@@ -547,8 +524,8 @@ impl<P: Platform> Application for Driver<P> {
                 done(self.node.rdb_client_state(session));
             }
             Mail::Status(done) => done(self.status(net.now())),
-            Mail::Overview(request) => self.collect_overviews(net.now(), *request),
-            Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),
+            Mail::Overview(request) => self.hold_console_request(net, ConsoleRequest::Overview(request)),
+            Mail::LogIn(attempt, done) => self.hold_console_request(net, ConsoleRequest::LogIn(attempt, done)),
             Mail::Visit(visit) => self.begin_visit(net, now, *visit),
             Mail::Internal(mail) => self.handle_internal(net, now, *mail),
             Mail::Password(password) => self.drive(net, |node| node.set_password(&password)),
@@ -594,6 +571,9 @@ impl<P: Platform> Application for Driver<P> {
                     Ok(()) => self.carry_out(net),
                     Err(error) => self.fail(net, error),
                 }
+            }
+            if !self.console_requests.is_empty() {
+                self.release_console_requests(net.now());
             }
             end_of_turn(self, net);
             if !self.turn.has_input {

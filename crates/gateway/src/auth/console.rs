@@ -33,6 +33,16 @@ impl Viewer {
         self.0.database_count()
     }
 
+    /// The same user without the right to any key, and so to any key's name.
+    #[must_use]
+    pub fn without_keys(&self) -> Viewer {
+        let mut user = User::clone(&self.0);
+        for rule in [&b"resetkeys"[..], b"clearselectors"] {
+            user.apply(rule).expect("the rule is valid");
+        }
+        Viewer(Arc::new(user))
+    }
+
     /// Whether the user may look: INFO tells clients the same.
     pub fn may_look(&self) -> bool {
         self.may(CommandId::Info, &[Bytes::from_static(b"INFO")], 0)
@@ -125,6 +135,7 @@ mod tests {
         let viewer = Viewer::from(Arc::new(user));
         assert!(viewer.may_look() && viewer.may_see(1, &key));
         assert!(!viewer.may_see(0, &key) && !viewer.may_see_anywhere(&key));
+        assert!(viewer.without_keys().may_look() && !viewer.without_keys().may_see(1, &key));
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The sessions through which the web console reads data.
+//! The users of the web console, and the sessions through which it reads data.
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec};
-use dstore_wire::SessionId;
+use dstore_wire::{Now, SessionId};
 
 use super::Gateway;
 use crate::auth::{TurnedAway, Viewer, Visitor};
@@ -18,6 +18,17 @@ pub(super) fn needs_no_right(session: &Session, spec: &CommandSpec) -> bool {
 }
 
 impl Gateway {
+    /// Has a leader confirm the users at the end of this turn. Returns the number of that question.
+    pub fn want_users_confirmed(&mut self) -> u64 {
+        self.auth.want_confirmation()
+    }
+
+    /// Whether this node has every change of users that was acknowledged before the question; none while the answer may still come.
+    pub fn are_users_confirmed(&self, now: Now, question: u64) -> Option<bool> {
+        let is_confirmed = self.auth.has_confirmed(question);
+        (is_confirmed || self.auth.is_in_doubt(now.mono)).then_some(is_confirmed)
+    }
+
     /// Opens a session that has the rights of a visitor, and whose reads do not count as uses of keys.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! What the web console needs of a node: its measurements and events, a session, and the range of a key.
 
-use dstore_gateway::{TurnedAway, Viewer, Visitor};
+use dstore_gateway::{Attempt, LogIn, TurnedAway, Viewer, Visitor};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, RangeId};
@@ -36,6 +36,26 @@ impl<E: Engine> Node<E> {
     /// What has happened to the cluster, as far as this node has seen or heard.
     pub fn cluster_events(&self) -> &ClusterEvents {
         self.history.events()
+    }
+
+    /// Has a leader confirm the users at the end of this turn. Returns the number of that question.
+    pub fn want_users_confirmed(&mut self) -> u64 {
+        self.gateway.want_users_confirmed()
+    }
+
+    /// Whether this node has every change of users that was acknowledged before the question; none while the answer may still come.
+    pub fn are_users_confirmed(&self, now: Now, question: u64) -> Option<bool> {
+        self.gateway.are_users_confirmed(now, question)
+    }
+
+    /// Checks a password for the web console.
+    pub fn log_in(&mut self, now: Now, attempt: &Attempt) -> LogIn {
+        self.gateway.log_in(now, attempt)
+    }
+
+    /// A user of the web console as it is now.
+    pub fn viewer(&self, name: &[u8]) -> Option<Viewer> {
+        self.gateway.viewer(name)
     }
 
     /// Opens a session for the web console. [`Node::disconnect`] ends it.

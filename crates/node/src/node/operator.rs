@@ -1,7 +1,7 @@
 //! What an operator sets and sees: addresses, handover, ranges, status.
 
 use bytes::Bytes;
-use dstore_gateway::{Attempt, ClientCounts, LogIn, OperatorRequest, Viewer};
+use dstore_gateway::{ClientCounts, OperatorRequest};
 use dstore_range::{AppliedState, SYSTEM_RANGE};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, Status};
@@ -277,15 +277,5 @@ impl<E: Engine> Node<E> {
     /// Replaces the passwords of `default`: at this node at once, and then in the cluster.
     pub fn set_password(&mut self, password: &[u8]) {
         self.gateway.set_password(password);
-    }
-
-    /// Checks a password for the web console.
-    pub fn log_in(&mut self, now: Now, attempt: &Attempt) -> LogIn {
-        self.gateway.log_in(now, attempt)
-    }
-
-    /// A user of the web console as it is now.
-    pub fn viewer(&self, name: &[u8]) -> Option<Viewer> {
-        self.gateway.viewer(name)
     }
 }
