@@ -44,6 +44,7 @@ mod dispatcher;
 mod divide;
 mod evaluate;
 mod evaluation;
+mod level_20;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod search;

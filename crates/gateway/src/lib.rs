@@ -34,7 +34,6 @@ mod erasures;
 mod fences;
 mod gateway;
 mod hot_keys;
-mod level_20;
 mod lookups;
 mod output;
 mod permits;

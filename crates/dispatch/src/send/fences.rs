@@ -50,7 +50,7 @@ impl Sender {
     #[inline]
     pub fn set_keyspace_events(&mut self, events: Option<Events>) {
         // The metadata range counts: wherever it exists, a coordinator on any node may publish, as for the first EVAL of a script.
-        let events = events.filter(|_| self.ranges().ids_in_key_order().len() > 1);
+        let events = events.filter(|_| self.ranges().unsplit_range().is_none());
         self.fences.are_needed = events.is_some();
         self.fences.events = events.unwrap_or_default();
     }
@@ -80,9 +80,9 @@ impl Sender {
     /// Returns the nodes that may still have undelivered Pub/Sub messages from this session. Those messages must arrive before this node
     /// publishes the session's next message.
     pub fn pending_publisher_nodes(&self, id: SessionId) -> Vec<NodeId> {
-        match self.ranges().ids_in_key_order() {
-            [only] => Vec::from_iter(self.ranges().leader(*only)),
-            _ => vec![self.last_publisher_node(id.first_lane()).unwrap_or(self.node)],
+        match self.ranges().unsplit_range() {
+            Some(only) => Vec::from_iter(self.ranges().leader(only)),
+            None => vec![self.last_publisher_node(id.first_lane()).unwrap_or(self.node)],
         }
     }
 

@@ -317,8 +317,9 @@ impl Queue {
     /// How many of the next pipelined commands should run as one cross-range transaction; 0 if they are sent range by range.
     #[inline]
     fn cross_range_item_count(&self, router: &Router, watches: &WatchedKeysByMulti) -> usize {
-        if router.ranges.ids_in_key_order().len() == 1
-            || self.unsent.len() == 1
+        if self.unsent.len() == 1
+            || (router.ranges.range_of_all_keys().is_some() && !self.joins_next)
+            || router.ranges.unsplit_range().is_some()
             || self.last_number < self.by_runs_until
         {
             return 0;

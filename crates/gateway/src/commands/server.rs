@@ -12,7 +12,6 @@ use dstore_wire::messages::Administer;
 use dstore_wire::{Command, Now};
 
 use crate::auth::{audit, text_of};
-use crate::level_20;
 use crate::output::{BackupStep, OperatorRequest, Outbox, Output};
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
 use crate::session::Session;
@@ -88,7 +87,6 @@ const SEVERAL_RANGES: &str =
 /// ```
 ///
 /// The last two fail with `DIVERGED` if the log has replaced the entry with this index and term. Term 0 stands for an unknown term.
-/// READ also finds the state right after the cluster's first split, as long as an archive waits for it.
 /// The module [`archive`](super::archive) has the subcommands for leases and retention.
 pub(crate) fn back_up(
     session: &Session,
@@ -99,7 +97,7 @@ pub(crate) fn back_up(
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
-    let is_split = !level_20::is_unsplit(map);
+    let is_split = map.unsplit_range().is_none();
     let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
     let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
         (b"RANGES" | b"BEGIN" | b"LOG", _) if is_split => return fail(SEVERAL_RANGES),

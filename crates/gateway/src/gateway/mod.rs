@@ -328,7 +328,7 @@ impl Gateway {
             self.publish_topology(env);
             let ranges = self.dispatcher.ranges();
             let leader = ranges.leaders().next().map(|(_, leader)| leader);
-            if self.pubsub.review_outages(leader, !crate::level_20::is_unsplit(ranges)) {
+            if self.pubsub.review_outages(leader, ranges.unsplit_range().is_none()) {
                 self.abort_exposed_subscribers(env);
             }
             let stuck = self.maintenance.check(env.now.mono, &mut self.sessions, &mut self.out);
@@ -379,7 +379,8 @@ impl Gateway {
     pub fn hear_changes(&mut self, mut touched: Touched) {
         let writers = touched.keys.iter_mut().filter_map(|(_, writer)| writer.as_mut());
         writers.for_each(|writer| writer.lane = writer.lane.first());
-        let changed = self.tracking.keys_changed(&touched, |id| self.dispatcher.sender.origin(id.first_lane()));
+        let changed =
+            self.tracking.keys_changed(&touched, &self.sessions, |id| self.dispatcher.sender.origin(id.first_lane()));
         self.invalidate(changed);
     }
 

@@ -17,7 +17,6 @@ mod redirects;
 mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use bytes::Bytes;
 use dstore_kv::Limits;
@@ -205,7 +204,12 @@ impl Tracking {
     }
 
     /// Handles changed keys, in any database. `origin` gives the id of a session towards ranges.
-    pub(crate) fn keys_changed(&mut self, touched: &Touched, origin: impl Fn(SessionId) -> Origin) -> Invalidations {
+    pub(crate) fn keys_changed(
+        &mut self,
+        touched: &Touched,
+        sessions: &Sessions,
+        origin: impl Fn(SessionId) -> Origin,
+    ) -> Invalidations {
         let mut all = Vec::new();
         if self.clients.is_empty() || planted!(self, KeepCopies) {
             return all;
@@ -216,14 +220,14 @@ impl Tracking {
         let (mut names, mut in_order) = (BTreeMap::<Bytes, Option<Origin>>::new(), Vec::new());
         for (data_key, writer) in &touched.keys {
             let Ok(name) = key::decode(data_key) else { continue };
-            let name = Bytes::from(name.key);
+            let (db, name) = (name.db, Bytes::from(name.key));
             self.scripts.note_change(&name, *writer);
             let known = names.entry(name.clone()).or_insert(*writer);
             *known = known.filter(|_| known == writer);
-            in_order.push(name);
+            in_order.push((name, db));
         }
         let ignores = |id, writer| writer == Some(origin(id)) && self.clients.get(id).is_some_and(|it| it.no_loop);
-        for name in &in_order {
+        for (name, _) in &in_order {
             for id in self.keys.take(name) {
                 if self.is_broadcast(id) {
                     // A client that has gone over to prefixes is told of those alone.
@@ -236,12 +240,16 @@ impl Tracking {
             }
         }
         // As in Redis, one message for all keys with a prefix that changed together.
+        let mut sorted = if self.prefixes.is_empty() { Vec::new() } else { in_order };
+        sorted.sort_unstable();
         for (prefix, clients) in &self.prefixes {
-            let from = names.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
-            let changed: Vec<_> = from.take_while(|(name, _)| name.starts_with(prefix)).collect();
-            for &id in clients {
-                let wanted = changed.iter().filter(|(_, writer)| !ignores(id, **writer));
-                let wanted: Vec<Bytes> = wanted.map(|(name, _)| (*name).clone()).collect();
+            let from = &sorted[sorted.partition_point(|(name, _)| name < prefix)..];
+            let changed = &from[..from.partition_point(|(name, _)| name.starts_with(prefix))];
+            for (id, user) in clients.iter().filter_map(|id| Some((*id, sessions.get(*id)?.user()))) {
+                let known = changed.iter().filter(|(name, db)| user.may_know_key(Some(*db), name));
+                let mut wanted =
+                    Vec::from_iter(known.map(|(name, _)| name).filter(|name| !ignores(id, names[*name])).cloned());
+                wanted.dedup();
                 all.extend((!wanted.is_empty()).then(|| (id, Invalidation::Prefixed(prefix.clone(), wanted))));
             }
         }
@@ -268,6 +276,7 @@ impl Tracking {
             return;
         };
         if let Invalidation::Prefixed(_, names) = &mut keys {
+            // The user may have changed while the invalidation waited behind a reply.
             names.retain(|name| target.user().may_know_key(None, name));
             names.sort_unstable();
             names.dedup();

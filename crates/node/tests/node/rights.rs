@@ -68,10 +68,10 @@ fn a_user_without_acl_and_config_cannot_give_itself_more_keys() {
 #[test]
 fn invalidations_for_prefixes_name_only_the_keys_of_the_user() {
     let driver = &mut Driver::new();
-    let (ann, chief) = (ann_with(driver, "~mine:* +@all"), driver.connect());
+    let (ann, chief) = (ann_with(driver, "~mine:* +@all db=0"), driver.connect());
     driver.settle(ann, "HELLO 3");
     assert_eq!(driver.settle(ann, "CLIENT TRACKING ON BCAST"), "+OK");
-    for line in ["SET theirs:1 v", "MSET theirs:2 v mine:1 v"] {
+    for line in ["SET theirs:1 v", "MSET theirs:2 v mine:1 v", "SELECT 1", "SET mine:elsewhere v"] {
         assert_eq!(driver.settle(chief, line), "+OK");
     }
     assert_eq!(driver.replies(ann), ">2 $10 invalidate *1 $6 mine:1");

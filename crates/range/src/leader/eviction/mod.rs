@@ -12,7 +12,7 @@ use dstore_kv::{
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, Group};
 use dstore_storage::Engine;
-use dstore_storage::layout::{Stamp, tag};
+use dstore_storage::layout::Stamp;
 use dstore_wire::eviction::Scores;
 use dstore_wire::{Batch, Command};
 
@@ -128,11 +128,7 @@ impl Eviction {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
         let size = unsplit::cluster_data_size(self, proposals, context.replica, context.executor);
-        let is_shared = context
-            .replica
-            .state()
-            .span()
-            .is_some_and(|span| span.start[..] != [tag::USER] || span.end[..] != [tag::USER + 1]);
+        let is_shared = proposals.ownership().is_some_and(|ownership| !ownership.has_all_keys());
         self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_shared);
         // Pause while a background write holds locks: eviction could skip all candidates as locked, and conclude that nothing can be
         // evicted.
