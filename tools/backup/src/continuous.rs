@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use dstore_storage::date::time;
 
 use crate::archive_reporter::BackupTask;
@@ -103,12 +103,14 @@ impl ContinuousArchiver<'_> {
 
     /// Stores where the archive of an unsplit cluster ends, and goes on from there. Returns the reason why archiving ended.
     fn pass_first_split(&mut self, split: &FirstSplit) -> anyhow::Result<ArchiverOutcome> {
-        self.note("the cluster has a range for its metadata now: the archive goes on with all ranges");
         self.has_archived = true;
-        self.read_archive(|store, _| {
+        let stored = self.read_archive(|store, _| {
             let locked = Store::open(store.location(), AccessMode::Adds)?;
             Ok(locked.write_continuation(&split.archive, split.continuation())?)
         })?;
+        // The nodes keep their logs, so the next run loses nothing. A new backup would leave a gap.
+        stored.context("the archive's continuation was not stored")?;
+        (self.show)(&BackupProgress::PassedFirstSplit);
         self.resume_or_begin()
     }
 

@@ -24,7 +24,7 @@ use self::missing_log::MissingLog;
 use self::pending::PendingPositions;
 use self::points::MultiRangeArchiverState;
 pub(crate) use self::resumption::ArchiveResumePosition;
-use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
+use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter, continuation_file};
 use crate::archive_reporter::BackupTask;
 use crate::connection::{RETRY_INTERVAL, has_error_code};
 use crate::error::StoreError;
@@ -108,7 +108,7 @@ pub(crate) fn run_log_archiver(
     } else {
         ArchiverState::Range(Box::new(SingleRangeArchiver::begin(files, backup)?))
     };
-    let control = ArchiverControl::new((place, cluster), (backup, gaps), should_stop, CatchUpState::Done)?;
+    let control = ArchiverControl::new((place, cluster), (backup, gaps), &tail, should_stop, CatchUpState::Done)?;
     run_archiver_from_state(BackupSession::new(cluster, show), tail, backup, control)
 }
 
@@ -208,12 +208,14 @@ impl<'a> ArchiverControl<'a> {
     fn new(
         (place, cluster): (&'a StoreLocation, &'a SourceCluster<'a>),
         (backup, gaps): (&'a Manifest, Option<&'a Gaps>),
+        tail: &ArchiverState,
         should_stop: &'a AtomicBool,
         catch_up: CatchUpState,
     ) -> anyhow::Result<ArchiverControl<'a>> {
         cluster.reporter.set_earliest_ms(gaps.and_then(|gaps| gaps.earliest_ms).unwrap_or(backup.snapshot_time_ms()));
         let reporter = BackupStatusReporter::new(cluster, backup, gaps);
-        let watch = PlaceWatch::start(place, backup.cluster_id(), cluster.reporter.clone())?;
+        let continuation = continuation_file(backup).filter(|_| matches!(tail, ArchiverState::Ranges(_)));
+        let watch = PlaceWatch::start(place, backup.cluster_id(), continuation, cluster.reporter.clone())?;
         let pending = PendingPositions::default();
         Ok(ArchiverControl { should_stop, shown_failure: None, reporter, catch_up, pending, place, watch })
     }

@@ -13,7 +13,7 @@ use dstore_storage::RangeId;
 use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_array_reply, parse_u64_reply};
 use crate::download::BackupDownload;
 use crate::log_source::{ArchivedLogEnd, call_backup_subcommand};
-use crate::manifest::RangeBackup;
+use crate::manifest::{FORMAT_SINGLE_RANGE, RangeBackup};
 use crate::point::RestorePoint;
 use crate::spool::LastSpooledPositions;
 use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT};
@@ -22,8 +22,20 @@ use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT};
 pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";
 
 impl BackupSession<'_> {
-    /// Backs up the only range of a cluster that was never split. On a split cluster, this fails with [`SHARDED_ERROR_CODE`].
-    pub(crate) fn back_up_single_range(
+    /// Backs up an unsplit cluster, and returns the backup's format with the result. None for any other cluster.
+    pub(crate) fn back_up_if_unsplit(
+        &mut self,
+        node: (&str, &mut Client),
+        cluster_id: &str,
+        download: &BackupDownload,
+    ) -> Option<(u32, anyhow::Result<Vec<RangeBackup>>)> {
+        match self.back_up_single_range(node, cluster_id, download) {
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => None,
+            taken => Some((FORMAT_SINGLE_RANGE, taken.map(|range| vec![range]))),
+        }
+    }
+
+    fn back_up_single_range(
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,

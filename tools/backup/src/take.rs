@@ -19,16 +19,14 @@ use dstore_storage::layout::Stamp;
 
 use crate::archive_reporter::{ArchiveReporter, BackupTask};
 use crate::connection::{
-    Cancelled, RETRY_INTERVAL, dial, has_error_code, is_permanent_error, node_time_ms, parse_u64_array_reply,
-    parse_u64_reply,
+    Cancelled, RETRY_INTERVAL, dial, is_permanent_error, node_time_ms, parse_u64_array_reply, parse_u64_reply,
 };
 use crate::download::BackupDownload;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::gaps::Gap;
-use crate::level_20::SHARDED_ERROR_CODE;
 use crate::log_source::{ArchivedLogEnd, fetch_commit_position, is_error_reply};
-use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
+use crate::manifest::{FORMAT_MULTI_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
 use crate::point::RestorePoint;
 use crate::spool::{LastSpooledPositions, Spool};
@@ -137,6 +135,8 @@ pub enum BackupProgress<'a> {
     ArchiverStarts,
     /// The archiver has stopped reading the log.
     ArchiverEnded,
+    /// The archive of an unsplit cluster goes on with all ranges. Release 0.2.0 can read its later part only from a later backup on.
+    PassedFirstSplit,
     /// A line for the user about what happens next.
     Note(&'a str),
     /// A line for the user about a minor step that has failed.
@@ -204,13 +204,10 @@ pub(crate) fn take_backup(
             Err(error) => return session.count_if_node_failed(&node, Err(error)),
         }
         let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
-        let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
-            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                let taken = session.back_up_all_ranges((&node, &mut client), &cluster, &download);
-                (FORMAT_MULTI_RANGE, taken)
-            }
-            taken => (FORMAT_SINGLE_RANGE, taken.map(|range| vec![range])),
-        };
+        let (format, taken) =
+            session.back_up_if_unsplit((&node, &mut client), &cluster, &download).unwrap_or_else(|| {
+                (FORMAT_MULTI_RANGE, session.back_up_all_ranges((&node, &mut client), &cluster, &download))
+            });
         session.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
         let manifest = taken.and_then(|ranges| {
             let manifest = Manifest {

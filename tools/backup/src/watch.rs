@@ -37,17 +37,22 @@ struct Shared {
 }
 
 impl PlaceWatch {
-    /// Starts to watch the backups and the archive of the cluster with this id.
+    /// Starts to watch the backups and the archive of the cluster with this id. `first_file` is one that the archive needs already.
     pub(crate) fn start(
         place: &StoreLocation,
         cluster_id: &str,
+        first_file: Option<String>,
         reporter: ArchiveReporter,
     ) -> std::io::Result<PlaceWatch> {
         let (shared, (stop, stopped)) = (Arc::<Mutex<Shared>>::default(), mpsc::channel());
         let interval = if place.is_bucket() { BUCKET_INTERVAL } else { DIRECTORY_INTERVAL };
         let store = Store::open_unchecked(place).map_err(std::io::Error::other)?;
-        let mut watcher =
-            Watcher { store, cluster_id: cluster_id.to_owned(), backups: BTreeMap::new(), log_files: Vec::new() };
+        let mut watcher = Watcher {
+            store,
+            cluster_id: cluster_id.to_owned(),
+            backups: BTreeMap::new(),
+            log_files: Vec::from_iter(first_file),
+        };
         let state = shared.clone();
         std::thread::Builder::new().name("watcher".to_owned()).spawn(move || {
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {

@@ -43,6 +43,9 @@ impl<'a> Schedule<'a> {
         let (mut seen_request_ms, mut last_failure) = (0, None);
         while !self.state.should_stop.load(Ordering::Relaxed) {
             let request_ms = self.state.request_ms.load(Ordering::Relaxed);
+            if self.state.has_passed_split.swap(false, Ordering::Relaxed) {
+                self.due = Instant::now();
+            }
             let is_due = Instant::now() >= self.due || request_ms != seen_request_ms;
             // An archiver that is not reading the log is about to take a backup of its own.
             if !is_due || !self.state.is_archiving.load(Ordering::Relaxed) {
@@ -71,7 +74,7 @@ impl<'a> Schedule<'a> {
         // BGSAVE counts as finished only by a backup with a later time, and the node that took it may be a little ahead.
         let ahead_ms = request_ms.saturating_sub(self.cluster.now_ms()?);
         std::thread::sleep(Duration::from_millis(ahead_ms).min(CLOCK_SKEW_MAX));
-        let newest = Store::open(place, AccessMode::Reads)?.newest_backup(&self.job.cluster_id)?;
+        let newest = self.newest_backup()?;
         let newest_ms = newest.as_ref().map_or(0, |backup| backup.began_ms);
         // The request's time is from another node's clock. So it is compared with a backup's time only once, when the lease is new.
         let served_ms = *self.served_request_ms.get_or_insert(if request_ms < newest_ms { request_ms } else { 0 });
@@ -91,6 +94,13 @@ impl<'a> Schedule<'a> {
         let reporter = BackupStatusReporter::new(&self.cluster, &backup, gaps.as_ref());
         reporter.report_backup().context("the cluster was not told of the last backup")?;
         pruned.context("old backups were not removed")
+    }
+
+    /// The newest backup, unless the archive has passed the first split since. Release 0.2.0 would restore that one only up to the split.
+    fn newest_backup(&self) -> Result<Option<Manifest>, StoreError> {
+        let store = Store::open(&self.job.place, AccessMode::Reads)?;
+        let newest = store.newest_backup(&self.job.cluster_id)?;
+        Ok(newest.filter(|backup| matches!(store.continuation(backup, u64::MAX), Ok(None))))
     }
 
     fn prune(&mut self, newest: &Manifest) -> Result<(), StoreError> {

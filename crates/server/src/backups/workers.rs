@@ -27,6 +27,8 @@ pub(super) struct WorkerState {
     pub(super) should_stop: Arc<AtomicBool>,
     /// Whether the archiver reads the log, as opposed to taking a backup or looking for the archive's end.
     pub(super) is_archiving: AtomicBool,
+    /// Whether the archive has just passed the cluster's first split. The schedule clears it.
+    pub(super) has_passed_split: AtomicBool,
     /// The time of the latest BGSAVE in Unix milliseconds, or 0.
     pub(super) request_ms: AtomicU64,
     pub(super) reporter: ArchiveReporter,
@@ -57,6 +59,7 @@ impl BackupWorkers {
         let state = Arc::new(WorkerState {
             should_stop: Arc::default(),
             is_archiving: AtomicBool::new(false),
+            has_passed_split: AtomicBool::new(false),
             request_ms: AtomicU64::new(request_ms),
             reporter: ArchiveReporter::start(job.node.clone(), &job.place)?,
         });
@@ -118,6 +121,8 @@ fn run_archiver(job: &BackupJob, state: &WorkerState) -> Option<String> {
     let mut show = |progress: &BackupProgress<'_>| {
         if matches!(progress, BackupProgress::ArchiverStarts | BackupProgress::ArchiverEnded) {
             state.is_archiving.store(*progress == BackupProgress::ArchiverStarts, Ordering::Relaxed);
+        } else if *progress == BackupProgress::PassedFirstSplit {
+            state.has_passed_split.store(true, Ordering::Relaxed);
         }
         log_progress(progress);
     };
@@ -162,6 +167,7 @@ pub(super) fn log_progress(progress: &BackupProgress<'_>) {
             tracing::warn!("backups: the archive goes on, but the ranges {:?} are behind", ranges.keys());
         }
         BackupProgress::CaughtUp => tracing::info!("backups: all ranges have caught up"),
+        BackupProgress::PassedFirstSplit => tracing::info!("backups: the archive goes on with all ranges"),
         BackupProgress::Note(text) => tracing::info!("backups: {text}"),
         BackupProgress::Warning(text) | BackupProgress::NoSpool(text) => tracing::warn!("backups: {text}"),
         BackupProgress::Gap(gap) => {

@@ -32,6 +32,11 @@ fn unsplit_log_directory(backup: &Manifest) -> Option<String> {
     Some(range_log_directory(&backup.cluster, range.range))
 }
 
+/// The file that joins a backup of an unsplit cluster to the archive after its first split; none for another backup.
+pub(crate) fn continuation_file(backup: &Manifest) -> Option<String> {
+    unsplit_log_directory(backup).map(|directory| continuation_path(&directory))
+}
+
 /// The index of the last entry before the split.
 pub(crate) fn last_unsplit_index(continuation: &Manifest) -> u64 {
     continuation.ranges.first().map_or(0, |range| range.index.saturating_sub(1))
@@ -46,9 +51,16 @@ impl Store {
     /// The archive cannot be read, or is damaged.
     pub fn continuation(&self, backup: &Manifest, until_ms: u64) -> Result<Option<Manifest>, StoreError> {
         let Some(directory) = unsplit_log_directory(backup) else { return Ok(None) };
-        let Some(next) = self.read_continuation(&directory)?.filter(|next| next.snapshot_time_ms() <= until_ms) else {
-            return Ok(None);
+        let next = match self.read_continuation(&directory) {
+            // The times before the split do not need the file.
+            Err(StoreError::Damaged { .. } | StoreError::Cold { .. })
+                if self.archive_end(backup)?.is_some_and(|end| end.at_ms >= until_ms) =>
+            {
+                None
+            }
+            next => next?,
         };
+        let Some(next) = next.filter(|next| next.snapshot_time_ms() <= until_ms) else { return Ok(None) };
         let end = self.archive_end(backup)?.unwrap_or_else(|| backup.restore_point());
         Ok(end.indexes.into_values().eq([last_unsplit_index(&next)]).then_some(next))
     }
@@ -173,6 +185,9 @@ mod tests {
         let content = std::fs::read(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
         assert_eq!(store.check_archive_ends(&backups).unwrap().losses.len(), 1, "a lost continuation is noticed");
+        std::fs::write(&file, "damaged").unwrap();
+        assert_eq!(store.continuation(&backups[0], 99).unwrap(), None, "an earlier time does not need it");
+        assert!(matches!(store.continuation(&backups[0], 100), Err(StoreError::Damaged { .. })));
         std::fs::write(&file, content).unwrap();
         store.prune_log(&[]).unwrap();
         assert!(!file.exists());

@@ -25,7 +25,7 @@ mod upload;
 mod write;
 
 pub use self::ends::{ArchiveEndCheck, ArchiveLoss};
-pub(crate) use self::first_split::last_unsplit_index;
+pub(crate) use self::first_split::{continuation_file, last_unsplit_index};
 pub(crate) use self::points::MultiRangeArchiveWriter;
 pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;

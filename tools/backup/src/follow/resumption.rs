@@ -123,6 +123,7 @@ impl ArchiveResumePosition {
         let control = ArchiverControl::new(
             (place, cluster),
             (&self.backup, self.gaps.as_ref()),
+            &self.tail,
             should_stop,
             CatchUpState::Reading,
         )?;

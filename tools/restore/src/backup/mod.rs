@@ -278,6 +278,9 @@ fn show_backup_progress(line: &mut ProgressLine, progress: &BackupProgress<'_>) 
             print_backup_summary(name, taken);
         }
         BackupProgress::Removed(names) => line.print_message(&format!("removed: {}", names.join(", "))),
+        BackupProgress::PassedFirstSplit => line.print_message(
+            "the archive goes on with all ranges. Take a backup now if release 0.2.0 may still use this place",
+        ),
         BackupProgress::Note(text) => line.print_message(text),
         BackupProgress::Gap(gap) => line.print_message(&describe_gap(gap)),
         BackupProgress::FilesLost(text) => line.print_message(&format!("{text}: a new backup follows")),
