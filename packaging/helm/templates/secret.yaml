@@ -1,4 +1,7 @@
 {{- if not .Values.auth.existingSecret }}
+{{- if not (lookup "v1" "Secret" .Release.Namespace "") }}
+{{- fail "set auth.existingSecret: without access to Kubernetes, each rendering would replace the password and the cluster secret" }}
+{{- end }}
 {{- $before := (lookup "v1" "Secret" .Release.Namespace (include "dstore.name" .)).data | default dict -}}
 apiVersion: v1
 kind: Secret

@@ -123,6 +123,8 @@ def check(plane: ControlPlane) -> None:
     print("lint")
     for values in ((), EVERYTHING):
         run(TOOL, "helm", "lint", "--strict", CHART, *(f"--set={value}" for value in values))
+    refused("auth.existingSecret", run, TOOL, "helm", "template", CHART)
+    run(TOOL, "helm", "template", CHART, "--set=auth.existingSecret=mine")
     version = tomllib.loads((ROOT / "crates/server/Cargo.toml").read_text())["package"]["version"]
     assert f'version: {version}\nappVersion: "{version}"' in (CHART / "Chart.yaml").read_text()
     plane.define(PROMETHEUS, "PodMonitor")

@@ -70,6 +70,9 @@ impl Record {
         Ok(match self.cluster()? {
             Some(cluster) if nodes.get(pod.ordinal) == Some(&pod.node) => Step::Bootstrap(cluster, nodes),
             _ if pod.ordinal >= pod.replicas => Step::Wait(format!("the StatefulSet has only {} pods", pod.replicas)),
+            Some(_) if self.0.values().any(|node| *node == own) => Step::Wait(
+                "another version has made this pod a founder: start that version once, and then upgrade".to_owned(),
+            ),
             Some(cluster) => Step::Join(cluster),
             None if self.0.get(&key) != Some(&own) => Step::Write(self.clone().with(&key, own)),
             // Not only the founders: if the record was deleted, any pod may still have a cluster on its volume.
@@ -104,6 +107,13 @@ mod tests {
     fn step(record: &Record, ordinal: usize, node: u64, replicas: usize) -> Step {
         let pod = Newcomer { ordinal, node: NodeId(node), replicas, founders_max: 3, fresh: ClusterId(node.into()) };
         record.step(&pod).unwrap()
+    }
+
+    #[test]
+    fn a_founder_of_another_version_does_not_join_as_a_stranger() {
+        let record = Record::of(ClusterId(9)).with("pod-0", node_text(NodeId(7)));
+        assert!(matches!(step(&record, 0, 7, 3), Step::Wait(_)));
+        assert_eq!(step(&record, 0, 8, 3), Step::Join(ClusterId(9)));
     }
 
     /// Any pod may act at any time, with any of its volumes and any belief of `replicas`. That includes every order of starts,
