@@ -133,11 +133,12 @@ impl Progress {
         self.next = self.matched.next();
     }
 
-    /// The follower lacks the entry before those sent; the logs may agree at `common`. Outdated answers are ignored.
+    /// The follower lacks the entry before those sent; the logs may agree at `common`. Outdated answers are ignored, and so
+    /// are those that deny an acknowledged entry: the same probe would follow at once, for ever.
     pub(crate) fn rejected(&mut self, rejected: LogIndex, common: LogIndex) {
         match self.state {
             ProgressState::Replicate if rejected > self.matched => self.become_probe(),
-            ProgressState::Probe { .. } if rejected == self.next.prev() => {
+            ProgressState::Probe { .. } if rejected == self.next.prev() && rejected > self.matched => {
                 self.next = rejected.min(common.next()).max(self.matched.next());
                 self.state = ProgressState::Probe { waiting: false };
             }
@@ -195,5 +196,23 @@ impl Inflight {
         while let Some((_, bytes)) = self.appends.pop_front_if(|(last, _)| *last <= matched) {
             self.bytes -= bytes;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_that_denies_an_acknowledged_entry_gets_no_probe_before_the_next_heartbeat() {
+        let mut progress = Progress::new(NodeId(2), LogIndex(1), Time::default());
+        progress.accepted(LogIndex(9), LogIndex::ZERO);
+        progress.rejected(LogIndex(10), LogIndex(3));
+        assert!(progress.may_send(1, 1));
+        progress.state = ProgressState::Probe { waiting: true };
+        progress.rejected(LogIndex(9), LogIndex(3));
+        assert!(!progress.may_send(1, 1));
+        progress.heartbeat_answered(1, LogIndex(10));
+        assert!(progress.may_send(1, 1));
     }
 }
