@@ -39,18 +39,23 @@ pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Optio
 }
 
 /// The leader to ask how often users were changed. That is the metadata range's, if this node hears from it. Otherwise the leaders
-/// of the other ranges take turns by `attempt`, so that healthy ranges stay usable while the metadata range has no quorum.
+/// of the other ranges take turns by `attempt`, so that healthy ranges stay usable while the metadata range has no quorum. They also get
+/// every other attempt while it has a leader: that may send heartbeats, and yet be too far behind to answer.
 pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -> Option<Witness> {
-    let (metadata, me) = (ranges.metadata_range()?, ranges.me());
-    if let Some((leader, _)) = metadata.leader_contact(now).and(metadata.leader()) {
-        return Some(Witness::Peer { node: leader.0, range: metadata.id(), is_metadata: true });
-    }
-    if metadata.leads_by_rounds_since().is_some() && vouch(now, ranges, metadata.id()).is_some() {
-        return Some(Witness::Peer { node: me.0, range: metadata.id(), is_metadata: true });
-    }
+    let metadata = ranges.metadata_range()?;
+    let leads = metadata.leads_by_rounds_since().is_some() && vouch(now, ranges, metadata.id()).is_some();
+    let heard = metadata.leader_contact(now).and(metadata.leader()).map(|(leader, _)| leader);
+    let Some(leader) = heard.or(leads.then(|| ranges.me())) else { return other_witness(now, ranges, attempt, None) };
+    let other = (attempt % 2 == 1).then(|| other_witness(now, ranges, attempt / 2, Some(leader))).flatten();
+    other.or(Some(Witness::Peer { node: leader.0, range: metadata.id(), is_metadata: true }))
+}
 
-    if let Some((replica, user_changes)) =
-        ranges.user_ranges().find_map(|replica| Some((replica, vouch(now, ranges, replica.id())?)))
+/// This node if it can vouch for the users by a range that it leads, or else a leader of keys that is not the `suspect`.
+fn other_witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize, suspect: Option<NodeId>) -> Option<Witness> {
+    let me = ranges.me();
+    if suspect != Some(me)
+        && let Some((replica, user_changes)) =
+            ranges.user_ranges().find_map(|replica| Some((replica, vouch(now, ranges, replica.id())?)))
     {
         return Some(match replica.leads_by_rounds_since() {
             Some(_) => Witness::Peer { node: me.0, range: replica.id(), is_metadata: false },
@@ -58,7 +63,8 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
         });
     }
     let others = ranges.known().filter(|range| !ranges.is_everywhere(*range));
-    let led = others.filter_map(|range| Some((ranges.leader(range).filter(|leader| *leader != me)?, range)));
+    let is_other = |leader: &NodeId| *leader != me && Some(*leader) != suspect;
+    let led = others.filter_map(|range| Some((ranges.leader(range).filter(is_other)?, range)));
     // By node, so that one silent leader of many ranges costs one attempt.
     let mut by_leader = BTreeMap::<NodeId, Vec<RangeId>>::new();
     led.for_each(|(leader, range)| by_leader.entry(leader).or_default().push(range));

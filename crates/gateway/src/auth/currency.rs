@@ -196,6 +196,9 @@ impl Currency {
         if !is_new && !is_urgent && (catches_up || now < self.next_question) {
             return;
         }
+        if is_new {
+            self.attempts = 0;
+        }
         match env.node.users_witness(env.now, self.attempts) {
             // The range that stores the users may have got a leader, while the call to another node hangs.
             Some(Witness::Peer { node, is_metadata, .. })

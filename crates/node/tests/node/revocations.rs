@@ -1,7 +1,7 @@
 //! A revocation is complete when it is answered, also at a node that has not noticed that it lags.
 
-use dstore_node::{NodeLimits, SessionId, USER_RANGE};
-use dstore_wire::channels::HEARD;
+use dstore_node::{METADATA_RANGE, NodeLimits, SessionId, USER_RANGE};
+use dstore_wire::channels::{CLIENTS, HEARD};
 use dstore_wire::messages::RAFT;
 
 use crate::driver::cluster::Cluster;
@@ -205,4 +205,20 @@ fn a_node_that_has_heard_of_newer_users_names_no_changed_key() {
     site.administer("SET secret 1");
     let replies = site.catch_up();
     assert!(replies.iter().all(|reply| !reply.contains("secret")), "{replies:?}");
+}
+
+#[test]
+fn another_leader_confirms_the_users_if_that_of_the_metadata_sends_heartbeats_but_no_answer() {
+    let mut site = Site::new(&["h"], false);
+    let silent = site.cluster.leader(METADATA_RANGE).unwrap();
+    let ranges = [1, 3].map(dstore_storage::RangeId);
+    assert!(ranges.iter().any(|range| site.cluster.leader(*range) != Some(silent)), "another node is meant to lead");
+    site.cluster.ignored_calls = Some((silent, CLIENTS.number));
+    let bob = site.cluster.connect(site.slow);
+    site.cluster.send(site.slow, bob, "AUTH bob pw");
+    site.cluster.pass(100);
+    assert_eq!(site.cluster.take_replies(site.slow), [""; 0]);
+    site.cluster.break_calls(site.slow);
+    site.cluster.pass(20);
+    assert_eq!(site.cluster.take_replies(site.slow), ["+OK"]);
 }

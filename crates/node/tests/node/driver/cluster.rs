@@ -1,20 +1,20 @@
 //! Several nodes whose messages arrive at once and whose disks are memory: for what nodes do to each other, step by step.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{
-    ADMINISTER, Administer, Administered, AppliedState, ClientAddress, LEVEL_MIN, METADATA_RANGE, Member, Node,
-    NodeLimits, NodeParts, Now, Output, Part, Reading, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
+    ADMINISTER, Administer, Administered, ClientAddress, LEVEL_MIN, Member, Node, NodeLimits, NodeParts, Now, Output,
+    Part, Reading, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
 use dstore_rpc::{
     ClusterId, Code, Execution, Identity, Incarnation, LinkId, NodeId, PublicKey, RequestId, Secret, Status,
 };
 use dstore_storage::layout::tag;
-use dstore_storage::{Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader, WriteOp};
+use dstore_storage::{Direction, Engine, Log, MemoryEngine, MemoryLog, RangeId, Reader, WriteOp};
 
 use dstore_testkit::babble::{Babble, Way};
 
@@ -83,6 +83,8 @@ pub(crate) struct Cluster {
     pub(crate) withheld: Vec<Bytes>,
     /// No call gets its answer.
     pub(crate) loses_answers: bool,
+    /// A node, and a method whose calls it leaves open.
+    pub(crate) ignored_calls: Option<(u64, u32)>,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
     /// The messages, calls and answers that nodes have sent.
@@ -124,6 +126,7 @@ impl Cluster {
             withholds: |_, _, _, _| false,
             withheld: Vec::new(),
             loses_answers: false,
+            ignored_calls: None,
             babble: Babble::new(1),
             messages: 0,
             limits,
@@ -507,6 +510,9 @@ impl Cluster {
         self.last_call += 1;
         let request = RequestId::new(LinkId(from), self.last_call);
         self.calls.insert(self.last_call, (from, token));
+        if self.ignored_calls == Some((to, method)) {
+            return;
+        }
         let (now, caller) = (self.now_at(to), self.identity(from));
         match self.reach(from, to) {
             Some(machine) => machine.node.handle_call(now, caller, request, method, body).unwrap(),
@@ -672,42 +678,5 @@ impl Cluster {
             self.pass(1);
         }
         panic!("no reply to {line}");
-    }
-
-    /// Everybody who is there makes the data durable, and cuts the log as far as nobody needs it.
-    pub(crate) fn flush(&mut self) {
-        self.pass(150);
-        for machine in self.machines.values_mut() {
-            machine.node.write_back_all().unwrap();
-            machine.engine.flush().unwrap();
-            let applied = |range| {
-                let stored = machine.engine.get_persisted(&AppliedState::key(range)).unwrap();
-                (range, AppliedState::decode(stored.as_deref()).unwrap().position.index)
-            };
-            let metadata = machine.node.applied(METADATA_RANGE).map(|_| METADATA_RANGE);
-            let flushed: Vec<(RangeId, LogIndex)> =
-                [SYSTEM_RANGE, USER_RANGE].into_iter().chain(metadata).map(applied).collect();
-            machine.node.handle_flushed(self.now, &flushed);
-        }
-        self.settle();
-    }
-
-    /// How far the log of a range has been cut at a node.
-    pub(crate) fn log_begin(&self, id: u64, range: RangeId) -> u64 {
-        self.machines[&id].log.status(range).map_or(0, |status| status.begin.index.0)
-    }
-
-    /// The members whose data of a range is not that of the others.
-    pub(crate) fn differing(&self, range: RangeId) -> BTreeSet<u64> {
-        let sum = |machine: &Machine| {
-            let spans =
-                dstore_node::spans_of(range, dstore_node::stored_descriptor(&*machine.engine, range).unwrap().as_ref());
-            machine.node.write_back_all().unwrap();
-            dstore_storage::snapshot::checksum(&*machine.engine, &spans).unwrap()
-        };
-        let members = self.machines.iter().filter(|(_, machine)| !machine.removed);
-        let sums: BTreeMap<u64, _> = members.map(|(id, machine)| (*id, sum(machine))).collect();
-        let first = sums.values().next().cloned();
-        sums.into_iter().filter(|(_, sum)| Some(sum) != first.as_ref()).map(|(id, _)| id).collect()
     }
 }

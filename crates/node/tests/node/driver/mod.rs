@@ -1,6 +1,7 @@
 //! A node driven by hand: what the tests of the core share.
 
 pub(crate) mod cluster;
+mod disks;
 pub(crate) mod log_host;
 mod operator;
 
