@@ -260,6 +260,17 @@ impl<E: Engine> NodeView<'_, E> {
         self.ranges.get(SYSTEM_RANGE).into_iter().chain(self.ranges.locals())
     }
 
+    /// Whether a node votes in the ranges of which this one has no current replica, as their leaders report. It need not vote in a range
+    /// that an operator has placed without it.
+    fn votes_in_ranges_elsewhere(&self, node: NodeId) -> bool {
+        let mut elsewhere = self.ranges.known().filter(|id| self.current_replicas().all(|replica| replica.id() != *id));
+        elsewhere.all(|id| {
+            let assignment = self.ranges.descriptors().assignment(id);
+            self.ranges.reports().get(id).is_some_and(|it| it.report.voters.contains(&node.0))
+                || assignment.is_some_and(|it| it.reason() == Reason::Operator && !it.has(node))
+        })
+    }
+
     fn member_status(&self, record: &NodeRecord) -> MemberStatus {
         let id = record.id();
         let nodes = self.cluster.registry().members().count();
@@ -277,7 +288,8 @@ impl<E: Engine> NodeView<'_, E> {
             .current_replicas()
             .filter(|replica| (holds_all && !does_without(replica)) || self.ranges.is_everywhere(replica.id()));
         // Only then can the others do without the voters that there were before.
-        let votes = shared.all(|replica| replica.status().members.is_settled_voter(id));
+        let votes = shared.all(|replica| replica.status().members.is_settled_voter(id))
+            && (!holds_all || self.votes_in_ranges_elsewhere(id));
         // The target of a move is not behind.
         let is_behind = |range| {
             self.ranges.is_everywhere(range) || self.ranges.status(range).is_some_and(|it| it.members.is_voter(id))
