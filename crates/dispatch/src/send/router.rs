@@ -181,9 +181,11 @@ impl Router {
 ///
 /// FLUSHDB and changes to the metadata always need a transaction.
 fn needs_only_user_keys(command: &Command) -> bool {
-    use CommandId::{DbSize, Keys, RandomKey, Scan};
-    matches!(command.spec.id, DbSize | Keys | RandomKey | Scan)
-        || has_caller(command.spec)
+    use CommandId::{DbSize, Keys, KvRange, RandomKey, Scan, TsMGet, TsMRange, TsMRevRange, TsQueryIndex};
+    matches!(
+        command.spec.id,
+        DbSize | Keys | KvRange | RandomKey | Scan | TsMGet | TsMRange | TsMRevRange | TsQueryIndex
+    ) || has_caller(command.spec)
         || searched_index(command).is_some()
 }
 
@@ -200,14 +202,15 @@ mod tests {
         router.ranges.update_span(RangeId(1), (&Bytes::new(), &metadata.start), 1);
         router.ranges.update_span(METADATA_RANGE, (&metadata.start, &metadata.end), 1);
         let lines = ["DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "EVAL return(1) 0", "FCALL f 0", "FT.SEARCH i *"];
-        for line in lines {
+        let lines = [&lines[..], &["KV.RANGE a z", "TS.MGET FILTER a=b"]].concat();
+        for line in &lines {
             assert_eq!(router.target_of(&item(line).work), Target::Range(RangeId(1)), "{line}");
         }
         for line in ["FLUSHDB", "SCRIPT FLUSH", "FUNCTION LIST"] {
             assert_eq!(router.target_of(&item(line).work), Target::Coordinator, "{line}");
         }
         router.ranges.update_span(RangeId(4), (&key::encode(0, b"m"), &metadata.start), 2);
-        for line in lines {
+        for line in &lines {
             assert_eq!(router.target_of(&item(line).work), Target::Coordinator, "{line}");
         }
     }
