@@ -136,7 +136,7 @@ const AIMS: [Aim; Planted::ALL.len()] = [
         .clients(|it| it.array_writers = 1),
     aim(Planted::SkipBackfill, "time series have different totals").faults(&[]).clients(|it| it.samplers = 1),
     aim(Planted::KeepRemovedElement, "a search for vectors returns").faults(&[]).clients(|it| it.seekers = 4),
-    aim(Planted::StaleSearch, "a search misses the index").faults(&[]).clients(|it| it.searchers = 3),
+    aim(Planted::StaleSearch, "a search disagrees with its documents").faults(&[]).clients(|it| it.searchers = 3),
     aim(Planted::LosePart, "a search has seen half of a transaction")
         .needs(&[Feature::Sharding])
         .faults(&[])

@@ -45,6 +45,9 @@ const RESHAPES_MAX: Moment = 60 * SECOND;
 /// the smallest chunks and a slow network, each of the two handles 40 records in a second.
 const RECEIPT_RESHAPE_MAX: Moment = 50 * MILLI;
 
+/// Time in which the planner begins a step that is due.
+const PLANNER_ROUNDS: Moment = 2 * SECOND;
+
 /// Time after a request's timeout until nothing of it is in progress any more.
 const SETTLING: Moment = SECOND;
 
@@ -101,7 +104,14 @@ fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
     let requests = world.recorder.retries.request_count() as Moment;
     let (began, mut bound) = (world.now, RESHAPES_MAX + requests * RECEIPT_RESHAPE_MAX);
     let (bound_max, mut waited) = (bound + dstore_node::MERGE_PIN_MS * MILLI, 0);
-    while waited < bound && !world.has_failed() && !world.ranges_are_settled() {
+    while waited < bound && !world.has_failed() {
+        if world.ranges_are_settled() {
+            // The end of one step may be what the planner's next one has waited for.
+            world.run(world.now + PLANNER_ROUNDS, |_| false);
+            if world.ranges_are_settled() {
+                break;
+            }
+        }
         if world.awaits_merge_pin() {
             bound = (bound + SECOND).min(bound_max);
         }

@@ -30,6 +30,8 @@ pub struct Pause {
     owed: usize,
     /// Whether the current pipeline has had no refusal.
     succeeds: bool,
+    /// Whether the current pipeline got a value before any refusal. Only then can its unread replies have held it up.
+    has_got_value: bool,
     /// Paused pipelines in a row that were refused, while those between them succeeded.
     refused_pauses: u32,
     is_done: bool,
@@ -58,7 +60,7 @@ impl Errand for Pause {
             encode(&["EXEC"]),
         ];
         self.pauses = self.succeeds && !self.pauses;
-        self.succeeds = true;
+        (self.succeeds, self.has_got_value) = (true, false);
         self.owed = 1 + BLOCKS * block.len();
         let pause = if self.pauses { self.request_timeout + random.between(200 * MILLI, 900 * MILLI) } else { 0 };
         ([select(DB), block.concat().repeat(BLOCKS)].concat(), pause)
@@ -71,12 +73,14 @@ impl Errand for Pause {
             // After a refused MULTI, the commands of its block run one by one.
             _ if !self.succeeds => {}
             Reply::Status(_) | Reply::Null | Reply::NullArray => {}
-            Reply::Array(replies) if matches!(&replies[..], [_, Reply::Bulk(value)] if value.len() == VALUE_BYTES) => {}
+            Reply::Array(replies) if matches!(&replies[..], [_, Reply::Bulk(value)] if value.len() == VALUE_BYTES) => {
+                self.has_got_value = true;
+            }
             _ => return Err(format!("a pauser got an invalid reply\n    {reply:?}")),
         }
         if self.owed == 0 {
             match (self.pauses, self.succeeds) {
-                (true, false) => self.refused_pauses += 1,
+                (true, false) => self.refused_pauses += u32::from(self.has_got_value),
                 (true, true) | (false, false) => self.refused_pauses = 0,
                 (false, true) if self.is_calm && self.refused_pauses > REFUSED_PAUSES_MAX => {
                     return Err("a healthy cluster refuses requests only when their client pauses".to_owned());
