@@ -29,7 +29,13 @@ pub use switch::{SwitchStep, switch_site, with_sites_exchanged};
 /// The next steps, the most urgent first. No range has more than one.
 pub fn plan(cluster: &Cluster) -> Vec<Step> {
     let mut round = Round::new(cluster);
-    members::plan(&mut round);
+    let is_steady = round.is_steady();
+    members::plan_core(&mut round, is_steady);
+    if round.core() == 1 {
+        only_range::plan(&mut round);
+    } else {
+        members::plan_ranges(&mut round, is_steady);
+    }
     if cluster.policy.is_paused {
         return round.finish();
     }

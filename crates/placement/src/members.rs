@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use dstore_ids::NodeId;
 use dstore_wire::placement::{Policy, Reason};
 
-use crate::only_range;
 use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
 
 /// A move is withdrawn once its target is silent for so long. A restart takes less, and the move then goes on.
@@ -45,14 +44,13 @@ enum Target {
     None,
 }
 
-pub(crate) fn plan(round: &mut Round<'_>) {
-    let (policy, is_steady) = (&round.cluster.policy, round.is_steady());
-    let core_goal = Goal::new(round, VOTER, core_voters(round));
-    revise(round, round.core(), &[core_goal], is_steady);
+pub(crate) fn plan_core(round: &mut Round<'_>, is_steady: bool) {
+    let goal = Goal::new(round, VOTER, core_voters(round));
+    revise(round, round.core(), &[goal], is_steady);
+}
 
-    if round.core() == 1 {
-        return only_range::plan(round);
-    }
+pub(crate) fn plan_ranges(round: &mut Round<'_>, is_steady: bool) {
+    let policy = &round.cluster.policy;
     let counts = [policy.replicas.max(1), policy.far_copies()];
     let goals = ROLES.map(|role| Goal::new(round, role, counts[role] as usize));
     let mut due: Vec<usize> = (0..round.core()).filter(|at| !is_in_order(round, *at, &goals)).collect();

@@ -30,6 +30,7 @@ impl Site {
         let mut site = Site { node: None, place: place.display().to_string(), scratch };
         site.restart();
         site.call(&["FLUSHALL"]);
+        site.call(&["CONFIG", "SET", "maxmemory", "0", "maxmemory-db", ""]);
         site.call(&["KV.BACKUP", "RANGES"]);
         site
     }

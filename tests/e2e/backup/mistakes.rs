@@ -331,10 +331,11 @@ fn a_flush_without_a_reply_is_logged_once() {
         let leader = cluster.leader();
         let others = cluster.others(leader);
         let lines = |cluster: &Cluster| cluster.stderr(leader).matches("FLUSHDB (outcome unknown)").count();
+        exchange(cluster.address(leader), b"SET a 1\r\nQUIT\r\n");
         for node in &others {
             cluster.pause(*node);
         }
-        let replies = exchange(cluster.address(leader), b"SET a 1\r\nFLUSHDB\r\nQUIT\r\n");
+        let replies = exchange(cluster.address(leader), b"FLUSHDB\r\nQUIT\r\n");
         for node in others {
             cluster.kill(node);
         }

@@ -33,7 +33,7 @@ fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
     let flags = ["--sharding", "false", "--repair-after", "90s", "--range-bytes-max", "8MiB", "--placement-paused"];
     let mut cluster = Plan::new("steering-policy").flags(&flags).start();
     assert!(administer(&cluster, 0, &["placement", "--json"]).replace(' ', "").contains(r#""sharding":false"#));
-    refused(&attempt(&cluster, &["split", "m"]), "enable-sharding");
+    refused(&run_to_end(&mut command(&[cluster.address(0)], &["split", "m"]), b""), "enable-sharding");
     let mut enable = command(&[cluster.address(0)], &["enable-sharding"]);
     until("sharding is on", || run_to_end(&mut enable, b"").status.success().then_some(()));
     let policy = |cluster: &Cluster, changes: &str| {

@@ -100,7 +100,7 @@ fn create_large_key_if_absent(
 ) -> anyhow::Result<()> {
     let (mut cluster, report) = (Connection::to_cluster(target), applier.report().clone());
     let check_interrupt = || report.check_interrupt();
-    let mut pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
+    let pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
         for command in commands.clone().read() {
             let mut command = command?;
             command.args[1] = temporary.name.clone();
@@ -124,7 +124,7 @@ fn create_large_key_if_absent(
             return Ok(());
         }
         let staging = StagedWrite::new(&mut cluster, IMPORT_TEMPORARY_KEY_PREFIX, to, &check_interrupt);
-        match staging.write_temp_key_and_rename(&mut pieces, applier.value_bytes_max())? {
+        match staging.write_temp_key_and_rename(pieces, applier.value_bytes_max())? {
             Some(ConditionalWriteOutcome::Executed) => return Ok(()),
             None => {
                 report.record_skipped_key(SkipReason::Expired);

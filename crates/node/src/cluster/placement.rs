@@ -135,12 +135,12 @@ impl Placement {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         let Some(goal) = ranges.status(range).map(|replica| self.goal(&replica, ranges)) else { return Ok(()) };
-        let is_far =
-            |record: &&NodeRecord| ranges.descriptors().policy.as_ref().is_some_and(|it| it.is_far(&record.place));
+        let policy = ranges.descriptors().policy.as_ref();
+        let is_far = |record: &&NodeRecord| policy.is_some_and(|it| it.is_far(&record.place));
         let mut target = Target {
             goal,
             far: records.iter().filter(is_far).map(|record| record.id()).collect(),
-            far_copies: ranges.descriptors().policy.as_ref().map_or(0, |policy| policy.far_copies() as usize),
+            far_copies: policy.map_or(0, |policy| policy.far_copies() as usize),
             nodes: records.iter().map(|record| record.id()).collect(),
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),
@@ -157,11 +157,8 @@ impl Placement {
             }
         }
         // Any member of a sealed range may lead it, and must then see what the left range decides.
-        if ranges
-            .descriptors()
-            .plan_of(range)
-            .is_some_and(|plan| plan.kind() == ReshapeKind::Merge && plan.left == range.0)
-        {
+        let plan = ranges.descriptors().plan_of(range);
+        if plan.is_some_and(|plan| plan.kind() == ReshapeKind::Merge && plan.left == range.0) {
             target.kept.extend(&target.removed);
         }
         let Some(status) = &ranges.raft_status(range) else { return Ok(()) };

@@ -258,7 +258,10 @@ fn listeners<const N: usize>(cluster: &mut Cluster, patterns: [&str; N]) -> [Ses
 
 /// Three connected nodes with keyspace events, of which the first leads. Returns a client of the first.
 fn cluster_with_events() -> (Cluster, SessionId) {
-    let mut cluster = Cluster::of_three();
+    with_events(Cluster::of_three())
+}
+
+fn with_events(mut cluster: Cluster) -> (Cluster, SessionId) {
     (1..=3).for_each(|node| cluster.back(node));
     let client = cluster.connect(1);
     assert_eq!(cluster.request(1, client, "CONFIG SET notify-keyspace-events KA"), "+OK");
@@ -273,8 +276,26 @@ fn break_link(cluster: &mut Cluster, from: u64, to: u64) {
 }
 
 #[test]
-fn the_loss_of_a_leader_disconnects_those_who_could_have_missed_its_messages() {
-    let (mut cluster, _) = cluster_with_events();
+fn the_loss_of_any_node_disconnects_those_who_could_have_missed_its_messages() {
+    for lost in [1, 2] {
+        let (mut cluster, _) = cluster_with_events();
+        let [of_events, of_news, _of_sentinel] = listeners(&mut cluster, ["__keyspace@0__:*", "news*", "+switch-*"]);
+        cluster.machine(lost).away = true;
+        break_link(&mut cluster, 3, lost);
+        cluster.pass(200);
+        assert_eq!(cluster.machine(3).closed, [of_events], "a follower coordinates transactions");
+        // The lost node may have run a script that this node hears of only now.
+        cluster.pass(3000);
+        let client = cluster.connect(3 - lost);
+        cluster.request(3 - lost, client, "EVAL return(1) 0");
+        cluster.pass(1500);
+        assert_eq!(cluster.machine(3).closed, [of_events, of_news]);
+    }
+}
+
+#[test]
+fn in_an_unsplit_cluster_only_the_loss_of_a_leader_disconnects_subscribers() {
+    let (mut cluster, _) = with_events(Cluster::unsplit_of_three());
     let [of_events, of_news, _of_sentinel] = listeners(&mut cluster, ["__keyspace@0__:*", "news*", "+switch-*"]);
     break_link(&mut cluster, 3, 2);
     cluster.pass(200);

@@ -2,7 +2,7 @@
 
 use crate::driver::{Driver, limits};
 use bytes::Bytes;
-use dstore_node::{JobPurpose, NodeLimits};
+use dstore_node::{JobPurpose, NodeLimits, SYSTEM_RANGE};
 
 const KEYS: usize = 5_000;
 
@@ -27,7 +27,7 @@ fn read_until_answered(driver: &mut Driver, client: dstore_node::SessionId) -> S
         if !reply.is_empty() {
             return reply;
         }
-        assert!(driver.submitted.is_empty(), "a read writes nothing");
+        assert!(driver.submitted.iter().all(|(range, _)| *range == SYSTEM_RANGE), "a read writes nothing");
         driver.read_one();
     }
 }

@@ -23,7 +23,8 @@ fn keyspace_notifications_leave_with_the_changes_and_include_expiry() {
     assert_eq!(driver.settle(writer, "SET k v PX 20"), "+OK");
     let told = |event: &str| format!("*4 $8 pmessage $10 __key*__:* ${} __keyevent@0__:{event} $1 k", 15 + event.len());
     assert_eq!(driver.replies(listener), told("set"));
-    driver.pass(300);
+    // No client waits for the sweep's entry, so that waits a little for others.
+    [300, 10].into_iter().for_each(|ms| driver.pass(ms));
     driver.sync_all();
     assert_eq!(driver.replies(listener), told("expired"));
 }
@@ -44,10 +45,14 @@ fn a_missed_key_is_told_once_on_every_way_that_a_read_takes() {
         "WATCH k;MULTI;GET k;EXEC",
         "MULTI;GET k;SET other v;EXEC",
         "EVAL_RO redis.call('get','k') 0",
+        // The first run stores the script, so a coordinator evaluates it.
+        "EVAL redis.call('get','k')redis.call('get','long') 0",
         "EVAL redis.call('get','k')redis.call('get','long') 0",
         "XINFO STREAM k",
     ] {
         lines.split(';').for_each(|line| _ = driver.run(reader, line));
+        driver.pass(2);
+        driver.read_all();
         assert_eq!(driver.replies(listener), "*3 $7 message $22 __keyevent@0__:keymiss $1 k", "{lines}");
     }
 }
@@ -60,10 +65,20 @@ fn a_transaction_with_too_many_events_changes_nothing() {
     let key = "k".repeat(8000);
     // Each script has 160 MB of events, which is allowed.
     let script = format!("EVAL for\t_=1,10000\tdo\tredis.call('incr',KEYS[1])end 1 {key}");
-    ["MULTI", &script, &script].into_iter().for_each(|line| _ = driver.run(client, line));
-    let reply = driver.run(client, "EXEC");
-    assert!(reply.starts_with("-ERR the transaction has too many keyspace events"), "{reply}");
-    assert_eq!(driver.run(client, &format!("GET {key}")), "$-1");
+    // A coordinator evaluates a script that is not stored yet, and the range any other.
+    for _ in 0..2 {
+        ["MULTI", &script, &script].into_iter().for_each(|line| _ = driver.run(client, line));
+        driver.request(client, "EXEC");
+        for _ in 0..2 {
+            driver.pass(2);
+            driver.read_all();
+        }
+        let reply = driver.replies(client);
+        assert!(reply.starts_with("-ERR the transaction has too many keyspace events"), "{reply}");
+        assert_eq!(driver.run(client, &format!("GET {key}")), "$-1");
+        let source = script.split(' ').nth(1).unwrap();
+        assert!(driver.run(client, &format!("SCRIPT LOAD {source}")).starts_with("$40 "));
+    }
 }
 
 #[test]

@@ -6,10 +6,16 @@ use dstore_wire::placement::Reason;
 
 use crate::world::{Counts, GIB, MIB, World};
 
-/// A cluster with a small range on the first three nodes, which is not its only one.
-fn small(nodes: u64) -> World {
+/// A cluster with one small range on the first three nodes.
+fn one_range(nodes: u64) -> World {
     let mut world = World::new(1, nodes, 0);
     world.add(1, &[1, 2, 3], 10 * MIB);
+    world
+}
+
+/// The same with a second range, so that the rule for the only range does not apply.
+fn small(nodes: u64) -> World {
+    let mut world = one_range(nodes);
     world.add_idle();
     world
 }
@@ -141,7 +147,7 @@ fn repair_goes_before_drain_and_few_ranges_move_at_a_time() {
 
 #[test]
 fn the_newest_range_goes_to_a_fit_node_unless_it_was_just_tried() {
-    let mut world = small(3);
+    let mut world = one_range(3);
     world.add(2, &[1, 2, 3], 0);
     world.node(2).takes_leadership = false;
     assert_eq!(plan(&world.cluster), [Step::Lead(RangeId(4), NodeId(3), Reason::Balance)]);
@@ -154,7 +160,7 @@ fn the_newest_range_goes_to_a_fit_node_unless_it_was_just_tried() {
 #[test]
 fn a_settled_node_needs_more_load_for_a_split() {
     for (led_ms, reads, splits) in [(59_000, 13_000, true), (60_000, 13_000, false), (60_000, 15_000, true)] {
-        let mut cluster = small(4).cluster;
+        let mut cluster = one_range(4).cluster;
         (cluster.ranges[0].led_ms, cluster.ranges[0].reads) = (led_ms, reads);
         assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(RangeId(2), Reason::Load))));
     }
@@ -183,7 +189,7 @@ fn a_size_that_an_operator_has_set_holds_even_if_it_is_the_default() {
 #[test]
 fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_prefix() {
     let merges = |change: &dyn Fn(&mut RangeState)| {
-        let mut world = small(3);
+        let mut world = one_range(3);
         world.add(2, &[1, 2, 3], GIB);
         for range in &mut world.cluster.ranges {
             (range.writes, range.reshaped_ms, range.led_ms, range.has_planned_split) = (1000, 30_000, 30_000, true);
@@ -200,7 +206,7 @@ fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_pr
 
 #[test]
 fn the_first_range_is_handed_over_only_if_no_other_can_be() {
-    let mut world = small(5);
+    let mut world = one_range(5);
     world.add(1, &[1, 4, 5], 10 * MIB);
     assert_eq!(plan(&world.cluster), [Step::Lead(RangeId(3), NodeId(4), Reason::Balance)]);
     world.cluster.ranges[1].is_reshaping = true;

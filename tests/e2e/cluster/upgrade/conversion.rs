@@ -21,6 +21,23 @@ fn nodes_with_part(cluster: &Cluster, wanted: &str) -> BTreeSet<String> {
     parts.into_iter().filter(|(_, part)| part == wanted).map(|(id, _)| id).collect()
 }
 
+/// The ids of the voters, and of the learners.
+fn parts(cluster: &Cluster) -> [BTreeSet<String>; 2] {
+    ["voter", "learner"].map(|part| nodes_with_part(cluster, part))
+}
+
+/// Checks that the only range has exactly these voters and learners, and that no node has dropped its copy on the way.
+fn assert_copies_stay(cluster: &Cluster, before: &[BTreeSet<String>; 2]) {
+    cluster.wait_members(before[0].len());
+    let listed = spread::wait(cluster, 0, "the ranges rest", |ranges| ranges.iter().all(|range| range.is_at_rest));
+    let [only] = &listed[..] else { panic!("the cluster has split: {listed:?}") };
+    assert_eq!(&[&only.voters, &only.learners].map(|ids| BTreeSet::from_iter(ids.iter().cloned())), before);
+    assert_eq!(&parts(cluster), before);
+    for node in cluster.nodes() {
+        assert!(!cluster.stderr(node).contains("the replica is dropped"), "node {node} has dropped a copy");
+    }
+}
+
 /// Kills all nodes, checks that each has logs of exactly these ranges, and starts them again.
 fn restart_with_ranges(cluster: &mut Cluster, expected: &[u64]) {
     cluster.kill_all();
@@ -74,7 +91,6 @@ fn upgrade_and_convert(plan: Plan, learners: usize) -> Cluster {
         cluster.join(0);
     }
     cluster.wait_members(founders);
-    let parts = |cluster: &Cluster| ["voter", "learner"].map(|part| nodes_with_part(cluster, part));
     let count = |parts: &[BTreeSet<String>; 2]| [parts[0].len(), parts[1].len()];
     until("the learners are members", || (count(&parts(&cluster)) == [founders, learners]).then_some(()));
 
@@ -128,14 +144,7 @@ fn upgrade_and_convert(plan: Plan, learners: usize) -> Cluster {
     // It fails for a gap.
     run(dstore(&["backup", "verify"]).arg(&backup), b"");
 
-    cluster.wait_members(founders);
-    let listed = spread::wait(&cluster, 0, "the ranges rest", |ranges| ranges.iter().all(|range| range.is_at_rest));
-    let [only] = &listed[..] else { panic!("the cluster has split: {listed:?}") };
-    assert_eq!([&only.voters, &only.learners].map(|ids| BTreeSet::from_iter(ids.iter().cloned())), before);
-    assert_eq!(parts(&cluster), before);
-    for node in cluster.nodes() {
-        assert!(!cluster.stderr(node).contains("the replica is dropped"), "node {node} has dropped a copy");
-    }
+    assert_copies_stay(&cluster, &before);
     cluster.check();
     cluster
 }
