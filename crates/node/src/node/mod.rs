@@ -288,29 +288,31 @@ impl<E: Engine> Node<E> {
     /// Passes a request to a range of this node.
     fn submit(&mut self, now: Now, range: RangeId, request: Request) -> Result<(), NodeError> {
         let stamp = self.gateway.dispatcher.sender.highest_commit_timestamp();
-        match self.ranges.get_mut(range) {
-            Some(replica) => {
-                if stamp > 0 && request.batch.writes() {
-                    replica.advance_clock(now, stamp);
-                    self.gateway.dispatcher.advance_clock(stamp);
-                }
-                replica.handle_request(now, request)?;
-            }
-            None => self.deliver_outcome(now, request.reply_to, request.batch.first, Err(Refused::NotLeader)),
+        let Some(replica) = self.ranges.get_mut(range) else {
+            self.deliver_outcome(now, request.reply_to, request.batch.first, Err(Refused::NotLeader));
+            self.drain_range(now, range);
+            return Ok(());
+        };
+        if stamp > 0 && request.batch.writes() {
+            replica.advance_clock(now, stamp);
+            self.gateway.dispatcher.advance_clock(stamp);
         }
-        self.drain_range(now, range);
+        replica.handle_request(now, request)?;
+        let applied = commit_timestamp(replica);
+        self.drain_outputs(now, range, applied);
         Ok(())
     }
 
     /// Carries out a range's outputs and passes its outcomes to the gateways.
-    #[inline(never)]
     fn drain_range(&mut self, now: Now, range: RangeId) {
+        self.drain_outputs(now, range, self.ranges.get(range).map_or(0, commit_timestamp));
+    }
+
+    /// The same for a caller that knows the range's [`commit_timestamp`].
+    #[inline(never)]
+    fn drain_outputs(&mut self, now: Now, range: RangeId, applied: u64) {
         use dstore_range::Output as FromRange;
-        let mut applied = 0;
-        if let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
-            applied = replica.applied_state().stamp.as_u64();
-            self.gateway.dispatcher.sender.observe_commit_timestamp(applied);
-        }
+        self.gateway.dispatcher.sender.observe_commit_timestamp(applied);
         let mut notes = Notes::default();
         while let Some(output) = self.ranges.poll_output(range) {
             let output = match output {
@@ -566,4 +568,10 @@ impl<E: Engine> Node<E> {
         self.ranges.plant(bug);
         self.gateway.plant(bug);
     }
+}
+
+/// The timestamp of the last entry that a range has applied. It is 0 for the system range, whose timestamps are no versions of keys.
+#[inline]
+fn commit_timestamp(replica: &dstore_range::Range<impl Engine>) -> u64 {
+    if replica.id() == SYSTEM_RANGE { 0 } else { replica.applied_state().stamp.as_u64() }
 }

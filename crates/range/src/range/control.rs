@@ -184,6 +184,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Returns the position and timestamp of the last log entry that this replica has applied.
+    #[inline]
     pub fn applied_state(&self) -> AppliedState {
         self.replica.state().applied()
     }

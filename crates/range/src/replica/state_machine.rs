@@ -220,6 +220,7 @@ impl<E: Engine> StateMachine<E> {
         std::mem::take(&mut self.has_new_ownership)
     }
 
+    #[inline]
     pub(crate) fn applied(&self) -> AppliedState {
         self.applied
     }
