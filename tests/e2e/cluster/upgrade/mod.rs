@@ -494,9 +494,18 @@ fn a_node_of_the_release_founds_no_cluster_with_new_ones() {
         for new in cluster.others(old) {
             until("the old founder is refused", || cluster.stderr(new).contains("runs another version").then_some(()));
         }
+        if old == 0 {
+            until("the old founder has a plan", || cluster.stderr(old).contains("not taken the plan").then_some(()));
+        }
         drop(founders);
 
         cluster.use_program(old, &dstore_program());
+        if old == 0 {
+            let mut refused = cluster.spawn(old);
+            until("the old plan is refused", || (!refused.is_running()).then_some(()));
+            assert!(cluster.stderr(old).contains("an older version has begun to found"), "{}", cluster.stderr(old));
+            std::fs::remove_dir_all(cluster.data(old)).unwrap();
+        }
         cluster.start_all();
         let (addresses, mut collections) = (cluster.addresses(cluster.nodes()), Collections::default());
         addresses.iter().for_each(|address| collections.grow(*address));
