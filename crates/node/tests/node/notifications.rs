@@ -12,6 +12,14 @@ fn three() -> Cluster {
     cluster
 }
 
+/// A coordinator waits a moment for further requests before it evaluates one.
+fn let_batches_run(driver: &mut Driver) {
+    for _ in 0..20 {
+        driver.pass(1);
+        driver.read_all();
+    }
+}
+
 #[test]
 fn keyspace_notifications_leave_with_the_changes_and_include_expiry() {
     let mut driver = Driver::new();
@@ -51,8 +59,7 @@ fn a_missed_key_is_told_once_on_every_way_that_a_read_takes() {
         "XINFO STREAM k",
     ] {
         lines.split(';').for_each(|line| _ = driver.run(reader, line));
-        driver.pass(2);
-        driver.read_all();
+        let_batches_run(&mut driver);
         assert_eq!(driver.replies(listener), "*3 $7 message $22 __keyevent@0__:keymiss $1 k", "{lines}");
     }
 }
@@ -69,10 +76,7 @@ fn a_transaction_with_too_many_events_changes_nothing() {
     for _ in 0..2 {
         ["MULTI", &script, &script].into_iter().for_each(|line| _ = driver.run(client, line));
         driver.request(client, "EXEC");
-        for _ in 0..2 {
-            driver.pass(2);
-            driver.read_all();
-        }
+        let_batches_run(&mut driver);
         let reply = driver.replies(client);
         assert!(reply.starts_with("-ERR the transaction has too many keyspace events"), "{reply}");
         assert_eq!(driver.run(client, &format!("GET {key}")), "$-1");

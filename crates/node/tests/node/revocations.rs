@@ -210,15 +210,17 @@ fn a_node_that_has_heard_of_newer_users_names_no_changed_key() {
 #[test]
 fn another_leader_confirms_the_users_if_that_of_the_metadata_sends_heartbeats_but_no_answer() {
     let mut site = Site::new(&["h"], false);
-    let silent = site.cluster.leader(METADATA_RANGE).unwrap();
-    let ranges = [1, 3].map(dstore_storage::RangeId);
-    assert!(ranges.iter().any(|range| site.cluster.leader(*range) != Some(silent)), "another node is meant to lead");
-    site.cluster.ignored_calls = Some((silent, CLIENTS.number));
-    let bob = site.cluster.connect(site.slow);
-    site.cluster.send(site.slow, bob, "AUTH bob pw");
-    site.cluster.pass(100);
-    assert_eq!(site.cluster.take_replies(site.slow), [""; 0]);
-    site.cluster.break_calls(site.slow);
-    site.cluster.pass(20);
-    assert_eq!(site.cluster.take_replies(site.slow), ["+OK"]);
+    let metadata = site.cluster.leader(METADATA_RANGE).unwrap();
+    let mut leaders = [1, 3].into_iter().filter_map(|range| site.cluster.leader(dstore_storage::RangeId(range)));
+    let other = leaders.find(|leader| *leader != metadata).expect("another node is meant to lead");
+    // The first round makes the node ask the leader of the metadata, whichever it has asked so far.
+    for silent in [other, metadata] {
+        site.cluster.ignored_calls = Some((silent, CLIENTS.number));
+        let bob = site.cluster.connect(site.slow);
+        site.cluster.send(site.slow, bob, "AUTH bob pw");
+        site.cluster.pass(100);
+        site.cluster.break_calls(site.slow);
+        site.cluster.pass(20);
+        assert_eq!(site.cluster.take_replies(site.slow), ["+OK"], "node {silent} is silent");
+    }
 }

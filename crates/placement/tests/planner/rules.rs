@@ -160,7 +160,9 @@ fn the_newest_range_goes_to_a_fit_node_unless_it_was_just_tried() {
 #[test]
 fn a_settled_node_needs_more_load_for_a_split() {
     for (led_ms, reads, splits) in [(59_000, 13_000, true), (60_000, 13_000, false), (60_000, 15_000, true)] {
-        let mut cluster = one_range(4).cluster;
+        let mut world = one_range(4);
+        world.run(100);
+        let mut cluster = world.cluster;
         (cluster.ranges[0].led_ms, cluster.ranges[0].reads) = (led_ms, reads);
         assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(RangeId(2), Reason::Load))));
     }
