@@ -5,7 +5,7 @@ use dstore_wire::upgrade::Finalize;
 
 use super::World;
 use super::event::Event;
-use crate::machine::Death;
+use crate::machine::{Death, Machine};
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
 use crate::placement::Catalog;
@@ -22,6 +22,11 @@ impl World {
 
     /// Restarts one node after the other with the new program.
     pub(super) fn upgrade(&mut self) {
+        // Only the simulator founds a split cluster with the old program. The new one would give it its own level.
+        let has_level = |member: &&Machine| Catalog::read(member).level().is_some();
+        if !self.settings.begins_unsplit && !self.written_members().iter().any(has_level) {
+            return self.push(self.now + STEP, Event::Upgrade);
+        }
         self.settings.limits.level_max = LEVEL_MAX;
         let mut at = self.now;
         for machine in self.present() {
