@@ -139,7 +139,7 @@ impl ContinuousArchiver<'_> {
                 has_resumed |= *progress == BackupProgress::Resumed;
                 (self.show)(progress);
             })?;
-            (self.show)(&BackupProgress::ArchiverEnded);
+            self.show_end(&ended);
             let needs_no_later_backup = !matches!(ended, ArchiverOutcome::Lost | ArchiverOutcome::Diverged);
             outcome = Some(ended);
             if has_resumed || needs_no_later_backup {
@@ -165,6 +165,9 @@ impl ContinuousArchiver<'_> {
                 Err(error) => error,
             };
             if self.is_retryable(&error) {
+                if self.should_stop.load(Ordering::Relaxed) {
+                    return Err(error);
+                }
                 self.pause_after_failure(&error);
             } else if is_open && error.is::<StoreError>() {
                 self.note(&format!("the archive cannot be continued: {error:#}"));
@@ -177,6 +180,7 @@ impl ContinuousArchiver<'_> {
 
     /// Takes a backup, and archives the log after it. Returns the reason why archiving ended.
     fn begin_new_archive(&mut self) -> anyhow::Result<ArchiverOutcome> {
+        (self.show)(&BackupProgress::ArchiverEnded);
         let mut unconfirmed = None;
         let backup = loop {
             match finish_or_retake_backup(self.place, self.cluster, true, &mut unconfirmed, self.show) {
@@ -203,8 +207,13 @@ impl ContinuousArchiver<'_> {
         (self.show)(&BackupProgress::Resumed);
         let outcome =
             run_log_archiver(self.place, self.cluster, (&backup, gaps.as_ref()), self.should_stop, self.show)?;
-        (self.show)(&BackupProgress::ArchiverEnded);
+        self.show_end(&outcome);
         Ok(outcome)
+    }
+
+    fn show_end(&mut self, outcome: &ArchiverOutcome) {
+        let goes_on = matches!(outcome, ArchiverOutcome::Split(_));
+        (self.show)(if goes_on { &BackupProgress::ArchiverPauses } else { &BackupProgress::ArchiverEnded });
     }
 
     /// Tells the user and the cluster that the place has lost files.

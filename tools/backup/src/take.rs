@@ -135,6 +135,8 @@ pub enum BackupProgress<'a> {
     ArchiverStarts,
     /// The archiver has stopped reading the log.
     ArchiverEnded,
+    /// The archiver has reached the first split, and looks for the logs after it. It still notices a request to stop.
+    ArchiverPauses,
     /// The archive of an unsplit cluster goes on with all ranges. Release 0.2.0 can read its later part only from a later backup on.
     PassedFirstSplit,
     /// A line for the user about what happens next.

@@ -119,7 +119,10 @@ fn run_archiver(job: &BackupJob, state: &WorkerState) -> Option<String> {
     cluster.missing_log_timeout = MISSING_LOG_TIMEOUT;
     cluster.upload_backlog_bytes_max = job.upload_backlog_bytes_max;
     let mut show = |progress: &BackupProgress<'_>| {
-        if matches!(progress, BackupProgress::ArchiverStarts | BackupProgress::ArchiverEnded) {
+        if matches!(
+            progress,
+            BackupProgress::ArchiverStarts | BackupProgress::ArchiverPauses | BackupProgress::ArchiverEnded
+        ) {
             state.is_archiving.store(*progress == BackupProgress::ArchiverStarts, Ordering::Relaxed);
         } else if *progress == BackupProgress::PassedFirstSplit {
             state.has_passed_split.store(true, Ordering::Relaxed);
@@ -180,6 +183,7 @@ pub(super) fn log_progress(progress: &BackupProgress<'_>) {
         | BackupProgress::Reading { .. }
         | BackupProgress::ArchiverStarts
         | BackupProgress::Following(_)
+        | BackupProgress::ArchiverPauses
         | BackupProgress::ArchiverEnded => {}
     }
 }

@@ -270,7 +270,10 @@ fn parse_cluster_info(info: &str) -> anyhow::Result<ClusterMembers> {
 fn show_backup_progress(line: &mut ProgressLine, progress: &BackupProgress<'_>) {
     match *progress {
         // A new line estimates the remaining time from now on.
-        BackupProgress::BackupStarts | BackupProgress::ArchiverStarts | BackupProgress::ArchiverEnded => {
+        BackupProgress::BackupStarts
+        | BackupProgress::ArchiverStarts
+        | BackupProgress::ArchiverPauses
+        | BackupProgress::ArchiverEnded => {
             *line = ProgressLine::new();
         }
         BackupProgress::Stored(name, taken) => {
