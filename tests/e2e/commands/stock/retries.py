@@ -25,6 +25,8 @@ def connect(port, number=0):
     """The first client has redis-py's defaults. The others also time out, and redis-py repeats their commands at once."""
     impatient = {"socket_timeout": 1, "retry": Retry(NoBackoff(), 1), "retry_on_error": [redis.ConnectionError]}
     client = redis.Redis(port=int(port), decode_responses=True, protocol=2 + number % 2, **impatient if number else {})
+    # redis-py 5 deadlocks if garbage is collected while the pool connects. Later versions have this lock.
+    client.connection_pool._lock = threading.RLock()
     return use_once(client) if MODE == "once" else client
 
 
