@@ -13,7 +13,7 @@ const MEASURE_AFTER_BYTES: usize = 1 << 20;
 /// The files leave so much above the floor, so that they are not the reason for a refused write.
 pub const SPARE_BYTES: u64 = 64 << 20;
 
-/// See the [module](self).
+/// Scratch storage whose files have no names in their directory, so none outlives the process.
 #[derive(Clone, Debug)]
 pub struct DiskScratch {
     dir: PathBuf,
