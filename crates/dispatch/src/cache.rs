@@ -87,9 +87,7 @@ impl RangeCache {
 
     /// Records a range's span in `generation`, unless the cache has newer information. An empty `end` means no upper bound.
     pub fn update_span(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
-        // Ignore a range that was never split: its replicas store no generation to compare with the one in its descriptor.
-        let is_unsplit = start.is_empty() && end.is_empty();
-        if is_unsplit || self.generation(range) >= generation {
+        if !RangeCache::stores_generation((start, end)) || self.generation(range) >= generation {
             return;
         }
         let start = if start[..] == [tag::USER] { Bytes::new() } else { start.clone() };

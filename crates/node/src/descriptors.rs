@@ -16,7 +16,7 @@ use dstore_wire::placement::{Assignment, Policy};
 use dstore_wire::plan::Plan;
 use prost::Message as _;
 
-use crate::metadata::{self, USER_RANGE};
+use crate::metadata;
 
 /// The ranges and the plan in a copy of the system range.
 #[derive(Clone, Debug, Default)]
@@ -53,11 +53,6 @@ impl Descriptors {
     pub(crate) fn start_of(&self, id: RangeId) -> Option<&Bytes> {
         let of_child = || self.plan_of(id).filter(|plan| plan.right == id.0).map(|plan| &plan.split_key);
         self.ranges.get(&id).map(|descriptor| &descriptor.start).or_else(of_child)
-    }
-
-    /// The range of clients that every node holds: the metadata range, or the only range.
-    pub(crate) fn core(&self) -> RangeId {
-        if self.ranges.len() > 1 { dstore_range::METADATA_RANGE } else { USER_RANGE }
     }
 
     pub(crate) fn assignment(&self, id: RangeId) -> Option<&Assignment> {

@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `ranges`, `group_commit` | the replicas, what they share, which of them have work; when entries are sealed |
 //! | `cluster::store` | nothing: it is the controller's only access to the ranges, by statuses and commands |
-//! | `level_20` | what serves and converts a cluster at the feature level of release 0.2.0 |
+//! | `level_20` | what serves and converts a cluster at the feature level of release 0.2.0; other modules have such a part too |
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
 //! | `cluster::gossip`, `range_reports` | what leaders tell all nodes about their ranges |
 //! | `cluster::rebalancer` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
@@ -76,8 +76,8 @@ mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::admin::NOBODY_LEADS;
-pub use cluster::conversion::CONVERTING;
 pub use cluster::health::{DiskStatus, Space};
+pub use cluster::level_20::CONVERTING;
 pub use cluster::membership::{Announced, Member};
 pub use cluster::plans::MERGE_DECLINED;
 pub use cluster::rollback::{History, has_passed, next_incarnation, start_count};

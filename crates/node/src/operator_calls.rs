@@ -76,8 +76,8 @@ pub(crate) fn relayed(answer: Option<Administered>) -> Reply {
     if answer.pending || !answer.error.is_empty() { Reply::Array(vec![encoded]) } else { encoded }
 }
 
-/// A row of the list of ranges. Those of a cut key space also tell what the planner knows.
-pub(crate) fn row(placed: &PlacedRange, is_split: bool) -> Reply {
+/// A row of the list of ranges.
+pub(crate) fn row(placed: &PlacedRange) -> Vec<Reply> {
     let number = |number: u64| Reply::Integer(number.cast_signed());
     let node = |node: &u64| Reply::Bulk(format!("{node:016x}").into());
     let nodes = |nodes: &[u64]| Reply::Array(nodes.iter().map(node).collect());
@@ -93,15 +93,13 @@ pub(crate) fn row(placed: &PlacedRange, is_split: bool) -> Reply {
         nodes(&placed.members()),
         Reply::Bulk(placed.state.clone().into()),
     ]);
-    if is_split {
-        let to = placed.destination();
-        row.extend([
-            nodes(&placed.learners),
-            nodes(&to.map_or_else(|| placed.members(), |to| [&to.voters[..], &to.learners].concat())),
-            to.map_or(Reply::Null, |to| Reply::bulk_static(reason_name(to.reason()))),
-            number(placed.reads),
-            number(placed.writes),
-        ]);
-    }
-    Reply::Array(row)
+    let to = placed.destination();
+    row.extend([
+        nodes(&placed.learners),
+        nodes(&to.map_or_else(|| placed.members(), |to| [&to.voters[..], &to.learners].concat())),
+        to.map_or(Reply::Null, |to| Reply::bulk_static(reason_name(to.reason()))),
+        number(placed.reads),
+        number(placed.writes),
+    ]);
+    row
 }

@@ -7,6 +7,7 @@
 
 mod balance;
 mod leaders;
+mod level_20;
 mod members;
 mod only_range;
 mod places;
@@ -66,10 +67,10 @@ pub struct Holding {
 /// The holding of each node, by id.
 pub fn holdings(cluster: &Cluster) -> BTreeMap<NodeId, Holding> {
     let round = Round::new(cluster);
-    let uncut_bytes = if cluster.ranges.is_empty() { cluster.core.bytes } else { 0 };
-    let shares = round::ROLES.map(|role| round.mean(role, |node| node.bytes) + uncut_bytes);
+    let common_bytes = level_20::bytes_on_every_node(cluster);
+    let shares = round::ROLES.map(|role| round.mean(role, |node| node.bytes) + common_bytes);
     let holding = |node: &round::Node| Holding {
-        bytes: node.bytes + uncut_bytes,
+        bytes: node.bytes + common_bytes,
         share_bytes: if node.stays() { shares[node.role] } else { 0 },
     };
     round.nodes().iter().take(cluster.nodes.len()).map(|node| (node.id, holding(node))).collect()

@@ -5,6 +5,7 @@
 
 use dstore_wire::placement::Policy;
 
+use crate::level_20;
 use crate::round::{LEARNER, Node, ROLES, Round, VOTER};
 
 /// Data takes about half as much again in the cache as `maxmemory` counts.
@@ -21,9 +22,9 @@ fn free_bytes(node: &Node) -> Option<u64> {
 /// Whether some node would be better off with less data, and other nodes could take it.
 pub(crate) fn is_cramped(round: &Round<'_>) -> bool {
     let policy = &round.cluster.policy;
-    let uncut_bytes = if round.core() == 0 { round.cluster.core.bytes } else { 0 };
+    let common_bytes = level_20::bytes_on_every_node(round.cluster);
     let is_cramped = |node: &Node| {
-        let bytes = node.bytes + uncut_bytes;
+        let bytes = node.bytes + common_bytes;
         node.is_full
             || bytes.saturating_mul(CACHED_PERCENT) / 100 > round.cluster.cache_bytes
             || free_bytes(node).is_some_and(|free| free < bytes)

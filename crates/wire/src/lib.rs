@@ -22,6 +22,7 @@ pub mod history;
 mod id_field;
 pub mod indexes;
 pub mod large_answer;
+mod level_20;
 mod limits;
 pub mod messages;
 mod now;

@@ -404,9 +404,7 @@ pub struct FarReport {
 impl RangeReport {
     /// The size of a replica, with its indexes.
     pub fn replica_bytes(&self) -> u64 {
-        // An estimate comes from the engine's size, which has the indexes already.
-        let is_estimated = self.shape.is_none() && self.database_bytes.is_empty();
-        if is_estimated { self.bytes } else { self.bytes.saturating_add(self.index_bytes) }
+        if self.counts_indexes_in_bytes() { self.bytes } else { self.bytes.saturating_add(self.index_bytes) }
     }
 
     /// Whether a node is a member.

@@ -19,7 +19,6 @@ use dstore_storage::snapshot::Records;
 use dstore_storage::{RangeId, WriteOp};
 
 use crate::connection::{dial, has_error_code};
-use crate::level_20::SHARDED_ERROR_CODE;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, fetch_commit_position, fetch_log_entries,
 };
@@ -111,12 +110,10 @@ impl ChangeLog for ChangedKeysReader {
 impl LogPositions {
     /// The positions behind all writes that were acknowledged so far.
     fn at_end(client: &mut Client) -> anyhow::Result<LogPositions> {
-        match LogPositions::at_end_of_single_range(client) {
-            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                Ok(LogPositions { indexes: request_restore_point(client)?.0.indexes, ..LogPositions::default() })
-            }
-            positions => positions,
+        if let Some(positions) = LogPositions::at_end_of_only_log(client)? {
+            return Ok(positions);
         }
+        Ok(LogPositions { indexes: request_restore_point(client)?.0.indexes, ..LogPositions::default() })
     }
 
     fn end_of(&self, range: u64) -> Option<ArchivedLogEnd> {
@@ -131,15 +128,8 @@ impl LogPositions {
         after_failure: bool,
         sink: &mut ChangeSink<'_>,
     ) -> anyhow::Result<()> {
-        if self.single_range_stamp.is_some() {
-            match self.read_single_range(client, sink) {
-                Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                    // The term that is known is that of the first position, not of the last entry.
-                    self.terms.clear();
-                    self.single_range_stamp = None;
-                }
-                read => return read,
-            }
+        if self.read_only_log(client, sink)? {
+            return Ok(());
         }
         let goals = request_restore_point(client)?.0.indexes;
         for (&range, &goal) in &goals {

@@ -3,17 +3,19 @@
 //! It resumes the existing archive if the nodes still have the log. Whenever the archive cannot continue, it takes a new backup and begins
 //! another archive from there.
 
+mod level_20;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use dstore_storage::date::time;
 
 use crate::archive_reporter::BackupTask;
 use crate::error::StoreError;
 use crate::files::{AccessMode, now_ms};
-use crate::follow::{ArchiveResumePosition, ArchiverOutcome, FirstSplit, run_log_archiver};
+use crate::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;
@@ -99,19 +101,6 @@ struct ContinuousArchiver<'a> {
 impl ContinuousArchiver<'_> {
     fn resume_or_begin(&mut self) -> anyhow::Result<ArchiverOutcome> {
         self.resume().transpose().unwrap_or_else(|| self.begin_new_archive())
-    }
-
-    /// Stores where the archive of an unsplit cluster ends, and goes on from there. Returns the reason why archiving ended.
-    fn pass_first_split(&mut self, split: &FirstSplit) -> anyhow::Result<ArchiverOutcome> {
-        self.has_archived = true;
-        let stored = self.read_archive(|store, _| {
-            let locked = Store::open(store.location(), AccessMode::Adds)?;
-            Ok(locked.write_continuation(&split.archive, split.continuation())?)
-        })?;
-        // The nodes keep their logs, so the next run loses nothing. A new backup would leave a gap.
-        stored.context("the archive's continuation was not stored")?;
-        (self.show)(&BackupProgress::PassedFirstSplit);
-        self.resume_or_begin()
     }
 
     /// Resumes the archive of an existing backup, if the nodes still have the log entries that it needs next. Returns the reason why

@@ -18,8 +18,8 @@ mod resumption;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use self::level_20::ArchiverState;
 pub(crate) use self::level_20::FirstSplit;
-use self::level_20::SingleRangeArchiver;
 use self::missing_log::MissingLog;
 use self::pending::PendingPositions;
 use self::points::MultiRangeArchiverState;
@@ -31,7 +31,6 @@ use crate::error::StoreError;
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
-use crate::level_20::SHARDED_ERROR_CODE;
 use crate::location::StoreLocation;
 use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, is_error_reply};
 use crate::manifest::Manifest;
@@ -99,15 +98,10 @@ pub(crate) fn run_log_archiver(
     show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<ArchiverOutcome> {
     let files = place.open(false)?;
-    let tail = if backup.uses_restore_points() {
-        ArchiverState::Ranges(Box::new(MultiRangeArchiverState::new(MultiRangeArchiver::new(
-            MultiRangeArchiveWriter::begin(files, backup)?,
-            backup.restore_point(),
-            backup.era(),
-        ))))
-    } else {
-        ArchiverState::Range(Box::new(SingleRangeArchiver::begin(files, backup)?))
-    };
+    let tail = ArchiverState::begin(files, backup, |files| {
+        let writer = MultiRangeArchiveWriter::begin(files, backup)?;
+        Ok(MultiRangeArchiverState::new(MultiRangeArchiver::new(writer, backup.restore_point(), backup.era())))
+    })?;
     let control = ArchiverControl::new((place, cluster), (backup, gaps), &tail, should_stop, CatchUpState::Done)?;
     run_archiver_from_state(BackupSession::new(cluster, show), tail, backup, control)
 }
@@ -133,9 +127,7 @@ fn run_archiver_from_state(
         match followed {
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
-            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
-                Ok(Some(tail.first_split().map_or(ArchiverOutcome::Lost, ArchiverOutcome::Split)))
-            }
+            Err(error) if let Some(outcome) = tail.outcome_of_refusal(&error) => Ok(Some(outcome)),
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
             Err(error) if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
             // Try other nodes: one that installed a Raft snapshot lacks older entries.
@@ -159,28 +151,6 @@ fn run_archiver_from_state(
     let incomplete =
         ArchiverOutcome::Incomplete { covered_ms: archive.upload_status().covered_ms.max(backup.began_ms) };
     Ok(followed?.filter(|_| is_stored).unwrap_or(incomplete))
-}
-
-/// The state of the log archiver, which differs between single-range and multi-range clusters.
-enum ArchiverState {
-    Range(Box<SingleRangeArchiver>),
-    Ranges(Box<MultiRangeArchiverState>),
-}
-
-impl ArchiverState {
-    fn first_split(&self) -> Option<FirstSplit> {
-        match self {
-            ArchiverState::Range(log) => log.first_split.clone(),
-            ArchiverState::Ranges(_) => None,
-        }
-    }
-
-    fn archive_writer(&mut self) -> &mut ArchiveWriter {
-        match self {
-            ArchiverState::Range(log) => &mut log.archive,
-            ArchiverState::Ranges(points) => &mut points.logs.sequence.archive,
-        }
-    }
 }
 
 /// The progress of a resumed archiver in catching up with the cluster's log.
@@ -214,7 +184,7 @@ impl<'a> ArchiverControl<'a> {
     ) -> anyhow::Result<ArchiverControl<'a>> {
         cluster.reporter.set_earliest_ms(gaps.and_then(|gaps| gaps.earliest_ms).unwrap_or(backup.snapshot_time_ms()));
         let reporter = BackupStatusReporter::new(cluster, backup, gaps);
-        let continuation = continuation_file(backup).filter(|_| matches!(tail, ArchiverState::Ranges(_)));
+        let continuation = continuation_file(backup).filter(|_| tail.points().is_some());
         let watch = PlaceWatch::start(place, backup.cluster_id(), continuation, cluster.reporter.clone())?;
         let pending = PendingPositions::default();
         Ok(ArchiverControl { should_stop, shown_failure: None, reporter, catch_up, pending, place, watch })
@@ -283,7 +253,7 @@ impl BackupSession<'_> {
         cluster: &str,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<(String, anyhow::Result<u64>)> {
-        if let ArchiverState::Ranges(points) = tail
+        if let Some(points) = tail.points_mut()
             && let Some((node, slot)) = points.standby.node_with_fewest_failures(&self.failures)
             && let spare = &mut *lock(&slot)
             && let Some(client) = spare
@@ -295,10 +265,10 @@ impl BackupSession<'_> {
             return Ok((node, followed));
         }
         let (node, id, mut client) = self.connect()?;
-        let followed = match tail {
-            _ if id != cluster => Err(WrongCluster.into()),
-            ArchiverState::Range(log) => self.archive_single_range_log(&mut client, log, control),
-            ArchiverState::Ranges(points) => self.archive_logs_of_all_ranges((&mut client, cluster), points, control),
+        let followed = if id == cluster {
+            self.archive_logs((&mut client, cluster), tail, control)
+        } else {
+            Err(WrongCluster.into())
         };
         Ok((node, followed))
     }

@@ -23,7 +23,7 @@
 //! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `connection` | connects to a node, and interprets its replies |
 //! | `take` | takes a backup of a running cluster |
-//! | `level_20` | backs up an unsplit cluster; `follow` and `changed_keys` have such a module too |
+//! | `level_20` | backs up an unsplit cluster; `follow`, `continuous` and `changed_keys` have such a module too |
 //! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
 //! | `continuous` | [`archive_continuously`]: resumes an archive, or begins one with a new backup |

@@ -49,8 +49,8 @@ impl Sender {
     /// Sets the enabled keyspace notifications. `events` is `None` if the cluster has no subscriber.
     #[inline]
     pub fn set_keyspace_events(&mut self, events: Option<Events>) {
-        // The metadata range counts: wherever it exists, a coordinator on any node may publish, as for the first EVAL of a script.
-        let events = events.filter(|_| self.ranges().unsplit_range().is_none());
+        // Even with one range of keys, a coordinator on any node may publish, as for the first EVAL of a script.
+        let events = events.filter(|_| self.ranges().has_coordinators());
         self.fences.are_needed = events.is_some();
         self.fences.events = events.unwrap_or_default();
     }
@@ -80,10 +80,8 @@ impl Sender {
     /// Returns the nodes that may still have undelivered Pub/Sub messages from this session. Those messages must arrive before this node
     /// publishes the session's next message.
     pub fn pending_publisher_nodes(&self, id: SessionId) -> Vec<NodeId> {
-        match self.ranges().unsplit_range() {
-            Some(only) => Vec::from_iter(self.ranges().leader(only)),
-            None => vec![self.last_publisher_node(id.first_lane()).unwrap_or(self.node)],
-        }
+        let last = || vec![self.last_publisher_node(id.first_lane()).unwrap_or(self.node)];
+        self.ranges().common_publishers().unwrap_or_else(last)
     }
 
     /// Delays a client's next commands if their Pub/Sub messages could overtake the client's earlier messages. Returns true if the commands

@@ -319,7 +319,7 @@ impl Queue {
     fn cross_range_item_count(&self, router: &Router, watches: &WatchedKeysByMulti) -> usize {
         if self.unsent.len() == 1
             || (router.ranges.range_of_all_keys().is_some() && !self.joins_next)
-            || router.ranges.unsplit_range().is_some()
+            || !router.ranges.has_coordinators()
             || self.last_number < self.by_runs_until
         {
             return 0;

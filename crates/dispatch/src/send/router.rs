@@ -44,7 +44,7 @@ impl Router {
     /// all keys and they [need nothing else](needs_only_user_keys).
     #[inline]
     pub(super) fn target_of(&self, work: &Work) -> Target {
-        if let Some(only) = self.ranges.unsplit_range() {
+        if let Some(only) = self.ranges.range_of_all_requests() {
             Target::Range(only)
         } else if let Some(range) = self.evident_range(std::iter::once(work)) {
             Target::Range(range)

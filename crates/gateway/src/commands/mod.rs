@@ -15,6 +15,7 @@ pub(crate) mod handover;
 pub(crate) mod hosts;
 pub(crate) mod inquiries;
 pub(crate) mod leaders;
+mod level_20;
 pub(crate) mod maintenance;
 pub(crate) mod monitor;
 pub(crate) mod operator;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_dispatch::RangeCache;
 use dstore_resp::{REDIS_VERSION, Reply, parse_i64, wrong_subcommand};
-use dstore_storage::layout::Stamp;
-use dstore_storage::{LogIndex, Position, RangeId, Term};
+use dstore_storage::{LogIndex, Position, RangeId};
 use dstore_wire::dates::{ArchiveGap, ArchiveGaps, BackupTimes};
 use dstore_wire::messages::Administer;
 use dstore_wire::{Command, Now};
 
+use super::level_20;
 use crate::auth::{audit, text_of};
 use crate::output::{BackupStep, OperatorRequest, Outbox, Output};
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
@@ -65,24 +65,15 @@ const SEVERAL_RANGES: &str =
 /// KV.BACKUP: hands out the records of a range, for `dstore backup`.
 ///
 /// ```text
-///  KV.BACKUP RANGES                 the ranges: id and first key of each
-///  KV.BACKUP BEGIN range stamp      freezes the range's data on this node, if it has everything up to the stamp: index, term, stamp
-///  KV.BACKUP NEXT                   the next chunk, as snapshots have them; null behind the last one
-///  KV.BACKUP LOG range index        entries of the range's log that follow this one; null if there are none yet
-///  KV.BACKUP LOG range index term   the same, but DIVERGED if the range was recovered since that term
-///  KV.BACKUP END                    releases the data, like the end of the connection
-///  KV.BACKUP STORED backup archive  notes until when these are stored, in ms or 0. An array asks for a repetition. Two zeros clear all
-///  KV.BACKUP STORED backup archive checked count [from to ...]   also the gaps that the archive had at the time `checked`
-/// ```
-///
-/// RANGES, BEGIN and LOG would tear transactions across ranges. A cluster with several ranges has these instead:
-///
-/// ```text
 ///  KV.BACKUP POINT                  one moment of all ranges: its time in ms, then id, first key and log index of each
 ///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data: node, id. Repeated to keep the data
 ///  KV.BACKUP READ node id range index   on any connection: NEXT hands out this one of the frozen ranges: index, term, stamp
-///  KV.BACKUP ENTRIES range index    as LOG, from any node that has them; also of a range that was merged away, up to its seal
-///  KV.BACKUP ENTRIES range index term   the same, but all of one term: that term, and the entries. Also with one range
+///  KV.BACKUP NEXT                   the next chunk, as snapshots have them; null behind the last one
+///  KV.BACKUP END                    releases the data, like the end of the connection
+///  KV.BACKUP STORED backup archive  notes until when these are stored, in ms or 0. An array asks for a repetition. Two zeros clear all
+///  KV.BACKUP STORED backup archive checked count [from to ...]   also the gaps that the archive had at the time `checked`
+///  KV.BACKUP ENTRIES range index    the entries of a log that follow this one, or null; of a range that was merged away, up to its seal
+///  KV.BACKUP ENTRIES range index term   the same, but all of one term: that term, and the entries
 ///  KV.BACKUP TIP range index term   the last index that is known to be committed; and 1 if a leader says so, else 0
 /// ```
 ///
@@ -97,36 +88,26 @@ pub(crate) fn back_up(
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
-    let is_split = map.unsplit_range().is_none();
-    let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
-    let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
-        (b"RANGES" | b"BEGIN" | b"LOG", _) if is_split => return fail(SEVERAL_RANGES),
-        (b"POINT", []) if is_split => return Ok(BackupAnswer::Coordinator),
-        (b"OPEN", []) if is_split => BackupStep::Open,
-        (b"READ", [node, connection, range, index]) if is_split => BackupStep::Read {
+    let (name, args) = (command.args[1].to_ascii_uppercase(), &command.args[2..]);
+    if let Some(answer) = level_20::back_up(session, (&name, args), map, out)? {
+        return Ok(answer);
+    }
+    let step = match (name.as_slice(), args) {
+        (b"RANGES" | b"BEGIN" | b"LOG", _) => return fail(SEVERAL_RANGES),
+        (b"POINT", []) => return Ok(BackupAnswer::Coordinator),
+        (b"OPEN", []) => BackupStep::Open,
+        (b"READ", [node, connection, range, index]) => BackupStep::Read {
             node: number(node)?,
             connection: number(connection)?,
             range: RangeId(number(range)?),
             index: LogIndex(number(index)?),
         },
-        (b"ENTRIES", [range, index]) if is_split => {
-            BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?))
-        }
+        (b"ENTRIES", [range, index]) => BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?)),
         (b"ENTRIES", [range, index, term]) => {
             BackupStep::EntriesAfter(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
-        (b"TIP", [range, index, term]) if is_split => {
+        (b"TIP", [range, index, term]) => {
             BackupStep::Tip(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
-        }
-        (b"RANGES", []) => {
-            let pairs =
-                map.start_keys().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
-            return Ok(BackupAnswer::Here(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
-        }
-        (b"BEGIN", [range, stamp]) => BackupStep::Begin(RangeId(number(range)?), Stamp::from_u64(number(stamp)?)),
-        (b"LOG", [range, index]) => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), None),
-        (b"LOG", [range, index, term]) => {
-            BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), Some(Term(number(term)?)))
         }
         (b"STORED", numbers @ [_, _, ..]) => {
             let backed_up = Some(backup_times(&numbers.iter().map(|text| number(text)).collect::<OrError<Vec<_>>>()?)?);
@@ -147,6 +128,11 @@ pub(crate) fn back_up(
     };
     out.push(Output::BackUp { session: session.id(), step });
     Ok(BackupAnswer::Node)
+}
+
+/// Reads a number in the arguments of KV.BACKUP.
+pub(super) fn number(text: &[u8]) -> OrError<u64> {
+    String::from_utf8_lossy(text).parse().or_else(|_| fail(NOT_AN_INTEGER))
 }
 
 /// Reads the arguments of KV.BACKUP STORED.

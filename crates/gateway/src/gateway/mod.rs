@@ -326,9 +326,7 @@ impl Gateway {
                 self.finish(env, finished);
             }
             self.publish_topology(env);
-            let ranges = self.dispatcher.ranges();
-            let leader = ranges.leaders().next().map(|(_, leader)| leader);
-            if self.pubsub.review_outages(leader, ranges.unsplit_range().is_none()) {
+            if self.pubsub.review_outages(self.dispatcher.ranges()) {
                 self.abort_exposed_subscribers(env);
             }
             let stuck = self.maintenance.check(env.now.mono, &mut self.sessions, &mut self.out);

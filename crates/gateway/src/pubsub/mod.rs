@@ -20,6 +20,7 @@
 //! 5. A subscriber gets the messages of its own command behind that command's reply, as in Redis. Later messages wait behind them.
 
 mod copies;
+mod level_20;
 mod outages;
 mod peer;
 mod topic;
@@ -27,6 +28,7 @@ mod topic;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use dstore_dispatch::RangeCache;
 use dstore_kv::{Limits, Subscribed, Subscribers};
 use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
@@ -327,8 +329,8 @@ impl PubSub {
     }
 
     /// See [`Outages::review`].
-    pub(crate) fn review_outages(&mut self, leader: Option<NodeId>, has_several_ranges: bool) -> bool {
-        self.outages.review(leader, has_several_ranges)
+    pub(crate) fn review_outages(&mut self, ranges: &RangeCache) -> bool {
+        self.outages.review(ranges)
     }
 
     /// Whether subscribers have outlived a node that sends the messages of writes.

@@ -6,14 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dstore_dispatch::RangeCache;
 use dstore_raft::NodeId;
 use dstore_wire::SessionId;
+
+use super::level_20::Senders;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Outages {
-    /// The nodes that have led the only range since their last outage.
-    leaders: BTreeSet<NodeId>,
+    senders: Senders,
     /// The nodes that have sent their last message.
     finished: BTreeSet<NodeId>,
     /// The nodes that were lost since the last review, each with the subscribers of that time.
@@ -40,14 +42,13 @@ impl Outages {
         }
     }
 
-    /// Judges the outages that are due. `leader` leads the first range. With several ranges, every node coordinates writes.
-    /// Returns whether further subscribers are [exposed](Outages::take_exposed).
-    pub(super) fn review(&mut self, leader: Option<NodeId>, has_several_ranges: bool) -> bool {
-        self.leaders.extend(leader);
+    /// Judges the outages that are due. Returns whether further subscribers are [exposed](Outages::take_exposed).
+    pub(super) fn review(&mut self, ranges: &RangeCache) -> bool {
+        self.senders.note_leader(ranges);
         let before = self.exposed.len();
         for (node, subscribers) in std::mem::replace(&mut self.due, std::mem::take(&mut self.new)) {
-            let (has_led, has_finished) = (self.leaders.remove(&node), self.finished.remove(&node));
-            if (has_led || has_several_ranges) && !has_finished {
+            let (has_sent, has_finished) = (self.senders.take(node, ranges), self.finished.remove(&node));
+            if has_sent && !has_finished {
                 self.exposed.extend(subscribers);
             }
         }

@@ -12,7 +12,7 @@ use dstore_storage::layout::{local, system};
 use dstore_wire::upgrade::{FENCED, Fenced, UpgradeRecord, UpgradeState, UpgradeStatus};
 use dstore_wire::{NodeLimits, Now};
 
-use super::conversion::first_level_max;
+use super::level_20::first_level_max;
 use super::migration::unapplied_level;
 use super::rollback::has_taken_part;
 use super::store::Store;

@@ -5,7 +5,6 @@
 pub(crate) mod admin;
 mod archives;
 pub(crate) mod backup_times;
-pub(crate) mod conversion;
 mod copies;
 pub(crate) mod database_reports;
 pub(crate) mod event_log;
@@ -15,6 +14,7 @@ pub(crate) mod health;
 mod inspections;
 mod invitations;
 pub(crate) mod level;
+pub(crate) mod level_20;
 mod member_changes;
 pub(crate) mod membership;
 pub(crate) mod migration;
@@ -234,7 +234,7 @@ impl Controller {
         ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        if !self.gossip.is_due(now.mono) || !conversion::sends_reports(ranges) {
+        if !self.gossip.is_due(now.mono) || !level_20::sends_reports(ranges) {
             return Ok(());
         }
         let floor = ranges.limits().free_bytes_floor;
@@ -393,7 +393,7 @@ fn bootstrap(now: Now, controller: &Controller, ranges: &mut impl Store) -> Resu
     // Two descriptors are the metadata range and one range of keys.
     let keeps_one_range = !ranges.limits().allows_sharding && descriptors.len() <= 2;
     let policy = metadata::put(system::policy_key(), &Policy { keeps_one_range, ..rebalancer::policy(ranges) });
-    let placing = conversion::begins_with_planner(ranges).then(|| [conversion::first_record(ranges), policy]);
+    let placing = level_20::begins_with_planner(ranges).then(|| [level_20::first_record(ranges), policy]);
     let Some(system) = ranges.status(SYSTEM_RANGE).filter(|it| it.serving.is_some()) else { return Ok(()) };
     let members = system.members.members();
     if ranges.read_system(&system::descriptor_key(USER_RANGE))?.is_none() {

@@ -16,7 +16,7 @@ use super::admin::{Answer, done, pending, refuse, require_served};
 use super::membership::Registry;
 use super::operations::{held_by, obstacle_to_removal, stalled_range};
 use super::rebalancer::is_settled;
-use super::{Controller, conversion};
+use super::{Controller, level_20};
 use crate::NodeError;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
@@ -47,7 +47,7 @@ pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ra
     let last = match &descriptors.plan {
         Some(last) => last,
         None if logged.is_some() || descriptors.ranges.is_empty() => return Ok(pending("")),
-        None => return conversion::ask_without_consent(now, kind, ranges),
+        None => return level_20::ask_without_consent(now, kind, ranges),
     };
     match (descriptors.policy.as_ref().filter(|policy| policy.keeps_one_range), kind) {
         (None, ReshapeKind::Allow) => return Ok(done("sharding is on")),
@@ -173,7 +173,7 @@ pub(super) fn has_most_ranges(descriptors: &Descriptors) -> bool {
 /// No plan begins then: a node that leaves must know all ranges that it votes in. A node that only waits for stalled ranges does not count.
 pub(super) fn is_node_leaving(registry: &Registry, ranges: &impl Store) -> bool {
     let is_stuck = |node| {
-        conversion::is_done(ranges)
+        level_20::is_done(ranges)
             && obstacle_to_removal(node, ranges).is_some()
             && held_by(node, ranges).all(|range| ranges.is_stalled(range))
     };
@@ -224,7 +224,7 @@ pub(super) fn plan_for(kind: ReshapeKind, split_key: &Bytes, descriptors: &Descr
     let last = descriptors.plan.clone()?;
     let number = last.number + 1;
     let owner = range_around(split_key, descriptors)?.range;
-    let (split_key, left, right) = if let Some(cut) = conversion::missing_cut(descriptors) {
+    let (split_key, left, right) = if let Some(cut) = level_20::missing_cut(descriptors) {
         cut
     } else if kind == ReshapeKind::Split {
         (split_key.clone(), owner, number)

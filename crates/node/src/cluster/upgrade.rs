@@ -23,7 +23,7 @@ use super::admin::{Answer, done, pending, refuse, require_served};
 use super::inspections::CONTACT_AGE_MAX;
 use super::level::supported;
 use super::store::Store;
-use super::{Controller, conversion};
+use super::{Controller, level_20};
 use crate::{NodeError, metadata};
 
 /// The fences that peers have reported. A fence is never lifted, so no report expires.
@@ -36,7 +36,7 @@ impl Controller {
         let level = if self.level.is_restored() {
             self.level()
         } else {
-            supported(ranges.limits()).min(conversion::first_level_max(ranges))
+            supported(ranges.limits()).min(level_20::first_level_max(ranges))
         };
         ranges.write_system(now, level_write_op(system::level_key(), level));
     }
@@ -131,7 +131,7 @@ impl Controller {
             ));
         }
         if unfenced.is_empty() {
-            return Ok(pending(conversion::CONVERTING));
+            return Ok(pending(level_20::CONVERTING));
         }
         let names = Vec::from_iter(unfenced.iter().map(|node| self.registry().name_for_operators(*node)));
         Ok(pending(format!("the level is not yet on the disks of: {}", names.join(", "))))

@@ -10,8 +10,10 @@ use dstore_kv::{has_size, size_of_record};
 use dstore_range::{LocalDescriptor, METADATA_RANGE, Range, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::layout::{key, tag};
 use dstore_storage::{Direction, Engine, EngineError, EngineStats, RangeId};
+use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::Policy;
 
+use crate::descriptors::Descriptors;
 use crate::metadata::USER_RANGE;
 
 /// At most so many records and bytes are read to find the size of a cluster without cuts. Bounds how long that blocks the loop.
@@ -32,6 +34,11 @@ impl KeySpace {
     /// Takes in a replica's shape. Any shape proves the first split.
     pub(crate) fn note_shape(&mut self, shape: Option<&LocalDescriptor>) {
         self.has_split |= shape.is_some();
+    }
+
+    /// Takes in the system range's descriptors. A second one proves the first split.
+    pub(crate) fn note_descriptors(&mut self, descriptors: &Descriptors) {
+        self.has_split |= descriptors.core() == METADATA_RANGE;
     }
 
     #[inline]
@@ -94,6 +101,38 @@ impl KeySpace {
         }
         get(USER_RANGE).filter(|first| first.span().is_none())
     }
+}
+
+impl Descriptors {
+    /// The range of clients that every node holds: the metadata range, or the only range.
+    pub(crate) fn core(&self) -> RangeId {
+        if self.ranges.len() > 1 { METADATA_RANGE } else { USER_RANGE }
+    }
+}
+
+/// Whether a descriptor names its range's span.
+pub(crate) fn has_span(descriptor: &Descriptor) -> bool {
+    !descriptor.end.is_empty()
+}
+
+/// Whether a range of clients with this shape, encoded or not, has the metadata.
+pub(crate) fn has_metadata<S>(id: RangeId, shape: Option<&S>) -> bool {
+    id == METADATA_RANGE || (id == USER_RANGE && shape.is_none())
+}
+
+/// Whether a replica with data stores its change feeds under keys without a range's id.
+pub(crate) fn has_global_feeds(shape: Option<&LocalDescriptor>) -> bool {
+    shape.is_none()
+}
+
+/// Whether a replica with data has yet to create the range `id`, wherever that begins.
+pub(crate) fn precedes(shape: Option<&LocalDescriptor>, id: RangeId) -> bool {
+    shape.is_none() && id != USER_RANGE
+}
+
+/// The part of a leader's `reported` size that `maxmemory` counts. The only range reports an estimate, for the planner.
+pub(crate) fn counted_bytes(shape: Option<&LocalDescriptor>, reported: u64) -> u64 {
+    if shape.is_some() { reported } else { 0 }
 }
 
 /// The shape of a replica with data. The only range of a cluster without cuts has all keys.

@@ -17,6 +17,7 @@ macro_rules! at {
 mod archives;
 mod clients;
 pub(crate) mod console;
+mod level_20;
 mod operator;
 mod peers;
 mod rounds;

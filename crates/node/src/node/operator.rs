@@ -19,13 +19,12 @@ use crate::NodeError;
 use crate::cluster::membership::Announced;
 use crate::cluster::store::Store;
 use crate::descriptors::cut;
-use crate::level_20::unsplit::estimate_bytes;
 use crate::operator_calls::{NO_LEADER, progress, row};
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
 use crate::status::totals::Totals;
 use crate::status::view::NodeView;
-use crate::status::{NodeStatus, RangeStatus, Stats};
+use crate::status::{NodeStatus, Stats};
 
 impl<E: Engine> Node<E> {
     /// Sets the address that clients connect to, once it is known.
@@ -185,20 +184,8 @@ impl<E: Engine> Node<E> {
     /// Lists the ranges that the system range's leader has `told`, or else those that this node knows.
     fn list_ranges(&self, told: Vec<PlacedRange>) -> Result<Reply, NodeError> {
         let placed = if told.is_empty() { placed_ranges(&self.ranges)? } else { told };
-        if !placed.is_empty() {
-            return Ok(Reply::Array(placed.iter().map(|range| row(range, true)).collect()));
-        }
-        let mut rows = Vec::new();
-        for RangeStatus { range, share, leader, replicas, state, .. } in self.status()?.ranges {
-            let Some(mut share) = share else { continue };
-            share.bytes = Some(share.bytes.map_or_else(|| estimate_bytes(self.ranges.engine()), Ok)?);
-            let (range, leader, state) = (range.0, leader.unwrap_or(0), state.name().to_owned());
-            rows.push(row(
-                &PlacedRange { range, share, leader, voters: replicas, state, ..PlacedRange::default() },
-                false,
-            ));
-        }
-        Ok(Reply::Array(rows))
+        let rows = self.rows_without_placement(&placed)?.unwrap_or_else(|| placed.iter().map(row).collect());
+        Ok(Reply::Array(rows.into_iter().map(Reply::Array).collect()))
     }
 
     /// How far a range is applied.

@@ -5,6 +5,7 @@ use dstore_range::{LocalDescriptor, SYSTEM_RANGE};
 use dstore_storage::Position;
 use dstore_wire::messages::MemberAddress;
 
+use super::level_20;
 use super::survey::Survey;
 use super::transactions::Account;
 
@@ -69,7 +70,7 @@ impl Inventory {
             };
             if found.range == SYSTEM_RANGE {
                 inventory.system = replica;
-            } else if found.shape.is_some() || own.has_all_keys {
+            } else if level_20::is_usable(found, own) {
                 inventory.replicas.push(replica);
             }
         }

@@ -5,6 +5,7 @@
 //! [`Reader`](dstore_storage::Reader) and [`Log`](dstore_storage::Log). Only a recovery writes, through the functions it is given.
 
 mod inventory;
+mod level_20;
 mod migration;
 mod records;
 mod recovery;

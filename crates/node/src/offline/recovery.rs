@@ -33,13 +33,14 @@ use dstore_range::{
 use dstore_storage::layout::{Stamp, local, system, tag};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogOp, Position, RangeId, Reader, WriteOp};
-use dstore_wire::messages::Descriptor;
 
 use super::inventory::{Inventory, Replica};
+use super::level_20;
 use super::records::{NewRange, delete, describe};
 use super::survey::Survey;
 use super::transactions::Ledger;
 use crate::NodeError;
+use crate::level_20::unsplit::has_metadata;
 use crate::metadata::{self, USER_RANGE};
 use crate::replica_choice::{Candidate, choose};
 
@@ -159,8 +160,7 @@ impl Recovery {
             ledger.add(range, &replica.account);
             chosen.push(Chosen::new(survivor, replica));
         }
-        // A range without a shape has all keys, and the metadata too.
-        let with_metadata = chosen.iter().find(|it| it.range == METADATA_RANGE || it.shape.is_none());
+        let with_metadata = chosen.iter().find(|it| has_metadata(it.range, it.shape.as_ref()));
         let first = with_metadata.ok_or(RecoveryError::NoMetadata)?.successor;
         let spans = Vec::from_iter(chosen.iter().map(|it| spans_of(it.range, it.shape.as_ref())));
         let mut lost = Vec::new();
@@ -246,29 +246,22 @@ impl Recovery {
         let ranges = Vec::from_iter(self.chosen.iter().filter_map(new).chain(self.lost.iter().cloned()));
         let ids = metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()).map(|range| range.0);
         let mut ops = describe(data, &ranges, ids.fold(self.id_max, u64::max))?;
-        let key = system::descriptor_key(USER_RANGE);
-        if let Some(known) = metadata::decode::<Descriptor>(data.get(&key)?).filter(|_| ranges.is_empty()) {
-            let replicas = vec![self.first];
-            let only = Descriptor { replicas, end: Bytes::new(), generation: 1, assignment: None, ..known };
-            ops.push(metadata::put(key, &only));
-        }
+        ops.extend(level_20::describe_only_range(data, &ranges, self.first)?);
         Ok(ops)
     }
 }
 
-/// The replicas of all survivors, by their nodes. A replica from before the first split counts only if no survivor has a later one.
+/// The replicas of all survivors, by their nodes.
 fn candidates(inventories: &[Inventory]) -> Vec<Candidate<(&Inventory, &Replica)>> {
-    let is_split = inventories.iter().flat_map(|it| &it.replicas).any(|replica| !replica.shape.is_empty());
     let mut candidates = Vec::new();
     for survivor in inventories {
         for replica in &survivor.replicas {
             let (range, last) = (RangeId(replica.range), to_raft_entry_id(replica.last()));
             let shape = LocalDescriptor::decode(&replica.shape);
-            if shape.is_some() || !is_split {
-                candidates.push(Candidate { range, last, shape, source: (survivor, replica) });
-            }
+            candidates.push(Candidate { range, last, shape, source: (survivor, replica) });
         }
     }
+    level_20::drop_outdated(&mut candidates);
     candidates.sort_by_key(|it| it.source.0.node);
     candidates
 }
@@ -340,7 +333,7 @@ mod tests {
     use dstore_range::{SYSTEM_RANGE, metadata_span};
     use dstore_storage::{Engine, Entry as LogEntry, LogIndex, MemoryEngine, MemoryLog, Term};
     use dstore_wire::kind_number;
-    use dstore_wire::messages::NodeRecord;
+    use dstore_wire::messages::{Descriptor, NodeRecord};
     use prost::Message as _;
 
     use super::*;

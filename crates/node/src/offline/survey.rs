@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::{Configuration, NodeId, Restored};
 use dstore_range::{
-    LocalDescriptor, METADATA_RANGE, SplitMergePhase, boundary_ops, metadata_span, read_moved_away_entry,
-    stored_descriptor, to_storage_position, tombstone_ops,
+    LocalDescriptor, SplitMergePhase, boundary_ops, metadata_span, read_moved_away_entry, stored_descriptor,
+    to_storage_position, tombstone_ops,
 };
 use dstore_storage::layout::{Stamp, local, tag};
 use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term, WriteOp};
 use dstore_wire::messages::NodeRecord;
 
+use super::level_20;
 use super::recovery::{RecoveryError, WriteBatch};
 use super::state::{Content, NodeInfo, RangeState};
 use super::transactions::Ledger;
@@ -67,7 +68,7 @@ pub struct Survey {
 }
 
 /// The position at which every range begins. It was never in a log.
-fn founding() -> Position {
+pub(super) fn founding() -> Position {
     to_storage_position(Restored::bootstrap(Configuration::default()).applied)
 }
 
@@ -83,16 +84,15 @@ impl Survey {
         for range in ranges_in(data)? {
             shapes.insert(range, stored_descriptor(data, range)?);
         }
-        // Once the key space is cut, range 1 is like any other: it may be dropped, or may never have come.
-        let is_split = shapes.values().any(Option::is_some) || read_moved_away_entry(data, USER_RANGE)?.is_some();
+        // Range 1 is like any other: it may be dropped, or may never have come. Only a node without data may be its founder.
+        let has_had_ranges = shapes.values().any(Option::is_some) || read_moved_away_entry(data, USER_RANGE)?.is_some();
         let is_empty = metadata::applied(data, USER_RANGE)?.position == Position::default();
-        if is_split && is_empty {
+        if has_had_ranges && is_empty {
             shapes.remove(&USER_RANGE);
         }
         let stored = Survey::from_shapes(data, log, (node, founders), &shapes)?;
-        let is_unflushed_founder = is_empty && !is_split && !founders.is_empty();
-        if !is_unflushed_founder || stored.ranges.contains_key(&METADATA_RANGE) || log.status(METADATA_RANGE).is_none()
-        {
+        let is_unflushed_founder = is_empty && !has_had_ranges && !founders.is_empty();
+        if !is_unflushed_founder || level_20::began_without_shapes(&stored, log) {
             return Ok(stored);
         }
 
@@ -302,12 +302,8 @@ impl Survey {
         let shapes = self.ranges.values().filter_map(|found| found.shape.as_ref());
         let mut ends: BTreeMap<&[u8], &[u8]> =
             shapes.map(|shape| (&shape.span.start[..], &shape.span.end[..])).collect();
-        if ends.is_empty() {
-            // Only a founder with fixed cuts that never flushed has entries of other ranges.
-            let has_entries = |range: &RangeId| log.status(*range).is_some_and(|own| own.last.index > founding().index);
-            let others = log.ranges().into_iter().filter(has_entries).chain(self.ranges.keys().copied());
-            return self.ranges.contains_key(&USER_RANGE)
-                && others.into_iter().all(|range| BOOTSTRAP_RANGES.contains(&range));
+        if level_20::has_only_range(self, log) {
+            return true;
         }
         // Only the system range has no span.
         let is_each_counted = ends.len() + 1 == self.ranges.len() && ends.remove(&metadata_span().start[..]).is_some();

@@ -165,8 +165,9 @@ impl<E: Engine> Ranges<E> {
     /// Whether another replica here has a range's first key: that one will create it, or shrink.
     fn is_covered(&self, id: RangeId) -> bool {
         let Some(start) = self.descriptors().start_of(id) else { return false };
-        let mut spans = self.user_ranges().filter(|replica| replica.has_data()).map(Range::span);
-        spans.any(|span| span.map_or(id != USER_RANGE, |span| span.start < start && *start < span.end))
+        let covers = |shape: &LocalDescriptor| shape.span.start < start && *start < shape.span.end;
+        let mut shapes = self.user_ranges().filter(|replica| replica.has_data()).map(Range::descriptor);
+        shapes.any(|shape| shape.is_some_and(covers) || unsplit::precedes(shape, id))
     }
 
     /// Whether this node has a log of a range, with or without a replica.
@@ -236,9 +237,7 @@ impl<E: Engine> Ranges<E> {
     fn set_descriptors(&mut self, descriptors: Descriptors) {
         self.reports_mut().forget(|reported| descriptors.is_gone(RangeId(reported.report.range)));
         self.reshaped.extend(self.all.keys().filter(|id| descriptors.is_gone(**id)));
-        if descriptors.ranges.len() > 1 {
-            self.key_space.note_split();
-        }
+        self.key_space.note_descriptors(&descriptors);
         if descriptors.horizon() != self.descriptors().horizon()
             || descriptors.open_plans().count() < self.descriptors().open_plans().count()
         {

@@ -14,7 +14,7 @@ use dstore_wire::planted;
 use super::Ranges;
 use super::lifecycle::write;
 use crate::cluster::store::Store;
-use crate::level_20::unsplit::extent;
+use crate::level_20::unsplit::{extent, has_global_feeds};
 use crate::metadata;
 
 /// Records of one span that are deleted in a second.
@@ -52,8 +52,8 @@ impl<E: Engine> Ranges<E> {
         let annexes =
             BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.descriptor()?.split_merge_partner()));
         // A snapshot has skipped the first split, which would have moved the feeds of the only range.
-        let is_uncut = |replica: &Range<E>| replica.has_data() && replica.descriptor().is_none();
-        if !self.user_ranges().any(is_uncut) && !annexes.contains(&GLOBAL_CHANGE_FEEDS_RANGE) {
+        let uses_them = |replica: &Range<E>| replica.has_data() && has_global_feeds(replica.descriptor());
+        if !self.user_ranges().any(uses_them) && !annexes.contains(&GLOBAL_CHANGE_FEEDS_RANGE) {
             self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
         }
         for id in metadata::ranges_with_records(self.engine())? {

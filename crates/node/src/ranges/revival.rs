@@ -19,6 +19,7 @@ use dstore_wire::{Now, kind_number};
 
 use super::Ranges;
 use crate::cluster::store::Store;
+use crate::level_20::unsplit::has_metadata;
 use crate::metadata;
 use crate::offline::NewRange;
 
@@ -119,7 +120,7 @@ impl<E: Engine> Ranges<E> {
         let (mut payloads, mut ops) = (Vec::new(), Vec::new());
         let report = self.report(replica)?;
         let stamp = Stamp::next(report.stamp, 0);
-        if id == METADATA_RANGE || (id == metadata::USER_RANGE && report.of.shape.is_none()) {
+        if has_metadata(id, report.of.shape.as_ref()) {
             ops.push(self.skip_user_changes(replica)?);
         }
         let shape = order.shape.as_deref().and_then(LocalDescriptor::decode);

@@ -7,6 +7,7 @@ use dstore_wire::channels::RangeTold;
 
 use crate::NodeError;
 use crate::cluster::store::Store;
+use crate::level_20::unsplit::counted_bytes;
 use crate::range_reports::ReportedRange;
 use crate::ranges::Ranges;
 use crate::ranges::sizes::without_overlaps;
@@ -69,8 +70,7 @@ impl Totals {
         Totals {
             keys: per_database(&report.keys),
             expiring_keys: per_database(&report.expiring_keys),
-            // The only range reports an estimate, for the planner.
-            bytes: if reported.shape.is_some() { report.bytes } else { 0 },
+            bytes: counted_bytes(reported.shape.as_ref(), report.bytes),
             database_bytes: reported.database_bytes(),
             applied: report.index,
         }

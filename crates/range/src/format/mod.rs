@@ -3,6 +3,7 @@
 pub(crate) mod entry;
 pub(crate) mod feeds;
 pub(crate) mod level;
+mod level_20;
 pub(crate) mod request_record;
 pub(crate) mod shape;
 pub(crate) mod spans;

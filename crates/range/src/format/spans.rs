@@ -7,6 +7,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{index, key, local, receipt, tag};
 use dstore_storage::snapshot::Spans;
 
+use super::level_20;
 use super::shape::LocalDescriptor;
 
 /// The range with the cluster's own records: its nodes and the descriptors of its ranges.
@@ -41,7 +42,7 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans
                 spans.push(receipt::span(&shape.span.start..&shape.span.end));
             }
         }
-        None => spans.extend([tag::USER, tag::RECEIPT, tag::LIBRARY].map(whole)),
+        None => spans.extend(level_20::BACKED_UP_TAGS.map(whole)),
     }
     let annex = shape
         .and_then(LocalDescriptor::inherited_records_range_id)
@@ -63,7 +64,7 @@ pub fn spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let mut spans = vec![local(local::span(range))];
     match shape {
         _ if range == SYSTEM_RANGE => spans.push(whole(tag::SYSTEM)),
-        None => spans.extend([tag::USER, tag::RECEIPT, tag::LIBRARY, tag::FEED, tag::INDEX].map(whole)),
+        None => spans.extend(level_20::OWNED_TAGS.map(whole)),
         Some(shape) => {
             spans.push(shape.span.clone());
             if key::is_users(&shape.span.start) {

@@ -7,6 +7,7 @@
 mod checks;
 mod cycles;
 mod links;
+mod old_level;
 mod source;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,24 @@ const LONG_FILES: &[Ratchet] = &[];
 
 /// Functions over [`checks::FUNCTION_LINES_MAX`], with their lines.
 const LONG_FUNCTIONS: &[Ratchet] = &[];
+
+/// Tests for a range's shape that do not ask whether the cluster has split.
+const OTHER_QUESTIONS: &[old_level::Exception] = &[
+    ("crates/node/src/cluster/recovery/diagnosis.rs", "shape.is_some()", "whether any survivor knows the range"),
+    ("crates/node/src/cluster/recovery/diagnosis.rs", "shape.is_some()", "whether it is the system range"),
+    ("crates/node/src/cluster/recovery/preview.rs", "shape.is_none()", "whether there is a span to begin anew"),
+    ("crates/node/src/range_reports.rs", "shape.is_some()", "whether the shape was decoded"),
+    ("crates/node/src/range_reports.rs", "shape.is_some()", "whether a shape was sent"),
+    ("crates/node/src/ranges/snapshots.rs", "shape.is_some()", "whether it is the system range"),
+    ("crates/node/src/status/placement.rs", "shape.is_none()", "whether this node knows the range"),
+    ("crates/range/src/leader/reshape/merge.rs", "shape.is_none()", "whether this node has the right range"),
+    ("crates/range/src/leader/steps.rs", "ownership().is_some()", "whether it is the system range"),
+    ("crates/range/src/range/freshness.rs", "span().is_some()", "whether the replica has data yet"),
+    ("crates/range/src/range/requests.rs", "ownership().is_some()", "whether a peer has named the system range"),
+    ("crates/range/src/range/requests.rs", "span().is_some()", "whether a peer has named the system range"),
+    ("crates/range/src/replica/state_machine.rs", "shape.is_some()", "whether an entry changes the shape"),
+    ("crates/range/src/replica/state_machine.rs", "shape.is_some()", "whether a batch changes the shape"),
+];
 
 /// Crates that are handed time, seeds and bytes, and reach for nothing themselves.
 const PURE_CRATES: &[&str] = &[
@@ -88,6 +107,11 @@ fn files_stay_short_enough_to_hold_one_idea() {
 #[test]
 fn functions_stay_short_enough_to_read_at_a_glance() {
     assert_none(checks::function_lengths(rust_files(&text_files()), LONG_FUNCTIONS));
+}
+
+#[test]
+fn only_files_that_go_with_level_20_ask_whether_the_cluster_has_split() {
+    assert_none(old_level::questions(rust_files(&text_files()), OTHER_QUESTIONS));
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Joins the archive of an unsplit cluster to the sequence of several ranges that follows its first split.
+//! Joins the archive of an unsplit cluster to the sequence of several ranges that follows its first split. Stores keep such
+//! archives for good, so this reader outlives level 20.
 //!
 //! ```text
 //! DIR/log/CLUSTER/RANGE/split     the continuation: a manifest without chunks, with the log positions right after the split

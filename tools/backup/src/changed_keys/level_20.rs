@@ -5,11 +5,36 @@ use dstore_import::Client;
 use dstore_import::export::ChangeSink;
 
 use super::{LogPositions, NODE_LAG_TIMEOUT, decode_entries};
-use crate::level_20::{begin_snapshot, check_no_recovery_since_term, fetch_range_start_keys};
+use crate::connection::has_error_code;
+use crate::level_20::{SHARDED_ERROR_CODE, begin_snapshot, check_no_recovery_since_term, fetch_range_start_keys};
 use crate::log_source::fetch_log_entries;
 
 impl LogPositions {
-    pub(super) fn at_end_of_single_range(client: &mut Client) -> anyhow::Result<LogPositions> {
+    /// The position at the end of the only log. None once the cluster has split.
+    pub(super) fn at_end_of_only_log(client: &mut Client) -> anyhow::Result<Option<LogPositions>> {
+        match LogPositions::at_end_of_single_range(client) {
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => Ok(None),
+            positions => positions.map(Some),
+        }
+    }
+
+    /// Reads the only log to its end. Returns false once the cluster has split.
+    pub(super) fn read_only_log(&mut self, client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<bool> {
+        if self.single_range_stamp.is_none() {
+            return Ok(false);
+        }
+        match self.read_single_range(client, sink) {
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
+                // The term that is known is that of the first position, not of the last entry.
+                self.terms.clear();
+                self.single_range_stamp = None;
+                Ok(false)
+            }
+            read => read.map(|()| true),
+        }
+    }
+
+    fn at_end_of_single_range(client: &mut Client) -> anyhow::Result<LogPositions> {
         let [(range, _)] = fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
         // Only the start of a backup tells the position of a single range.
         let [index, term, stamp] = begin_snapshot(client, range)?;
@@ -18,7 +43,7 @@ impl LogPositions {
         Ok(LogPositions { indexes, terms, single_range_stamp: Some(stamp) })
     }
 
-    pub(super) fn read_single_range(&mut self, client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+    fn read_single_range(&mut self, client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let range = *self.indexes.keys().next().context("there is no range")?;
         let newest: u64 = client.call_text(&["KV.STAMP"])?.parse()?;
         let mut end = self.end_of(range).context("there is no range")?;

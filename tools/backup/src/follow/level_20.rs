@@ -10,7 +10,8 @@ use dstore_range::{Entry, METADATA_RANGE, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
+use super::points::MultiRangeArchiverState;
+use super::{ArchiverControl, ArchiverOutcome, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
 use crate::connection::{has_error_code, node_time_ms};
 use crate::error::StoreError;
@@ -64,6 +65,71 @@ impl FirstSplit {
     }
 }
 
+/// The state of the log archiver. To delete this file, put [`MultiRangeArchiverState`] in its place.
+pub(super) enum ArchiverState {
+    Range(Box<SingleRangeArchiver>),
+    Ranges(Box<MultiRangeArchiverState>),
+}
+
+impl ArchiverState {
+    /// Begins the archive that follows `backup`. `with_points` does that unless the backup is of an unsplit cluster.
+    pub(super) fn begin(
+        files: Arc<dyn StorageBackend>,
+        backup: &Manifest,
+        with_points: impl FnOnce(Arc<dyn StorageBackend>) -> anyhow::Result<MultiRangeArchiverState>,
+    ) -> anyhow::Result<ArchiverState> {
+        Ok(if backup.uses_restore_points() {
+            ArchiverState::Ranges(Box::new(with_points(files)?))
+        } else {
+            ArchiverState::Range(Box::new(SingleRangeArchiver::begin(files, backup)?))
+        })
+    }
+
+    /// Resumes the archive that follows `start`. `with_points` does that unless `start` is a backup of an unsplit cluster.
+    pub(super) fn resume(
+        store: &Store,
+        start: &Manifest,
+        with_points: impl FnOnce() -> anyhow::Result<MultiRangeArchiverState>,
+    ) -> anyhow::Result<ArchiverState> {
+        Ok(if start.uses_restore_points() {
+            ArchiverState::Ranges(Box::new(with_points()?))
+        } else {
+            ArchiverState::Range(Box::new(SingleRangeArchiver::resume(store, start)?))
+        })
+    }
+
+    pub(super) fn points(&self) -> Option<&MultiRangeArchiverState> {
+        if let ArchiverState::Ranges(points) = self { Some(points) } else { None }
+    }
+
+    pub(super) fn points_mut(&mut self) -> Option<&mut MultiRangeArchiverState> {
+        if let ArchiverState::Ranges(points) = self { Some(points) } else { None }
+    }
+
+    pub(super) fn archive_writer(&mut self) -> &mut ArchiveWriter {
+        match self {
+            ArchiverState::Range(log) => &mut log.archive,
+            ArchiverState::Ranges(points) => &mut points.logs.sequence.archive,
+        }
+    }
+
+    /// The end of the archive, unless it lacks some ranges.
+    pub(super) fn complete_position(&self) -> Option<RestorePoint> {
+        match self {
+            ArchiverState::Range(log) => Some(log.position()),
+            ArchiverState::Ranges(points) => {
+                Some(points.logs.last_restore_point()).filter(|it| it.is_complete()).cloned()
+            }
+        }
+    }
+
+    /// How archiving ends, if `error` says that the cluster has split.
+    pub(super) fn outcome_of_refusal(&self, error: &anyhow::Error) -> Option<ArchiverOutcome> {
+        let split = if let ArchiverState::Range(log) = self { log.first_split.clone() } else { None };
+        has_error_code(error, SHARDED_ERROR_CODE).then(|| split.map_or(ArchiverOutcome::Lost, ArchiverOutcome::Split))
+    }
+}
+
 /// Archives the Raft log of a cluster that has only one range.
 pub(super) struct SingleRangeArchiver {
     /// The archive's name.
@@ -78,13 +144,13 @@ pub(super) struct SingleRangeArchiver {
     /// Whether the cluster's log is known to match the last archived entry.
     is_confirmed: bool,
     /// Set when the archive has all entries before the first split.
-    pub(super) first_split: Option<FirstSplit>,
+    first_split: Option<FirstSplit>,
     pub(super) archive: ArchiveWriter,
 }
 
 impl SingleRangeArchiver {
     /// Starts archiving at the log index of a new backup.
-    pub(super) fn begin(files: Arc<dyn StorageBackend>, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
+    fn begin(files: Arc<dyn StorageBackend>, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
         let range = backup.ranges.first().context("the backup has no range")?;
         let archive = ArchiveWriter::new(files, &backup.cluster, range.range, range.index);
         Ok(SingleRangeArchiver {
@@ -100,7 +166,7 @@ impl SingleRangeArchiver {
     }
 
     /// Creates an archiver that continues after the last log entry that is archived for `backup`.
-    pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
+    fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
         let range = backup.ranges.first().context("the backup has no range")?;
         let (index, stamp) = store.last_index_and_timestamp((backup, range))?;
         let archive = ArchiveWriter::new(store.location().open(false)?, &backup.cluster, range.range, index);
@@ -117,7 +183,7 @@ impl SingleRangeArchiver {
     }
 
     /// The log position that the archive has reached.
-    pub(super) fn position(&self) -> RestorePoint {
+    fn position(&self) -> RestorePoint {
         RestorePoint::of_single_range(self.range, self.archive.last_index(), self.term)
     }
 
@@ -200,8 +266,20 @@ impl SingleRangeArchiver {
 }
 
 impl BackupSession<'_> {
-    /// Archives the log from one node until a stop is requested. Returns the time up to which all writes are archived.
-    pub(super) fn archive_single_range_log(
+    /// Archives from one node until a stop is requested. Returns the time up to which all writes are archived.
+    pub(super) fn archive_logs(
+        &mut self,
+        (client, cluster): (&mut Client, &str),
+        tail: &mut ArchiverState,
+        control: &mut ArchiverControl<'_>,
+    ) -> anyhow::Result<u64> {
+        match tail {
+            ArchiverState::Range(log) => self.archive_single_range_log(client, log, control),
+            ArchiverState::Ranges(points) => self.archive_logs_of_all_ranges((client, cluster), points, control),
+        }
+    }
+
+    fn archive_single_range_log(
         &mut self,
         client: &mut Client,
         log: &mut SingleRangeArchiver,

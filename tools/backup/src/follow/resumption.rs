@@ -5,7 +5,6 @@
 
 use std::sync::atomic::AtomicBool;
 
-use super::level_20::SingleRangeArchiver;
 use super::points::MultiRangeArchiverState;
 use super::{ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, run_archiver_from_state};
 use crate::archive::ArchiveWriter;
@@ -84,14 +83,9 @@ impl ArchiveResumePosition {
         };
         let next = store.continuation(&backup, u64::MAX)?;
         let start = next.as_ref().unwrap_or(&backup);
-        let tail = if start.uses_restore_points() {
-            ArchiverState::Ranges(Box::new(MultiRangeArchiverState::resume(
-                MultiRangeArchiver::resume(store, start, make_room)?,
-                !is_last,
-            )))
-        } else {
-            ArchiverState::Range(Box::new(SingleRangeArchiver::resume(store, &backup)?))
-        };
+        let tail = ArchiverState::resume(store, start, || {
+            Ok(MultiRangeArchiverState::resume(MultiRangeArchiver::resume(store, start, make_room)?, !is_last))
+        })?;
         Ok(ArchiveResumePosition { backup, tail, gaps })
     }
 
@@ -107,18 +101,14 @@ impl ArchiveResumePosition {
         should_stop: &AtomicBool,
         show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<ArchiverOutcome> {
-        if let ArchiverState::Ranges(points) = &self.tail
+        if let Some(points) = self.tail.points()
             && let Some(behind) = points.logs.progress_of_lagging_ranges()
         {
             show(&BackupProgress::Behind(behind));
         }
         // Set the position at once, since the nodes may not be keeping their logs for this archive yet.
-        match &self.tail {
-            ArchiverState::Range(log) => cluster.reporter.set_position(&log.position()),
-            ArchiverState::Ranges(points) if points.logs.last_restore_point().is_complete() => {
-                cluster.reporter.set_position(points.logs.last_restore_point());
-            }
-            ArchiverState::Ranges(_) => {}
+        if let Some(position) = self.tail.complete_position() {
+            cluster.reporter.set_position(&position);
         }
         let control = ArchiverControl::new(
             (place, cluster),

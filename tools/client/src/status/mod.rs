@@ -4,6 +4,7 @@
 //! are two internal ones: the *system range* lists the nodes and ranges, and the *metadata range* stores users, scripts and settings.
 
 mod backup_health;
+mod level_20;
 mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,9 +234,9 @@ impl ClusterStatus {
                 std::thread::sleep(VERDICT_RECHECK_DELAY);
                 continue;
             }
-            // With several ranges, nodes may disagree only because rebalancing moved a leader between their replies.
+            // Nodes may disagree only because rebalancing moved a leader between their replies.
             let may_pass = status.verdict == HealthVerdict::NoQuorum
-                || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
+                || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(level_20::rebalances_leaders));
             if !may_pass || status.is_verdict_stable(&lasting) || begun.elapsed() >= STABLE_STATUS_TIMEOUT {
                 status
                     .degrade_if(status.in_other_clusters.first().map(|at| format!("another cluster answers at {at}")));
@@ -282,10 +283,10 @@ impl ClusterStatus {
         }
     }
 
-    /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. The system range has the same voters, but nodes
+    /// Records that the range with the metadata has no quorum. The system range has the same voters, but nodes
     /// do not report its state. It is therefore marked as down too, unless a majority of those voters has replied.
-    fn mark_metadata_range_down(&mut self, is_split: bool) {
-        self.down.insert(if is_split { METADATA_RANGE.0 } else { USER_RANGE.0 });
+    fn mark_metadata_range_down(&mut self, range: u64) {
+        self.down.insert(range);
         let voters = || self.nodes.iter().filter(|node| node.part == VOTER_ROLE_NAME);
         if 2 * voters().filter(|node| node.info.is_some()).count() <= voters().count() {
             self.down.insert(SYSTEM_RANGE.0);
@@ -368,7 +369,7 @@ impl ClusterStatus {
 /// replica.
 pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let replicas = ReplicasByRangeAndNode::from_replies(asked);
-    // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
+    // Begin with the range that every node replicates. If a node lists no replica of it, the node's own fields stand in.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
         Some(metadata) => node_info_for_replica(asked, Some(metadata)),
         None => asked.clone(),
@@ -388,7 +389,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     }
     status.backups = BackupSummary::combine(asked.iter().filter_map(|it| it.answer.as_ref().ok()?.backups.as_ref()));
     if status.verdict == HealthVerdict::NoQuorum {
-        status.mark_metadata_range_down(replicas.of_range(METADATA_RANGE.0).next().is_some());
+        status.mark_metadata_range_down(level_20::range_with_metadata(&replicas));
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
     // Prefer the cluster's list of ranges to the nodes' lists of replicas, which may include deleted ranges and miss those whose nodes are

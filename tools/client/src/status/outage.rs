@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use dstore_config::shell;
-use dstore_node::{METADATA_RANGE, SYSTEM_RANGE, USER_RANGE};
+use dstore_node::{METADATA_RANGE, SYSTEM_RANGE};
 use dstore_storage::date::time;
 use serde::Serialize;
 
-use super::{ClusterStatus, NodeStatus};
+use super::{ClusterStatus, NodeStatus, level_20};
 use crate::info::NodeInfo;
 
 /// The second site's lag is rounded down to seconds, was sampled up to a second earlier, and may be two seconds old.
@@ -134,11 +134,11 @@ impl RecoveryAdvice {
     }
 }
 
-/// Whether a node has data of a range. INFO lists neither the system range, which every node has, nor the only range of an unsplit cluster.
+/// Whether a node has data of a range. INFO does not list the system range, which every node has.
 fn has_copy(info: &NodeInfo, range: u64) -> bool {
     match info.ranges.iter().find(|replica| replica.range == range) {
         Some(replica) => replica.applied > 0,
         None if range == SYSTEM_RANGE.0 => true,
-        None => range == USER_RANGE.0 && info.ranges.is_empty() && info.applied > 0,
+        None => level_20::has_unlisted_copy(info, range),
     }
 }

@@ -8,6 +8,7 @@
 
 mod data;
 mod definitions;
+mod level_20;
 mod merge;
 mod moment;
 mod part;
@@ -28,7 +29,7 @@ use dstore_client::outcome::Outcome;
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
 use dstore_config::terminal::{complain, say};
-use dstore_node::offline::{NewRange, begin_restored, begin_system};
+use dstore_node::offline::{NewRange, begin_system};
 use dstore_node::{Entry, EntryError, LEVEL_MAX, LocalDescriptor, USER_RANGE, decode_level, first_ranges, ranges_in};
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, local};
@@ -46,9 +47,6 @@ use self::unsplit::SingleRangeRestore;
 use crate::debug::recover::write_batch_with_retries;
 use crate::key_file::{KeyFileArg, place_arguments};
 use crate::progress::ProgressLine;
-
-/// Data up to this feature level is restored as an unsplit cluster, which the release of that level can open.
-const UNSPLIT_LEVEL_MAX: u32 = 20;
 
 /// The arguments of `dstore restore`.
 #[derive(Args)]
@@ -277,9 +275,7 @@ impl Restore {
             restore_into_data_dir(path, identity, |engine, line| {
                 let restored = choice.restore_as_single_range(&store, engine, line)?;
                 let level = engine.get(&local::level_key(USER_RANGE))?.as_deref().map_or(0, decode_level);
-                if level <= UNSPLIT_LEVEL_MAX {
-                    write_batch_with_retries(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
-                } else {
+                if !level_20::begin_only_range(engine, node.0, (restored.last, level))? {
                     // The system range stays empty, so the node founds it with its own settings.
                     begin_ranges(engine, &founding_ranges(node.0), (restored.last, level), line)?;
                 }

@@ -11,6 +11,7 @@ use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
 use dstore_wire::plan::ReshapeKind;
 
 use crate::descriptors::Descriptors;
+use crate::level_20::unsplit::has_span;
 use crate::metadata::USER_RANGE;
 use crate::replica_choice::{Candidate, choose, supersedes};
 
@@ -80,7 +81,7 @@ pub(super) struct Diagnosis<'a> {
 impl<'a> Diagnosis<'a> {
     pub(super) fn new(replies: &'a BTreeMap<NodeId, Inspected>, descriptors: &'a Descriptors) -> Diagnosis<'a> {
         let mut ranges = BTreeMap::from([SYSTEM_RANGE, USER_RANGE].map(|id| (id, Facts::default())));
-        for (id, it) in descriptors.ranges.iter().filter(|(_, it)| !it.end.is_empty()) {
+        for (id, it) in descriptors.ranges.iter().filter(|(_, it)| has_span(it)) {
             let start = if it.start.is_empty() { Bytes::from_static(&[tag::USER]) } else { it.start.clone() };
             let shape = LocalDescriptor { span: start..it.end.clone(), generation: it.generation, phase: None };
             ranges.entry(*id).or_default().note_shape(Some(shape));

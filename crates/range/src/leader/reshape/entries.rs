@@ -11,21 +11,8 @@ use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 
 use crate::format::feeds::{LocalFeeds, prefix_overlaps_span};
-use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 use crate::format::stored_size::read_counters;
 use crate::tally::KeyStats;
-
-/// Returns the writes for a cluster's first split. They store the size of the range that held all keys so far, and copy the definitions of
-/// its change feeds to range-local keys.
-pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
-    let mut ops = Vec::new();
-    for (db, bytes) in all.bytes().iter() {
-        ops.extend(add_to_counter(local::size_key(range, db), bytes, view)?);
-    }
-    let feeds = LocalFeeds { view, range: GLOBAL_CHANGE_FEEDS_RANGE }.all()?;
-    ops.extend(feeds.into_iter().map(|(prefix, feed)| put_feed(range, &prefix, feed)));
-    Ok(ops)
-}
 
 /// Returns the writes that subtract the new range's key counts and sizes, `child`, from those of the range being split.
 pub(super) fn split_ops(range: RangeId, child: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
@@ -92,7 +79,7 @@ fn read_counter(key: &[u8], view: &dyn View) -> Result<u64, ViewError> {
 }
 
 /// Returns the write that adds `more` to the counter stored at `key`, wrapping on overflow. Returns `None` if `more` is zero.
-fn add_to_counter(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
+pub(super) fn add_to_counter(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
     Ok(match read_counter(&key, view)?.wrapping_add(more) {
         _ if more == 0 => None,
         0 => Some(WriteOp::Delete { key }),
@@ -125,6 +112,6 @@ fn combine_expiring_counts(
     WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(own.values()) }
 }
 
-fn put_feed(range: RangeId, prefix: &[u8], feed: Feed) -> WriteOp {
+pub(super) fn put_feed(range: RangeId, prefix: &[u8], feed: Feed) -> WriteOp {
     WriteOp::Put { key: local::feed_key(range, &feed::feed_key(prefix)), value: feed.encode() }
 }

@@ -16,6 +16,7 @@
 //! 3. The descriptor records the current [`SplitMergePhase`], but not the progress within it. A new leader restarts the phase.
 
 mod entries;
+mod level_20;
 mod merge;
 mod mover;
 mod split;

@@ -1,27 +1,24 @@
 //! The steps by which a leader splits a new range (the child) off its own. The leader counts the child's keys, copies its records, waits
 //! for prepared transactions to end, stops serving, and logs the split.
-//!
-//! The first split of a cluster creates the metadata range, which has no records to copy.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::Caching;
-use dstore_storage::layout::{key, local};
+use dstore_storage::layout::local;
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
 use super::mover::RecordMover;
-use super::{InFlightWork, SplitMergeDriver, SplitMergeJob, entries};
+use super::{InFlightWork, SplitMergeDriver, SplitMergeJob, entries, level_20};
 use crate::context::Context;
 use crate::division::SplitTracker;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::shape::{LocalDescriptor, SplitChildState, SplitMergePhase};
-use crate::format::spans::METADATA_RANGE;
 use crate::job::JobOutput;
 use crate::leader::proposals::Proposals;
 use crate::tally::KeyStats;
@@ -50,7 +47,7 @@ pub(super) struct Split {
 
 impl Split {
     pub(super) fn split_key(&self) -> Option<&Bytes> {
-        (self.child != METADATA_RANGE).then_some(&self.counted.start)
+        level_20::takes_keys(self.child).then_some(&self.counted.start)
     }
 
     pub(super) fn refuses_prepare(&self, locks: &Locks) -> bool {
@@ -72,7 +69,7 @@ fn begin_counting_and_copying(split: &mut Split, context: &mut Context<'_, impl 
     context.scheduler.spawn_job(range, token, || {
         Ok(count()?.map_or(JobOutput::Nothing, |tally| JobOutput::KeyStats(Box::new(tally))))
     });
-    split.mover = (split.child != METADATA_RANGE)
+    split.mover = level_20::takes_keys(split.child)
         .then(|| RecordMover::for_copy_to_child(range, split.child, split.counted.start.clone()));
     split.drains_until = None;
 }
@@ -86,10 +83,10 @@ impl SplitMergeDriver {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> bool {
-        let (child, all) = (RangeId(plan.right), key::user_span());
+        let child = RangeId(plan.right);
         let counted = match context.replica.state().descriptor() {
             _ if self.job.is_some() => return false,
-            None if child == METADATA_RANGE => all.start.into()..all.end.into(),
+            shape if let Some(all) = level_20::counted_span(shape, child) => all,
             Some(shape)
                 if plan.right == plan.number
                     && shape.span.start < plan.split_key
@@ -197,8 +194,8 @@ impl SplitMergeDriver {
             proposals.propose_entry_if_half_full(context.replica);
         }
         let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
-        let (ops, span, phase) = if split.child == METADATA_RANGE {
-            (entries::first_split_ops(range, tally, &view)?, split.counted.clone(), SplitMergePhase::Sharded(()))
+        let (ops, span, phase) = if let Some((ops, phase)) = level_20::convert((range, split.child), tally, &view)? {
+            (ops, split.counted.clone(), phase)
         } else {
             let Range { start: split_key, end } = split.counted.clone();
             let expiring = dstore_kv::expiring_counts(&view, range)?
