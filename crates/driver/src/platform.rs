@@ -79,6 +79,10 @@ pub trait Platform: Sized + 'static {
         Err("this node cannot write files".to_owned())
     }
 
+    /// Called once in each turn of the loop, after the node's work.
+    #[inline]
+    fn note_turn(&mut self) {}
+
     /// Called with each output of the core before it is carried out. The simulator records it, and changes it to imitate later versions.
     #[inline]
     fn see(&mut self, _output: &mut Output) {}

@@ -26,6 +26,11 @@ pub trait Host {
         None
     }
 
+    /// The long turns of the calling thread's loop so far: upper bounds of their processor time in milliseconds, each with a count.
+    fn long_turns(&self) -> Vec<(u64, u64)> {
+        Vec::new()
+    }
+
     /// Size of the log.
     fn log(&self) -> LogUse;
 

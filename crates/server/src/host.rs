@@ -14,6 +14,7 @@ use dstore_storage::Log;
 use dstore_storage::scratch::{DiskScratch, ScratchStorage};
 
 use crate::history::COPIED;
+use crate::long_turns;
 
 /// This process.
 pub struct Process {
@@ -72,6 +73,10 @@ impl Host for Process {
         let mut times = stat.split_ascii_whitespace().map(|ns| ns.parse().ok().map(Duration::from_nanos));
         // A kernel that does not measure shows zeros.
         Some(times.next()?? + times.next()??).filter(|time| !time.is_zero())
+    }
+
+    fn long_turns(&self) -> Vec<(u64, u64)> {
+        long_turns::counts()
     }
 
     fn log(&self) -> LogUse {

@@ -10,6 +10,7 @@ use dstore_rpc::service::{Incoming, Origin, Outcome};
 
 use crate::bootstrap::Founders;
 use crate::history::WitnessFile;
+use crate::long_turns;
 use crate::password_file;
 use crate::rdb_transfers::RdbTransfers;
 use crate::workers::{SharedEngine, Workers};
@@ -37,6 +38,10 @@ impl Platform for Machine {
 
     fn start(&mut self, job: Job<SharedEngine>, mailbox: &Mailbox<Mail>) -> std::io::Result<()> {
         self.workers.start(job, mailbox)
+    }
+
+    fn note_turn(&mut self) {
+        long_turns::note_turn();
     }
 
     fn store_witnessed(&mut self, witnessed: Witnessed, mailbox: Mailbox<Mail>) {

@@ -20,6 +20,7 @@ mod integrity;
 mod io_threads;
 mod kubernetes;
 mod logging;
+mod long_turns;
 mod machine;
 mod migration;
 mod password_file;

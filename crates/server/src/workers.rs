@@ -144,7 +144,7 @@ impl Workers {
 }
 
 /// That of the calling thread.
-fn processor_time() -> Duration {
+pub(crate) fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

@@ -614,5 +614,6 @@ impl<P: Platform> Application for Driver<P> {
         if self.io.are_used() && self.shutdown.fatal().is_none() {
             self.io.post(net, &self.node);
         }
+        self.platform.note_turn();
     }
 }

@@ -62,6 +62,7 @@ struct Info<'a> {
     uptime_s: u64,
     engine: EngineStats,
     accesses: Accesses,
+    long_turns: Vec<(u64, u64)>,
     status: NodeStatus,
     inflight_bytes: usize,
     totals: Totals,
@@ -169,6 +170,7 @@ fn collect<'a>(
         uptime_s: node.process.uptime_s(now),
         engine: node.ranges.engine().stats(),
         accesses: node.ranges.engine().accesses(),
+        long_turns: node.process.host().long_turns(),
         inflight_bytes: node.ranges.load().inflight_bytes,
         totals,
         first_range: first_range(&status, node.ranges),
@@ -413,6 +415,7 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
         }
     }
     let (engine, cache) = (&info.engine, &info.status.cache);
+    let long_turns = Vec::from_iter(info.long_turns.iter().map(|(ms, count)| format!("le_{ms}={count}")));
     lines.extend([
         format!("dstore_data_disk_bytes:{}", engine.disk_bytes),
         format!("dstore_data_unflushed_bytes:{}", engine.unflushed_bytes),
@@ -425,6 +428,7 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
         format!("dstore_records_read:{}", info.accesses.records_read),
         format!("dstore_records_written:{}", info.accesses.records_written),
         format!("dstore_iterators_opened:{}", info.accesses.iterators),
+        format!("dstore_long_turns:{}", long_turns.join(",")),
     ]);
     lines
 }
