@@ -19,6 +19,7 @@ mod grow;
 mod idle;
 mod keys;
 mod large;
+mod large_work;
 mod moves;
 mod once;
 mod search;
@@ -33,7 +34,7 @@ mod volume;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 21] = [
+const BENCHMARKS: [(&str, Benchmark); 22] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
@@ -41,6 +42,7 @@ const BENCHMARKS: [(&str, Benchmark); 21] = [
     ("once", once::run),
     ("commands", commands::run),
     ("large", large::run),
+    ("large-work", large_work::run),
     ("volume", volume::run),
     ("cold", cold::run),
     ("steady", steady::run),

@@ -17,10 +17,10 @@ use crate::contender::{Contender, Setup, UNPRIVILEGED};
 use crate::search::side::{self as search, Socket, shared_directory};
 
 /// A rewrite would charge one row for all earlier ones, in dstore's favour.
-const NO_REWRITES: &str = "CONFIG SET auto-aof-rewrite-percentage 0";
+pub(crate) const NO_REWRITES: &str = "CONFIG SET auto-aof-rewrite-percentage 0";
 
 /// By default, the oracle cuts an answer short after half a second, and a pattern after 200 terms.
-const COMPLETE_ANSWERS: [&str; 2] = ["FT.CONFIG SET TIMEOUT 0", "FT.CONFIG SET MAXPREFIXEXPANSIONS 1000000"];
+pub(crate) const COMPLETE_ANSWERS: [&str; 2] = ["FT.CONFIG SET TIMEOUT 0", "FT.CONFIG SET MAXPREFIXEXPANSIONS 1000000"];
 
 /// See the [module](self).
 pub(super) enum Host {

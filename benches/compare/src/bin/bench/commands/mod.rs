@@ -1,14 +1,14 @@
 //! The processor time of every command that touches data, over that of Redis. [`suite`] lists the tables, and `benches/commands.md` the method.
 
-mod host;
+pub(crate) mod host;
 mod pair;
 mod picture;
 mod results;
 mod side;
 mod suite;
-mod table;
-mod template;
-mod values;
+pub(crate) mod table;
+pub(crate) mod template;
+pub(crate) mod values;
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, mpsc};

@@ -41,7 +41,7 @@ pub(super) struct Dataset {
 
 /// A step that prepares a dataset.
 #[derive(Clone)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Once(Template),
     Fill(Template),
 }

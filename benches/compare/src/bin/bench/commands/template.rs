@@ -11,38 +11,38 @@
 //! The cursor of a command with `WITHCURSOR` is read to its end.
 
 /// Members in one command of a fill. It divides all larger sizes.
-pub(super) const CHUNK_MAX: usize = 500;
+pub(crate) const CHUNK_MAX: usize = 500;
 
 /// See the [module](self).
 #[derive(Clone)]
-pub(super) struct Template {
-    pub(super) commands: Vec<Command>,
+pub(crate) struct Template {
+    pub(crate) commands: Vec<Command>,
     /// The number of members that one request covers.
-    pub(super) stride: usize,
+    pub(crate) stride: usize,
 }
 
 #[derive(Clone)]
-pub(super) struct Command {
-    pub(super) text: &'static str,
-    pub(super) may_be_empty: bool,
-    pub(super) repetitions: usize,
+pub(crate) struct Command {
+    pub(crate) text: &'static str,
+    pub(crate) may_be_empty: bool,
+    pub(crate) repetitions: usize,
     /// The index on which the command opens a cursor.
-    pub(super) cursor_index: Option<&'static str>,
+    pub(crate) cursor_index: Option<&'static str>,
     /// Runs of words, each with its number of repetitions.
-    pub(super) runs: Vec<(usize, Vec<Word>)>,
+    pub(crate) runs: Vec<(usize, Vec<Word>)>,
 }
 
-pub(super) type Word = Vec<Piece>;
+pub(crate) type Word = Vec<Piece>;
 
 #[derive(Clone, PartialEq)]
-pub(super) enum Piece {
+pub(crate) enum Piece {
     Text(&'static str),
     Placeholder { letter: u8, number: Option<usize> },
     Repeated { count: usize, separator: u8, pieces: Vec<Piece> },
 }
 
 impl Template {
-    pub(super) fn parse(text: &'static str, size: usize) -> Template {
+    pub(crate) fn parse(text: &'static str, size: usize) -> Template {
         let commands = Vec::from_iter(text.split("; ").map(|command| Command::parse(command, size)));
         let least = if text.contains("%c") { size.min(CHUNK_MAX) } else { 1 };
         let counts = commands.iter().flat_map(|command| command.runs.iter().map(|run| run.0 * command.repetitions));
@@ -50,13 +50,13 @@ impl Template {
         Template { commands, stride }
     }
 
-    pub(super) fn has_word(&self, text: &'static str) -> bool {
+    pub(crate) fn has_word(&self, text: &'static str) -> bool {
         let word = vec![Piece::Text(text)];
         self.commands.iter().flat_map(|command| &command.runs).any(|(_, words)| words.contains(&word))
     }
 
     /// The command for each reply to one request, with its position in [`Template::commands`].
-    pub(super) fn replies(&self) -> impl Iterator<Item = (usize, &Command)> {
+    pub(crate) fn replies(&self) -> impl Iterator<Item = (usize, &Command)> {
         self.commands
             .iter()
             .enumerate()

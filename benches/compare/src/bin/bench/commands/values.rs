@@ -38,13 +38,13 @@ const VOCABULARY_WORDS: f64 = 10_000.0;
 const CLUSTERS: usize = 50;
 
 /// See the [module](self).
-pub(super) struct Values {
+pub(crate) struct Values {
     size: usize,
     members: usize,
     random: Seeded,
     unused: usize,
     /// The value of `%d`.
-    pub(super) kept: Vec<u8>,
+    pub(crate) kept: Vec<u8>,
 }
 
 /// The values of `%s`, `%u` and `%i` at one place in a request.
@@ -56,19 +56,19 @@ struct Counters {
 }
 
 impl Values {
-    pub(super) fn new(size: usize, members: usize) -> Values {
+    pub(crate) fn new(size: usize, members: usize) -> Values {
         Values { size, members, random: Seeded::new(1), unused: members, kept: Vec::new() }
     }
 
     /// Appends the next request of a row.
-    pub(super) fn write_next(&mut self, output: &mut Vec<u8>, template: &Template) {
+    pub(crate) fn write_next(&mut self, output: &mut Vec<u8>, template: &Template) {
         let first = self.random.choose(self.members);
         self.write(output, template, first);
         self.unused += template.stride;
     }
 
     /// Appends a request in which `%s` counts from `first`.
-    pub(super) fn write(&mut self, output: &mut Vec<u8>, template: &Template, first: usize) {
+    pub(crate) fn write(&mut self, output: &mut Vec<u8>, template: &Template, first: usize) {
         for command in &template.commands {
             for copy in 0..command.repetitions {
                 let mut arguments = Vec::new();
