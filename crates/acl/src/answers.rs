@@ -1,7 +1,7 @@
 //! Answers of ACL subcommands that need no state: CAT, DRYRUN and GENPASS.
 
 use bytes::Bytes;
-use dstore_resp::{Categories, CommandId, CommandSpec, Reply, split_once};
+use dstore_resp::{Categories, CommandSpec, Reply, Wrapped};
 
 use crate::categories::readings;
 use crate::user::User;
@@ -41,11 +41,8 @@ pub fn dry_run(name: &Bytes, user: Option<&User>, args: &[Bytes], db: u8) -> Rep
     if !spec.arity_allows(args.len()) {
         return Reply::error(format!("ERR wrong number of arguments for '{}' command", spec.full_name));
     }
-    if spec.id == CommandId::KvOnce {
-        return match split_once(args) {
-            (_, inner @ [first, ..]) if !first.eq_ignore_ascii_case(&args[0]) => dry_run(name, Some(user), inner, db),
-            _ => Reply::OK,
-        };
+    if spec.id.is_wrapper() {
+        return Wrapped::split(args).command().map_or(Reply::OK, |inner| dry_run(name, Some(user), inner, db));
     }
     match user.check(spec, args, db) {
         Ok(()) => Reply::OK,

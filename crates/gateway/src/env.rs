@@ -35,6 +35,9 @@ pub trait LocalNode {
     /// The members of the cluster, this node included, for a client of the first port or of a port with TLS beside it.
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode>;
 
+    /// The cluster's feature level, as this node knows it.
+    fn feature_level(&self) -> u32;
+
     /// The cluster-wide settings, as this node knows them.
     fn shared(&self) -> Shared;
 

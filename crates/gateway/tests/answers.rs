@@ -35,6 +35,10 @@ impl LocalNode for Alone {
         vec![ClusterNode { node: 7, client_address: "10.0.0.1:6379".to_owned(), leads: true }]
     }
 
+    fn feature_level(&self) -> u32 {
+        u32::MAX
+    }
+
     fn shared(&self) -> Shared {
         Shared::default()
     }

@@ -64,6 +64,7 @@ pub use eval::change::{Change, Changes, Owner, expiring_counts, key_count, settl
 pub use eval::context::{Context, Mode, Outcome, RangeState};
 pub use eval::cursors::{CursorTable, Cursors};
 pub use eval::databases::{DatabaseSet, PerDatabase};
+pub use eval::discard::{DISCARDED_TRANSACTION, describe_failure, discarded_transaction, first_error};
 pub use eval::error::{CorruptReason, ViewError};
 pub use eval::errors::TOO_MANY_PAGES;
 pub use eval::events::{Events, KeyspaceEvent};

@@ -17,7 +17,7 @@ mod slot;
 
 pub use command::{
     Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DATABASES, DatabaseCount, Group,
-    KeyFlags, KeyPositions, Kind, REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, split_once,
+    KeyFlags, KeyPositions, Kind, REDIS_VERSION, Traits, Wrapped, absent, answer_command, help, instead, resolve,
     wrong_subcommand,
 };
 pub use decode::{

@@ -1,5 +1,6 @@
 //! [`Batch`]: commands of one connection for the leader of a range; and `Done`, their results.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +29,8 @@ pub struct Command {
     pub caller: Option<Arc<Caller>>,
     /// Set on the first command of work that KV.ONCE makes safe to repeat.
     pub once: Option<Arc<Once>>,
+    /// Set on each command of work that KV.ATOMIC discards at any error: the command's position in the client's request, from 1.
+    pub atomic_position: Option<NonZeroU32>,
 }
 
 /// A watched key; EXEC compares its version.
@@ -143,7 +146,22 @@ impl Command {
     /// A command with all rights that replies in RESP2.
     #[inline]
     pub fn new(spec: &'static CommandSpec, args: Vec<Bytes>, db: u8) -> Command {
-        Command { spec, args, db, version: ProtocolVersion::Resp2, user: None, caller: None, once: None }
+        Command {
+            spec,
+            args,
+            db,
+            version: ProtocolVersion::Resp2,
+            user: None,
+            caller: None,
+            once: None,
+            atomic_position: None,
+        }
+    }
+
+    /// Whether its error discards all writes of its work.
+    #[inline]
+    pub fn is_atomic(&self) -> bool {
+        self.atomic_position.is_some()
     }
 
     #[inline]

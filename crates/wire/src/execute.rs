@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 use dstore_call::{Caller, Once, ScriptCalls, ScriptOptions, Subscribers};
 use dstore_raft::Time;
@@ -169,6 +171,9 @@ struct WireCommand {
     user: Option<Bytes>,
     #[prost(message, optional, boxed, tag = "4")]
     options: Option<Box<WireOptions>>,
+    /// 0 without KV.ATOMIC. Feature level 21.
+    #[prost(uint32, tag = "5")]
+    atomic_position: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -232,6 +237,7 @@ fn to_wire(item: &Item) -> WireItem {
         args: command.args.clone(),
         user: command.user.clone(),
         options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
+        atomic_position: command.atomic_position.map_or(0, NonZeroU32::get),
     };
     let (resp3, tracks) = (item.version == ProtocolVersion::Resp3, item.tracks as u32);
     let mut wire =
@@ -302,6 +308,7 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
             user: wire.user,
             caller,
             once: None,
+            atomic_position: NonZeroU32::new(wire.atomic_position),
         })
     };
     let work = match wire.kind {
@@ -478,6 +485,7 @@ mod tests {
         Command {
             user: Some(Bytes::from_static(b"ann")),
             version: ProtocolVersion::Resp3,
+            atomic_position: NonZeroU32::new(2),
             ..Command::new(resolve(&args).unwrap(), args, 3)
         }
     }

@@ -109,6 +109,8 @@ planted_bugs! {
     CopyNothing,
     /// The snapshot of a range with a span lacks its receipts.
     ReceiptsStayBehind,
+    /// A script that fails under KV.ATOMIC keeps its writes.
+    KeepFailedWrites,
     /// The chunks of a replaced value are never deleted.
     KeepChunks,
     /// The changes of a transaction across ranges are missing in the journals of indexes.

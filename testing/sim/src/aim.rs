@@ -125,6 +125,7 @@ const AIMS: [Aim; Planted::ALL.len()] = [
     aim(Planted::ThreadKeepsLease, "after it was")
         .needs(&[Feature::Leases, Feature::IoThreads])
         .faults(&[Kind::HandOver]),
+    aim(Planted::KeepFailedWrites, "a counter is not exact").needs(&[Feature::Retriers]).faults(&[]),
     aim(Planted::SweepReceiptsEarly, "a repeat got another reply").needs(&[Feature::Retriers]).faults(&[]),
     aim(Planted::StaleAcknowledgement, "two contenders have removed the same item")
         .faults(&[])

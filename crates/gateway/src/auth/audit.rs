@@ -2,7 +2,7 @@
 //! Passwords are kept out of it, and out of MONITOR and the slow log.
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, CommandSpec, parse_i64, split_once};
+use dstore_resp::{CommandId, CommandSpec, Wrapped, parse_i64};
 
 use crate::session::Session;
 
@@ -85,7 +85,9 @@ fn inner_request_at(id: CommandId, args: &[Bytes]) -> Option<usize> {
     match id {
         CommandId::AclDryRun => Some(3),
         CommandId::CommandGetKeys | CommandId::CommandGetKeysAndFlags => Some(2),
-        CommandId::KvOnce => Some(args.len() - split_once(args).1.len()),
+        CommandId::KvOnce | CommandId::KvAtomic => {
+            Some(args.len() - Wrapped::split(args).inner.len()).filter(|at| *at > 0)
+        }
         _ => None,
     }
 }

@@ -116,7 +116,7 @@ pub(super) fn reaches_no_leader(spec: &CommandSpec, args: &[Bytes]) -> bool {
         Id::KvWatch => true,
         Id::ScriptKill | Id::FunctionKill => true,
         _ if spec.is_evaluated() => false,
-        Id::Watch | Id::KvOnce | Id::Wait | Id::WaitAof => false,
+        Id::Watch | Id::KvOnce | Id::KvAtomic | Id::Wait | Id::WaitAof => false,
         Id::Quit | Id::Select | Id::Exec | Id::Discard | Id::Unwatch | Id::KvOrder => false,
         Id::ClientReply | Id::ClientCaching | Id::Unsubscribe | Id::PUnsubscribe | Id::SUnsubscribe => false,
         _ => !shows_status(spec, args),

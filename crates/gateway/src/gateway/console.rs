@@ -9,11 +9,11 @@ use crate::auth::{TurnedAway, Viewer, Visitor};
 use crate::env::Env;
 use crate::session::{ClientAddress, Session};
 
-/// Whether a command runs without a right of its own. KV.ONCE has the rights of the command inside it. The console runs some commands on its
+/// Whether a command runs without a right of its own. A wrapper has the rights of the command inside it. The console runs some commands on its
 /// own account: it filters the keys of KV.SIZES by [`Viewer::listed_patterns`], which also works for patterns that are no spans, and the
 /// commands inside its MULTI need the user's rights.
 pub(super) fn needs_no_right(session: &Session, spec: &CommandSpec) -> bool {
-    spec.id == CommandId::KvOnce
+    spec.id.is_wrapper()
         || (session.client.is_console && matches!(spec.id, CommandId::KvSizes | CommandId::Multi | CommandId::Exec))
 }
 

@@ -1,5 +1,7 @@
 //! Passes each command that needs no data to the part or function that answers it, alone or inside EXEC.
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
@@ -165,7 +167,7 @@ impl Gateway {
             }
             CommandId::ReplConf => session.client.replica_handshake.configure(args)?,
             CommandId::Multi => session.transaction.begin()?,
-            CommandId::KvOnce => Reply::OK,
+            CommandId::KvOnce | CommandId::KvAtomic => Reply::OK,
             CommandId::Discard if !session.transaction.is_open() => return fail("ERR DISCARD without MULTI"),
             // UNWATCH never runs while a MULTI is open.
             CommandId::Discard | CommandId::Unwatch => {
@@ -388,6 +390,7 @@ impl Gateway {
 
     /// EXEC: the commands on data go to the range as one block; the others run here after it has succeeded.
     fn exec(&mut self, env: Env<'_>, id: SessionId) -> OrError<Option<Reply>> {
+        self.check_atomic_multi(env.now, id)?;
         self.check_rights_of_once(env.now, id)?;
         self.check_exec_limits(env, id)?;
         let Some(session) = self.sessions.get_mut(id) else { return Ok(None) };
@@ -395,12 +398,15 @@ impl Gateway {
         let (mut db, is_first) = (session.client.db, session.replies_owed() == 0);
         let version = session.client.resp;
         let leader_publishes = multi.any(publishes) && leader_publishes_for(env, &multi);
+        let is_atomic = multi.is_atomic();
         let (queued, once) = multi.into_parts();
         self.stats.count_commands(if session.client.is_console { 0 } else { queued.len() });
         let (mut commands, mut steps) = (Vec::new(), Vec::with_capacity(queued.len()));
-        for (spec, args) in queued {
+        for (position, (spec, args)) in (1..).zip(queued) {
+            let atomic_position = NonZeroU32::new(position).filter(|_| is_atomic);
             let user = self.sessions.get(id).and_then(|session| restricted_user(session, spec));
-            let command = Command { spec, args, db, version, user, caller: self.caller(id, spec), once: None };
+            let command =
+                Command { spec, args, db, version, user, caller: self.caller(id, spec), once: None, atomic_position };
             if let Some(denied) = self.recheck(env.now, id, &command, true) {
                 steps.push(Step::Refused(denied.reply_in_exec()));
                 continue;

@@ -40,7 +40,8 @@ impl Gateway {
             };
             let Some((spec, args)) = session.take_held_if(may_go) else { return };
             let user = is_blocking_pop(spec).then(|| user.name().clone());
-            let work = Work::One(Command { spec, args, db, version, user, caller: None, once: None });
+            let work =
+                Work::One(Command { spec, args, db, version, user, caller: None, once: None, atomic_position: None });
             let bytes = work.bytes();
             bytes_left = bytes_left.saturating_sub(bytes);
             session.paths.note_work(&work);

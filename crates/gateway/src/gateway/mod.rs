@@ -4,6 +4,7 @@
 //! the function that answers it here, and `outcome` takes outcomes back to their session. `runs` does both for many commands at once.
 
 mod admission;
+mod atomic;
 mod backups;
 mod certificate;
 mod console;
@@ -22,6 +23,7 @@ mod runs;
 mod scripts;
 mod threads;
 mod users;
+mod wrappers;
 
 use std::time::Duration;
 

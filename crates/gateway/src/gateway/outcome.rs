@@ -180,6 +180,7 @@ impl Gateway {
         let replies = match (work, outcome) {
             (Work::One(Command { user: Some(_), .. }), Done::Reply(reply)) => std::slice::from_ref(reply),
             (Work::Block { .. }, Done::Block(Some(replies))) => replies,
+            (Work::Block { .. }, Done::Reply(error)) => return self.log_refusal_in_discarded(now, id, work, error),
             _ => return,
         };
         for (command, reply) in work.commands().iter().zip(replies) {

@@ -14,6 +14,7 @@ use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, byt
 
 use super::Gateway;
 use super::admission::{Objection, check_command};
+use super::atomic::check_can_be_discarded;
 use super::console::needs_no_right;
 use super::once::check_fits_receipt;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
@@ -74,7 +75,7 @@ impl Gateway {
             }
         }
         let spec = match self.admit(env, id, &args) {
-            Ok(spec) if spec.id == CommandId::KvOnce => return self.start_once(env, id, args),
+            Ok(spec) if spec.id.is_wrapper() => return self.start_wrapped(env, id, args),
             Ok(spec) => spec,
             Err(refusal) => return self.reject(id, &args[0], refusal),
         };
@@ -102,8 +103,16 @@ impl Gateway {
             return self.answer(id, reply);
         }
         let (db, version) = (session.client.db, session.client.resp);
-        let mut command =
-            Command { spec, args, db, version, user: restricted_user(session, spec), caller: None, once: None };
+        let mut command = Command {
+            spec,
+            args,
+            db,
+            version,
+            user: restricted_user(session, spec),
+            caller: None,
+            once: None,
+            atomic_position: None,
+        };
         if !spec.is_evaluated() || script_kill::is_kill(spec.id) {
             if matches!(
                 spec.parent.unwrap_or(spec.id),
@@ -233,6 +242,7 @@ impl Gateway {
         }
         let Some(multi) = session.transaction.multi() else { return Ok(spec) };
         check_fits_receipt(multi, spec)?;
+        check_can_be_discarded(multi, spec)?;
         // For a full range on another node, its leader refuses the whole block. A block with an id is always left to the leader, because
         // its receipt must answer it even if the range is full.
         if spec.is_evaluated() && multi.once().is_none() {

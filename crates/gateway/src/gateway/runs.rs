@@ -76,7 +76,16 @@ impl Gateway {
             session.client.last_command = Some(spec);
             session.paths.note_plain_command(spec);
             session.expect(Expects::Reply, bytes, &mut self.out);
-            let work = Work::One(Command { spec, args, db, version, user: None, caller: None, once: None });
+            let work = Work::One(Command {
+                spec,
+                args,
+                db,
+                version,
+                user: None,
+                caller: None,
+                once: None,
+                atomic_position: None,
+            });
             let (tracks, arrived) = (Tracks::Nothing, env.now.mono);
             Some((Item { work, version, no_touch: false, tracks, has_waited: false, arrived }, bytes))
         });

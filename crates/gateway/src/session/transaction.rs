@@ -58,8 +58,10 @@ pub(crate) struct Multi {
     is_aborted: bool,
     /// The database that its last SELECT names.
     selected: Option<u8>,
-    /// Set if its first command is KV.ONCE.
+    /// Set if it begins with KV.ONCE.
     once: Option<Box<OnceOptions>>,
+    /// Whether it begins with KV.ATOMIC.
+    is_atomic: bool,
 }
 
 impl Multi {
@@ -82,6 +84,10 @@ impl Multi {
 
     pub(crate) fn once(&self) -> Option<&OnceOptions> {
         self.once.as_deref()
+    }
+
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.is_atomic
     }
 
     /// Its commands, each with the database that it will use. `db` is that of the first.
@@ -173,10 +179,11 @@ impl MultiState {
         Reply::Simple("QUEUED")
     }
 
-    /// Makes the open MULTI run at most once.
-    pub(crate) fn set_once(&mut self, options: OnceOptions) {
+    /// Applies the wrappers of a request to the open MULTI, in addition to earlier ones.
+    pub(crate) fn wrap(&mut self, once: Option<OnceOptions>, is_atomic: bool) {
         if let Some(multi) = &mut self.multi {
-            multi.once = Some(options.into());
+            multi.once = once.map(Box::new).or(multi.once.take());
+            multi.is_atomic |= is_atomic;
         }
     }
 

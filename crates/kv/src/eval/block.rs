@@ -133,7 +133,7 @@ impl<'a> Block<'a> {
     }
 
     /// See [`Outcome::needs_time`].
-    pub(crate) fn needs_time(&self) -> bool {
+    pub fn needs_time(&self) -> bool {
         self.needs_time
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod covered;
 pub(crate) mod cursors;
 pub(crate) mod databases;
 pub(crate) mod deadline;
+pub(crate) mod discard;
 pub(crate) mod draws;
 pub(crate) mod error;
 pub(crate) mod errors;

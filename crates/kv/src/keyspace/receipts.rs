@@ -5,6 +5,8 @@
 //!  reply    length (u32) | RESP2 | length (u32) | RESP3                  the second length is 0 if both are equal
 //! ```
 //!
+//! A MULTI that KV.ATOMIC has discarded has one reply: its error.
+//!
 //! A receipt is valid until the sweep deletes it, and is never rewritten. So a lookup does not depend on the time, and the sweep needs
 //! neither the receipt nor its lock.
 
@@ -21,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::eval::change::{Change, Owner};
 use crate::eval::context::{Outcome, RangeState};
+use crate::eval::discard::{DISCARDED_TRANSACTION, is_described_failure};
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::meter::Meter;
 use crate::eval::view::View;
@@ -45,10 +48,10 @@ const REFUSALS: [&str; 4] = ["NOSCRIPT ", "NOPERM ", "OOM ", "ERR Function not f
 pub fn describe_receipt<'a>(
     (user, id): (&[u8], &[u8]),
     keep_s: u32,
-    is_multi: bool,
+    (is_multi, is_atomic): (bool, bool),
     commands: impl Iterator<Item = (u8, &'static CommandSpec, &'a [Bytes])>,
 ) -> Once {
-    let (mut digest, mut smallest, mut first_db) = (u64::from(is_multi), None, None);
+    let (mut digest, mut smallest, mut first_db) = (u64::from(is_multi) | u64::from(is_atomic) << 1, None, None);
     for (db, spec, args) in commands {
         digest = add_to_digest(digest, db, spec, args);
         smallest = smallest.into_iter().chain(spec.keys(args).map(|name| (db, &name[..]))).min();
@@ -79,7 +82,8 @@ fn add_to_digest(digest: u64, db: u8, spec: &CommandSpec, args: &[Bytes]) -> u64
 /// If the view fails, or the meter has run out.
 pub fn replay_receipt(
     once: &Once,
-    (is_multi, version): (bool, ProtocolVersion),
+    (is_multi, is_atomic): (bool, bool),
+    version: ProtocolVersion,
     view: &dyn View,
     meter: &Meter<'_>,
 ) -> Result<Option<Reply>, ViewError> {
@@ -91,6 +95,12 @@ pub fn replay_receipt(
         return Ok(Some(Reply::error(OTHER_REQUEST)));
     }
     meter.note_script(|calls| calls.replays += 1);
+    // An atomic MULTI that has run has no error among its replies.
+    if let [Reply::Encoded(only)] = &replies[..]
+        && let Some(error) = only.strip_prefix(b"-").and_then(|line| line.strip_suffix(b"\r\n")).filter(|_| is_atomic)
+    {
+        return Ok(Some(Reply::Error(only.slice_ref(error))));
+    }
     Ok(if is_multi { Some(Reply::Array(replies)) } else { Some(replies.pop().unwrap_or(Reply::Null)) })
 }
 
@@ -117,15 +127,23 @@ pub fn receipt_budget_refusal(state: &RangeState, limits: &Limits) -> Option<Rep
 }
 
 /// Adds a receipt to the outcome of a request that has run at `stamp`, also if it has changed nothing or has failed. A request that was
-/// refused or discarded gets none. If the reply is too large to store, the outcome becomes an error without changes.
+/// refused, or discarded for an error that Redis lacks, gets none. If the reply is too large to store, the outcome becomes an error without
+/// changes.
 pub fn add_receipt(once: &Once, is_multi: bool, stamp: Stamp, outcome: &mut Outcome) {
     // EVAL caches its script even if it is then refused.
     let is_of_library = |change: &Change| matches!(change, Change::Sub { key, .. } if key.starts_with(&[tag::LIBRARY]));
     let has_no_effect = outcome.changes.iter().all(is_of_library) && outcome.messages.is_empty();
+    let is_refusal = |text: &[u8]| has_no_effect && REFUSALS.iter().any(|it| text.starts_with(it.as_bytes()));
+    // A failure under KV.ATOMIC is as final as any other. Without a receipt, a late copy of the request could still succeed.
+    let is_final = |cause: &[u8]| is_described_failure(cause) && !is_refusal(cause);
     let replies = match &outcome.reply {
         Reply::Array(replies) if is_multi => &replies[..],
-        _ if is_multi || outcome.own_error.is_some() => return,
-        Reply::Error(text) if has_no_effect && REFUSALS.iter().any(|it| text.starts_with(it.as_bytes())) => return,
+        _ if outcome.own_error.is_some() => return,
+        reply @ Reply::Error(text) if text.strip_prefix(DISCARDED_TRANSACTION).is_some_and(is_final) => {
+            std::slice::from_ref(reply)
+        }
+        _ if is_multi => return,
+        Reply::Error(text) if is_refusal(text) => return,
         reply => std::slice::from_ref(reply),
     };
     match encode_receipt(stamp.ms() + u64::from(once.keep_s) * 1000, once.digest, replies) {

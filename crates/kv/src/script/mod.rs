@@ -2,6 +2,7 @@
 //! see all of its changes at once. It may run several times, here or on other nodes, before its changes are committed.
 //!
 //! As in Redis, changes made before an error are kept. An [`OwnError`] drops them all, and the script cannot catch it.
+//! Under KV.ATOMIC, the caller of this crate drops them at any error.
 
 pub(crate) mod host;
 pub(crate) mod library;

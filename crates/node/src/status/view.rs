@@ -55,6 +55,10 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         self.ranges.local(range).unwrap_or(metadata).out_of_space_error(command, db, metadata)
     }
 
+    fn feature_level(&self) -> u32 {
+        self.cluster.level()
+    }
+
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
         let leader = self.ranges.leader(USER_RANGE).map(|leader| leader.0);
         let own = self.cluster.registry().own();

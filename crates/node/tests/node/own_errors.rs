@@ -162,13 +162,15 @@ fn evaluate(work: &Work, data: &dyn View, settings: &Settings, step: u64) -> Out
 
 fn multi(failing: Command, has_once: bool) -> Work {
     let mut commands = vec![command(words("SET new 1")), failing, command(words("DEL keep"))];
-    let once = describe_receipt((b"user", b"id"), 60, true, commands.iter().map(|it| (0, it.spec, &it.args[..])));
+    let once =
+        describe_receipt((b"user", b"id"), 60, (true, false), commands.iter().map(|it| (0, it.spec, &it.args[..])));
     commands[0].once = has_once.then(|| Arc::new(once));
     Work::Block { watched: Vec::new(), commands }
 }
 
 fn alone(mut command: Command, has_once: bool) -> Work {
-    let once = describe_receipt((b"user", b"id"), 60, false, [(0, command.spec, &command.args[..])].into_iter());
+    let once =
+        describe_receipt((b"user", b"id"), 60, (false, false), [(0, command.spec, &command.args[..])].into_iter());
     command.once = has_once.then(|| Arc::new(once));
     Work::One(command)
 }

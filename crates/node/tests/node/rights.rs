@@ -23,8 +23,8 @@ fn request_for(spec: &CommandSpec) -> String {
 
 #[test]
 fn every_own_command_needs_the_rights_of_the_redis_commands_whose_job_it_does() {
-    // The first changes only its connection, and the second has the rights of the command inside it.
-    let without_job = [CommandId::KvOrder, CommandId::KvOnce];
+    // The first changes only its connection, and the others have the rights of the command inside them.
+    let without_job = [CommandId::KvOrder, CommandId::KvOnce, CommandId::KvAtomic];
     let driver = &mut Driver::new();
     let chief = driver.connect();
     for spec in CommandSpec::all().iter().filter(|spec| !spec.is_container() && !without_job.contains(&spec.id)) {

@@ -17,8 +17,8 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, RangeState,
-    ScriptCalls, View, ViewError, Wanted,
+    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, OwnError,
+    RangeState, ScriptCalls, View, ViewError, Wanted, describe_failure, discarded_transaction, first_error,
 };
 use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
@@ -69,8 +69,13 @@ impl Settings {
     }
 }
 
-fn discarded_transaction(error: &[u8]) -> Reply {
-    Reply::Error([b"EXECABORT Transaction discarded because of: ", error].concat().into())
+/// The text of the error by which a command's reply discards its request: an error that Redis lacks, or under KV.ATOMIC any.
+#[inline]
+fn fatal_error(command: &Command, reply: &Reply, own_error: Option<OwnError>) -> Option<Bytes> {
+    match command.atomic_position {
+        Some(position) => Some(describe_failure(first_error(reply)?, position, command.spec)),
+        None => own_error.and_then(|_| first_error(reply)).cloned(),
+    }
 }
 
 /// The outcome of one attempt to run a command, MULTI block or WATCH on the event loop: its result, or the reason to
@@ -180,12 +185,26 @@ impl<'a> Evaluator<'a> {
         view: &dyn View,
         mode: Mode,
     ) -> Result<Outcome, ViewError> {
+        if command.is_atomic() {
+            return self.evaluate_atomic(command, view, mode);
+        }
         let context = self.command_context(command, mode);
         dstore_kv::evaluate(command.spec, &command.args, view, context)
     }
 
+    /// Evaluates a command of KV.ATOMIC. If it fails, the outcome is its [`fatal_error`] without changes.
+    #[inline(never)]
+    fn evaluate_atomic(&mut self, command: &Command, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+        let outcome = dstore_kv::evaluate(command.spec, &command.args, view, self.command_context(command, mode))?;
+        Ok(match fatal_error(command, &outcome.reply, outcome.own_error) {
+            Some(text) if planted!(self, KeepFailedWrites) => Outcome { reply: Reply::Error(text), ..outcome },
+            Some(text) => outcome.discard(Reply::Error(text), self.meter),
+            None => outcome,
+        })
+    }
+
     /// Evaluates the commands of a MULTI block in order, so that each sees the changes of the earlier ones. Returns an array of their
-    /// replies. If the replies are too large, or a command fails with an error that Redis lacks, returns one error and discards all changes.
+    /// replies. If the replies are too large, or a command has a [`fatal_error`], returns one error and discards all changes.
     pub(crate) fn evaluate_multi(
         &mut self,
         commands: &[Command],
@@ -218,8 +237,10 @@ impl<'a> Evaluator<'a> {
             if self.meter.has_question() {
                 return Ok(Outcome::unchanged(reply));
             }
-            if let (own_error @ Some(_), Reply::Error(text)) = (block.own_error(), &reply) {
-                return Ok(Outcome { own_error, ..Outcome::unchanged(discarded_transaction(text)) });
+            if let Some(text) = fatal_error(command, &reply, block.own_error()) {
+                let (needs_time, own_error) = (block.needs_time(), block.own_error());
+                let failed = Outcome { needs_time, own_error, ..Outcome::unchanged(reply) };
+                return Ok(failed.discard(discarded_transaction(&text), self.meter));
             }
             let bytes = reply.bytes_len();
             reply_bytes += bytes;
@@ -327,7 +348,9 @@ impl<'a> Evaluator<'a> {
             if outcome.needs_time {
                 return Ok(None);
             }
-            if let (Some(_), Reply::Error(text)) = (outcome.own_error, &outcome.reply) {
+            if let Reply::Error(text) = &outcome.reply
+                && (outcome.own_error.is_some() || command.is_atomic())
+            {
                 events.clear();
                 return Ok(Some(Done::Reply(discarded_transaction(text))));
             }

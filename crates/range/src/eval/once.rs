@@ -21,7 +21,8 @@ impl Evaluator<'_> {
     ) -> Result<Outcome, ViewError> {
         let Mode::Write { stamp, .. } = mode else { panic!("a request with a receipt writes") };
         let (settings, is_multi) = (self.settings, matches!(work, Work::Block { .. }));
-        let reply = dstore_kv::replay_receipt(once, (is_multi, work.commands()[0].version), view, self.meter)?
+        let first = &work.commands()[0];
+        let reply = dstore_kv::replay_receipt(once, (is_multi, first.is_atomic()), first.version, view, self.meter)?
             .or_else(|| once.has_failed_watch.then_some(Reply::NullArray))
             .or_else(|| settings.space_refusal(work))
             .or_else(|| dstore_kv::receipt_budget_refusal(&settings.state, &settings.limits.commands));

@@ -248,9 +248,8 @@ fn get_keys(args: &[Bytes], describe: impl Fn(KeyFlags, &Bytes) -> Reply) -> Rep
     let Some(spec) = found else {
         return Reply::error("ERR Invalid command specified");
     };
-    if spec.id == CommandId::KvOnce
-        && let (_, inner @ [name, ..]) = super::split_once(args)
-        && !name.eq_ignore_ascii_case(spec.full_name.as_bytes())
+    if spec.id.is_wrapper()
+        && let Some(inner) = super::Wrapped::split(args).command()
     {
         return get_keys(inner, describe);
     }

@@ -180,14 +180,6 @@ impl CommandSpec {
     }
 }
 
-/// Divides `KV.ONCE id [EX seconds] [command ...]`: returns the seconds, and the command with its arguments.
-pub fn split_once(args: &[Bytes]) -> (Option<&Bytes>, &[Bytes]) {
-    match args.get(2..).unwrap_or_default() {
-        [option, seconds, inner @ ..] if option.eq_ignore_ascii_case(b"EX") => (Some(seconds), inner),
-        inner => (None, inner),
-    }
-}
-
 /// Whether every operation of this BITFIELD is a GET. Assumes valid syntax.
 fn bitfield_only_reads(args: &[Bytes]) -> bool {
     let mut at = 2;

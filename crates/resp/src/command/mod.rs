@@ -30,6 +30,7 @@ mod lookup;
 mod resolve;
 mod rows;
 mod table;
+mod wrapped;
 
 pub use self::absent::{absent, instead};
 pub use self::databases::{DATABASES, DatabaseCount};
@@ -37,7 +38,7 @@ pub use self::flags::{Categories, CommandFlags, KeyFlags, Traits};
 pub use self::group::{Answerer, Group};
 pub use self::introspect::{answer_command, help};
 pub use self::key_positions::KeyPositions;
-pub use self::keys::split_once;
 pub use self::kind::Kind;
 pub use self::resolve::{resolve, wrong_subcommand};
 pub use self::table::{COMMAND_COUNT, CommandId, CommandSpec, REDIS_VERSION};
+pub use self::wrapped::Wrapped;

@@ -2,6 +2,8 @@
 //!
 //! Retriers also send copies of each other's requests: of those that are still under way, and of old ones. All copies must get the same
 //! reply. At the end, each counter must equal the number of its requests, and each pushed element must be popped once or still be queued.
+//!
+//! Some requests increment counters under KV.ATOMIC and then fail. The totals show it if such an increment stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +24,13 @@ pub(super) const QUEUE: &str = "queue";
 /// The ids with this beginning have receipts that outlast the run. All others must be swept.
 pub(crate) const LASTING: &str = "lasting:";
 
-/// Increments a declared key and an undeclared one.
-const SCRIPT: &str = "return {redis.call('INCR', KEYS[1]), redis.call('INCR', ARGV[1])}";
+/// Increments a declared key and an undeclared one, and then fails if it has a further argument. A script that always failed would never
+/// be cached, and so would always run as a transaction with the metadata range.
+const SCRIPT: &str =
+    "local both = {redis.call('INCR', KEYS[1]), redis.call('INCR', ARGV[1])} assert(not ARGV[2]) return both";
+
+/// The end of the error of a request that KV.ATOMIC has discarded.
+const DISCARDED: &[u8] = b"failed, and nothing was done)";
 
 /// A write. The numbers are positions in [`COUNTERS`].
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +38,8 @@ enum Write {
     Increment(usize),
     Multi([usize; 2]),
     Script([usize; 2]),
+    FailingMulti([usize; 2]),
+    FailingScript([usize; 2]),
     Push,
     Pop,
     /// An idempotent write, whose receipt expires at once.
@@ -47,6 +56,8 @@ impl Write {
             multi,
             multi,
             script,
+            Write::FailingMulti(pair),
+            Write::FailingScript(pair),
             Write::Push,
             Write::Pop,
             Write::Pop,
@@ -58,7 +69,22 @@ impl Write {
     fn commands(self, number: usize, random: &mut Random) -> Vec<Vec<u8>> {
         let id = format!("{LASTING}{number}");
         let once = |command: &[&str]| encode(&[&["KV.ONCE", &id, "EX", "86400"], command].concat());
+        let atomic = |command: &[&str]| match number % 3 {
+            0 => encode(&[&["KV.ATOMIC"], command].concat()),
+            1 => encode(&[&["KV.ATOMIC", "KV.ONCE", &id, "EX", "86400"], command].concat()),
+            _ => once(&[&["KV.ATOMIC"], command].concat()),
+        };
         match self {
+            Write::FailingMulti([first, second]) => vec![
+                encode(&["MULTI"]),
+                atomic(&["INCR", COUNTERS[first]]),
+                encode(&["INCR", COUNTERS[second]]),
+                encode(&["LPOP", COUNTERS[first]]),
+                encode(&["EXEC"]),
+            ],
+            Write::FailingScript([first, second]) => {
+                vec![atomic(&["EVAL", SCRIPT, "1", COUNTERS[first], COUNTERS[second], "fail"])]
+            }
             Write::Increment(counter) => vec![once(&["INCR", COUNTERS[counter]])],
             Write::Multi([first, second]) => {
                 // The first copy changes the watched key, so a repeat must find the receipt in spite of a failed WATCH.
@@ -127,6 +153,7 @@ impl Retries {
                 *self.elements.entry(format!("{LASTING}{number}").into()).or_default() += 1;
             }
             (Write::Pop, Reply::Bulk(element)) => *self.elements.entry(element.clone()).or_default() -= 1,
+            (Write::FailingMulti(_) | Write::FailingScript(_), Reply::Error(text)) if text.ends_with(DISCARDED) => {}
             (Write::Pop, Reply::Null) | (Write::Brief(_), Reply::Status(_)) => {}
             _ => return Err(format!("a retrier got an invalid reply\n    {write:?} {number}: {reply:?}")),
         }
@@ -157,6 +184,13 @@ impl Retries {
             None => Ok(()),
         }
     }
+}
+
+/// Whether an error leaves a request free to be sent again.
+fn is_not_executed(text: &[u8]) -> bool {
+    let cause = text.strip_prefix(b"EXECABORT Transaction discarded because of: ");
+    let has_failed = text.ends_with(DISCARDED) && refusal(cause.unwrap_or(text)).is_none();
+    !has_failed && (refusal(text).is_some() || text.starts_with(b"EXECABORT "))
 }
 
 /// The task of a retrier.
@@ -205,7 +239,11 @@ impl Errand for Retry {
     fn answered(&mut self, _: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
         match (self.request, reply) {
-            (_, Reply::Error(text)) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => {}
+            // It waits for the end of an upgrade. It would change nothing, so the retrier goes on with other requests.
+            (_, Reply::Error(text)) if text.starts_with(b"ERR not executed: KV.ATOMIC works once") => {
+                self.request.take().into_iter().for_each(|number| _ = recorder.retries.unanswered.remove(&number));
+            }
+            (_, Reply::Error(text)) if is_not_executed(text) => {}
             (_, Reply::Status(_)) if self.owed > 0 => {}
             // A watched key has changed.
             (Some(_), Reply::NullArray) if !self.has_run => {}

@@ -1,6 +1,7 @@
 //! Transactions across ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4. At first, node 1 leads all ranges.
 
 mod aggregations;
+mod atomic;
 mod batches;
 mod blocked;
 mod commands;

@@ -38,7 +38,7 @@ groups! {
     backups,
     stream_merge,
     sync,
-    once,
+    wrappers,
     sketches,
     arrays,
     time_series,
