@@ -25,6 +25,7 @@ mod json;
 mod json_model;
 mod json_pages;
 mod loops;
+mod many_items;
 mod member_pages;
 mod meter;
 mod model;

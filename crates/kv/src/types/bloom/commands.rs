@@ -6,6 +6,7 @@ use dstore_rdb::{BloomHeader, BloomSubFilter, FilterHeader};
 use dstore_resp::{CommandId, ProtocolVersion, Reply};
 use dstore_storage::layout::head::Kind;
 
+use super::whole::WholeFilter;
 use super::{Added, BloomFilter, NOT_FOUND, Parameters};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
@@ -101,6 +102,10 @@ fn add_items(
         (Opened::Missing(_), None) => return Err(Stop::error(NOT_FOUND)),
     };
     let mut replies = Vec::with_capacity(items.len());
+    let items = match WholeFilter::load(&filter, items.len())? {
+        Some(whole) => whole.add(&mut filter, items, |is_new| replies.push(Reply::Boolean(is_new)))?,
+        None => items,
+    };
     'items: for items in items.chunks(PRELOADED_ITEMS) {
         for hashes in filter.hash_added(items)? {
             match filter.add(hashes)? {
@@ -121,6 +126,12 @@ fn add_items(
 pub(super) fn exists(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let filter =
         StoredSketch::find(evaluation, Kind::BloomFilter, &command.args[1])?.map(BloomFilter::decode).transpose()?;
+    if let Some(filter) = &filter
+        && let Some(whole) = WholeFilter::load(filter, command.args.len() - 2)?
+    {
+        let has = |item: &Bytes| Ok(Reply::Boolean(whole.has(filter, WholeFilter::hash(filter, item)?)));
+        return command.args[2..].iter().map(has).collect::<Result<_, _>>().map(Reply::Array);
+    }
     let mut replies = Vec::with_capacity(command.args.len() - 2);
     for items in command.args[2..].chunks(sketch::BATCH_PAGES_MAX) {
         match &filter {

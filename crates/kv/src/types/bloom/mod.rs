@@ -6,6 +6,7 @@
 mod commands;
 pub(super) mod descriptor;
 pub(crate) mod handlers;
+mod whole;
 
 use bytes::Bytes;
 use dstore_rdb::{BloomHeader, BloomSubFilter, FilterHeader};
@@ -181,19 +182,29 @@ impl<'a> BloomFilter<'a> {
         if self.has(hashes)? {
             return Ok(Added::Present);
         }
-        if self.last().items >= self.last().capacity {
-            if !self.header.is_scaling() {
-                return Ok(Added::Refused("ERR non scaling filter is full"));
-            }
-            if !self.grow()? {
-                return Ok(Added::Refused(CANNOT_GROW));
-            }
+        if let Some(refusal) = self.make_room()? {
+            return Ok(Added::Refused(refusal));
         }
         self.sketch.array.spend(self.last().hashes as usize * BIT_COST)?;
         self.sketch.array.set_bits(self.last_bits(hashes))?;
+        self.count_item();
+        Ok(Added::New)
+    }
+
+    /// Grows the filter if it is full. Returns the error for a new item if it cannot grow.
+    fn make_room(&mut self) -> Result<Option<&'static str>, Stop> {
+        if self.last().items < self.last().capacity {
+            Ok(None)
+        } else if !self.header.is_scaling() {
+            Ok(Some("ERR non scaling filter is full"))
+        } else {
+            Ok((!self.grow()?).then_some(CANNOT_GROW))
+        }
+    }
+
+    fn count_item(&mut self) {
         self.header.items = self.header.items.saturating_add(1);
         self.header.sub_filters.last_mut().expect("a valid header has a sub-filter").items += 1;
-        Ok(Added::New)
     }
 
     /// Appends a sub-filter. Returns false if the filter would become too large, or its error rate too small for a double.

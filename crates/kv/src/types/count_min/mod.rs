@@ -17,6 +17,7 @@ use dstore_storage::layout::head::Kind;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::types::murmur::murmur32;
+use crate::types::sketch::rows::Rows;
 use crate::types::sketch::{BATCH_PAGES_MAX, Batch, StoredSketch, check_restorable};
 
 const COUNTER_BYTES: usize = size_of::<u32>();
@@ -57,6 +58,11 @@ impl<'a> CountMin<'a> {
     /// The lowest of each item's counters.
     fn estimates(&self, items: &[Bytes]) -> Result<Batch<u32>, Stop> {
         let mut estimates = Batch::from_elem(u32::MAX, items.len());
+        let rows = Rows::<COUNTER_BYTES> { width: self.header.width, depth: self.header.depth };
+        let lower = |at: usize, counter| estimates[at] = estimates[at].min(u32::from_le_bytes(counter));
+        if rows.visit_whole(&self.sketch.array, items, lower)? {
+            return Ok(estimates);
+        }
         let mut counters = (0..items.len()).flat_map(|at| (0..self.header.depth).map(move |row| (at, row)));
         loop {
             let batch = Batch::from_iter(counters.by_ref().take(BATCH_PAGES_MAX));

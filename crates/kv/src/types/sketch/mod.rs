@@ -14,6 +14,7 @@ mod array;
 pub(super) mod chunks;
 pub(super) mod descriptor;
 mod pending;
+pub(super) mod rows;
 
 use bytes::{Buf, Bytes};
 use dstore_resp::Reply;

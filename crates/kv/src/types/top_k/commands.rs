@@ -76,7 +76,7 @@ pub(super) fn query(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 /// `TOPK.COUNT key item...`
 pub(super) fn count_items(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut sketch = TopK::existing(evaluation, &command.args[1])?;
-    command.args[2..].iter().map(|item| sketch.estimate(item).map(count)).collect::<Result<_, _>>().map(Reply::Array)
+    Ok(Reply::Array(sketch.estimates(&command.args[2..])?.into_iter().map(count).collect()))
 }
 
 /// `TOPK.LIST key [WITHCOUNT]`

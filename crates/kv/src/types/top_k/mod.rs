@@ -24,7 +24,8 @@ use crate::eval::draws;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::types::murmur::murmur32;
-use crate::types::sketch::{StoredSketch, check_restorable};
+use crate::types::sketch::rows::Rows;
+use crate::types::sketch::{Batch, StoredSketch, check_restorable};
 
 const FINGERPRINT_SEED: u32 = 1919;
 const BUCKET_BYTES: u64 = 8;
@@ -140,17 +141,30 @@ impl<'a> TopK<'a> {
         Ok(self.heap.position(&self.sketch, item, murmur32(item, FINGERPRINT_SEED))?.is_some())
     }
 
-    /// The highest count of an item's buckets. As in Redis, those of a listed item count only from the list's lowest count on.
-    fn estimate(&mut self, item: &[u8]) -> Result<u32, Stop> {
-        let (fingerprint, mut estimate) = (murmur32(item, FINGERPRINT_SEED), 0);
-        for row in 0..self.header.depth {
-            let bucket = Bucket::decode(self.sketch.array.get(self.offset(item, row)?)?);
-            if bucket.fingerprint == fingerprint {
-                estimate = estimate.max(bucket.count);
+    /// The highest count of each item's buckets. As in Redis, those of a listed item count only from the list's lowest count on.
+    fn estimates(&mut self, items: &[Bytes]) -> Result<Batch<u32>, Stop> {
+        let fingerprints = Batch::from_iter(items.iter().map(|item| murmur32(item, FINGERPRINT_SEED)));
+        let mut estimates = Batch::from_elem(0, items.len());
+        let mut raise = |at: usize, stored| {
+            let bucket = Bucket::decode(stored);
+            if bucket.fingerprint == fingerprints[at] {
+                estimates[at] = bucket.count.max(estimates[at]);
+            }
+        };
+        let rows = Rows { width: self.header.width.into(), depth: self.header.depth.into() };
+        if !rows.visit_whole(&self.sketch.array, items, &mut raise)? {
+            for (at, item) in items.iter().enumerate() {
+                for row in 0..self.header.depth {
+                    raise(at, self.sketch.array.get(self.offset(item, row)?)?);
+                }
             }
         }
-        let is_hidden = estimate > 0 && estimate < self.heap.lowest_count(&self.sketch)? && self.is_listed(item)?;
-        Ok(if is_hidden { 0 } else { estimate })
+        for (estimate, item) in estimates.iter_mut().zip(items) {
+            if *estimate > 0 && *estimate < self.heap.lowest_count(&self.sketch)? && self.is_listed(item)? {
+                *estimate = 0;
+            }
+        }
+        Ok(estimates)
     }
 
     fn store(self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
