@@ -15,6 +15,7 @@ use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::eval::view::View;
 use crate::keyspace::events;
+use crate::search::admission;
 use crate::types::time_series;
 
 /// Runs a command over a view that meters its reads. Its errors and panics are those of [`evaluate`](crate::evaluate).
@@ -37,6 +38,7 @@ pub(crate) fn run(
     let mut evaluation = Evaluation::new(view, context.borrowed());
     let result = catch_unwind(AssertUnwindSafe(|| {
         let reply = handler(&mut evaluation, command)?;
+        admission::check_documents(&mut evaluation, command)?;
         time_series::forget_removed(&mut evaluation).map(|()| reply)
     }));
     let result = result.unwrap_or_else(|panic| Err(after_panic(&*panic, command, evaluation.context.db)));

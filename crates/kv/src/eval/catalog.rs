@@ -39,6 +39,17 @@ pub(crate) fn list(evaluation: &Evaluation<'_>, test: impl Fn(&[u8]) -> bool) ->
     Ok(found)
 }
 
+/// Visits the record of each index and alias. Without any name it reads only their count, as [`clear`] does.
+pub(crate) fn each_record(evaluation: &Evaluation<'_>, mut visit: impl FnMut(&[u8])) -> Result<(), Stop> {
+    if count(evaluation)? > 0 {
+        evaluation.view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
+            visit(record);
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(())
+}
+
 /// The names of all dictionaries, in order.
 pub(crate) fn list_dictionaries(evaluation: &Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
     let mut found = Vec::new();

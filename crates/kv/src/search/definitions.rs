@@ -40,6 +40,13 @@ fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Arc<IndexD
     decode(evaluation, definition).map(Some)
 }
 
+/// All indexes.
+pub(super) fn all(evaluation: &Evaluation<'_>) -> Result<Vec<Arc<IndexDefinition>>, Stop> {
+    let mut stored = Vec::new();
+    catalog::each_record(evaluation, |record| stored.extend(record.strip_prefix(&[INDEX]).map(<[u8]>::to_vec)))?;
+    stored.iter().map(|definition| decode(evaluation, definition)).collect()
+}
+
 /// A stored definition, from the node's cache if possible.
 pub(super) fn decode(evaluation: &Evaluation<'_>, stored: &[u8]) -> Result<Arc<IndexDefinition>, Stop> {
     let charge = || evaluation.spend(stored.len() * DECODING_WORK).map_err(|_| Error::Stopped);

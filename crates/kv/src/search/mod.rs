@@ -10,9 +10,11 @@
 //! | `reader`, `hashes` | documents and pages, within the limits of an evaluation |
 //! | `document_cache` | the decoded fields of recently written documents |
 //! | `contents`, `documents`, `predecessors` | an index as one search sees it |
+//! | `admission` | the refusal of a write whose document an index would leave out |
 //! | `shard_requests` | what a search asks the ranges on other nodes |
 //! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
 
+pub(crate) mod admission;
 mod config;
 mod contents;
 mod definitions;

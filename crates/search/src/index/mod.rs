@@ -345,6 +345,16 @@ impl IndexDefinition {
         Ok(matches!(outcome, IndexingOutcome::Indexed(_)))
     }
 
+    /// Whether the index would leave a document out, because its covered fields take too much memory or work.
+    ///
+    /// # Errors
+    ///
+    /// If the budget runs out.
+    pub fn is_beyond_limits(&self, document: Document<'_>, budget: &dyn Budget) -> Result<bool, Error> {
+        let outcome = FieldValues::extract_within_limits(self, document, &ScopedBudget::new(budget))?;
+        Ok(matches!(outcome, IndexingOutcome::ExceedsLimits))
+    }
+
     /// Whether a command with SKIPINITIALSCAN ran between two versions of a document, so that equal content may be indexed differently.
     pub fn distinguishes_versions(&self, one: u64, other: u64) -> bool {
         self.skips.last_skipped_scan_version(one) != self.skips.last_skipped_scan_version(other)

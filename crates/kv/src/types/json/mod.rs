@@ -20,7 +20,7 @@ mod work;
 use bytes::Bytes;
 
 use self::document::{Document, Input};
-pub(crate) use self::selections::{select, select_covered};
+pub(crate) use self::selections::{select, select_covered, text_len};
 use self::work::Work;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;

@@ -27,6 +27,13 @@ pub(crate) fn select_covered(
     select_from(Found { item: &root, parts: &parts }, fields)
 }
 
+/// The length of a document as compact text. This reads only its head.
+pub(crate) fn text_len(evaluation: &Evaluation<'_>, record: &Record) -> Result<usize, Stop> {
+    let work = Work::new(evaluation);
+    let (root, parts) = stored::open(&work, record.data_key(), record)?;
+    root.text_len(&parts)
+}
+
 /// The values at these paths, within the limits of a JSON command. Also returns the work that this took, besides reading records.
 pub(crate) fn select(
     evaluation: &Evaluation<'_>,
@@ -43,10 +50,13 @@ fn select_from(root: Found<'_>, fields: &FieldsToLoad) -> Result<JsonSelections,
     for (identifier, FieldPath { path, is_only_shown }) in fields.paths() {
         let budget = PathBudget { work, held_bytes: Cell::new(0) };
         let mut found = path.select(Cursor::new(root), &budget).map_err(|error| work.stop(error))?;
+        // Of the path's own memory, only what it has found remains.
+        let found_bytes = budget.held_bytes.get().min(2 * size_of_val(&found[..]));
+        work.release(budget.held_bytes.get() - found_bytes);
         fields.retain_wanted(&mut found, |cursor| cursor.type_of());
         let selected = found.into_iter().map(|cursor| read(cursor, *is_only_shown, work)).collect::<Result<_, _>>()?;
         selections.insert(identifier.clone(), selected);
-        work.release(budget.held_bytes.get());
+        work.release(found_bytes);
     }
     Ok(selections)
 }

@@ -7,6 +7,8 @@ const BYTES_MAX: usize = 1 << 20;
 /// The cost of a search that reads a few pages of each document.
 const COST_MAX: u64 = 150_000;
 
+const REFUSED: &str = "ERR the fields that the index 'i' covers in this document need too much";
+
 fn world_with(lines: &[&str]) -> World {
     let mut world = World::new(1, 100_000);
     world.write("FT.DROPINDEX i");
@@ -142,15 +144,55 @@ fn a_document_whose_covered_fields_exceed_the_limits_is_counted_and_named() {
     }
 }
 
+/// A document with so many small objects.
+fn objects(count: usize) -> String {
+    format!(r#"{{"rows":[{}]}}"#, [r#"{"t":"ab"}"#].repeat(count).join(","))
+}
+
+#[test]
+fn a_wide_path_needs_less_than_150_bytes_for_each_object() {
+    let world = &mut world_with(&["FT.CREATE i ON JSON SCHEMA $..t AS t TAG"]);
+    world.set_reply_bytes_max(60_000 * 150 * 8 / 7);
+    assert_eq!(world.write(&format!("JSON.SET large $ {}", objects(60_000))), Reply::OK);
+    world.in_each_state(|world| assert_eq!(flat(&world.write("FT.SEARCH i @t:{ab} NOCONTENT")), "1 large"));
+}
+
+#[test]
+fn a_write_is_refused_if_an_index_would_leave_its_document_out() {
+    for (definition, write) in [
+        ("ON JSON PREFIX 1 doc SCHEMA $..t AS t TAG", format!("JSON.SET @ $ {}", objects(60_000))),
+        ("PREFIX 1 doc SCHEMA t TEXT", format!("HSET @ t {}", "x".repeat(7 * BYTES_MAX))),
+    ] {
+        let world = &mut world_with(&[&format!("FT.CREATE i {definition}")]);
+        world.set_reply_bytes_max(6 * BYTES_MAX);
+        assert!(!matches!(world.write(&write.replace('@', "uncovered")), Reply::Error(_)));
+        assert!(flat(&world.write(&write.replace('@', "doc"))).starts_with(REFUSED), "{definition}");
+        assert_eq!(world.write("EXISTS doc"), Reply::Integer(0));
+    }
+}
+
+#[test]
+fn a_document_that_grows_by_small_writes_is_found_until_one_is_refused() {
+    let world =
+        &mut world_with(&["FT.CREATE i ON JSON SCHEMA $..t AS t TAG", &format!("JSON.SET large $ {}", objects(1))]);
+    world.set_reply_bytes_max(16 * BYTES_MAX);
+    let append = format!("JSON.ARRAPPEND large $.rows{}", r#" {"t":"ab"}"#.repeat(2_000));
+    let refusal = (0..200).map(|_| world.write(&append)).find(|reply| matches!(reply, Reply::Error(_)));
+    assert!(flat(&refusal.unwrap()).starts_with(REFUSED));
+    assert_eq!(flat(&world.write("FT.SEARCH i @t:{ab} NOCONTENT")), "1 large");
+    assert_eq!(flat(&world.write("JSON.ARRTRIM large $.rows 0 60000")), "60001");
+}
+
 #[test]
 fn a_filter_that_is_too_costly_for_one_document_keeps_only_that_out() {
     let filter = format!("strlen(format('{}'{}))>0", "%s".repeat(40), ",@t".repeat(40));
     let world = &mut world_with(&[
-        &format!("FT.CREATE i FILTER {filter} SCHEMA g TAG"),
         "HSET small t a",
         &format!("HSET large t {}", "x".repeat(8 << 20)),
+        &format!("FT.CREATE i FILTER {filter} SCHEMA g TAG"),
     ]);
     world.set_reply_bytes_max(256 << 20);
+    assert!(flat(&world.write("COPY large other")).starts_with(REFUSED));
     assert_eq!(flat(&world.write("FT.SEARCH i * NOCONTENT")), "1 small");
     world.rest();
     world.assert_info(&["hash_indexing_failures 1 ", "last indexing error key large"]);

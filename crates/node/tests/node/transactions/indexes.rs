@@ -306,3 +306,18 @@ fn a_large_drop_deletes_in_chunks() {
         assert!(stats.contains("ft.dropindex:calls=5,"), "a listing, three chunks and the drop: {stats}");
     }
 }
+
+#[test]
+fn a_write_that_an_index_would_leave_out_is_refused_at_any_node() {
+    let limits = crate::driver::limits();
+    let commands = dstore_kv::Limits { reply_bytes_max: 3 << 19, ..limits.commands.clone() };
+    let cluster = &mut cut_cluster_with(NodeLimits { commands, ..limits });
+    assert_eq!(run(cluster, 1, "FT.CREATE i SCHEMA t TEXT u TEXT"), "+OK");
+    let long = "x".repeat(1 << 20);
+    for (node, key) in [(1, "a"), (2, "z")] {
+        assert_eq!(run(cluster, node, &format!("HSET {key} t {long}")), ":1");
+        let reply = run(cluster, node, &format!("HSET {key} u {long}"));
+        assert!(reply.starts_with("-ERR the fields that the index 'i' covers"), "{reply}");
+    }
+    assert_eq!(run(cluster, 3, "FT.SEARCH i * LIMIT 0 0"), "*1 :2");
+}

@@ -96,6 +96,14 @@ pub(super) fn decode_entries(kind: u8, bytes: &Bytes) -> Option<Page> {
     }
 }
 
+/// The text of each entry of a page of elements. None for one that is not inline or is damaged; the caller must stop there.
+pub(super) fn inline_texts(bytes: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+    let mut reader = Reader { rest: bytes };
+    std::iter::from_fn(move || {
+        (!reader.rest.is_empty()).then(|| if let ItemRef::Inline(text) = reader.item()? { Some(text) } else { None })
+    })
+}
+
 /// Sums up consecutive entries of a page of this kind.
 pub(super) fn summary_of(kind: u8, bytes: &[u8]) -> Option<Summary> {
     let (mut reader, mut summary) = (Reader { rest: bytes }, Summary::default());

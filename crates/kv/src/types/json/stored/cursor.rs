@@ -7,8 +7,10 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use dstore_json::{Node, Step, Stopped, Type, Value, split};
 
+use super::codec::inline_texts;
 use super::item::{Form, Found, Item};
 use super::parts::Parts;
+use super::tree::Leaf;
 use crate::eval::stop::Stop;
 
 /// Longest text that is searched in place. Each step passes over it again.
@@ -95,7 +97,20 @@ impl<'a> Node<'a> for Cursor<'a> {
         let mut visit = |step, at| visit(step, Cursor { at, parts });
         match (self.enter()?, self.type_of()) {
             (_, Type::Null | Type::Bool | Type::Number | Type::String) => Ok(()),
-            (At::Item(item), _) => {
+            (At::Item(item), Type::Array) => {
+                let may_stay = |text: &[u8]| text.len() <= SEARCHED_BYTES_MAX && !split::has_escaped_name(text);
+                let leaves = parts.work.park(item.tree(parts).and_then(|tree| tree.leaves(parts, may_stay)))?;
+                let mut count = 0;
+                let mut visit_next = |at| {
+                    count += 1;
+                    visit(Step::Index(count - 1), at)
+                };
+                leaves.into_iter().try_for_each(|leaf| match leaf {
+                    Leaf::Items(items) => items.iter().map(At::Item).try_for_each(&mut visit_next),
+                    Leaf::Encoded(bytes) => inline_texts(bytes).flatten().map(At::Text).try_for_each(&mut visit_next),
+                })
+            }
+            (At::Item(item), Type::Object) => {
                 let children = parts.work.park(item.tree(parts).and_then(|tree| tree.children(parts)))?;
                 children.into_iter().try_for_each(|(step, item)| visit(step, At::Item(item)))
             }

@@ -13,7 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_json::{Step, Type, print_string, split};
 
-use super::codec::{BRANCH, ELEMENTS, MEMBERS};
+use super::codec::{BRANCH, ELEMENTS, MEMBERS, inline_texts};
 use super::item::{Item, cached};
 use super::object::TextObject;
 use super::parts::{Part, Parts};
@@ -60,6 +60,8 @@ pub(super) struct Link {
     /// Lower names are in earlier pages.
     pub(super) first_name: Bytes,
     pub(super) page: OnceCell<Box<Page>>,
+    /// The entries of a stored page that [`Tree::leaves`] has left encoded.
+    encoded: OnceCell<Box<Run>>,
 }
 
 /// Where the entries of a page are.
@@ -78,6 +80,13 @@ pub(super) enum Page {
     Runs(u8, Vec<Link>),
     /// The only page of an object that was text.
     Text(TextObject),
+}
+
+/// Consecutive elements of an array.
+pub(super) enum Leaf<'a> {
+    Items(&'a [Item]),
+    /// The entries of a stored page, which are all inline.
+    Encoded(&'a [u8]),
 }
 
 pub(super) struct Member {
@@ -268,6 +277,34 @@ impl Tree {
         Ok(children.into_iter().map(|(_, child)| child).collect())
     }
 
+    /// The elements of an array, in their order. A stored page stays encoded if all its elements are inline texts that `may_stay`:
+    /// an item takes many times the memory of a short element.
+    pub(super) fn leaves(&self, parts: &Parts<'_>, may_stay: impl Fn(&[u8]) -> bool) -> Result<Vec<Leaf<'_>>, Stop> {
+        parts.work.spend(LOOKUP_WORK + self.len() * ENTRY_WORK)?;
+        let (mut leaves, mut links) = (Vec::new(), vec![&self.root]);
+        while let Some(link) = links.pop() {
+            if link.part().is_some() && link.page.get().is_none() && link.encoded.get().is_none() {
+                let run = link.run(parts)?;
+                parts.work.spend(run.bytes.len())?;
+                let is_leaf = matches!(run.encoding, Encoding::Page(ELEMENTS));
+                if is_leaf && inline_texts(&run.bytes).all(|text| text.is_some_and(&may_stay)) {
+                    link.encoded.get_or_init(|| Box::new(run));
+                } else {
+                    cached(&link.page, || run.decode(parts))?;
+                }
+            }
+            match (link.page.get(), link.encoded.get()) {
+                (None, Some(run)) => leaves.push(Leaf::Encoded(&run.bytes)),
+                _ => match link.page(parts)? {
+                    Page::Branch(below) | Page::Runs(_, below) => links.extend(below.iter().rev()),
+                    Page::Elements(items) => leaves.push(Leaf::Items(items)),
+                    Page::Members(_) | Page::Text(_) => return Err(parts.corrupt()),
+                },
+            }
+        }
+        Ok(leaves)
+    }
+
     /// Inserts elements before `index`, which is at most the length.
     pub(crate) fn insert(&mut self, index: usize, new: Vec<Item>, parts: &mut Parts<'_>) -> Result<(), Stop> {
         parts.work.fill(new.len() * ELEMENT_BYTES)?;
@@ -397,7 +434,7 @@ impl Page {
 
 impl Link {
     pub(super) fn new(source: Source, summary: Summary, first_name: Bytes) -> Link {
-        Link { source, summary, first_name, page: OnceCell::new() }
+        Link { source, summary, first_name, page: OnceCell::new(), encoded: OnceCell::new() }
     }
 
     pub(super) fn stored(part: Part, summary: Summary, first_name: Bytes) -> Link {
@@ -405,7 +442,8 @@ impl Link {
     }
 
     fn changed(page: Page) -> Link {
-        Link { source: Source::Changed, summary: page.summary(), first_name: Bytes::new(), page: Box::new(page).into() }
+        let link = Link::new(Source::Changed, page.summary(), Bytes::new());
+        Link { page: Box::new(page).into(), ..link }
     }
 
     /// The record of an unchanged page.
@@ -421,7 +459,7 @@ impl Link {
     /// The entries of an unchanged page.
     pub(super) fn run(&self, parts: &Parts<'_>) -> Result<Run, Stop> {
         match &self.source {
-            Source::Part(part) => Run::read(*part, parts),
+            Source::Part(part) => self.encoded.get().map_or_else(|| Run::read(*part, parts), |run| Ok(Run::clone(run))),
             Source::Run(run) => Ok(run.clone()),
             Source::Changed => unreachable!("a changed page is in memory"),
         }
