@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use dstore_dispatch::Dispatcher;
-use dstore_kv::Shared;
+use dstore_kv::{Shared, StaleSeries};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{LogIndex, RangeId};
@@ -37,6 +37,11 @@ pub trait LocalNode {
 
     /// The cluster's feature level, as this node knows it.
     fn feature_level(&self) -> u32;
+
+    /// The time series that this node's ranges have found to be gone.
+    fn stale_series(&self) -> Option<&StaleSeries> {
+        None
+    }
 
     /// The cluster-wide settings, as this node knows them.
     fn shared(&self) -> Shared;

@@ -85,6 +85,7 @@ pub use eval::settings::shared::Shared;
 pub use eval::settings::time_series::TimeSeriesDefaults;
 pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
 pub use eval::size::{SizeChange, has_size, size_of_record};
+pub use eval::stale_series::StaleSeries;
 pub use eval::value::version_of;
 pub use eval::view::{View, Visitor};
 pub use evaluate::{evaluate, evaluates};

@@ -14,6 +14,8 @@ pub struct PieceEncoder {
     pieces: Vec<Bytes>,
     piece_bytes: usize,
     buffer: Vec<u8>,
+    /// The type byte and the total count of the reply that [`PieceEncoder::push_part`] has got so far.
+    header: Option<(u8, usize)>,
 }
 
 impl PieceEncoder {
@@ -27,20 +29,10 @@ impl PieceEncoder {
     /// Appends a reply. Returns the length of its encoding.
     pub fn push(&mut self, reply: Reply, version: ProtocolVersion) -> usize {
         let before = self.piece_bytes + self.buffer.len();
-        let resp3 = version == ProtocolVersion::Resp3;
-        match (reply, resp3) {
-            (Reply::Array(items), _) | (Reply::Set(items), false) => self.push_all((b'*', items.len()), items, version),
-            (Reply::Set(items), true) => self.push_all((b'~', items.len()), items, version),
-            (Reply::Map(pairs) | Reply::Named(pairs), true) => self.push_all((b'%', pairs.len()), flat(pairs), version),
-            (Reply::Map(pairs) | Reply::Pairs(pairs), false) => {
-                self.push_all((b'*', 2 * pairs.len()), flat(pairs), version);
-            }
-            (Reply::Pairs(pairs), true) | (Reply::Named(pairs), false) => {
-                put_length(&mut self.buffer, b'*', pairs.len());
-                pairs.into_iter().for_each(|(first, second)| self.push_all((b'*', 2), [first, second], version));
-            }
-            (reply, _) => encode(&reply, version, self),
+        if let Some((kind, count)) = header_of(&reply, version) {
+            put_length(&mut self.buffer, kind, count);
         }
+        self.push_behind_header(reply, version);
         while self.buffer.len() >= PIECE_BYTES {
             self.cut(PIECE_BYTES);
         }
@@ -50,16 +42,39 @@ impl PieceEncoder {
     /// Returns all pieces.
     pub fn finish(mut self) -> Vec<Bytes> {
         self.cut(self.buffer.len());
+        if let Some((kind, count)) = self.header {
+            put_length(&mut self.buffer, kind, count);
+            self.pieces.insert(0, Bytes::copy_from_slice(&self.buffer));
+        }
         self.pieces
     }
 
-    fn push_all(
-        &mut self,
-        (kind, count): (u8, usize),
-        items: impl IntoIterator<Item = Reply>,
-        version: ProtocolVersion,
-    ) {
-        put_length(&mut self.buffer, kind, count);
+    /// Appends a part of the elements of a long array, set or map. Returns the length of their encoding.
+    pub fn push_part(&mut self, part: Reply, version: ProtocolVersion) -> usize {
+        let before = self.piece_bytes + self.buffer.len();
+        let (kind, count) = header_of(&part, version).expect("a part is an array, a set or a map");
+        self.header = Some((kind, count + self.header.map_or(0, |(_, earlier)| earlier)));
+        self.push_behind_header(part, version);
+        self.piece_bytes + self.buffer.len() - before
+    }
+
+    fn push_behind_header(&mut self, reply: Reply, version: ProtocolVersion) {
+        match (reply, version == ProtocolVersion::Resp3) {
+            (Reply::Array(items) | Reply::Set(items), _) => self.push_all(items, version),
+            (Reply::Map(pairs), _) | (Reply::Named(pairs), true) | (Reply::Pairs(pairs), false) => {
+                self.push_all(flat(pairs), version);
+            }
+            (Reply::Pairs(pairs), true) | (Reply::Named(pairs), false) => {
+                for (first, second) in pairs {
+                    put_length(&mut self.buffer, b'*', 2);
+                    self.push_all([first, second], version);
+                }
+            }
+            (reply, _) => encode(&reply, version, self),
+        }
+    }
+
+    fn push_all(&mut self, items: impl IntoIterator<Item = Reply>, version: ProtocolVersion) {
         for item in items {
             self.push(item, version);
         }
@@ -72,6 +87,18 @@ impl PieceEncoder {
             self.pieces.push(Bytes::copy_from_slice(self.buffer.drain(..bytes).as_slice()));
         }
     }
+}
+
+/// The type byte and the count of a reply that is encoded element by element.
+fn header_of(reply: &Reply, version: ProtocolVersion) -> Option<(u8, usize)> {
+    Some(match (reply, version == ProtocolVersion::Resp3) {
+        (Reply::Array(items), _) | (Reply::Set(items), false) => (b'*', items.len()),
+        (Reply::Set(items), true) => (b'~', items.len()),
+        (Reply::Map(pairs) | Reply::Named(pairs), true) => (b'%', pairs.len()),
+        (Reply::Map(pairs) | Reply::Pairs(pairs), false) => (b'*', 2 * pairs.len()),
+        (Reply::Pairs(pairs), true) | (Reply::Named(pairs), false) => (b'*', pairs.len()),
+        _ => return None,
+    })
 }
 
 fn flat(pairs: Vec<(Reply, Reply)>) -> impl Iterator<Item = Reply> {

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use dstore_acl::User;
-use dstore_wire::{Now, SessionId};
+use dstore_wire::{Command, Now, SessionId, Work};
 
 use super::Gateway;
 use crate::env::Env;
+use crate::session::Expects;
 
 /// The time that an internal session gets from TIME. Backups are dated and removed by it, so one machine's wrong clock must not count.
 pub(super) fn agreed_time(env: Env<'_>) -> Now {
@@ -20,5 +21,16 @@ impl Gateway {
     /// Opens a session for a thread of this node's own process.
     pub fn connect_internal(&mut self, now: Now) -> SessionId {
         self.sessions.open_internal(now, &Arc::new(User::default_user(None)))
+    }
+
+    /// Sends a command of the gateway's own, whose reply nobody reads. Returns its session, which the caller must disconnect.
+    pub(super) fn submit_internal(&mut self, env: Env<'_>, command: Command) -> SessionId {
+        let id = self.connect_internal(env.now);
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.set_reply_mode(b"OFF").expect("that is a mode");
+            session.begin_request();
+        }
+        self.submit(env, id, Work::One(command), None, Expects::Reply);
+        id
     }
 }

@@ -21,6 +21,7 @@ pub(crate) mod rdb;
 mod request;
 mod runs;
 mod scripts;
+mod stale_series;
 mod threads;
 mod users;
 mod wrappers;
@@ -93,6 +94,8 @@ pub struct Gateway {
     tracking: Tracking,
     auth: Auth,
     password_writer: PasswordWriter,
+    /// The internal session of the last KV.TSUNLIST.
+    unlister: Option<SessionId>,
     early_messages: EarlyMessages,
     erasures: Erasures,
     permits: Permits,
@@ -128,6 +131,7 @@ impl Gateway {
             tracking: Tracking::of_node(identity.node),
             auth: Auth::new(&facts, now.mono),
             password_writer: PasswordWriter::default(),
+            unlister: None,
             early_messages: EarlyMessages::default(),
             erasures: Erasures::default(),
             permits: Permits::default(),
@@ -317,6 +321,7 @@ impl Gateway {
             self.dispatcher.sender.set_slow_request_threshold(self.settings.config().slow_after());
             self.check_contact(env);
             self.check_primary(env);
+            self.unlist_stale_series(env);
             self.hot_keys.handle_timeout(env);
             for (id, keys) in self.tracking.moves.take_overdue() {
                 self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
 use dstore_resp::Reply;
+use dstore_wire::SessionId;
 use dstore_wire::channels::Published;
-use dstore_wire::{SessionId, Work};
 use prost::Message as _;
 
 use super::Gateway;
 use crate::auth::{DENIED, password_change};
 use crate::env::Env;
-use crate::session::{Expects, Session};
+use crate::session::Session;
 
 /// The pause between two attempts to store the node's password.
 const STORE_INTERVAL: Duration = Duration::from_millis(50);
@@ -74,13 +74,8 @@ impl Gateway {
             return;
         }
         self.cancel_password_change();
-        let id = self.connect_internal(env.now);
-        self.password_writer = PasswordWriter { session: Some(id), next_attempt: now + STORE_INTERVAL };
-        if let Some(session) = self.sessions.get_mut(id) {
-            session.set_reply_mode(b"OFF").expect("that is a mode");
-            session.begin_request();
-        }
-        self.submit(env, id, Work::One(password_change(password)), None, Expects::Reply);
+        let session = Some(self.submit_internal(env, password_change(password)));
+        self.password_writer = PasswordWriter { session, next_attempt: now + STORE_INTERVAL };
     }
 
     /// Ends the attempt to store the password. It was decided by older users, and must not be sent again with the version of newer ones.

@@ -19,6 +19,7 @@ use crate::eval::meter::Meter;
 use crate::eval::own_error::OwnError;
 use crate::eval::receipt_totals::ClusterReceipts;
 use crate::eval::settings::shared::Shared;
+use crate::eval::stale_series::StaleSeries;
 
 /// Everything that a command's result depends on besides its arguments and the data.
 pub struct Context<'a> {
@@ -102,6 +103,8 @@ pub struct RangeState {
     pub segments: SegmentCache,
     /// The size of the cluster's receipts, which their budget limits.
     pub receipts: Arc<ClusterReceipts>,
+    /// The time series that this node will remove from the index of labels.
+    pub stale_series: Arc<StaleSeries>,
 }
 
 impl RangeState {

@@ -479,7 +479,27 @@ impl<'a> ReplyRoom<'a> {
         Ok(self.meter.hold(self.bytes_max - self.bytes_left)?)
     }
 
-    /// The same for an element that does not stay in memory.
+    /// The same for bytes that are no element of their own, such as those of a payload.
+    pub(crate) fn take_bytes(&mut self, len: usize) -> Result<(), Stop> {
+        self.bytes_left = self.bytes_left.checked_sub(len).ok_or_else(|| Stop::from(OwnError::ReplySize))?;
+        Ok(self.meter.hold(self.taken())?)
+    }
+
+    #[inline]
+    pub(crate) fn taken(&self) -> usize {
+        self.bytes_max - self.bytes_left
+    }
+
+    pub(crate) fn left(&self) -> usize {
+        self.bytes_left
+    }
+
+    /// Gives all space back.
+    pub(crate) fn clear(&mut self) {
+        self.bytes_left = self.bytes_max;
+    }
+
+    /// Reserves space for an element that does not stay in memory.
     #[inline]
     pub(crate) fn take_on_disk(&mut self, len: usize) -> Result<(), Stop> {
         self.bytes_left = self

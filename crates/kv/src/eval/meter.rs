@@ -72,7 +72,8 @@ pub struct Meter<'a> {
     script_calls: RefCell<Option<Box<ScriptCalls>>>,
     /// The caller of the next script.
     caller: Cell<Option<Arc<Caller>>>,
-    protocol: Cell<ProtocolVersion>,
+    /// None if the owner reads the replies itself.
+    protocol: Cell<Option<ProtocolVersion>>,
     is_unwatched: Cell<bool>,
     shown_version: Cell<u64>,
     /// How often commands have written or removed a head record, and the length of the record that the last of them replaced.
@@ -251,15 +252,21 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// Sets the protocol that the next commands reply in.
+    /// Sets the protocol that the next commands reply in. Long replies may then be encoded already.
     #[inline]
     pub fn set_protocol(&self, protocol: ProtocolVersion) {
-        self.protocol.set(protocol);
+        self.protocol.set(Some(protocol));
     }
 
     /// The protocol of the reply. Some commands of JSON and search give other values in RESP3, and not only another encoding.
     pub fn protocol(&self) -> ProtocolVersion {
-        self.protocol.get()
+        self.protocol.get().unwrap_or_default()
+    }
+
+    /// Whether replies go to a client as they are. A script or a tool reads them, so it needs their elements.
+    #[inline]
+    pub(crate) fn may_encode_replies(&self) -> bool {
+        self.protocol.get().is_some() && !self.has_script()
     }
 
     /// Says whether the changes of the next commands certainly go to no feed of KV.WATCH. Only a range's leader knows that.

@@ -14,6 +14,7 @@ use crate::eval::copies::Copies;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::scan_options::{ScanOptions, check_pattern, parse_cursor, pattern_matches};
 use crate::eval::stop::Stop;
 use crate::eval::walk::{Entry, walk};
@@ -32,20 +33,19 @@ pub(crate) fn keys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let pattern = &command.args[1];
     check_pattern(evaluation.context.limits, pattern)?;
     let span = pattern_span(evaluation.context.db, pattern);
-    let mut room = ReplyRoom::new(evaluation);
-    let (mut found, mut copies) = (Vec::new(), Copies::default());
+    let (mut found, mut copies) = (ReplyList::new(evaluation, Reply::Array, 0), Copies::default());
     let is_visible = evaluation.context.visible_names();
     walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
         if is_visible(entry.user_key)
             && pattern_matches(evaluation, pattern, entry.user_key)?
             && evaluation.is_live(&entry.head)?
         {
-            room.take(entry.user_key.len())?;
-            found.push(Reply::Bulk(copies.of(entry.user_key)));
+            found.room.take(entry.user_key.len())?;
+            found.push(Reply::Bulk(copies.of(entry.user_key)))?;
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Reply::Array(found))
+    found.finish()
 }
 
 /// SCAN may visit this many keys beyond COUNT to reach a position that a cursor can encode.
@@ -244,10 +244,9 @@ pub(crate) fn range(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let start = key::encode_prefix(db, &args[1]);
     let end = if args[2].is_empty() { key::db_span(db).end } else { key::encode_prefix(db, &args[2]) };
     let mut left = options.limit.unwrap_or(u64::MAX);
-    let mut room = ReplyRoom::new(evaluation);
-    let mut found = Vec::new();
+    let mut found = ReplyList::new(evaluation, Reply::Array, 0);
     if left == 0 {
-        return Ok(Reply::Array(found));
+        return found.finish();
     }
     let mut copies = Copies::default();
     let direction = if options.reverse { Direction::Backward } else { Direction::Forward };
@@ -255,20 +254,18 @@ pub(crate) fn range(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         if !evaluation.is_live(&entry.head)? {
             return Ok(ControlFlow::Continue(()));
         }
-        room.take(entry.user_key.len())?;
-        let mut value = None;
+        found.room.take(entry.user_key.len())?;
+        found.push(Reply::Bulk(copies.of(entry.user_key)))?;
         if !options.keys_only && entry.head.kind == Kind::String {
-            room.take(entry.value_len())?;
-            value = Some(Reply::Bulk(entry.value(evaluation.view, &mut copies)?));
+            found.room.take(entry.value_len())?;
+            found.push(Reply::Bulk(entry.value(evaluation.view, &mut copies)?))?;
         } else if !options.keys_only {
-            value = Some(Reply::Null);
+            found.push(Reply::Null)?;
         }
-        found.push(Reply::Bulk(copies.of(entry.user_key)));
-        found.extend(value);
         left -= 1;
         Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
-    Ok(Reply::Array(found))
+    found.finish()
 }
 
 #[cfg(test)]

@@ -25,11 +25,17 @@ use crate::types::zset::SortedSet;
 use crate::types::zset::bounds::parse_score;
 use crate::types::zset::place::{END, place};
 
+/// SORT ... STORE with a LIMIT that ends within so many elements needs no temporary file.
+const SELECTED_IN_MEMORY_MAX: usize = 100;
+/// A sort with a LIMIT keeps twice the elements that it needs, and so many more, before it drops the surplus.
+const SURPLUS_MIN: usize = 32;
+
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA] [STORE destination]`; SORT_RO does
 /// not store.
 pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = Options::parse(&command.args[2..], command.spec.id == CommandId::Sort)?;
-    if let Some((destination, overflow)) = options.store.zip(evaluation.context.meter.overflow()) {
+    let overflow = evaluation.context.meter.overflow().filter(|_| options.selected().end > SELECTED_IN_MEMORY_MAX);
+    if let Some((destination, overflow)) = options.store.zip(overflow) {
         let mut sorter = Sorter::new(evaluation, overflow);
         options.feed(evaluation, &command.args[1], &mut sorter)?;
         return options.store_sorted(evaluation, sorter, destination);
@@ -113,6 +119,13 @@ enum Weight {
     Text(Option<Bytes>),
 }
 
+impl Weight {
+    /// The bytes that it holds besides its element.
+    fn text_len(&self) -> usize {
+        if let Weight::Text(Some(text)) = self { text.len() } else { 0 }
+    }
+}
+
 impl<'a> Options<'a> {
     fn parse(options: &'a [Bytes], stores: bool) -> Result<Options<'a>, Stop> {
         let mut parsed = Options::default();
@@ -150,7 +163,7 @@ impl<'a> Options<'a> {
         }
         // A set has no order that a stored result, or a script, may depend on.
         let by_name = self.unsorted;
-        self.sort(evaluation, elements(evaluation, kind, key)?, by_name)
+        self.sort(evaluation, kind, key, by_name)
     }
 
     /// The positions that LIMIT selects.
@@ -240,30 +253,40 @@ impl<'a> Options<'a> {
         Ok(Reply::Integer(len))
     }
 
-    fn sort(&self, evaluation: &Evaluation<'_>, elements: Vec<Bytes>, by_name: bool) -> Result<Vec<Bytes>, Stop> {
-        let by = self.by.filter(|_| !by_name);
-        let mut weighed = Vec::with_capacity(elements.len());
-        let mut room = ReplyRoom::new(evaluation);
+    /// Sorts the elements of a collection. Its memory grows with the end of LIMIT, and not with the collection.
+    fn sort(&self, evaluation: &Evaluation<'_>, kind: Kind, key: &[u8], by_name: bool) -> Result<Vec<Bytes>, Stop> {
+        let (by, needed) = (self.by.filter(|_| !by_name), self.selected().end);
+        let (mut weighed, mut room) = (Vec::new(), ReplyRoom::new(evaluation));
         // As in Redis, all weights are looked up before the error: `keymiss` shows it.
         let mut are_numbers = true;
-        for element in elements {
+        each_element(evaluation, kind, key, |element| {
             let looked_up = by.map(|pattern| look_up(evaluation, pattern, &element)).transpose()?;
-            let value = looked_up.as_ref().map_or(Some(&element), Option::as_ref);
             let weight = if self.alpha || by_name {
-                // All weights are in memory at once.
-                room.take(value.map_or(0, Bytes::len))?;
                 looked_up.map_or(Weight::Element, Weight::Text)
             } else {
+                let value = looked_up.as_ref().map_or(Some(&element), Option::as_ref);
                 let number = value.map_or(Some(0.0), |value| parse_score(value));
                 are_numbers &= number.is_some();
                 Weight::Number(number.unwrap_or_default())
             };
+            room.take(element.len() + weight.text_len())?;
             weighed.push((weight, element));
-        }
+            if weighed.len() >= needed.saturating_mul(2).saturating_add(SURPLUS_MIN) {
+                weighed = self.first(std::mem::take(&mut weighed), needed);
+                room.clear();
+                weighed.iter().try_for_each(|(weight, element)| room.take(element.len() + weight.text_len()))?;
+            }
+            Ok(())
+        })?;
         if !are_numbers {
             return Err(Stop::error(NOT_NUMBERS));
         }
-        let first = top_k(weighed, self.selected().end, |(one, element), (other, other_element)| {
+        Ok(self.first(weighed, needed).into_iter().skip(self.selected().start).map(|(_, element)| element).collect())
+    }
+
+    /// The first `count` elements by their weights. Equal ones keep their order.
+    fn first(&self, weighed: Vec<(Weight, Bytes)>, count: usize) -> Vec<(Weight, Bytes)> {
+        top_k(weighed, count, |(one, element), (other, other_element)| {
             let order = match (one, other) {
                 (Weight::Number(one), Weight::Number(other)) => {
                     one.partial_cmp(other).unwrap_or(Ordering::Equal).then_with(|| element.cmp(other_element))
@@ -272,24 +295,11 @@ impl<'a> Options<'a> {
                 _ => element.cmp(other_element),
             };
             if self.descending { order.reverse() } else { order }
-        });
-        Ok(first.into_iter().skip(self.selected().start).map(|(_, element)| element).collect())
+        })
     }
 }
 
 const NOT_NUMBERS: &str = "ERR One or more scores can't be converted into double";
-
-/// All elements of a collection.
-fn elements(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<Vec<Bytes>, Stop> {
-    let mut room = ReplyRoom::new(evaluation);
-    let mut found = Vec::new();
-    each_element(evaluation, kind, key, |element| {
-        room.take(element.len())?;
-        found.push(element);
-        Ok(())
-    })?;
-    Ok(found)
-}
 
 fn each_element(
     evaluation: &Evaluation<'_>,

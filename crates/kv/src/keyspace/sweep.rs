@@ -13,6 +13,7 @@ use dstore_storage::{Direction, RangeId, WriteOp};
 use crate::eval::change::{Change, Changes, Owner, chunks_removed_at_once, put_or_delete, settle};
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::events::KeyspaceEvent;
+use crate::eval::stale_series::removed_series;
 use crate::eval::sweep_room::SweepRoom;
 use crate::eval::value::{Record, head_key};
 use crate::eval::view::View;
@@ -49,6 +50,8 @@ pub struct Sweep {
     pub effects: Vec<WriteOp>,
     /// Number of removed keys.
     pub keys_removed: u64,
+    /// The data keys of the time series among them, for [`StaleSeries`](crate::StaleSeries).
+    pub series: Vec<Bytes>,
     /// Keyspace events of the sweep.
     pub happened: Vec<KeyspaceEvent>,
     /// Where the next sweep may start: no index record is before it. See [`sweep`].
@@ -111,9 +114,10 @@ pub fn sweep(
     let Removal { mut effects, changes, fields, .. } = removal;
     let keys_removed =
         changes.iter().filter(|change| matches!(change, Change::Key { record: None, .. })).count() as u64;
+    let series = removed_series(&changes).cloned().collect();
     let happened = of_sweep(&changes, fields, stamp);
     settle(changes, owner, stamp, view, &mut effects)?;
-    Ok(Sweep { effects, keys_removed, happened, resume, more })
+    Ok(Sweep { effects, keys_removed, series, happened, resume, more })
 }
 
 /// The removals of a sweep.

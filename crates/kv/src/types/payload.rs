@@ -58,7 +58,7 @@ impl<'a> Payload<'a> {
     pub(super) fn push(&mut self, element: Element<'_>) -> Result<(), Stop> {
         let before = self.bytes.len();
         self.writer.push(element, &mut self.bytes);
-        self.room.take(self.bytes.len() - before)
+        self.room.take_bytes(self.bytes.len() - before)
     }
 
     pub(super) fn finish(mut self) -> Vec<u8> {

@@ -24,6 +24,7 @@ mod indexes;
 mod json;
 mod json_model;
 mod json_pages;
+mod long_replies;
 mod loops;
 mod many_items;
 mod member_pages;

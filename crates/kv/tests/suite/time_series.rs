@@ -423,3 +423,17 @@ fn settings_give_the_options_and_rules_of_new_series() {
 fn the_examples_of_the_manual_work() {
     run_examples("Time series");
 }
+
+#[test]
+fn a_read_by_labels_notes_the_series_that_are_gone() {
+    let mut store = Store::new(1_000_000);
+    for line in ["TS.CREATE gone LABELS a b", "TS.CREATE here LABELS a b", "PEXPIRE gone 1"] {
+        store.run(&words(line));
+    }
+    store.now_ms += 10;
+    store.run(&words("TS.MGET FILTER a=b"));
+    assert_eq!(store.state.stale_series.take(1000), Some((0, words("gone"))));
+    store.run(&words("KV.TSUNLIST gone here"));
+    assert_eq!(store.run(&words("TS.QUERYINDEX a=b")), Reply::Set(vec![Reply::bulk_static("here")]));
+    assert_eq!(store.state.stale_series.take(1000), None);
+}

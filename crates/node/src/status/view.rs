@@ -59,6 +59,10 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         self.cluster.level()
     }
 
+    fn stale_series(&self) -> Option<&dstore_kv::StaleSeries> {
+        Some(&self.ranges.resources().pool.stale_series)
+    }
+
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
         let leader = self.ranges.leader(USER_RANGE).map(|leader| leader.0);
         let own = self.cluster.registry().own();

@@ -85,7 +85,7 @@ fn case_of(error: OwnError) -> Case {
             fails(&format!("XADD k * a {0} b {0}", long(600))).with(|it| it.limits.commands.value_bytes_max = 1000)
         }
         OwnError::ReplySize => {
-            fails("LRANGE k 0 -1").after(&format!("RPUSH k{}", " a".repeat(100))).with(small_replies)
+            fails("LRANGE k 0 -1").after(&format!("RPUSH k{}", " a".repeat(1000))).with(small_replies)
         }
         OwnError::PatternSize => fails(&format!("KEYS {}", long(2000))),
         OwnError::WalkedKeys => fails("KEYS *").with(|it| it.limits.commands.walk_keys_max = 0),
@@ -230,7 +230,7 @@ fn everywhere(test: impl Fn(&mut dyn FnMut(&str) -> String)) {
 fn a_list_that_is_too_long_to_return_stays() {
     let too_long = "ERR reply exceeds maximum allowed size (reply-bytes-max)";
     everywhere(|say| {
-        say(&format!("FLUSHALL; RPUSH queue{}", " a".repeat(100)));
+        say(&format!("FLUSHALL; RPUSH queue{}", " a".repeat(1000)));
         for start in ["MULTI", "MULTI; KV.ONCE id"] {
             let reply = say(&format!("{start}; SET a 1; LRANGE queue 0 -1; DEL queue; EXEC"));
             assert_eq!(reply, format!("-{DISCARDED}{too_long}"));
@@ -239,7 +239,7 @@ fn a_list_that_is_too_long_to_return_stays() {
         let script = "redis.call('set','a',1)redis.pcall('lrange','queue',0,-1)redis.call('del','queue')";
         let reply = say(&format!("EVAL {script} 2 a queue"));
         assert_eq!(reply, format!("-ERR not executed: the script was discarded because of: {too_long}"));
-        assert_eq!([say("LLEN queue"), say("EXISTS a")], [":100", ":0"]);
+        assert_eq!([say("LLEN queue"), say("EXISTS a")], [":1000", ":0"]);
     });
 }
 

@@ -76,8 +76,12 @@ impl Executor {
     pub(crate) fn new(mut limits: NodeLimits, pool: NodeResources, seed: u64) -> Executor {
         // Reserves space for the deduplication record, which shares a log entry with the batch's writes.
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
-        let state =
-            RangeState { segments: pool.segments.clone(), receipts: pool.receipts.clone(), ..RangeState::default() };
+        let state = RangeState {
+            segments: pool.segments.clone(),
+            receipts: pool.receipts.clone(),
+            stale_series: pool.stale_series.clone(),
+            ..RangeState::default()
+        };
         Executor {
             settings: Arc::new(Settings { limits, state }),
             metadata_version: 0,

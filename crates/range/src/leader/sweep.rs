@@ -179,6 +179,7 @@ impl Sweeper {
                     self.schedule_bulk(proposals, context);
                 }
                 let pool = context.executor.node_resources();
+                sweep.series.iter().for_each(|data_key| pool.stale_series.note(data_key));
                 pool.removed_key_counts().expired.merge(&expired, u64::saturating_add);
                 return Ok(Some(sweep.more));
             }

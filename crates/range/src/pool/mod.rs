@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use dstore_kv::{ClusterReceipts, SegmentCache, UseTable};
+use dstore_kv::{ClusterReceipts, SegmentCache, StaleSeries, UseTable};
 use dstore_rpc::Identity;
 use dstore_storage::scratch::{MemoryScratch, ScratchStorage};
 use dstore_transaction::messages::{Id, Part};
@@ -39,6 +39,8 @@ pub struct NodeResources {
     pub size: Arc<ClusterSize>,
     /// The totals of the cluster's receipts of KV.ONCE. The node keeps them up to date.
     pub receipts: Arc<ClusterReceipts>,
+    /// The time series that the node's gateway will remove from the index of labels.
+    pub stale_series: Arc<StaleSeries>,
     /// When and how often keys were accessed, for eviction. The node grows the table.
     pub uses: Arc<UseTable>,
     /// The cache for search index segments, shared by the node's ranges. The node sets its capacity.
@@ -83,6 +85,7 @@ impl NodeResources {
             replies,
             size: Arc::default(),
             receipts: Arc::default(),
+            stale_series: Arc::default(),
             turn: turn.into(),
             log_cache: log_cache.into(),
             uses: Arc::default(),

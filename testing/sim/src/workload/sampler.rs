@@ -31,7 +31,9 @@ const CREATION: [&str; 6] = [
 ];
 const TOTALS: &str = "TS.MRANGE - + LATEST AGGREGATION sum 1000000000 FILTER kind=total";
 const LISTING: [&str; 5] = ["MULTI", "TS.QUERYINDEX kind=guest", "EXISTS guest", "EXISTS visitor", "EXEC"];
-const MOVES: [&str; 4] = ["TS.CREATE guest LABELS kind guest", "RENAME guest visitor", "DEL guest", "DEL visitor"];
+/// An expired series leaves the index by a command of its node, which may meet the creation of the next one.
+const MOVES: [&str; 5] =
+    ["TS.CREATE guest LABELS kind guest", "RENAME guest visitor", "DEL guest", "DEL visitor", "PEXPIRE guest 30"];
 
 /// What the last reply of a request is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,7 +105,7 @@ impl Sample {
             _ if self.is_recovering => (Asked::Totals, encoded(&[TOTALS])),
             0..4 => (Asked::Totals, encoded(&[TOTALS])),
             4..6 => (Asked::Listing, encoded(&LISTING)),
-            6..9 => (Asked::Change, encoded(&[MOVES[random.below(4) as usize]])),
+            6..9 => (Asked::Change, encoded(&[*random.pick(&MOVES)])),
             9 => {
                 let from_ms = random.below(self.time_ms + 1);
                 let [one, other] = ["first", "second"].map(|key| format!("TS.DEL {key} {from_ms} {}", from_ms + 80));

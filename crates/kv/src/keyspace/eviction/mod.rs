@@ -16,6 +16,7 @@ use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::key_use::KeyHash;
+use crate::eval::stale_series::removed_series;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 use crate::keyspace::events::evicted;
@@ -84,6 +85,7 @@ pub fn evict<'a>(view: &'a dyn View, context: Context<'a>, wanted: Wanted<'_>) -
             Ok(()) | Err(Stop::Reply(_) | Stop::Own(..) | Stop::NeedsTime) => done.passed += 1,
         }
     }
+    removed_series(&evaluation.changes).for_each(|data_key| evaluation.context.state.stale_series.note(data_key));
     done.outcome.changes = evaluation.changes;
     Ok(done)
 }

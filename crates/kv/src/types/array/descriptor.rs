@@ -15,6 +15,9 @@ use crate::types::payload::{Dumped, refuse, refuse_empty};
 /// About the stored bytes of an element besides its value, with its share of its leaf's key.
 const ELEMENT_OVERHEAD_BYTES: u64 = 4;
 
+/// The most bytes that an element has in a payload besides its value: its index, type and length.
+const ELEMENT_BYTES_MAX: usize = 16;
+
 pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     encoding: |_, _, _| Ok("sliced-array"),
     member_bytes: |evaluation, _, key, _| {
@@ -33,7 +36,7 @@ fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec
     let mut writer = ArrayWriter::new(ArrayHeader { count: elements.count, cursor });
     let mut room = ReplyRoom::new(evaluation);
     elements.each(Span::ALL, &mut |index, value| {
-        room.take(value.len())?;
+        room.take_bytes(value.len() + ELEMENT_BYTES_MAX)?;
         evaluation.spend(ELEMENT_WORK)?;
         writer.push(index, value);
         Ok(ControlFlow::Continue(()))

@@ -11,6 +11,7 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::extended::Extended;
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::stop::Stop;
 use crate::types::collection::members::MemberTable;
 use crate::types::collection::sample::Sampled;
@@ -125,36 +126,41 @@ fn list(
     choose: impl for<'f> Fn(&'f [u8], &'f [u8]) -> &'f [u8],
 ) -> Result<Reply, Stop> {
     let hash = Hash::open(evaluation, &command.args[1])?;
-    let (mut room, mut strings) = (ReplyRoom::new(evaluation), Strings::expecting(hash.len));
-    let mut found = Vec::with_capacity(strings.capacity_hint());
+    let mut strings = Strings::expecting(hash.len);
+    let mut found = ReplyList::new(evaluation, Reply::Array, strings.capacity_hint());
     hash.table().map_or(Ok(()), MemberTable::expect_walk)?;
     hash.each(evaluation, &mut |name, field| {
         let chosen = choose(name, field.value);
-        room.take(chosen.len())?;
-        found.push(Reply::Bulk(strings.copy(chosen)));
-        Ok(ControlFlow::Continue(()))
+        found.room.take(chosen.len())?;
+        found.push(Reply::Bulk(strings.copy(chosen))).map(ControlFlow::Continue)
     })?;
-    Ok(Reply::Array(found))
+    found.finish()
 }
 
 /// `HGETALL key`
 pub(crate) fn hgetall(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    pairs(evaluation, &Hash::open(evaluation, &command.args[1])?, Reply::Bulk).map(Reply::Map)
+    let hash = Hash::open(evaluation, &command.args[1])?;
+    let mut found = ReplyList::new(evaluation, Reply::Map, Strings::expecting(hash.len).capacity_hint());
+    each_pair(evaluation, &hash, |name, value| {
+        found.room.take(name.len())?;
+        found.room.take(value.len())?;
+        found.push((Reply::Bulk(name), Reply::Bulk(value)))
+    })?;
+    found.finish()
 }
 
-/// All fields; an error if they exceed a reply.
-fn pairs<T>(evaluation: &Evaluation<'_>, hash: &Hash<'_>, wrap: impl Fn(Bytes) -> T) -> Result<Vec<(T, T)>, Stop> {
-    let mut room = ReplyRoom::new(evaluation);
+/// Visits copies of the name and the value of each field.
+#[inline]
+fn each_pair(
+    evaluation: &Evaluation<'_>,
+    hash: &Hash<'_>,
+    mut visit: impl FnMut(Bytes, Bytes) -> Result<(), Stop>,
+) -> Result<(), Stop> {
     let (mut names, mut values) = (Strings::expecting(hash.len), Strings::expecting(hash.len));
-    let mut found = Vec::with_capacity(names.capacity_hint());
     hash.table().map_or(Ok(()), MemberTable::expect_walk)?;
     hash.each(evaluation, &mut |name, field| {
-        room.take(name.len())?;
-        room.take(field.value.len())?;
-        found.push((wrap(names.copy(name)), wrap(values.copy(field.value))));
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(found)
+        visit(names.copy(name), values.copy(field.value)).map(ControlFlow::Continue)
+    })
 }
 
 /// `HINCRBY key field increment`
@@ -270,6 +276,13 @@ impl Sampled for Hash<'_> {
     }
 
     fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<(Bytes, Bytes)>, Stop> {
-        pairs(evaluation, self, |text| text)
+        let (mut room, mut found) = (ReplyRoom::new(evaluation), Vec::new());
+        each_pair(evaluation, self, |name, value| {
+            room.take(name.len())?;
+            room.take(value.len())?;
+            found.push((name, value));
+            Ok(())
+        })?;
+        Ok(found)
     }
 }

@@ -9,6 +9,7 @@ use crate::eval::draws::parse_count;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::stop::Stop;
 use crate::types::collection::strings::Strings;
 
@@ -51,17 +52,17 @@ pub(crate) fn lrange(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let (start, stop) = (integer(&command.args[2])?, integer(&command.args[3])?);
     let list = List::open(evaluation, &command.args[1])?;
     let (first, mut left) = span(&list, start, stop);
-    let mut room = ReplyRoom::new(evaluation);
-    let (mut found, mut strings) = (Vec::with_capacity(left.min(RESERVED_MAX) as usize), Strings::expecting(left));
+    let mut found = ReplyList::new(evaluation, Reply::Array, left.min(RESERVED_MAX) as usize);
+    let mut strings = Strings::expecting(left);
     if left > 0 {
         list.each(first, false, &mut |element| {
-            room.take(element.len())?;
-            found.push(Reply::Bulk(strings.copy(element)));
+            found.room.take(element.len())?;
+            found.push(Reply::Bulk(strings.copy(element)))?;
             left -= 1;
             Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
     }
-    Ok(Reply::Array(found))
+    found.finish()
 }
 
 /// `LTRIM key start stop`

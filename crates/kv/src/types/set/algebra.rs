@@ -12,6 +12,7 @@ use crate::eval::draws::keyed_hasher;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::stop::Stop;
 use crate::types::collection::members::Lookups;
 use crate::types::collection::strings::Strings;
@@ -85,8 +86,9 @@ pub(crate) fn parse_limit(options: &[Bytes]) -> Result<u64, Stop> {
 
 fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -> Result<Reply, Stop> {
     let sets = open_all(evaluation, keys)?;
-    let (mut room, mut strings) = (ReplyRoom::new(evaluation), Strings::expecting(sets.iter().map(Set::len).sum()));
+    let mut strings = Strings::expecting(sets.iter().map(Set::len).sum());
     if operation == Operation::Union {
+        let mut room = ReplyRoom::new(evaluation);
         let mut found =
             IndexSet::<Bytes, _>::with_capacity_and_hasher(strings.capacity_hint(), keyed_hasher(evaluation));
         combine(sets, operation, 0, &mut |member| {
@@ -98,13 +100,12 @@ fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -
         })?;
         return Ok(Reply::Set(found.into_iter().map(Reply::Bulk).collect()));
     }
-    let mut found = Vec::new();
+    let mut found = ReplyList::new(evaluation, Reply::Set, 0);
     combine(sets, operation, 0, &mut |member| {
-        room.take(member.len())?;
-        found.push(Reply::Bulk(strings.copy(member)));
-        Ok(ControlFlow::Continue(()))
+        found.room.take(member.len())?;
+        found.push(Reply::Bulk(strings.copy(member))).map(ControlFlow::Continue)
     })?;
-    Ok(Reply::Set(found))
+    found.finish()
 }
 
 fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {

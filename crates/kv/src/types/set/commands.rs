@@ -1,5 +1,7 @@
 //! SADD, SPOP and related commands on one set.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use dstore_resp::Reply;
 
@@ -8,6 +10,7 @@ use crate::eval::draws::parse_count;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::stop::Stop;
 use crate::types::collection::members::MemberTable;
 use crate::types::collection::sample::{Member, Sampled};
@@ -62,8 +65,18 @@ pub(crate) fn scard(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 
 /// `SMEMBERS key`
 pub(crate) fn smembers(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let found = Set::open(evaluation, &command.args[1])?.all(evaluation)?;
-    Ok(Reply::Set(found.into_iter().map(Reply::Bulk).collect()))
+    let set = Set::open(evaluation, &command.args[1])?;
+    if set.needs_sorting() {
+        return Ok(Reply::Set(set.all(evaluation)?.into_iter().map(Reply::Bulk).collect()));
+    }
+    set.expect_walk()?;
+    let mut strings = Strings::expecting(set.len());
+    let mut found = ReplyList::new(evaluation, Reply::Set, strings.capacity_hint());
+    set.each(&mut |member| {
+        found.room.take(member.len())?;
+        found.push(Reply::Bulk(strings.copy(member))).map(ControlFlow::Continue)
+    })?;
+    found.finish()
 }
 
 /// `SMOVE source destination member`

@@ -305,6 +305,11 @@ impl<'a> Set<'a> {
         ended
     }
 
+    /// Whether Redis keeps its members in the order of their numbers, and its table does not.
+    fn needs_sorting(&self) -> bool {
+        self.encoding == Encoding::Intset && matches!(self.members, Members::Large(_))
+    }
+
     /// All members; an error if they exceed a reply. Integers are sorted, as long as Redis keeps them sorted.
     pub(crate) fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
         self.expect_walk()?;
@@ -315,7 +320,7 @@ impl<'a> Set<'a> {
             found.push(strings.copy(member));
             Ok(ControlFlow::Continue(()))
         })?;
-        if self.encoding == Encoding::Intset && matches!(self.members, Members::Large(_)) {
+        if self.needs_sorting() {
             found.sort_by_cached_key(|member| parse_i64(member));
         }
         Ok(found)

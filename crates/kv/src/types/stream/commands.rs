@@ -11,6 +11,7 @@ use super::{Stream, count_of, id_of};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::stop::Stop;
 
 /// `XLEN key`
@@ -46,8 +47,14 @@ fn range(
     if count == Some(0) {
         return Ok(Reply::NullArray);
     }
-    let mut room = ReplyRoom::new(evaluation);
-    stream.entries((start, end), reverse, count.unwrap_or(0), &mut room).map(Reply::Array)
+    let (mut found, mut left) = (ReplyList::new(evaluation, Reply::Array, 0), count.unwrap_or(u64::MAX));
+    stream.each(start, end, reverse, &mut |entry| {
+        let reply = reply_of(entry, &mut found.room)?;
+        found.push(reply)?;
+        left -= 1;
+        Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    found.finish()
 }
 
 /// Parses a COUNT; negative counts mean 0.

@@ -3,6 +3,7 @@
 use dstore_resp::CommandId;
 
 use super::commands::{create, filtered, parts, read, rules, write};
+use super::index;
 use crate::eval::evaluation::Handler;
 
 pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
@@ -25,6 +26,7 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::KvTsDump => parts::dump,
         CommandId::KvTsMerge => parts::merge,
         CommandId::KvTsRestore => parts::restore,
+        CommandId::KvTsUnlist => index::unlist,
         _ => return None,
     })
 }

@@ -9,12 +9,14 @@
 //! ```
 //!
 //! Every series is listed under all its labels. The index may list more: a series that expires or is evicted may be in another range, whose
-//! leader cannot write here. So readers check each series, and new series [remove](collect_garbage) what is left of old ones.
+//! leader cannot write here. So readers check each series. The sweep, eviction and readers note the [stale ones](crate::StaleSeries), and their
+//! node [removes](unlist) these. New series also [remove](collect_garbage) some, which bounds those that nobody has noted.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
+use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{collection, key};
@@ -25,7 +27,7 @@ use super::header::Header;
 use super::labels::{Filter, Labels, Matcher};
 use crate::eval::change::Change;
 use crate::eval::error::ViewError;
-use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::need::Need;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -69,6 +71,13 @@ impl<'a> Index<'a> {
             self.0.remove(Table::IndexedSeries, &place);
         } else if new != old {
             self.0.put(Table::IndexedSeries, &place, new.into_iter().flatten().collect());
+        }
+        Ok(())
+    }
+
+    fn unlist_if_gone(&mut self, evaluation: &Evaluation<'_>, name: &[u8]) -> Result<(), Stop> {
+        if Series::find(evaluation, name)?.is_none_or(|series| !series.header.has_labels) {
+            self.list(name, &Labels::default())?;
         }
         Ok(())
     }
@@ -143,12 +152,20 @@ pub(super) fn collect_garbage(evaluation: &mut Evaluation<'_>, created: &[u8]) -
     let mut index = Index::of(evaluation, evaluation.context.db);
     // The names of the series that the setting `ts-compaction-policy` creates beside it begin with its own.
     for name in index.keys_after(created, CHECKED_SERIES)?.iter().filter(|name| !name.starts_with(created)) {
-        if Series::find(evaluation, name)?.is_none_or(|series| !series.header.has_labels) {
-            index.list(name, &Labels::default())?;
-        }
+        index.unlist_if_gone(evaluation, name)?;
     }
     index.0.store(&mut evaluation.changes);
     Ok(())
+}
+
+/// `KV.TSUNLIST key ...`: removes those keys from the index that are no series with labels.
+pub(super) fn unlist(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let mut index = Index::of(evaluation, evaluation.context.db);
+    for name in &command.args[1..] {
+        index.unlist_if_gone(evaluation, name)?;
+    }
+    index.0.store(&mut evaluation.changes);
+    Ok(Reply::OK)
 }
 
 /// Removes the series from the index that a command has deleted, or replaced by another type.
@@ -185,7 +202,10 @@ pub(super) fn each_match<'a>(
     mut visit: impl FnMut(Series<'a>, Labels) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
     for name in candidates(&Index::of(evaluation, evaluation.context.db), filter)? {
-        let Some(series) = Series::find(evaluation, &name)? else { continue };
+        let Some(series) = Series::find(evaluation, &name)? else {
+            evaluation.context.state.stale_series.note(&key::encode_buf(evaluation.context.db, &name));
+            continue;
+        };
         let labels = series.labels()?;
         evaluation.spend(filter.len() * labels.0.len())?;
         if filter.matches(&labels) {

@@ -11,6 +11,7 @@ use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::reply_list::ReplyList;
 use crate::eval::stop::Stop;
 
 /// The type of a range's bounds.
@@ -93,6 +94,23 @@ impl Query {
         Ok(found)
     }
 
+    /// The same as a reply of this shape, with an `element` for each member and its score.
+    fn reply<T>(
+        &self,
+        evaluation: &Evaluation<'_>,
+        (set, range): (&SortedSet<'_>, &Range),
+        shape: fn(Vec<T>) -> Reply,
+        element: impl Fn(Reply, f64) -> T,
+    ) -> Result<Reply, Stop> {
+        let Span { from, to, skip, take } = self.limited(set.span(range)?);
+        let mut found = ReplyList::new(evaluation, shape, take.min(set.len()).min(RESERVED_MAX) as usize);
+        set.each((&from, &to), self.reverse, (skip, take), &mut |member, score| {
+            found.room.take(member.len())?;
+            found.push(element(Reply::Bulk(Bytes::copy_from_slice(member)), score))
+        })?;
+        found.finish()
+    }
+
     /// Applies LIMIT. A negative offset selects nothing.
     fn limited(&self, span: Span) -> Span {
         let Some((offset, count)) = self.limit else { return span };
@@ -105,11 +123,10 @@ fn tell(evaluation: &mut Evaluation<'_>, command: Command<'_>, query: Query, is_
     let query = query.parse(&command.args[4..], is_zrange)?;
     let range = query.range(&command.args[2], &command.args[3])?;
     let set = SortedSet::open(evaluation, &command.args[1])?;
-    let found = query.find(evaluation, &set, &range)?.into_iter();
     if query.with_scores {
-        return Ok(Reply::Pairs(found.map(|(member, score)| (Reply::Bulk(member), Reply::Double(score))).collect()));
+        return query.reply(evaluation, (&set, &range), Reply::Pairs, |member, score| (member, Reply::Double(score)));
     }
-    Ok(Reply::Array(found.map(|(member, _)| Reply::Bulk(member)).collect()))
+    query.reply(evaluation, (&set, &range), Reply::Array, |member, _| member)
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`

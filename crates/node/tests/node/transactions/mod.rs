@@ -29,6 +29,7 @@ mod shares;
 mod slow_requests;
 mod spread;
 mod stale_replicas;
+mod stale_series;
 mod tracking;
 
 use dstore_node::{Administer, HandOver, METADATA_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};

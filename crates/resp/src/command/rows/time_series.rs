@@ -57,6 +57,10 @@ rows! {
         needs("ts.add", "ts.createrule")
         in Generic("0.1.0", "O(N*M) in the samples after the payload and the number of rules", "Writes the buckets that the rules of a DUMP payload have missed")
         args("key end:integer payload:string");
+    KvTsUnlist "kv.tsunlist" -2 [WRITE NOSCRIPT] @[] keys(1, -1, 1: RW UPDATE)
+        needs("ts.alter")
+        in Generic("0.3.0", "O(N) in the number of keys and their labels", "Removes series that are gone from the index of labels")
+        args("key*");
     KvTsDump "kv.tsdump" -2 [READONLY] @[] keys(1, 1, 1: RO ACCESS)
         needs("dump", "ts.range")
         in Generic("0.1.0", "O(1)", "Gives a part of a time series as a DUMP payload")
