@@ -120,7 +120,7 @@ mod tests {
     const EXEMPT: [(&str, &str); 5] = [
         (
             "a request moves one bounded piece",
-            "bf.loadchunk bf.scandump cf.loadchunk cf.scandump kv.watch kv.tsbackfill kv.tsmerge kv.tsrestore kv.vdump kv.vrestore kv.xmerge",
+            "bf.loadchunk bf.scandump cf.loadchunk cf.scandump kv.watch kv.tsbackfill kv.tsmerge kv.tsrestore kv.tsunlist kv.vdump kv.vrestore kv.xmerge",
         ),
         (
             "they touch one member, or one small record",
