@@ -90,6 +90,8 @@ pub struct ConnectionConfig {
     pub connect_timeout: Duration,
     /// Maximum time for which the peer may take none of the remaining output, after a close was requested.
     pub close_timeout: Duration,
+    /// Whether the connection is also served while its events wait behind those of many others. For the few connections that carry heartbeats.
+    pub is_urgent: bool,
 }
 
 impl Default for ConnectionConfig {
@@ -103,6 +105,7 @@ impl Default for ConnectionConfig {
             heartbeat: None,
             connect_timeout: Duration::from_secs(5),
             close_timeout: Duration::from_secs(30),
+            is_urgent: false,
         }
     }
 }

@@ -17,6 +17,9 @@ use crate::net::{Application, Net, Stopping, TimerEvent};
 use crate::sys::os::OsPoller;
 use crate::sys::{Poller, Readiness, SOCKETS_AT_ONCE_MAX};
 
+/// While turns are too full for all events, the [urgent](crate::ConnectionConfig::is_urgent) connections are served at this interval.
+const URGENT_INTERVAL: Duration = Duration::from_millis(20);
+
 /// One event loop with its application.
 pub struct EventLoop<A: Application> {
     driver: Driver<A>,
@@ -25,6 +28,8 @@ pub struct EventLoop<A: Application> {
     next_event: usize,
     mail: Vec<A::Mail>,
     serving: Vec<ConnectionId>,
+    /// When the urgent connections were last served without an event.
+    urgent_at: Instant,
     started: bool,
 }
 
@@ -41,6 +46,7 @@ impl<A: Application> EventLoop<A> {
 
     pub(crate) fn from_parts(app: A, net: Net<A>) -> Self {
         EventLoop {
+            urgent_at: net.now,
             driver: Driver { app, net },
             events: Vec::new(),
             next_event: 0,
@@ -138,6 +144,7 @@ impl<A: Application> EventLoop<A> {
         let listeners = std::mem::take(&mut self.driver.net.pending_listeners);
         self.serve_events()?;
         if self.has_events() {
+            self.serve_urgent()?;
             self.put_off_again(listeners);
         } else {
             self.serve_put_off(listeners)?;
@@ -203,6 +210,24 @@ impl<A: Application> EventLoop<A> {
             if self.driver.app.turn_is_full() || self.has_read_enough() {
                 break;
             }
+        }
+        Ok(())
+    }
+
+    /// Tries the sockets of the urgent connections, if that is due. The poller reports them only behind all events that wait.
+    fn serve_urgent(&mut self) -> Result<(), LoopError> {
+        let net = &self.driver.net;
+        if net.now - self.urgent_at < URGENT_INTERVAL {
+            return Ok(());
+        }
+        self.urgent_at = net.now;
+        let urgent = net.connections.iter().filter(|(_, it)| it.config.is_urgent && it.connecting.is_none());
+        let ids = urgent.map(|(index, it)| ConnectionId { index: index as u32, generation: it.generation });
+        // Input that was read ahead must be taken first, with its event.
+        let ids = Vec::from_iter(ids.filter(|id| net.ahead.reads.iter().all(|read| read.id != *id)));
+        for id in ids {
+            self.driver.try_socket(id);
+            self.driver.settle()?;
         }
         Ok(())
     }

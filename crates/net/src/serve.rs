@@ -15,6 +15,14 @@ impl<A: Application> Driver<A> {
         self.serve_within(id, budget);
     }
 
+    /// Serves an established connection as if its socket were ready. If it is not, that costs a system call or two.
+    pub(crate) fn try_socket(&mut self, id: ConnectionId) {
+        let Some(connection) = self.net.connection_mut(id) else { return };
+        connection.readable |= !connection.input_ended;
+        self.on_writable(id);
+        self.serve(id);
+    }
+
     fn note_readiness(&mut self, id: ConnectionId, event: Readiness) {
         let Some(connection) = self.net.connection_mut(id) else { return };
         if connection.connecting.is_some() {

@@ -64,6 +64,21 @@ fn who_is_left_of_a_full_turn_comes_before_those_who_had_it() {
 }
 
 #[test]
+fn an_urgent_connection_does_not_wait_for_all_earlier_events() {
+    let mut bench = Bench::new();
+    let crowd: Vec<_> = (0..10).map(|_| bench.dial()).collect();
+    let (peer, urgent) = bench.dial();
+    bench.net().set_config(urgent, ConnectionConfig { is_urgent: true, ..ConnectionConfig::default() }.into());
+    bench.event_loop.app().enough = Some(1);
+    crowd.iter().for_each(|(peer, _)| bench.world.send(*peer, b"e"));
+    bench.turn();
+    bench.world.send(peer, b"e");
+    bench.world.advance(Duration::from_millis(20));
+    bench.turn();
+    assert_eq!((bench.world.received(peer), bench.world.received(crowd[9].0)), (b"e".to_vec(), Vec::new()));
+}
+
+#[test]
 fn the_storm_of_accepts_is_spread_over_turns() {
     let config = LoopConfig { accepts_per_turn_max: 10, ..LoopConfig::default() };
     let mut bench = Bench::with(config, ListenerConfig::default());

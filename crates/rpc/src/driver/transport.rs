@@ -30,6 +30,7 @@ pub fn connection_config() -> ConnectionConfig {
         output_bytes_max: usize::MAX,
         // Time to send the last bytes of a closed connection, to a peer that may be gone.
         close_timeout: Duration::from_secs(1),
+        is_urgent: true,
         ..ConnectionConfig::default()
     }
 }
