@@ -23,6 +23,10 @@ const LARGE_FIRST_BYTES: usize = 64 * 1024;
 /// The next allocation, once the first is full. Each step of growth copies everything so far.
 const LARGE_SECOND_BYTES: usize = 16 * LARGE_FIRST_BYTES;
 
+/// Once so much has arrived, the rest is reserved at once, since a further copy would stall the caller. The system provides that memory
+/// only when it is written.
+const LARGE_COPIED_BYTES_MAX: usize = 8 << 20;
+
 /// Minimum size of an argument: `$0\r\n\r\n`.
 const ARG_BYTES_MIN: usize = 6;
 
@@ -272,7 +276,7 @@ impl Multibulk {
     pub(super) fn held_bytes(&self) -> usize {
         let announced = self.args.len() + self.missing;
         let arg_bytes = self.cost - announced * ARG_OVERHEAD_BYTES;
-        let (promised, held) = self.large.as_ref().map_or((0, 0), |large| (large.length, large.bytes.capacity()));
+        let (promised, held) = self.large.as_ref().map_or((0, 0), |large| (large.length, large.held_bytes()));
         self.args.capacity() * ARG_OVERHEAD_BYTES + arg_bytes - promised + held
     }
 
@@ -291,7 +295,10 @@ impl Large {
             // Later steps double it, but never beyond the argument's length: the last step is exact.
             let is_first = self.bytes.len() + taken <= LARGE_FIRST_BYTES;
             let least = if is_first { LARGE_FIRST_BYTES } else { LARGE_SECOND_BYTES };
-            let room = taken.max(self.bytes.len()).max(least.saturating_sub(self.bytes.len()));
+            let room = match self.bytes.len() {
+                LARGE_COPIED_BYTES_MAX.. => self.length,
+                length => taken.max(length).max(least.saturating_sub(length)),
+            };
             self.bytes.reserve_exact(room.min(self.length - self.bytes.len()));
         }
         self.bytes.extend_from_slice(&input[..taken]);
@@ -301,6 +308,11 @@ impl Large {
         let end_taken = (input.len() - taken).min(LINE_END_BYTES - self.end_bytes);
         self.end_bytes += end_taken;
         taken + end_taken
+    }
+
+    /// Its memory, without most of what is only reserved.
+    fn held_bytes(&self) -> usize {
+        self.bytes.capacity().min(2 * self.bytes.len().max(LARGE_COPIED_BYTES_MAX))
     }
 
     fn is_whole(&self) -> bool {
