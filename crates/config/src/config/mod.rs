@@ -252,7 +252,9 @@ mod tests {
     #[test]
     fn one_request_takes_half_of_what_clients_may_take_at_most() {
         let config = parse("data_dir = \"x\"\nmemory_bytes_max = \"4GiB\"").unwrap();
-        assert_eq!((config.clients_bytes_max(), config.node.request_bytes_max), (1 << 30, 256 << 20));
+        assert_eq!((config.clients_bytes_max(), config.node.request_bytes_max), (1 << 30, 512 << 20));
+        let config = parse("data_dir = \"x\"\nmemory_bytes_max = \"16GiB\"").unwrap();
+        assert_eq!(config.node.request_bytes_max, 1 << 30);
         let config = parse("data_dir = \"x\"\nmemory_bytes_max = \"64MiB\"").unwrap();
         assert_eq!((config.clients_bytes_max(), config.node.request_bytes_max), (136 << 20, 68 << 20));
         let error = parse("data_dir = \"x\"\nmemory_bytes_max = \"512MiB\"\nrequest_bytes_max = \"256MiB\"")

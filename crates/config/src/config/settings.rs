@@ -93,7 +93,7 @@ settings! {
         limit commands.value_bytes_max = config.node.value_bytes_max,
         redis "proto-max-bulk-len", get config.node.value_bytes_max;
 
-    /// Maximum size of a request with all its arguments, and of the commands queued by one MULTI. [default: 256MiB]
+    /// Maximum size of a request with all its arguments, and of the commands queued by one MULTI. [default: half of the clients' memory, at most 1GiB]
     #[arg(long, value_name = "SIZE")]
     request_bytes_max: ByteSize => usize, default default_request(given)?, within mib(1)..=mib(1024),
         limit multi_bytes_max = config.node.request_bytes_max,
@@ -427,7 +427,7 @@ fn default_memory(given: &Settings) -> ByteSize {
 /// One request may take half of the clients' memory at most.
 fn default_request(given: &Settings) -> anyhow::Result<ByteSize> {
     let clients_bytes = clients_bytes_max(given.memory_bytes_max()?.try_into()?, given.value_bytes_max()?.try_into()?);
-    Ok(mib(256).min(ByteSize(clients_bytes as u64 / 2)))
+    Ok(mib(1024).min(ByteSize(clients_bytes as u64 / 2)))
 }
 
 fn default_segment(given: &Settings) -> anyhow::Result<ByteSize> {
