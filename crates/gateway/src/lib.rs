@@ -38,6 +38,7 @@ mod lookups;
 mod output;
 mod permits;
 mod pubsub;
+mod quota;
 mod reply;
 mod run;
 mod session;

@@ -67,13 +67,13 @@ impl Answers {
         }
     }
 
-    /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch. For `stamp`, see [`Executed::stamp`].
+    /// The answer to an EXECUTE call. For `fetches_above`, see [`ReplyTo::Peer`]. For `stamp`, see [`Executed::stamp`].
     pub(crate) fn encode(
         &mut self,
         now: Time,
         outcome: Outcome,
         Notes { calls, hint }: Notes,
-        fetches: bool,
+        fetches_above: Option<u32>,
         stamp: u64,
     ) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
@@ -93,7 +93,9 @@ impl Answers {
                 );
             }
         };
-        if !fetches || done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes {
+        if fetches_above
+            .is_none_or(|above| done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes.min(above as usize))
+        {
             let answer = explained(Executed::with_calls(Executed::encode_results(&batch, &done), calls));
             return if answer.len() < HAND_OVER_BYTES_MIN { answer } else { self.budget.charged(answer) };
         }

@@ -55,6 +55,9 @@ const LAST_WAIT: Duration = Duration::from_secs(5);
 /// Size of a message to a peer besides the largest entry.
 const BODY_OVERHEAD_BYTES: usize = 2 << 20;
 
+/// Maximum calls in flight on a connection between nodes: half of the frames that it can queue.
+const CALLS_MAX: usize = 32_768;
+
 /// Window of a snapshot's stream: enough for 400 MB per second at a latency of 10 ms.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
@@ -432,6 +435,10 @@ fn open_rpc(
     limits.oneway_backlog_bytes_max = dstore_raft::Config::default().inflight_bytes_max as usize + body_bytes_max;
     limits.output_bytes_max = limits.oneway_backlog_bytes_max + config.node.inflight_bytes_max + body_bytes_max;
     limits.request_bytes_inflight_max = limits.request_bytes_inflight_max.max(2 * body_bytes_max);
+    // Each client of a peer can have a batch here, for as long as it blocks. A refused one would compete with all new ones at each retry.
+    limits.requests_inflight_max =
+        limits.requests_inflight_max.max(config.node.clients_max.saturating_mul(2).min(CALLS_MAX));
+    limits.calls_inflight_max = limits.calls_inflight_max.max(limits.requests_inflight_max);
     limits.stream_window_bytes = STREAM_WINDOW_BYTES;
     let admission = PeerAdmission::new(limits.requests_inflight_max, limits.request_bytes_inflight_max);
     Ok((Rpc::new(rpc_config, admission.shared(), random::bytes()?, Instant::now()), admission))

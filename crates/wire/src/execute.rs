@@ -66,6 +66,12 @@ pub struct Execute {
     /// leader a round of heartbeats. `term` cannot: it comes from the route, which may be older than the replica's last vote.
     #[prost(uint64, optional, tag = "20")]
     pub replica_term: Option<u64>,
+    /// If the gateway awaits many answers: it wants to fetch one of more bytes than this, even if one message could carry it.
+    #[prost(uint32, optional, tag = "21")]
+    pub fetches_above: Option<u32>,
+    /// The number of the [upload](crate::upload) that has the arguments and the watched keys, if the items lack them.
+    #[prost(uint64, optional, tag = "22")]
+    pub upload: Option<u64>,
 }
 
 /// The leader's answer: results or a refusal.
@@ -174,6 +180,9 @@ struct WireCommand {
     /// 0 without KV.ATOMIC. Feature level 21.
     #[prost(uint32, tag = "5")]
     atomic_position: u32,
+    /// The number of its arguments, if they are [uploaded](crate::upload).
+    #[prost(uint32, tag = "6")]
+    uploaded_args: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -204,18 +213,39 @@ struct WireDone {
 }
 
 impl Execute {
-    /// Encodes a batch.
+    /// Encodes a batch: without its strings, if [`Execute::upload`] is set.
     pub fn set_batch(&mut self, now: Time, batch: &Batch) {
         let came = batch.items.first().map_or(now, |item| item.arrived);
         self.waited_us = now.since(came).as_micros() as u64;
         self.late_in_us = Some(batch.stopwatch.late_in_us(now));
         self.first = batch.first;
         self.users_version = batch.users_version;
-        self.items = batch.items.iter().map(to_wire).collect();
+        self.items = batch.items.iter().map(|item| to_wire(item, self.upload.is_some())).collect();
+    }
+
+    /// Puts the strings of its [upload](crate::upload) into their places. `None` if their number does not fit.
+    pub fn put_strings(&mut self, mut strings: Vec<Bytes>) -> Option<()> {
+        // From the end, so that the first command keeps the vector. It may have millions of arguments.
+        for item in self.items.iter_mut().rev() {
+            for watched in item.watched.iter_mut().rev() {
+                watched.key = strings.pop()?;
+            }
+            for command in item.commands.iter_mut().rev() {
+                command.args = match strings.len().checked_sub(command.uploaded_args as usize)? {
+                    0 => std::mem::take(&mut strings),
+                    at => strings.split_off(at),
+                };
+            }
+        }
+        self.upload = None;
+        strings.is_empty().then_some(())
     }
 
     /// Decodes the batch. `None` if this version cannot read it or it is invalid.
     pub fn batch(self, now: Time, subscribers: &Subscribers) -> Option<Batch> {
+        if self.upload.is_some() {
+            return None;
+        }
         // The number after the last item must be valid too, since the next batch starts there.
         self.first.checked_add(self.items.len() as u64)?;
         let came = Time::from_nanos(now.as_nanos().saturating_sub(self.waited_us.saturating_mul(1000)));
@@ -231,10 +261,13 @@ fn database(number: u32) -> Option<u8> {
     u8::try_from(number).ok()
 }
 
-fn to_wire(item: &Item) -> WireItem {
+fn to_wire(item: &Item, is_uploaded: bool) -> WireItem {
+    let args = |args: &Vec<Bytes>| if is_uploaded { Vec::new() } else { args.clone() };
+    let uploaded_args = |args: &Vec<Bytes>| if is_uploaded { args.len() as u32 } else { 0 };
     let command = |command: &Command| WireCommand {
         db: command.db.into(),
-        args: command.args.clone(),
+        args: args(&command.args),
+        uploaded_args: uploaded_args(&command.args),
         user: command.user.clone(),
         options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
         atomic_position: command.atomic_position.map_or(0, NonZeroU32::get),
@@ -247,7 +280,7 @@ fn to_wire(item: &Item) -> WireItem {
         Work::Block { watched, commands } => {
             let watch = |watched: &Watched| WireWatched {
                 db: watched.db.into(),
-                key: watched.key.clone(),
+                key: if is_uploaded { Bytes::new() } else { watched.key.clone() },
                 version: watched.version,
             };
             wire.kind = BLOCK;
@@ -255,8 +288,15 @@ fn to_wire(item: &Item) -> WireItem {
             wire.watched = watched.iter().map(watch).collect();
         }
         Work::Watch { db, keys } => {
-            (wire.kind, wire.commands) =
-                (WATCH, vec![WireCommand { db: (*db).into(), args: keys.clone(), ..WireCommand::default() }]);
+            (wire.kind, wire.commands) = (
+                WATCH,
+                vec![WireCommand {
+                    db: (*db).into(),
+                    args: args(keys),
+                    uploaded_args: uploaded_args(keys),
+                    ..WireCommand::default()
+                }],
+            );
         }
     }
     if let Some(&Once { ref receipt_key, digest, keep_s, .. }) = item.work.once() {

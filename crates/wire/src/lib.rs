@@ -42,6 +42,7 @@ pub mod spool;
 mod tables;
 pub mod traffic;
 pub mod upgrade;
+pub mod upload;
 pub mod waits;
 
 pub use batch::{

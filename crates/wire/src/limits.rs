@@ -25,14 +25,18 @@ pub struct NodeLimits {
     pub fetched_bytes_max: usize,
     /// If a long write creates more records than this, they are logged in portions of so many.
     pub staged_records_max: usize,
-    /// Above this many bytes of writes in flight, no further requests are read.
+    /// Above this many bytes of writes in flight, no further requests are read. It also bounds the number of unanswered commands.
     pub inflight_bytes_max: usize,
+    /// Bytes of Pub/Sub messages that a node sends to its subscribers in one go. A turn of the loop has three such slices.
+    pub fanout_bytes_max: usize,
     /// The size of the [`ReplyBudget`](crate::ReplyBudget).
     pub replies_bytes_max: usize,
     /// A reply up to this size never waits for memory. It holds any string that is stored in one record.
     pub small_reply_bytes_max: usize,
     /// A larger answer to another node is fetched in parts of this size. A usual batch ends at half of it.
     pub answer_part_bytes: usize,
+    /// A larger request to another node is [uploaded](crate::upload) in parts of this size. A usual batch ends at half of it.
+    pub request_part_bytes: usize,
     /// Size of the cache for small records.
     pub cache_bytes_max: usize,
     /// The cache is loaded with all user data if that fits, so many records at a time. 0: it only gets what is read.
@@ -98,9 +102,11 @@ impl Default for NodeLimits {
             read_bytes_max: 8 << 20,
             staged_records_max: 4_000,
             inflight_bytes_max: 64 << 20,
+            fanout_bytes_max: 4 << 20,
             replies_bytes_max: 256 << 20,
             small_reply_bytes_max: 80 << 10,
             answer_part_bytes: 2 << 20,
+            request_part_bytes: 2 << 20,
             cache_bytes_max: 16 << 20,
             warm_up_records: 8_192,
             tracked_bytes_max: 16 << 20,

@@ -89,7 +89,7 @@ impl ReplyBudget {
 
     /// Whether more than small replies may be built.
     #[inline]
-    fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.used_bytes() < self.0.bytes_max
     }
 

@@ -24,8 +24,8 @@ pub enum ReplyTo {
     Peer {
         /// The call.
         request: RequestId,
-        /// Whether its version can fetch a [large answer](crate::large_answer).
-        fetches: bool,
+        /// The gateway wants to fetch an answer of more bytes than this as a [large one](crate::large_answer). None if its version cannot.
+        fetches_above: Option<u32>,
     },
 }
 

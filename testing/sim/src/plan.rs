@@ -210,6 +210,8 @@ impl Draw<'_> {
         let mut limits = NodeLimits {
             request_timeout: Duration::from_millis(self.pick("request_timeout", &[500, 1000, 3000, 5000])),
             inflight_bytes_max: self.pick("inflight_bytes_max", &[64 << 20, 64 << 20, 64 << 20, 1 << 10]),
+            // Sometimes so little that each subscriber gets a message in a turn of its own.
+            fanout_bytes_max: self.pick("fanout_bytes_max", &[4 << 20, 300, 0]),
             log_cache_bytes_max: self.pick("log_cache_bytes_max", &[8 << 20, 1 << 10, 0]),
             write_buffer_records_max: self.pick("write_buffer_records_max", &[0, 6, 50, 4096]),
             lease_reads: self.has(Feature::Leases),
@@ -242,6 +244,7 @@ impl Draw<'_> {
             // On slow links, a list of 4 KB in twenty parts would take longer than clients wait.
             let least = if temper.quality.jitter_mean > 5 * MILLI { 1000 } else { 200 };
             limits.answer_part_bytes = if has_long_values { 32 << 10 } else { least };
+            limits.request_part_bytes = limits.answer_part_bytes;
             (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
         }
         if self.has(Feature::Upgrade) {

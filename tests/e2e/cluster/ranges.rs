@@ -159,19 +159,17 @@ fn a_key_with_a_mistyped_escape_is_wrong_usage() {
 }
 
 #[test]
-fn a_multi_that_is_too_large_to_forward_names_its_limit() {
+fn a_multi_that_is_larger_than_any_message_between_nodes_is_forwarded() {
     let flags = ["--value-bytes-max", "1MiB", "--request-bytes-max", "32MiB", "--memory-bytes-max", "1GiB"];
     let (cluster, value) = (Plan::new("ranges-large-multi").flags(&flags).start(), "v".repeat(1_000_000));
     let send = |node| {
         let mut connection = connect(node);
         redis::cmd("MULTI").exec(&mut connection).unwrap();
-        (0..20).for_each(|_| redis::cmd("SET").arg("key").arg(&value).exec(&mut connection).unwrap());
+        (0..20).for_each(|_| redis::cmd("SISMEMBER").arg("key").arg(&value).exec(&mut connection).unwrap());
         redis::cmd("EXEC").exec(&mut connection).err().map(|error| error.to_string())
     };
     let errors = Vec::from_iter(cluster.addresses(cluster.nodes()).into_iter().filter_map(send));
-    let text =
-        "not executed: the leader does not take it: the command or MULTI is larger than half of log_segment_bytes";
-    assert!(errors.iter().any(|error| error.contains(text)), "{errors:?}");
+    assert!(errors.is_empty(), "{errors:?}");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dstore_e2e::connect;
+use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{self, Dstore, PATIENCE};
 use dstore_testkit::python::interpreter;
@@ -246,5 +247,76 @@ fn a_follower_waits_for_long_writes_beyond_the_request_timeout() {
     let follower = cluster.others(leader)[0];
     for (_, reply) in read_together(&cluster, requests, [(follower, Duration::ZERO); 8].into_iter()) {
         assert!(reply.ends_with(&format!(":{members}\r\n+OK\r\n")), "{reply}");
+    }
+}
+
+/// A cluster, its leader, and a follower with so many I/O threads.
+fn with_follower(threads: &str) -> (Cluster, usize, usize) {
+    let cluster = plan(128).flags(&["--io-threads", threads]).flags(&process::STEADY[..4]).start();
+    let leader = cluster.leader();
+    let follower = cluster.others(leader)[0];
+    (cluster, leader, follower)
+}
+
+fn clients(address: SocketAddr, count: usize) -> Vec<Client> {
+    (0..count).map(|_| Client::connect(address, PATIENCE).unwrap()).collect()
+}
+
+#[test]
+fn a_subscriber_gets_all_messages_beside_many_that_do_not_read() {
+    const MESSAGES: usize = 20_000;
+    let _alone = process::alone();
+    for threads in ["0", "2"] {
+        let (cluster, leader, follower) = with_follower(threads);
+        let mut subscribers = clients(cluster.address(follower), 150);
+        subscribers.iter_mut().for_each(|client| _ = client.call(&[b"SUBSCRIBE", b"news"]).unwrap());
+        let (mut reader, mut publisher) = (subscribers.pop().unwrap(), connect(cluster.address(leader)));
+        let text = |number| format!("{number:01000}");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let mut pipeline = redis::pipe();
+                (0..MESSAGES).for_each(|number| _ = pipeline.publish("news", text(number)));
+                pipeline.exec(&mut publisher).unwrap();
+            });
+            for number in 0..MESSAGES {
+                let Reply::Array(message) = reader.receive().unwrap() else { panic!("no message") };
+                assert_eq!(message[2], Reply::Bulk(text(number).into_bytes()));
+            }
+        });
+        assert_bounded(&cluster, 128, "PUBLISH");
+    }
+}
+
+#[test]
+fn a_follower_stays_within_the_bound_while_many_clients_do_not_read_their_values() {
+    let _alone = process::alone();
+    let (cluster, leader, follower) = with_follower("0");
+    let value = vec![b'v'; 1 << 20];
+    redis::cmd("SET").arg("large").arg(&value).exec(&mut connect(cluster.address(leader))).unwrap();
+    let mut deaf = clients(cluster.address(follower), 300);
+    let mut reader = deaf.pop().unwrap();
+    deaf.iter_mut().for_each(|client| client.send("GET large\r\n".repeat(10).as_bytes()).unwrap());
+    for _ in 0..3 {
+        assert!(reader.call(&[b"GET", b"large"]).unwrap() == Reply::Bulk(value.clone()));
+    }
+    assert_bounded(&cluster, 128, "GET");
+}
+
+#[test]
+fn all_pipelines_of_many_clients_are_answered_within_the_bound() {
+    const WRITES: usize = 100;
+    let _alone = process::alone();
+    for threads in ["0", "2"] {
+        let (cluster, leader, follower) = with_follower(threads);
+        let mut writers = [clients(cluster.address(leader), 600), clients(cluster.address(follower), 300)];
+        for (number, writer) in writers.iter_mut().flatten().enumerate() {
+            let line =
+                |write| format!("ZADD set {} {number}-{write}\r\n", (number * 7_919 + write * 104_729) % 1_000_003);
+            writer.send(String::from_iter((0..WRITES).map(line)).as_bytes()).unwrap();
+        }
+        for writer in writers.iter_mut().flatten() {
+            (0..WRITES).for_each(|_| assert_eq!(writer.receive().unwrap(), Reply::Integer(1)));
+        }
+        assert_bounded(&cluster, 128, "ZADD");
     }
 }

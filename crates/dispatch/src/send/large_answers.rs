@@ -6,20 +6,27 @@ use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_rpc::Status;
 use dstore_wire::large_answer::{DISCARD, FETCH, Fetch, Fetched, KeptAnswer};
-use dstore_wire::{Claim, Executed, RefusalCode, SessionLane, bytes_of};
+use dstore_wire::{Claim, Executed, NodeLimits, RefusalCode, ReplyBudget, SessionLane, bytes_of};
 use prost::Message as _;
 
 use super::queue::{SubBatch, SubBatchLocation};
 use super::{FinishedSubBatch, Sender};
 
-/// The maximum number of chunks that this node fetches concurrently. More chunks would fill the connection to the leader, and further
-/// responses on that connection would be refused.
+/// This node fetches as many bytes concurrently as so many full chunks have. More would fill the connection to the leader, and other
+/// responses would wait behind them.
 const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 
+/// The RPCs in flight share the size of so many chunks, for the responses that are sent without a fetch.
+const UNFETCHED_CHUNKS: usize = 8;
+
 /// The running and queued downloads of leaders' responses that are too large for one message.
-#[derive(Default)]
 pub(super) struct LargeAnswers {
-    /// The downloads that wait for memory, or until fewer than `CHUNKS_IN_FLIGHT_MAX` chunks are being fetched.
+    chunk_bytes: usize,
+    /// A response up to this size is never fetched.
+    small_bytes: usize,
+    /// The bytes that the RPCs in flight share, for the responses that are sent without a fetch.
+    unfetched_bytes: usize,
+    /// The downloads that wait for memory, or until fewer bytes are being fetched.
     waiting: Vec<LargeAnswer>,
     /// The downloads that are fetching a chunk, keyed by the token of that RPC.
     running: BTreeMap<u64, LargeAnswer>,
@@ -37,6 +44,34 @@ pub(super) struct LargeAnswer {
 }
 
 impl LargeAnswers {
+    pub(super) fn new(limits: &NodeLimits) -> LargeAnswers {
+        let chunk_bytes = limits.answer_part_bytes;
+        LargeAnswers {
+            chunk_bytes,
+            small_bytes: limits.small_reply_bytes_max,
+            unfetched_bytes: (UNFETCHED_CHUNKS * chunk_bytes).min(limits.replies_bytes_max / UNFETCHED_CHUNKS),
+            waiting: Vec::new(),
+            running: BTreeMap::new(),
+        }
+    }
+
+    /// The size above which the response to a new RPC must be fetched, if that is less than a chunk. `calls` are in flight already.
+    ///
+    /// A response that is not fetched arrives whether or not this node has memory for it. So the more RPCs are in flight, the smaller it
+    /// must be.
+    #[inline]
+    pub(super) fn fetches_above(&self, calls: usize, budget: &ReplyBudget) -> Option<u32> {
+        let share = if budget.has_room() { self.unfetched_bytes / (calls + 1) } else { 0 };
+        (share < self.chunk_bytes).then(|| share.max(self.small_bytes) as u32)
+    }
+
+    /// Whether another chunk may be fetched now.
+    fn has_room(&self) -> bool {
+        let bytes =
+            self.running.values().map(|it| it.total_bytes.saturating_sub(it.fetched_bytes).min(self.chunk_bytes));
+        bytes.sum::<usize>() < CHUNKS_IN_FLIGHT_MAX * self.chunk_bytes
+    }
+
     /// Queues the download of a response that a leader has kept because it is too large for one message.
     pub(super) fn add(&mut self, lane: SessionLane, answer: KeptAnswer, executed: Executed, claim: Claim) {
         let (total_bytes, pieces) = (executed.kept_bytes(), VecDeque::new());
@@ -77,7 +112,7 @@ impl Sender {
         };
         // Allow twice the RPC's timeout, so that the commands can still be resent if the RPC times out.
         sub_batch.deadline = now + 2 * timeout;
-        if self.large_answers.running.len() >= CHUNKS_IN_FLIGHT_MAX || !fetching.claim.hold(fetching.total_bytes) {
+        if !self.large_answers.has_room() || !fetching.claim.hold(fetching.total_bytes) {
             mark!(FetchWaitsForMemory);
             self.large_answers.waiting.push(fetching);
         } else if fetching.fetched_bytes < fetching.total_bytes {

@@ -21,11 +21,13 @@ mod deadlines;
 mod fences;
 mod lanes;
 mod large_answers;
+mod lost_leaders;
 mod output;
 mod queue;
 mod readmission;
 mod retries;
 mod router;
+mod uploads;
 mod waits;
 
 use std::collections::BTreeMap;
@@ -57,6 +59,7 @@ use self::queue::{Queue, SubBatch, SubBatchLocation};
 use self::retries::Retries;
 use self::router::Router;
 pub(crate) use self::router::Target;
+use self::uploads::{Progress, Uploads};
 use crate::cache::{RangeCache, Route};
 
 /// The timeout of an RPC that carries commands to a leader, after which this node resends them. It is separate from the commands' own
@@ -89,6 +92,8 @@ pub struct Sender {
     /// The value is half of the threshold for slow requests.
     late_after_ns: u64,
     follower_reads: bool,
+    /// Whether all leaders take uploads, and keep the answers that this node wants to fetch. Those of release 0.2.0 do not.
+    is_at_level_21: bool,
     router: Router,
     queues: Queues,
     /// The total size in bytes of all clients' commands that are queued or in flight.
@@ -97,6 +102,7 @@ pub struct Sender {
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
     large_answers: LargeAnswers,
+    uploads: Uploads,
     fences: PubSubFences,
     /// The Redis commands that a client's scripts called on another node, with the id of that client's queue. Only the report in the latest
     /// response is kept.
@@ -123,12 +129,14 @@ impl Sender {
             timeout: limits.request_timeout,
             late_after_ns: 0,
             follower_reads: limits.follower_reads,
+            is_at_level_21: false,
             router: Router::new(ranges),
             queues: Queues::default(),
             waiting_bytes: 0,
             calls: BTreeMap::new(),
             retries: Retries::default(),
-            large_answers: LargeAnswers::default(),
+            large_answers: LargeAnswers::new(limits),
+            uploads: Uploads::new(limits.request_part_bytes),
             fences: PubSubFences::default(),
             called: None,
             closed: ClosedConnections::default(),
@@ -136,6 +144,12 @@ impl Sender {
             #[cfg(feature = "planted")]
             planted: None,
         }
+    }
+
+    /// Sets the cluster's feature level.
+    #[inline]
+    pub fn set_level(&mut self, level: u32) {
+        self.is_at_level_21 = level >= 21;
     }
 
     /// Returns this node's cache of each range's key span and leader.
@@ -206,7 +220,11 @@ impl Sender {
         }
         let Target::Range(range) = sub_batch.target else { return Some(begin_local_request(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
-        if sub_batch.routing == Routing::ToHome {
+        if leader.is_some_and(|(_, term)| !sub_batch.lost_leaders.admits(range, term)) {
+            self.retries.given_up.push_back(id);
+            return None;
+        }
+        if sub_batch.routing == Routing::ToHome && sub_batch.upload.is_none() {
             self.router.record_forwarded_keys(now, &sub_batch.batch, range);
         }
         let may_follow = self.follower_reads
@@ -215,6 +233,9 @@ impl Sender {
             && sub_batch.routing != Routing::ToHome
             && leader.is_some();
         if is_served_here || (may_follow && sub_batch.batch.only_reads() && !sub_batch.batch.watches()) {
+            if let Some((_, term)) = leader.filter(|_| is_served_here && sub_batch.is_oversized()) {
+                sub_batch.lost_leaders.note_heavy(range, term);
+            }
             return Some(begin_local_request(id, origin, sub_batch));
         }
         // Do not send commands that are past their deadline: `check_deadlines` reports them.
@@ -228,6 +249,26 @@ impl Sender {
             }
             return None;
         };
+        let progress = match self.is_at_level_21 {
+            true => self.uploads.advance(
+                (id, &sub_batch.batch),
+                &mut sub_batch.upload,
+                (leader, self.timeout),
+                &mut self.out,
+            ),
+            false => Progress::Unneeded,
+        };
+        let upload = match progress {
+            Progress::Unneeded => None,
+            Progress::Complete(number) => Some(number),
+            Progress::Uploading => {
+                self.retries.hold_for_retry(id, sub_batch);
+                return None;
+            }
+        };
+        if sub_batch.is_oversized() {
+            sub_batch.lost_leaders.note_heavy(range, term);
+        }
         let mut execute = Execute {
             range: range.0,
             term: term.0,
@@ -235,6 +276,11 @@ impl Sender {
             incarnation: self.incarnation.0,
             connection: id.id().encode(),
             fetches: true,
+            fetches_above: self
+                .large_answers
+                .fetches_above(self.calls.len(), &self.out.budget)
+                .filter(|_| self.is_at_level_21),
+            upload,
             stamp: self.stamp,
             generation: self.router.ranges.generation(range),
             is_for_home: sub_batch.routing == Routing::ToHome,
@@ -275,6 +321,10 @@ impl Sender {
     pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<FinishedSubBatch> {
         if let Some(fetching) = self.large_answers.take_in_flight_fetch(token) {
             return self.handle_fetched_chunk(now, fetching, result);
+        }
+        if self.uploads.awaits(token) {
+            self.handle_uploaded(now, token, result);
+            return None;
         }
         let mut result = result.map(Executed::decode);
         if let Ok(Ok(executed)) = &result {
@@ -319,7 +369,7 @@ impl Sender {
                     return self.fail_sub_batch(id, text, true);
                 }
                 let why = if status.failure_cause() == Some(Cause::BodyTooLarge) {
-                    "the command or MULTI is larger than half of log_segment_bytes; send less at once"
+                    "the command or MULTI is larger than half of log_segment_bytes; send less at once, or finalize the upgrade"
                 } else {
                     &status.message
                 };

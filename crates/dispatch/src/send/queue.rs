@@ -15,7 +15,9 @@ use dstore_wire::waits::Stopwatch;
 use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of, is_blocking_pop, joining};
 
 use super::fences::LastPublisher;
+use super::lost_leaders::LostLeaders;
 use super::router::{Router, Target};
+use super::uploads::Upload;
 use crate::search::indexes::searched_index;
 
 /// Limits on the commands that are sent together: the bytes of their arguments, and their number. A single command may exceed the byte
@@ -52,6 +54,11 @@ pub(super) struct SubBatch {
     pub(super) needs_leader: bool,
     /// Set if CLIENT UNBLOCK was called for this blocking command. The value is true if the client must get an error reply.
     pub(super) unblocked: Option<bool>,
+    /// The upload of their arguments to the leader, if they are too large for one message.
+    pub(super) upload: Option<Box<Upload>>,
+    /// How many uploads of these commands a leader has admitted.
+    pub(super) uploads: u8,
+    pub(super) lost_leaders: LostLeaders,
     /// After these commands conflicted with other requests, the range whose leader is suggested to coordinate the retry.
     contended: Option<RangeId>,
     /// Whether a home has handed these commands back. They then go to no home again, which could hand them back without end.
@@ -63,6 +70,12 @@ pub(super) struct SubBatch {
 }
 
 impl SubBatch {
+    /// Whether this is a single command or MULTI that exceeds the size of a batch, and does not block.
+    #[inline]
+    pub(super) fn is_oversized(&self) -> bool {
+        self.bytes > BATCH_BYTES_MAX && self.batch.waiting_command().is_none()
+    }
+
     /// Records the routing advice that came with the refusal of these commands. The advice names the contended key and the range to forward
     /// to, and says whether a blocking command has already waited.
     pub(super) fn apply_routing_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
@@ -278,6 +291,9 @@ impl Queue {
             is_recorded: false,
             needs_leader: false,
             unblocked: self.unblocked.take(),
+            upload: None,
+            uploads: 0,
+            lost_leaders: LostLeaders::default(),
             contended: None,
             has_left_home: false,
             sent_to: None,
@@ -366,6 +382,7 @@ impl Queue {
             deadline: sub_batch.deadline.max(now + timeout),
             maybe_executed: false,
             is_recorded: false,
+            upload: None,
             has_left_home: sub_batch.has_left_home || sub_batch.routing == Routing::ToHome,
             bytes: sub_batch.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
             ..sub_batch

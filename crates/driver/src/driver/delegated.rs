@@ -63,6 +63,7 @@ impl<P: Platform> Driver<P> {
                 self.clients.note_failed_handshake(net.now(), &self.io.take_address(key).remote, &error);
             }
             ClientEvent::Input(input) => self.io.push(key, input),
+            ClientEvent::AwaitsAck => self.io.note_awaits_ack(key),
             ClientEvent::EndAnnounced => self.io.announce_end(key),
             ClientEvent::Output { encoded, is_high } => match self.io.note_output(key, encoded, is_high) {
                 Some((session, true)) => self.node.stall(session),
@@ -117,6 +118,9 @@ impl<P: Platform> Driver<P> {
 
     /// Passes requests from the inboxes to the core, until the turn is full.
     pub(super) fn take_inputs(&mut self, net: &mut Net<Self>) {
+        if !self.io.has_input() {
+            return;
+        }
         let now = self.platform.now();
         while !self.node.is_turn_full(self.turn.requests)
             && let Some(key) = self.io.next_client()
@@ -126,7 +130,7 @@ impl<P: Platform> Driver<P> {
     }
 
     fn take_input(&mut self, net: &mut Net<Self>, now: Now, key: Key) {
-        while let Some((session, input)) = self.io.pop(key) {
+        while let Some((session, input)) = self.io.pop(key, |session| self.node.quota_left(session)) {
             match input {
                 Input::Request(request, _) => self.handle_request(net, now, session, request),
                 Input::Run(commands, _) => {

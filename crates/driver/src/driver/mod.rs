@@ -560,7 +560,8 @@ impl<P: Platform> Application for Driver<P> {
     }
 
     fn end_of_turn(&mut self, net: &mut Net<Self>) {
-        if self.io.has_input() {
+        if self.io.are_used() {
+            self.node.set_threads_lag(self.io.lags());
             self.take_inputs(net);
         }
         let requests = std::mem::take(&mut self.turn.requests);

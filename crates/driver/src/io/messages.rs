@@ -40,6 +40,9 @@ pub(crate) enum ClientEvent {
     HandshakeDone(Option<bytes::Bytes>),
     HandshakeFailed(String),
     Input(Input),
+    /// The thread has paused the client within its window, because all its clients together have sent much. It needs an ack when the core
+    /// has taken the client's requests.
+    AwaitsAck,
     /// The client has closed its sending side, behind requests that are not read yet.
     EndAnnounced,
     /// Replies of this weight were encoded; and whether the output is above its high-water mark.
@@ -66,6 +69,18 @@ impl Input {
             Input::Request(_, weight) | Input::Run(_, weight) => *weight,
             Input::End => 0,
         }
+    }
+
+    /// Shortens a run to `count` commands, and returns the rest if there is any.
+    pub(super) fn split_off(&mut self, count: usize) -> Option<Input> {
+        let Input::Run(commands, weight) = self else { return None };
+        if commands.len() <= count {
+            return None;
+        }
+        let (all_weight, first_weight) = (*weight, *weight * count as u64 / commands.len() as u64);
+        let first = commands.drain(..count).collect();
+        *weight = first_weight;
+        Some(Input::Run(std::mem::replace(commands, first), all_weight - first_weight))
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) struct Proxy {
     pub(super) is_ack_due: bool,
     /// The client has closed its sending side, and the core does not know yet.
     pub(super) has_ended: bool,
+    /// Its thread has paused it, and resumes it with the next ack.
+    pub(super) awaits_ack: bool,
     was_authenticated: bool,
     inbox: VecDeque<Input>,
     /// The weight of all requests that have arrived, that the core has taken, and that the thread knows to be taken.
@@ -52,10 +54,13 @@ impl Proxy {
         !(self.inbox.is_empty() || self.is_paused || self.is_throttled || self.is_stalled)
     }
 
-    pub(super) fn pop(&mut self) -> Option<(SessionId, Input)> {
-        let next = (self.session.filter(|_| self.has_input())?, self.inbox.pop_front()?);
-        self.taken += next.1.weight();
-        Some(next)
+    pub(super) fn pop(&mut self, quota_left: impl FnOnce(SessionId) -> Option<usize>) -> Option<(SessionId, Input)> {
+        let (session, mut input) = (self.session.filter(|_| self.has_input())?, self.inbox.pop_front()?);
+        if let Some(rest) = quota_left(session).and_then(|count| input.split_off(count.max(1))) {
+            self.inbox.push_front(rest);
+        }
+        self.taken += input.weight();
+        Some((session, input))
     }
 
     pub(super) fn inbox_bytes(&self) -> usize {
@@ -64,7 +69,9 @@ impl Proxy {
 
     /// Whether the thread may be waiting for an ack. Otherwise it gets one with the next reply.
     pub(super) fn needs_ack(&self) -> bool {
-        !self.was_authenticated || self.taken - self.acked >= WINDOW_BYTES / 2
+        !self.was_authenticated
+            || self.taken - self.acked >= WINDOW_BYTES / 2
+            || (self.awaits_ack && self.inbox.is_empty())
     }
 
     /// True the first time that it is authenticated.
@@ -78,6 +85,7 @@ impl Proxy {
     pub(super) fn ack(&mut self, permit: Option<Permit>) -> Option<Ack> {
         (self.was_authenticated || !self.is_paused).then(|| {
             self.acked = self.taken;
+            self.awaits_ack &= !self.inbox.is_empty();
             Ack { taken: self.taken, is_authenticated: self.was_authenticated, permit }
         })
     }

@@ -25,6 +25,10 @@ use crate::clients::{
 /// A turn ends after so many requests, so that the loop and the clients can go on.
 const TURN_REQUESTS_MAX: usize = 256;
 
+/// The requests of all clients that are on their way to the core may weigh so many steps of the clients' budget: an eighth of it, for all
+/// threads together. Beyond that, each client can have one.
+const WAITING_STEPS_MAX: u64 = 4;
+
 /// Sampled reads wait until there are so many, or for a tenth of a second, unless the loop is woken anyway.
 const SAMPLES_MAX: usize = 128;
 const SAMPLES_WAIT: Duration = Duration::from_millis(100);
@@ -73,6 +77,8 @@ pub struct IoThread<E> {
     hold_timer: Option<(TimerId, u64)>,
     /// The weight of encoded replies that the loop does not know of.
     encoded: usize,
+    /// The weight of the requests that were passed on, and are not known to be taken: the sum of `sent - taken` over all clients.
+    waiting: u64,
     reported_bytes: u64,
     turn: Turn,
 }
@@ -92,6 +98,8 @@ struct Client {
     /// The weight of its requests that were passed on, and of those that the core has taken.
     sent: u64,
     taken: u64,
+    /// Whether it is paused until the core has taken all its requests: see [`ClientEvent::AwaitsAck`].
+    awaits_ack: bool,
     permit: Option<Permit>,
     held: HeldReads,
     /// As [`IoThread::encoded`].
@@ -104,7 +112,8 @@ impl Client {
     /// Each request of a stranger may change the limits for the next.
     fn may_send(&self) -> bool {
         let waiting = self.sent - self.taken + self.held.weight();
-        self.is_authenticated.is_some_and(|is_known| waiting < if is_known { WINDOW_BYTES } else { 1 })
+        !self.awaits_ack
+            && self.is_authenticated.is_some_and(|is_known| waiting < if is_known { WINDOW_BYTES } else { 1 })
     }
 
     fn report_output(&mut self, is_high: bool) -> ClientEvent {
@@ -127,6 +136,7 @@ impl<E: Engine> IoThread<E> {
             rounds: Rounds::default(),
             hold_timer: None,
             encoded: 0,
+            waiting: 0,
             reported_bytes: 0,
             turn: Turn::default(),
         }
@@ -167,8 +177,17 @@ impl<E: Engine> IoThread<E> {
         };
         self.clients.resize_with(self.clients.len().max(key + 1), || None);
         let held = HeldReads::default();
-        let client =
-            Client { id, is_authenticated: None, sent: 0, taken: 0, permit: None, held, encoded: 0, is_high: false };
+        let client = Client {
+            id,
+            is_authenticated: None,
+            sent: 0,
+            taken: 0,
+            awaits_ack: false,
+            permit: None,
+            held,
+            encoded: 0,
+            is_high: false,
+        };
         self.clients[key] = Some(Box::new(client));
     }
 
@@ -189,6 +208,7 @@ impl<E: Engine> IoThread<E> {
 
     fn ack(&mut self, net: &mut Net<Self>, key: Key, ack: Ack) {
         let Some(Some(client)) = self.clients.get_mut(key) else { return };
+        self.waiting -= ack.taken - client.taken;
         (client.taken, client.permit) = (ack.taken, ack.permit.filter(|_| ack.taken == client.sent));
         if client.is_authenticated.replace(ack.is_authenticated) != Some(ack.is_authenticated)
             && let Some(socket) = net.protocol_mut::<Socket>(client.id)
@@ -200,6 +220,7 @@ impl<E: Engine> IoThread<E> {
                 self.events.push(Event::Client(key, client.report_output(false)));
             }
         }
+        client.awaits_ack &= client.taken < client.sent;
         if client.may_send() {
             net.resume(client.id);
         }
@@ -324,14 +345,19 @@ impl<E: Engine> IoThread<E> {
 
     /// Passes a request to the loop. A plain command joins the client's run, if no other event has come between.
     fn forward(&mut self, net: &mut Net<Self>, key: Key, request: Request, bytes: u64) {
-        let Some(client) = self.client(key) else { return };
+        let Some(Some(client)) = self.clients.get_mut(key) else { return };
         let weight = bytes + (size_of::<Event>() + request.as_deref().map_or(0, size_of_val)) as u64;
         (client.sent, client.permit) = (client.sent + weight, None);
+        self.waiting += weight;
+        client.awaits_ack |= self.waiting > WAITING_STEPS_MAX * self.parts.step_bytes;
+        let awaits_ack = client.awaits_ack;
         if !client.may_send() {
             net.pause(client.id);
         }
         let input = match (request.map(PlainCommand::resolve), self.events.last_mut()) {
-            (Ok(Ok(command)), Some(Event::Client(of, ClientEvent::Input(Input::Run(run, sum))))) if *of == key => {
+            (Ok(Ok(command)), Some(Event::Client(of, ClientEvent::Input(Input::Run(run, sum)))))
+                if *of == key && !awaits_ack =>
+            {
                 *sum += weight;
                 return run.push(command);
             }
@@ -340,6 +366,9 @@ impl<E: Engine> IoThread<E> {
             (Err(bad), _) => Input::Request(Err(bad), weight),
         };
         self.tell(key, ClientEvent::Input(input));
+        if awaits_ack {
+            self.tell(key, ClientEvent::AwaitsAck);
+        }
     }
 }
 
@@ -470,6 +499,7 @@ impl<E: Engine> Protocol<IoThread<E>> for Socket {
 
     fn on_close(&mut self, thread: &mut IoThread<E>, cx: &mut Context<'_, IoThread<E>>, reason: &CloseReason) {
         let client = thread.clients[self.key].take();
+        thread.waiting -= client.as_ref().map_or(0, |client| client.sent - client.taken);
         log_close(cx.id(), reason, client.is_none_or(|client| client.is_authenticated != Some(true)));
         if let (CloseReason::Tls(error), true) = (reason, self.is_in_handshake) {
             thread.tell(self.key, ClientEvent::HandshakeFailed(error.to_string()));

@@ -179,7 +179,20 @@ impl IoThreads {
 
     /// Whether clients wait for the core. They do not count while a thread lags behind its replies.
     pub(crate) fn has_input(&self) -> bool {
-        !self.queue.is_empty() && self.threads.iter().all(|thread| thread.unencoded <= self.high_bytes / 2)
+        !self.queue.is_empty() && !self.lags()
+    }
+
+    /// Whether a thread lags behind its replies.
+    pub(crate) fn lags(&self) -> bool {
+        self.threads.iter().any(|thread| thread.unencoded > self.high_bytes / 2)
+    }
+
+    /// See [`ClientEvent::AwaitsAck`](super::ClientEvent::AwaitsAck).
+    pub(crate) fn note_awaits_ack(&mut self, key: Key) {
+        self.proxies[key].awaits_ack = true;
+        if self.proxies[key].needs_ack() {
+            self.ack_later(key);
+        }
     }
 
     /// The client that has waited longest. The caller takes all that [`IoThreads::pop`] has for it.
@@ -189,9 +202,14 @@ impl IoThreads {
         Some(key)
     }
 
-    pub(crate) fn pop(&mut self, key: Key) -> Option<(SessionId, Input)> {
+    /// A client's next input. A run has no more commands than `quota_left` allows, but at least one.
+    pub(crate) fn pop(
+        &mut self,
+        key: Key,
+        quota_left: impl FnOnce(SessionId) -> Option<usize>,
+    ) -> Option<(SessionId, Input)> {
         let proxy = self.proxies.get_mut(key)?;
-        let next = proxy.pop()?;
+        let next = proxy.pop(quota_left)?;
         if proxy.needs_ack() {
             self.ack_later(key);
         }

@@ -279,7 +279,7 @@ impl Gateway {
             session.paths.note_publish();
         }
         let channel = Topic::to_publish(spec.id, &args[1], &args[2], &self.settings.limits().commands)?;
-        let receivers = self.pubsub.publish(&channel, &args[2], None, &self.sessions, &mut self.out);
+        let receivers = self.pubsub.publish(channel, args[2].clone(), &self.sessions, &mut self.out);
         self.abort_dropped_subscribers();
         Ok(Reply::Integer(receivers.cast_signed()))
     }

@@ -64,6 +64,7 @@ use crate::hot_keys::HotKeys;
 use crate::output::{Outbox, Output};
 use crate::permits::Permits;
 use crate::pubsub::{PubSub, Topic};
+use crate::quota::Quota;
 use crate::session::{Blocked, ClientAddress, Session, Sessions};
 use crate::settings::Settings;
 use crate::stats::Stats;
@@ -87,6 +88,7 @@ pub struct GatewayParts {
 pub struct Gateway {
     settings: Settings,
     sessions: Sessions,
+    quota: Quota,
     /// The node connects it with the ranges and with its peers.
     pub dispatcher: Dispatcher,
     fences: Fences,
@@ -125,9 +127,10 @@ impl Gateway {
         let GatewayParts { identity, facts, limits, replies, dispatcher } = parts;
         Gateway {
             sessions: Sessions::of_node(identity.node),
+            quota: Quota::new(limits.inflight_bytes_max),
             dispatcher,
             fences: Fences::default(),
-            pubsub: PubSub::new(identity),
+            pubsub: PubSub::new(identity, limits.fanout_bytes_max),
             tracking: Tracking::of_node(identity.node),
             auth: Auth::new(&facts, now.mono),
             password_writer: PasswordWriter::default(),
@@ -282,7 +285,8 @@ impl Gateway {
         while let Some(evicted) = self.tracking.evict(&self.settings) {
             self.invalidate(evicted);
         }
-        self.publish_deferred();
+        self.pubsub.begin_turn(&self.sessions, &mut self.out);
+        self.abort_dropped_subscribers();
         self.dispatcher.sender.set_keyspace_events(self.fences.listened_events(env, &self.pubsub));
         self.dispatcher.sender.report_closed_blocked_clients();
         self.finish_failed(env);
@@ -319,6 +323,7 @@ impl Gateway {
             self.next_check = env.now.mono + CHECK_INTERVAL;
             self.collect_from_threads();
             self.dispatcher.sender.set_slow_request_threshold(self.settings.config().slow_after());
+            self.quota.review(&self.sessions);
             self.check_contact(env);
             self.check_primary(env);
             self.unlist_stale_series(env);
@@ -364,7 +369,7 @@ impl Gateway {
 
     /// Time until [`Gateway::handle_timeout`] has work.
     pub fn poll_timeout(&self, now: Now) -> Duration {
-        if self.pubsub.has_deferred() {
+        if self.pubsub.has_work() {
             return Duration::ZERO;
         }
         // The times themselves, not the intervals: these would begin again with every event, and never end on a busy node.
@@ -456,7 +461,7 @@ impl Gateway {
         match told {
             Told::Message(message) => {
                 self.pubsub.defer(*message, &self.settings.limits().commands);
-                self.publish_deferred();
+                self.pubsub.send_queued(&self.sessions, &mut self.out);
                 self.abort_dropped_subscribers();
             }
             Told::Lost(message) => {
@@ -473,13 +478,6 @@ impl Gateway {
             | Told::Hint(ReplyTo::Peer { .. }, _)
             | Told::Proposed(..)
             | Told::Applied(_) => {}
-        }
-    }
-
-    fn publish_deferred(&mut self) {
-        if self.pubsub.has_deferred() {
-            self.pubsub.publish_deferred(&self.sessions, &mut self.out);
-            self.abort_dropped_subscribers();
         }
     }
 
@@ -533,6 +531,15 @@ impl Gateway {
     /// Whether a request of the client is unanswered.
     pub fn owes_replies(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|session| session.replies_owed() > 0 || session.has_backlog())
+    }
+
+    /// How many more commands the client may send before it must wait for replies; none if there is no such limit now. The requests of a
+    /// blocked client have their own limit, and are read on so that the end of its connection is noticed.
+    #[inline]
+    pub fn quota_left(&self, id: SessionId) -> Option<usize> {
+        let quota = self.quota.per_client()?;
+        let session = self.sessions.get(id).filter(|session| session.blocked().is_none())?;
+        Some(quota.saturating_sub(session.replies_owed()))
     }
 
     /// Whether CLIENT PAUSE is in force, which promises that the data does not change.

@@ -10,7 +10,7 @@ use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, resolve};
 use dstore_storage::RangeId;
 use dstore_wire::channels::ACK_TIMEOUT;
-use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, bytes_of};
+use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, bytes_of, publishes};
 
 use super::Gateway;
 use super::admission::{Objection, check_command};
@@ -21,6 +21,7 @@ use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
+use crate::pubsub::{Topic, TopicKind};
 use crate::reply::{NO_AUTH, OrError, fail};
 use crate::run::{CHANGED_KEYS_MAX, PlainCommand, is_plain, many_items};
 use crate::session::{Addition, Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
@@ -89,6 +90,8 @@ impl Gateway {
             return self.sessions.defer(id, args, reason, until, &mut self.out);
         }
         let Some(session) = self.sessions.get_mut(id) else { return };
+        // Messages that were published before a request come before its reply.
+        self.pubsub.release(session, &mut self.out);
         session.client.note_command(spec);
         session.begin_request();
         self.stats.count_commands(usize::from(session.client.is_counted()));
@@ -329,7 +332,10 @@ impl Gateway {
             return Some((Blocked::EarlierReplies, Time::FAR_FUTURE));
         }
         let is_pubsub = spec.flags.has(CommandFlags::PUBSUB) && !session.transaction.is_open();
-        if is_pubsub && (session.replies_owed() > 0 || (spec.id == CommandId::Publish && self.pubsub.is_busy())) {
+        let channel = || Topic { kind: TopicKind::of(spec.id), name: args[1].clone() };
+        let is_valid = || Topic::check_name(&args[1], &self.settings.limits().commands).is_ok();
+        let finds_no_room = || publishes(spec) && is_valid() && self.pubsub.must_wait(now, &channel());
+        if is_pubsub && (session.replies_owed() > 0 || finds_no_room()) {
             return Some((Blocked::EarlierReplies, now + NEXT_TURN));
         }
         let senders = self.fences.fence_before(env, session, spec, &self.pubsub, &self.dispatcher.sender)?;
@@ -363,6 +369,7 @@ impl Gateway {
         if self.dispatcher.sender.submit(id, item, transaction, bytes) {
             self.sessions.schedule(id, self.out.turn());
         }
+        self.quota.admit(1, &self.sessions);
     }
 
     /// Schedules a session if its next sub-batch can be formed.

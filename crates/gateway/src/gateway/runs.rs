@@ -96,6 +96,7 @@ impl Gateway {
         if can_send && count > 0 {
             self.sessions.schedule(id, self.out.turn());
         }
+        self.quota.admit(count, &self.sessions);
         refused
     }
 

@@ -29,6 +29,11 @@ impl Gateway {
         self.permits.issue(self.sessions.get(id).filter(|_| !listens)?)
     }
 
+    /// Tells whether an I/O thread lags behind its replies. Messages for subscribers wait meanwhile.
+    pub fn set_threads_lag(&mut self, lag: bool) {
+        self.pubsub.set_paused(lag);
+    }
+
     /// Counts bytes of the clients that the loop serves itself.
     pub fn count_traffic(&mut self, traffic: Traffic) {
         self.stats.count_traffic(traffic);

@@ -88,14 +88,14 @@ impl Gateway {
     /// Delivers another node's messages, as soon as this node has the sender's users.
     pub(super) fn receive_messages(&mut self, from: NodeId, published: Published) {
         if self.early_messages.queue.is_empty() && published.users_version <= self.auth.version().unwrap_or(0) {
-            return self.pubsub.handle_published(from, &published, &self.sessions, &mut self.out);
+            return self.pubsub.handle_published(from, published, &self.sessions, &mut self.out);
         }
         self.early_messages.bytes += published.encoded_len();
         self.early_messages.queue.push_back((from, published));
         if self.early_messages.bytes > EARLY_BYTES_MAX {
             self.abort(self.sessions.select(|session| self.pubsub.is_subscriber(session.id())));
             for (from, published) in std::mem::take(&mut self.early_messages).queue {
-                self.pubsub.handle_published(from, &published, &self.sessions, &mut self.out);
+                self.pubsub.handle_published(from, published, &self.sessions, &mut self.out);
             }
         }
     }
@@ -106,7 +106,7 @@ impl Gateway {
             self.early_messages.queue.pop_front_if(|(_, it)| it.users_version <= version)
         {
             self.early_messages.bytes -= published.encoded_len();
-            self.pubsub.handle_published(from, &published, &self.sessions, &mut self.out);
+            self.pubsub.handle_published(from, published, &self.sessions, &mut self.out);
         }
         self.abort_dropped_subscribers();
     }

@@ -14,15 +14,18 @@
 //!    only when every connected node knows of it, or after [`ACK_TIMEOUT`] if a node is stalled.
 //! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects.
 //! 3. Messages of one sender arrive in order (see `fences.rs`) and at most once. A subscriber that may have missed one is
-//!    disconnected: if it does not read, at [`UNREAD_BYTES_MAX`]; if the sending node knows of a loss (see `peer.rs`); and if a node fails that
+//!    disconnected: if it does not read, or too many messages wait (see `delivery.rs`); if the sending node knows of a loss (see `peer.rs`); and if a node fails that
 //!    may have had keyspace events or messages of scripts (see `outages.rs`). A PUBLISH in a MULTI outlasts its leader (see `copies.rs`).
 //! 4. The messages that are sent with writes to one range leave its leader in the order of the log, and keep that order.
 //! 5. A subscriber gets the messages of its own command behind that command's reply, as in Redis. Later messages wait behind them.
 
 mod copies;
+mod delivery;
+mod fanout;
 mod level_20;
 mod outages;
 mod peer;
+mod queue;
 mod topic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,25 +36,19 @@ use dstore_kv::{Limits, Subscribed, Subscribers};
 use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
 use dstore_rpc::Identity;
-use dstore_wire::channels::{Cause, HEARD, Heard, Publication, Published, Wanted, Wants};
-use dstore_wire::{Outgoing, PerSession, SessionId};
+use dstore_wire::channels::{Heard, Wanted, Wants};
+use dstore_wire::{PerSession, SessionId};
 
 use self::copies::Copies;
+use self::fanout::Fanout;
 use self::outages::Outages;
 use self::peer::Peer;
+use self::queue::Queue;
+use self::topic::matching;
 pub(crate) use self::topic::{Topic, TopicKind};
-use self::topic::{matching, patterns};
 use crate::output::Outbox;
 use crate::reply::OrError;
-use crate::session::{Session, Sessions};
-
-/// A subscriber with more unread bytes than this is disconnected.
-const UNREAD_BYTES_MAX: usize = 32 << 20;
-/// After this many steps of matching patterns with channels, the next message waits for another turn. So a client with
-/// expensive patterns does not delay the others.
-const STEPS_A_TURN: u64 = 10_000_000;
-/// Maximum number of messages that wait for another turn. More are lost.
-const DEFERRED_MAX: usize = 100_000;
+use crate::session::Session;
 
 /// The pattern `*`.
 static ALL_CHANNELS: Topic = Topic { kind: TopicKind::Pattern, name: Bytes::from_static(b"*") };
@@ -74,17 +71,6 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    /// Sends a message behind the reply to the session's item with this number, and behind earlier messages.
-    fn send(&mut self, message: Bytes, item: u64, session: &Session, out: &mut Outbox) {
-        if self.held.is_empty() && item <= session.last_answered {
-            self.unread_bytes += message.len();
-            session.push(Reply::Encoded(message), out);
-        } else {
-            self.held_bytes += message.len();
-            self.held.push_back((item, message));
-        }
-    }
-
     /// The reply for one name of a command that subscribes or unsubscribes. Shard channels are counted separately.
     fn confirmation(&self, command: CommandId, name: Reply) -> Reply {
         let [channels, patterns, shards] = self.confirmed;
@@ -123,8 +109,9 @@ pub(crate) struct PubSub {
     totals: Subscribers,
     /// Steps of pattern matching in this turn.
     steps: u64,
-    /// Messages of scripts and keyspace events that wait for the next turn, because this one has compared enough.
-    deferred: VecDeque<(Topic, Bytes, Option<Cause>)>,
+    fanout: Fanout,
+    /// Messages that wait for a later turn, because this one has compared or sent enough.
+    queue: Queue,
     copies: Copies,
     outages: Outages,
     /// Subscribers that have missed a message. They get no later one, and must be disconnected.
@@ -134,8 +121,8 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    pub(crate) fn new(me: Identity) -> PubSub {
-        PubSub { me: (me.node.0, me.incarnation.0), ..PubSub::default() }
+    pub(crate) fn new(me: Identity, slice_bytes: usize) -> PubSub {
+        PubSub { me: (me.node.0, me.incarnation.0), fanout: Fanout::new(slice_bytes), ..PubSub::default() }
     }
 
     /// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE. [`PubSub::confirm`] returns the replies.
@@ -255,63 +242,6 @@ impl PubSub {
         &self.totals
     }
 
-    /// Sends a message. Returns the number of receivers on all nodes.
-    pub(crate) fn publish(
-        &mut self,
-        channel: &Topic,
-        payload: &Bytes,
-        cause: Option<Cause>,
-        sessions: &Sessions,
-        out: &mut Outbox,
-    ) -> u64 {
-        self.steps += self.steps_to_match(channel);
-        let elsewhere: u64 = self.peers.values_mut().map(|peer| peer.publish(channel, payload, cause)).sum();
-        self.needs_flush |= elsewhere > 0;
-        self.deliver(channel, payload, cause, sessions, out) + elsewhere
-    }
-
-    /// The most steps that the patterns of all nodes take for a channel.
-    fn steps_to_match(&self, channel: &Topic) -> u64 {
-        let elsewhere = self.linked().flat_map(|peer| patterns(peer.topics()));
-        let all = patterns(&self.topics).map(|(topic, _)| topic).chain(elsewhere.map(|(topic, _)| topic));
-        let name_bytes = if channel.kind == TopicKind::Channel { channel.name.len() } else { return 0 };
-        all.map(|topic| (topic.name.len() * name_bytes) as u64).sum()
-    }
-
-    /// Queues a message of a range, for [`PubSub::publish_deferred`].
-    pub(crate) fn defer(&mut self, Outgoing { message, cause }: Outgoing, limits: &Limits) {
-        let channel = Topic::channel_of(&message);
-        // The channel of a keyspace event has the name of its key, and so may be longer than any other.
-        let is_costly = channel.name.len() > limits.pattern_bytes_max && self.steps_to_match(&channel) > STEPS_A_TURN;
-        if is_costly || self.deferred.len() >= DEFERRED_MAX {
-            tracing::debug!("a message is lost: comparing the patterns of subscribers takes too long");
-            self.lose(&channel);
-        } else {
-            self.deferred.push_back((channel, message.payload, cause));
-        }
-    }
-
-    /// A message to this channel will not be published: drops its subscribers at all nodes. If this turn has no time to compare the
-    /// patterns, all of them count as matching.
-    pub(crate) fn lose(&mut self, channel: &Topic) {
-        let steps = self.steps + self.steps_to_match(channel);
-        let compares = steps <= STEPS_A_TURN;
-        if compares {
-            self.steps = steps;
-        }
-        let matches = |topic: &Topic| !compares || glob_matches(&topic.name, &channel.name);
-        let by_pattern =
-            patterns(&self.topics).filter(|(topic, _)| channel.kind == TopicKind::Channel && matches(topic));
-        let clients = self.topics.get_key_value(channel).into_iter().chain(by_pattern);
-        self.dropped.extend(clients.flat_map(|(_, clients)| clients.keys()));
-        for peer in self.peers.values_mut().filter(|peer| !peer.topics().is_empty()) {
-            if !compares || peer.receivers(channel) > 0 {
-                peer.lose(channel);
-                self.needs_flush = true;
-            }
-        }
-    }
-
     /// Messages for a node were dropped before they left this one.
     pub(crate) fn handle_unsent(&mut self, node: NodeId) {
         self.peer(node).lose_unknown();
@@ -353,71 +283,6 @@ impl PubSub {
         topics.flat_map(|(_, clients)| clients.keys().copied()).collect()
     }
 
-    /// Publishes queued messages while this turn has time.
-    pub(crate) fn publish_deferred(&mut self, sessions: &Sessions, out: &mut Outbox) {
-        while !self.is_busy()
-            && let Some((channel, payload, cause)) = self.deferred.pop_front()
-        {
-            self.publish(&channel, &payload, cause, sessions, out);
-        }
-    }
-
-    /// Sends a message to this node's subscribers.
-    fn deliver(
-        &mut self,
-        channel: &Topic,
-        payload: &Bytes,
-        cause: Option<Cause>,
-        sessions: &Sessions,
-        out: &mut Outbox,
-    ) -> u64 {
-        if self.topics.is_empty() || cause.is_some_and(|cause| !self.copies.admit(&cause)) {
-            return 0;
-        }
-        let cause_here = cause.filter(|cause| (cause.node, cause.incarnation) == self.me);
-        let mut delivered = 0;
-        for (topic, clients) in matching(&self.topics, channel) {
-            let mut encoded = [None, None];
-            for (&id, _) in clients.iter().filter(|(_, is_confirmed)| **is_confirmed) {
-                let session = sessions.get(id).filter(|session| !session.is_closing() && !self.dropped.contains(&id));
-                let Some((session, subscriber)) = session.zip(self.subscribers.get_mut(id)) else { continue };
-                if std::mem::replace(&mut subscriber.turn, out.turn()) != out.turn() && !session.client.is_slow {
-                    subscriber.unread_bytes = 0;
-                }
-                // One message may be as large as a value. Clients with many patterns get it many times.
-                let unread_bytes = subscriber.unread_bytes + subscriber.held_bytes;
-                if unread_bytes > 0 && unread_bytes + payload.len() > UNREAD_BYTES_MAX {
-                    tracing::warn!("closed client {}: it does not read its messages", session.client.address.remote);
-                    self.dropped.insert(id);
-                    continue;
-                }
-                let bytes: &Bytes = encoded[usize::from(session.client.resp == ProtocolVersion::Resp3)]
-                    .get_or_insert_with(|| topic.encode_message(&channel.name, payload, session.client.resp));
-                let own_item = cause_here.filter(|cause| cause.connection == id.client()).map_or(0, |cause| cause.item);
-                subscriber.send(bytes.clone(), own_item, session, out);
-                delivered += 1;
-            }
-        }
-        delivered
-    }
-
-    /// Whether messages wait for a reply to this session.
-    #[inline]
-    pub(crate) fn holds_messages(&self, id: SessionId) -> bool {
-        self.subscribers.get(id).is_some_and(|subscriber| !subscriber.held.is_empty())
-    }
-
-    /// Sends a session the messages that have waited for its last reply.
-    #[inline]
-    pub(crate) fn release(&mut self, session: &Session, out: &mut Outbox) {
-        let Some(subscriber) = self.subscribers.get_mut(session.id()) else { return };
-        while let Some((_, message)) = subscriber.held.pop_front_if(|(item, _)| *item <= session.last_answered) {
-            subscriber.held_bytes -= message.len();
-            subscriber.unread_bytes += message.len();
-            session.push(Reply::Encoded(message), out);
-        }
-    }
-
     /// The next subscriber to disconnect. So it learns that it has missed messages, and subscribes again.
     pub(crate) fn pop_dropped(&mut self) -> Option<SessionId> {
         self.dropped.pop_first()
@@ -435,6 +300,7 @@ impl PubSub {
             if !changes.is_empty() {
                 peer.send_topics(now, self.version, false, &changes, out);
             }
+            peer.note_if_caught_up(now);
             peer.flush(self.users_version, out);
         }
         let known = self.unconfirmed.iter().filter(|(_, new)| self.linked().all(|peer| peer.knows(new.version)));
@@ -491,32 +357,6 @@ impl PubSub {
 
     pub(crate) fn handle_heard(&mut self, now: Time, node: NodeId, heard: &Heard) {
         self.peers.entry(node).and_modify(|peer| peer.acknowledge(now, heard.version.min(self.version), heard.bytes));
-    }
-
-    /// Delivers another node's messages, and drops the subscribers of channels whose messages were lost.
-    pub(crate) fn handle_published(
-        &mut self,
-        from: NodeId,
-        published: &Published,
-        sessions: &Sessions,
-        out: &mut Outbox,
-    ) {
-        self.outages.set_finished(from, published.is_last);
-        if published.lost_for == self.me.1 {
-            let mut clients = if published.has_lost_others { self.remote_subscribers() } else { BTreeSet::new() };
-            for lost in &published.lost {
-                clients.extend(self.subscribers_of(&Topic::of(lost)).map(|(_, id, _)| id));
-            }
-            if let count @ 1.. = clients.len() {
-                tracing::warn!("closed {count} subscribers: they may have missed messages of another node");
-            }
-            self.dropped.extend(clients);
-        }
-        for message in &published.messages {
-            self.deliver(&Topic::of(message), &message.payload, message.cause, sessions, out);
-        }
-        let bytes = published.messages.iter().map(Publication::bytes).sum();
-        out.send(from, HEARD.number, &Heard { bytes, ..Heard::default() });
     }
 
     /// PUBSUB: covers all nodes.
@@ -601,13 +441,9 @@ impl PubSub {
         self.topics.is_empty() && self.peers.values().all(|peer| peer.topics().is_empty())
     }
 
-    /// Whether this turn has no time for another message.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.steps > STEPS_A_TURN
-    }
-
+    /// Whether messages of this node wait for a later turn.
     pub(crate) fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
+        self.queue.own_bytes() > 0
     }
 
     /// Number of channels, patterns and shard channels with subscribers on this node.

@@ -21,6 +21,8 @@ const NAME_BYTES_MAX: usize = 1 << 10;
 const CHECKS_FOR_TOPICS: u8 = 3;
 /// Maximum bytes in flight to another node. More is dropped, since consensus messages would wait behind it.
 const FLYING_BYTES_MAX: u64 = 16 << 20;
+/// Above this many bytes in flight, a PUBLISH waits for the node's acknowledgements.
+const BEHIND_BYTES: u64 = 2 << 20;
 /// Maximum size of a message to another node; a single larger publication is allowed.
 const PUBLISHED_BYTES: u64 = 1 << 20;
 /// Maximum number of subscriptions in a message to another node.
@@ -59,8 +61,10 @@ pub(super) struct Peer {
     number: u64,
     sent_at: Time,
     known_version: u64,
-    /// Messages to send at the end of the turn, and the bytes that it has not acknowledged.
+    /// Messages to send at the end of the turn, and their bytes.
     pending: Vec<Publication>,
+    pending_bytes: u64,
+    /// The bytes that it has not acknowledged.
     flying_bytes: u64,
     /// Bytes of all messages that were sent to it. `flying_bytes <= sent_bytes`.
     sent_bytes: u64,
@@ -91,6 +95,7 @@ impl Peer {
             self.checks_in_doubt = CHECKS_FOR_TOPICS;
         }
         (self.is_linked, self.flying_bytes, self.known_version) = (is_up, 0, 0);
+        self.pending_bytes = 0;
         std::mem::take(&mut self.pending).iter().for_each(|message| self.lose(&Topic::of(message)));
     }
 
@@ -191,8 +196,25 @@ impl Peer {
             self.unheard.insert(channel);
         }
         let cause = cause.filter(|cause| cause.node == self.node.0 || cause.place > 0);
-        self.pending.extend((receivers > 0).then(|| channel.publication(payload.clone(), cause)));
+        if receivers > 0 {
+            let message = channel.publication(payload.clone(), cause);
+            self.pending_bytes += message.bytes();
+            self.pending.push(message);
+        }
         receivers
+    }
+
+    /// Whether publishers should wait for it: it has many messages to deliver, and makes progress. Nobody waits for a node that is stalled.
+    pub(super) fn is_behind(&self, now: Time) -> bool {
+        let makes_progress = self.flying_bytes == 0 || now.since(self.caught_up_at) < ACK_TIMEOUT;
+        self.flying_bytes + self.pending_bytes > BEHIND_BYTES && makes_progress
+    }
+
+    /// Must come before [`Peer::flush`], so that the time before its messages does not count as a stall.
+    pub(super) fn note_if_caught_up(&mut self, now: Time) {
+        if self.flying_bytes == 0 {
+            self.caught_up_at = now;
+        }
     }
 
     /// Sends the queued messages.
@@ -201,6 +223,7 @@ impl Peer {
         if self.flying_bytes == 0 {
             self.send_losses(out);
         }
+        self.pending_bytes = 0;
         let mut pending = std::mem::take(&mut self.pending).into_iter().peekable();
         while let Some(message) = pending.next() {
             bytes += message.bytes();

@@ -158,7 +158,20 @@ impl<E: Engine> Node<E> {
     #[inline]
     pub fn throttles(&self, id: SessionId) -> bool {
         let bytes_max = self.ranges.resources().limits.inflight_bytes_max;
-        self.ranges.is_congested() || (self.gateway.waiting_bytes() > bytes_max && self.gateway.owes_replies(id))
+        self.ranges.is_congested()
+            || (self.gateway.waiting_bytes() > bytes_max && self.gateway.owes_replies(id))
+            || self.quota_left(id) == Some(0)
+    }
+
+    /// How many more commands the client may send before it is throttled for their number; none if there is no such limit now.
+    #[inline]
+    pub fn quota_left(&self, id: SessionId) -> Option<usize> {
+        self.gateway.quota_left(id)
+    }
+
+    /// Tells whether an I/O thread lags behind its replies. Messages for subscribers wait meanwhile.
+    pub fn set_threads_lag(&mut self, lag: bool) {
+        self.gateway.set_threads_lag(lag);
     }
 
     /// The memory of replies.

@@ -64,6 +64,7 @@ use crate::output::{Caller, Outbox, Output};
 use crate::processor_use::ProcessorUse;
 use crate::ranges::{Ranges, Resources, metadata_replicas, reporting};
 use crate::sync_times::SyncTimes;
+use crate::uploads::Uploads;
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -121,6 +122,7 @@ pub struct Node<E> {
     backups: Backups,
     caches: CacheBudget,
     answers: Answers,
+    uploads: Uploads,
     round_waiters: RoundWaiters,
     operator_calls: OperatorCalls,
     pending_saves: Vec<archives::PendingSave>,
@@ -190,6 +192,7 @@ impl<E: Engine> Node<E> {
 
             caches: CacheBudget::new(limits.cache_bytes_max),
             answers: Answers::new(identity, &limits, replies),
+            uploads: Uploads::new(&limits),
             gateway,
             ranges,
 
@@ -216,6 +219,7 @@ impl<E: Engine> Node<E> {
     pub fn end_turn(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
         self.maybe_end_probation(now);
+        self.gateway.dispatcher.sender.set_level(self.cluster.level());
         self.gateway.begin_turn(at!(self, now));
         self.drain_gateway(now);
         let begun = self.ranges.begin_turn();
@@ -405,14 +409,20 @@ impl<E: Engine> Node<E> {
     #[inline(always)]
     fn pass_outcome(&mut self, now: Now, outcome: Outcome, notes: &mut Notes) {
         match outcome.reply_to {
-            ReplyTo::Peer { request, fetches } => self.answer_peer(now, (request, fetches), outcome, notes),
+            ReplyTo::Peer { request, fetches_above } => self.answer_peer(now, (request, fetches_above), outcome, notes),
             reply_to => self.deliver_outcome(now, reply_to, outcome.batch.first, outcome.result),
         }
     }
 
-    fn answer_peer(&mut self, now: Now, (request, fetches): (RequestId, bool), outcome: Outcome, notes: &mut Notes) {
+    fn answer_peer(
+        &mut self,
+        now: Now,
+        (request, fetches_above): (RequestId, Option<u32>),
+        outcome: Outcome,
+        notes: &mut Notes,
+    ) {
         let stamp = self.gateway.dispatcher.sender.highest_commit_timestamp();
-        let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches, stamp);
+        let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches_above, stamp);
         self.outputs.push_back(Output::Answer { request, result: Ok(answer) });
     }
 
@@ -544,6 +554,7 @@ impl<E: Engine> Node<E> {
             self.tick_invalidations(now);
             self.tick_outages(now);
             self.answers.expire(now.mono);
+            self.uploads.expire(now.mono);
         }
         self.drain_gateway(now);
         self.process.take_failure()

@@ -150,7 +150,7 @@ impl Cluster {
         Cluster::grown_to_three(NodeLimits { level_max: LEVEL_MIN, ..limits() })
     }
 
-    fn grown_to_three(limits: NodeLimits) -> Cluster {
+    pub(crate) fn grown_to_three(limits: NodeLimits) -> Cluster {
         let mut cluster = Cluster::with_limits(limits, &[], &[(1, "one:1")]);
         cluster.until("the node leads", Cluster::has_leaders);
         cluster.join(2, "two:1");
