@@ -86,14 +86,17 @@ pub use eval::settings::time_series::TimeSeriesDefaults;
 pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
 pub use eval::size::{SizeChange, has_size, size_of_record};
 pub use eval::stale_series::StaleSeries;
+pub use eval::sweep_room::SweepLimits;
 pub use eval::value::version_of;
 pub use eval::view::{View, Visitor};
+pub use eval::writable_forms::WritableForms;
 pub use evaluate::{evaluate, evaluates};
 pub use keyspace::dump::{Traversal, each_element};
 pub use keyspace::eviction::ranking::Ranking;
 pub use keyspace::eviction::sampling::{Candidate, KnownUses, Lap, Sample, SamplingLimits, known_uses};
 pub use keyspace::eviction::{Evicted, EvictedKey, Wanted, evict};
 pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
+pub use keyspace::garbage::{garbage_bytes, garbage_records};
 pub use keyspace::glob::literal_prefix;
 pub use keyspace::receipts::{
     ReceiptSweep, add_receipt, describe_receipt, receipt_budget_refusal, replay_receipt, sweep_receipts,
@@ -107,7 +110,7 @@ pub use search::indexer::{
 };
 pub use search::queries::answer_shard_request;
 pub use types::collection::members::{NamedMember, member_count, members_in_record};
-pub use types::removals::{ChangedRecords, Removal, each_removed_element};
+pub use types::removals::{ChangedRecords, RecordsBefore, Removal, each_removed_element};
 pub use types::string::commands::get_plain;
 pub use types::time_series::sample_count;
 

@@ -103,6 +103,10 @@ pub(crate) enum JobOutput {
     Uses(dstore_kv::KnownUses, Option<Bytes>),
     /// The key counts and sizes of a range, or of the part that a split will move to a new range.
     KeyStats(Box<KeyStats>),
+    /// The records of the expiry index that name garbage.
+    GarbageRecords(Vec<Bytes>),
+    /// The size of the garbage under each of some names.
+    GarbageBytes(Vec<u64>),
     /// The receipts that a range had when its leader's term began.
     Receipts(dstore_kv::ReceiptTotals),
     /// The definitions of the indexes.

@@ -143,12 +143,19 @@ pub(crate) struct KeyStatsDelta {
     pub(crate) emptied: DatabaseSet,
     /// The change in key counts and size for each database in which the command writes or deletes single records.
     pub(crate) changes: Vec<(u8, DatabaseKeyStats)>,
+    /// The change in size of the generations that the leader follows as garbage, by their prefixes.
+    pub(crate) generations: Vec<(Bytes, i64)>,
 }
 
 impl KeyStatsDelta {
     /// Computes how `effects` change the key counts and sizes; `view` must not contain these writes yet. Looking up the old records seldom
-    /// waits for the disk, because the command has already read them.
-    pub(crate) fn from_write_ops(effects: &[WriteOp], view: &dyn View) -> Result<KeyStatsDelta, ViewError> {
+    /// waits for the disk, because the command has already read them. `followed` gives the prefix of a record's generation, if its
+    /// size is wanted too.
+    pub(crate) fn from_write_ops<'p>(
+        effects: &[WriteOp],
+        view: &dyn View,
+        followed: impl Fn(&[u8]) -> Option<&'p Bytes>,
+    ) -> Result<KeyStatsDelta, ViewError> {
         let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), KeyStatsDelta::default());
         for op in effects {
             match op {
@@ -166,7 +173,13 @@ impl KeyStatsDelta {
         for (key, new) in newest {
             if let Some(db) = database_of(key) {
                 let old = if delta.emptied.has(db) { None } else { view.get(key)? };
-                delta.add(db, DatabaseKeyStats::of_change(key, old.as_ref(), new));
+                let change = DatabaseKeyStats::of_change(key, old.as_ref(), new);
+                delta.add(db, change);
+                match (followed(key), delta.generations.last_mut()) {
+                    (Some(prefix), Some((last, grown))) if prefix == last => *grown += change.bytes.cast_signed(),
+                    (Some(prefix), _) => delta.generations.push((prefix.clone(), change.bytes.cast_signed())),
+                    (None, _) => {}
+                }
             }
         }
         Ok(delta)

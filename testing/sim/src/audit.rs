@@ -7,7 +7,8 @@
 //! - a range with a span stores the size of each database;
 //! - the expiry index names no key outside of the range's span, unless a split is deleting such records;
 //! - each sub-record either belongs to its head's generation, and as a chunk lies within the value's length; or it is
-//!   an orphan whose generation is named in the expiry index.
+//!   an orphan whose generation is named in the expiry index;
+//! - the expiry index names each collection in which a bulk removal has left garbage.
 //!
 //! Clients notice such errors much later or never: a wrong count, space that is never freed, a chunk of a live value
 //! that the sweep will delete.
@@ -33,6 +34,8 @@ struct Books<'a> {
     /// The expiry index: deadlines of heads by data key, and orphaned generations.
     deadlines: BTreeSet<(&'a [u8], u64)>,
     orphans: BTreeSet<(&'a [u8], Generation)>,
+    /// The generations whose list of garbage the index names.
+    with_garbage: BTreeSet<(&'a [u8], u64)>,
     /// Receipts minus their index records, by name, deadline and size.
     receipts: BTreeMap<(&'a [u8], u64, u32), i64>,
     /// Key counts per database.
@@ -114,7 +117,9 @@ impl<'a> Books<'a> {
             let (head, sub) = data_key.split_at(data_key.len() - decoded.sub.len());
             if sub.is_empty() {
                 self.deadlines.insert((head, deadline_ms));
-            } else if dstore_storage::layout::collection::decode_detached(sub).is_none() {
+            } else if let Some(generation) = collection::decode_detached(sub) {
+                self.with_garbage.insert((head, generation));
+            } else {
                 let generation = Generation::decode_whole(sub).ok_or_else(|| damaged("record of orphans"))?;
                 self.orphans.insert((head, generation));
             }
@@ -189,6 +194,12 @@ impl<'a> Books<'a> {
             });
             if !belongs {
                 return Err(format!("the sub-record {} of {} belongs to nobody", printed(sub), printed(data_key)));
+            }
+            if let Some(number) = collection::decode_detached(sub)
+                && living(data_key) == Some(collection::generation(number))
+                && !self.with_garbage.contains(&(*data_key, number))
+            {
+                return Err(format!("{} has garbage, and the index does not say so", printed(data_key)));
             }
         }
         Ok(())

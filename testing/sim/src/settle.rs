@@ -28,13 +28,6 @@ const CONVERGENCE_MAX: Moment = 30 * SECOND;
 /// differences between clocks.
 const SWEEP_MAX: Moment = 20 * SECOND;
 
-/// More time for each trimmer. It leaves thousands of records; with small entries and a slow disk, 40 are swept in a second.
-const TRIMMER_SWEEP_MAX: Moment = 300 * SECOND;
-
-/// More time for each orphan that is left when the wait for the sweep begins. Workers can leave tens of thousands, and with small entries,
-/// a sweep takes seven.
-const ORPHAN_SWEEP_MAX: Moment = MILLI;
-
 /// Maximum time after the last reads until the records of transactions are removed.
 const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 
@@ -55,8 +48,7 @@ const SETTLING: Moment = SECOND;
 pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_error_ms: u64) {
     let timeout = request_timeout + SETTLING;
     // A deadline set by one clock may be compared with another.
-    let sweep_max =
-        SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI + habits.trimmers as Moment * TRIMMER_SWEEP_MAX;
+    let sweep_max = SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI;
     let recovery_max = RECOVERY_MAX + if habits.seekers > 0 { SEEKER_RECOVERY_MAX } else { 0 };
     // Each step runs only if the previous one succeeded.
     let _ = reach(world, TIME_RESET_MAX, World::time_is_right, "the time is not reset")
@@ -80,10 +72,7 @@ pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment
             reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
         }
         && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
-        && {
-            let bound = sweep_max + world.orphan_count() as Moment * ORPHAN_SWEEP_MAX;
-            reach(world, bound, World::is_swept, "what has expired or was replaced is not removed")
-        }
+        && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
         && (habits.searchers + habits.seekers == 0
             || reach(world, CONVERGENCE_MAX, World::indexes_are_at_rest, "an index was repaired, or is not built"))
         && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")

@@ -199,7 +199,7 @@ fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow
 /// fields change without the key's version. Only the work of the sweep does not.
 fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
-    let sorted_sets = sets_with_detached_pages(ops);
+    let with_garbage = collections_with_garbage(ops);
     for (op, _) in ops.iter().zip(orphan_deletions(range, ops)).filter(|(_, deletes_orphan)| !deletes_orphan) {
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
@@ -211,7 +211,8 @@ fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
                 if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
                     sink(ClusterChange::Definitions);
                 } else if let Ok(head) = key::head(key)
-                    && generation_of(key).is_none_or(|generation| !sorted_sets.contains(&generation))
+                    && (generation_of(key).is_none_or(|generation| !with_garbage.contains(&generation))
+                        || collection::changes_without_head(&key[head.len()..]))
                     && previous.replace(head) != Some(head)
                     && let Ok(user) = key::decode(head)
                 {
@@ -248,9 +249,9 @@ fn orphan_deletions(range: RangeId, ops: &[WriteOp]) -> Vec<bool> {
     is_orphan
 }
 
-/// The sorted sets whose queue of detached pages changes. The sweep then changes their sub-records. A client's write is still reported,
-/// because it always changes the head of a sorted set.
-fn sets_with_detached_pages(ops: &[WriteOp]) -> BTreeSet<(&[u8], Generation)> {
+/// The collections whose list of garbage changes. The sweep then changes their sub-records. A client's write is still reported, because it
+/// always changes the head, or a record that [stands in for it](collection::changes_without_head).
+fn collections_with_garbage(ops: &[WriteOp]) -> BTreeSet<(&[u8], Generation)> {
     let is_queue =
         |key: &[u8]| key::head(key).is_ok_and(|head| collection::decode_detached(&key[head.len()..]).is_some());
     ops.iter().filter_map(WriteOp::key).filter(|key| is_queue(key)).filter_map(|key| generation_of(key)).collect()
@@ -288,6 +289,8 @@ mod tests {
             assert!(is_reported([member(5), sign.clone(), member(6)]));
             assert!(is_reported([member(5), sign, head.clone()]));
         }
+        let [group, queue] = [6, collection::DETACHED_TABLE].map(|table| collection::record_key(&head, 5, table, b""));
+        assert!(is_reported([member(5), queue, group]), "an acknowledgement in the entry of a sweep");
         assert!(is_reported([orphans(1), member(5)]), "a write after the end of a large one");
         assert!(is_reported([member(5), orphans(2)]), "a write during a split");
         assert!(is_reported([member(5), local::expiry_key(RangeId(1), 7, &head)]), "the deadline of a field");

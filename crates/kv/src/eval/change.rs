@@ -182,11 +182,11 @@ impl Settling<'_> {
     }
 
     fn sub(&mut self, key: Bytes, record: Option<Bytes>) {
-        let has_detached_pages = key.last() == Some(&collection::DETACHED_TABLE)
+        let has_garbage = key.last() == Some(&collection::DETACHED_TABLE)
             && record.is_some()
             && key::is_users(&key)
             && key::head(&key).is_ok_and(|head| collection::decode_detached(&key[head.len()..]).is_some());
-        if has_detached_pages {
+        if has_garbage {
             let index_key = local::expiry_key(self.owner.range, orphans_due_ms(self.stamp), &key);
             self.effects.push(WriteOp::Put { key: index_key, value: Bytes::new() });
         }

@@ -20,6 +20,7 @@ use crate::eval::own_error::OwnError;
 use crate::eval::receipt_totals::ClusterReceipts;
 use crate::eval::settings::shared::Shared;
 use crate::eval::stale_series::StaleSeries;
+use crate::eval::writable_forms::WritableForms;
 
 /// Everything that a command's result depends on besides its arguments and the data.
 pub struct Context<'a> {
@@ -105,6 +106,8 @@ pub struct RangeState {
     pub receipts: Arc<ClusterReceipts>,
     /// The time series that this node will remove from the index of labels.
     pub stale_series: Arc<StaleSeries>,
+    /// Which stored forms commands may write.
+    pub level: Arc<WritableForms>,
 }
 
 impl RangeState {

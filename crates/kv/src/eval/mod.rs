@@ -45,3 +45,4 @@ pub(crate) mod top_k;
 pub(crate) mod value;
 pub(crate) mod view;
 pub(crate) mod walk;
+pub(crate) mod writable_forms;

@@ -6,6 +6,7 @@ pub(crate) mod events;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
 pub(crate) mod feed;
+pub(crate) mod garbage;
 pub(crate) mod glob;
 pub(crate) mod handlers;
 pub(crate) mod keys;

@@ -1,7 +1,10 @@
-//! The sweep: frees the space of expired keys, of orphaned sub-records, and of the detached pages of sorted sets.
+//! The sweep: frees the space of expired keys, and of *garbage*: orphaned sub-records, and what bulk removals have left in collections.
 //!
 //! The leader asks [`next_deadline`] when to sweep; then it evaluates [`sweep`] and logs the effects like those of a
 //! command. Nothing else removes expired keys: they are invisible at once and removed soon after.
+//!
+//! The expiry index names both, in one order. A sweep walks it twice, in two *lanes* with their own positions and limits. So garbage never
+//! delays a deadline.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -14,11 +17,11 @@ use crate::eval::change::{Change, Changes, Owner, chunks_removed_at_once, put_or
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::events::KeyspaceEvent;
 use crate::eval::stale_series::removed_series;
-use crate::eval::sweep_room::SweepRoom;
+use crate::eval::sweep_room::{DELETION_BYTES, SweepLimits, SweepRoom};
 use crate::eval::value::{Record, head_key};
 use crate::eval::view::View;
 use crate::keyspace::events::of_sweep;
-use crate::types::{hash, zset};
+use crate::types::{garbage, hash};
 
 /// A sweep stores so much of the key at which the next one goes on. Any beginning of that key will do.
 const RESUME_KEY_BYTES_MAX: usize = 256;
@@ -26,19 +29,59 @@ const RESUME_KEY_BYTES_MAX: usize = 256;
 /// The deadlines of keys are signed integers, so they are below this one. The records of receipts lie behind it.
 const KEY_DEADLINES_END_MS: u64 = i64::MAX.cast_unsigned() + 1;
 
+/// A lane passes over at most so many index records of the other one in a sweep.
+const PASSED_RECORDS_MAX: usize = 8_192;
+
 /// A place in the expiry index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SweepPosition {
+pub(crate) struct IndexPlace {
     /// The deadline.
-    pub ms: u64,
+    ms: u64,
     /// Among the keys with that deadline; empty before the first.
     data_key: Bytes,
 }
 
 /// Before all keys with this deadline.
+impl From<u64> for IndexPlace {
+    fn from(ms: u64) -> IndexPlace {
+        IndexPlace { ms, data_key: Bytes::new() }
+    }
+}
+
+/// Where each lane of a sweep begins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SweepPosition {
+    deadlines: IndexPlace,
+    garbage: IndexPlace,
+}
+
+/// Before all index records with this deadline.
 impl From<u64> for SweepPosition {
     fn from(ms: u64) -> SweepPosition {
-        SweepPosition { ms, data_key: Bytes::new() }
+        SweepPosition { deadlines: ms.into(), garbage: ms.into() }
+    }
+}
+
+impl SweepPosition {
+    /// No index record has an earlier deadline.
+    pub fn ms(&self) -> u64 {
+        self.deadlines.ms.min(self.garbage.ms)
+    }
+
+    /// Moves back before the index records with this deadline, unless it is there already.
+    pub fn rewind(&mut self, ms: u64) {
+        for place in [&mut self.deadlines, &mut self.garbage].into_iter().filter(|place| ms <= place.ms) {
+            *place = ms.into();
+        }
+    }
+
+    /// Passes over the work of `sweep`: the smallest sweep from here, whose effects cannot be logged.
+    pub fn pass_over(&mut self, sweep: &Sweep) {
+        let (place, resume) = match sweep.has_deadlines {
+            true => (&mut self.deadlines, &sweep.resume.deadlines),
+            false => (&mut self.garbage, &sweep.resume.garbage),
+        };
+        *place = resume.clone().max((place.ms + 1).into());
     }
 }
 
@@ -58,10 +101,12 @@ pub struct Sweep {
     pub resume: SweepPosition,
     /// Whether the limit was reached and more may be due: sweep again.
     pub more: bool,
+    /// Whether the lane of deadlines has removed anything.
+    has_deadlines: bool,
 }
 
-/// Finds up to `index_records_max` due records of the expiry index, and what must be removed with them, for an entry at
-/// `stamp`. An orphan counts like an index record, so a large value is removed in several sweeps. Fewer are removed if they are long.
+/// Finds due records of the expiry index within `limits`, and what must be removed with them, for an entry at `stamp`. A record of garbage
+/// counts like an index record, so a large value is removed in several sweeps.
 ///
 /// `from` avoids scanning the engine's tombstones from earlier sweeps. 0 is always correct. So is the `resume` of
 /// the previous sweep, once its effects are in an entry with this stamp: commands only set deadlines after their own
@@ -74,130 +119,162 @@ pub fn sweep(
     owner: &Owner,
     stamp: Stamp,
     from: impl Into<SweepPosition>,
-    index_records_max: usize,
+    limits: impl Into<SweepLimits>,
 ) -> Result<Sweep, ViewError> {
-    let (now_ms, from) = (stamp.ms(), from.into());
-    let mut due: Vec<(u64, Bytes)> = Vec::new();
-    let mut more = false;
-    walk_index(view, owner.range, from.clone(), now_ms + 1, &mut |deadline_ms, data_key| {
-        if due.len() == index_records_max {
-            more = true;
-            return ControlFlow::Break(());
-        }
-        due.push((deadline_ms, Bytes::copy_from_slice(data_key)));
-        ControlFlow::Continue(())
-    })?;
+    let (from, limits) = (from.into(), limits.into());
+    let mut deadlines = Removal::new(view, owner.range, stamp, limits);
+    let deadline_left = deadlines.walk(&from.deadlines, Lane::Deadlines)?;
+    let has_deadlines = !deadlines.effects.is_empty() || !deadlines.changes.is_empty();
+    let records_max = if has_deadlines && limits.records_max == 1 { 0 } else { limits.records_max };
+    let mut garbage = Removal::new(view, owner.range, stamp, SweepLimits { records_max, ..limits });
+    let garbage_left = garbage.walk(&from.garbage, Lane::Garbage)?;
 
-    let nothing_due = due.is_empty();
-    let (range, room) = (owner.range, SweepRoom::new(index_records_max));
-    let mut removal = Removal {
-        view,
-        range,
-        stamp,
-        effects: Vec::new(),
-        changes: Changes::new(),
-        fields: BTreeMap::new(),
-        swept_sets: Vec::new(),
-        room,
-    };
-    // Nothing is logged, so no entry keeps later stamps, and the deadlines they set, above this one.
-    let mut resume = if nothing_due { from } else { (now_ms + 1).into() };
-    for (deadline_ms, data_key) in due {
-        let is_removed = removal.remove(deadline_ms, data_key.clone())?;
-        if more || !is_removed {
-            (more, resume) = (true, SweepPosition { ms: deadline_ms, data_key });
-        }
-        if !is_removed {
-            break;
-        }
-    }
-    let Removal { mut effects, changes, fields, .. } = removal;
+    let Removal { mut effects, changes, fields, .. } = deadlines;
+    effects.append(&mut garbage.effects);
     let keys_removed =
         changes.iter().filter(|change| matches!(change, Change::Key { record: None, .. })).count() as u64;
     let series = removed_series(&changes).cloned().collect();
     let happened = of_sweep(&changes, fields, stamp);
     settle(changes, owner, stamp, view, &mut effects)?;
-    Ok(Sweep { effects, keys_removed, series, happened, resume, more })
+    let (more, end) = (deadline_left.is_some() || garbage_left.is_some(), IndexPlace::from(stamp.ms() + 1));
+    // If nothing is logged, no entry keeps later stamps, and the deadlines they set, above this one.
+    let resume = match effects.is_empty() {
+        true => from,
+        false => SweepPosition {
+            deadlines: deadline_left.unwrap_or_else(|| end.clone()),
+            garbage: garbage_left.unwrap_or(end),
+        },
+    };
+    Ok(Sweep { effects, keys_removed, series, happened, resume, more, has_deadlines })
 }
 
-/// The removals of a sweep.
+/// The index records that one walk of a sweep handles.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    /// Those that name a head: the deadlines of keys and fields.
+    Deadlines,
+    /// Those that name a generation, or its list of garbage.
+    Garbage,
+}
+
+/// The removals of one lane.
 struct Removal<'a> {
     view: &'a dyn View,
     range: RangeId,
     stamp: Stamp,
-    /// Removals of index records without a key, and of orphans.
+    /// Removals of index records without a key, and of garbage.
     effects: Vec<WriteOp>,
     /// Expired keys, and hashes with expired fields.
     changes: Changes,
     /// The expired fields of each hash.
     fields: BTreeMap<Bytes, Vec<Bytes>>,
-    /// The sorted sets whose detached pages are all deleted. The index may name one several times.
-    swept_sets: Vec<Bytes>,
+    /// The collections whose garbage is all deleted. The index may name one several times.
+    swept: Vec<Bytes>,
     room: SweepRoom,
 }
 
-impl Removal<'_> {
-    /// Removes a due index record and what it names. False if the limit did not allow everything: then the index record
-    /// stays.
-    fn remove(&mut self, deadline_ms: u64, data_key: Bytes) -> Result<bool, ViewError> {
-        self.room.is_unused = self.effects.is_empty() && self.changes.is_empty();
-        let index_key = local::expiry_key(self.range, deadline_ms, &data_key);
-        let decoded = key::decode(&data_key).map_err(|error| ViewError::corrupt(&data_key, error))?;
-        if let Some(generation) = collection::decode_detached(decoded.sub) {
-            if !self.swept_sets.contains(&data_key)
-                && !self.remove_detached(head_key(&data_key, decoded.sub), generation)?
-            {
-                return Ok(false);
+impl<'a> Removal<'a> {
+    fn new(view: &'a dyn View, range: RangeId, stamp: Stamp, limits: SweepLimits) -> Removal<'a> {
+        let (effects, changes, fields, swept) = Default::default();
+        Removal { view, range, stamp, effects, changes, fields, swept, room: SweepRoom::new(limits) }
+    }
+
+    /// Removes the due records of a lane while there is room. Returns where the lane must go on, if it has not reached the end.
+    fn walk(&mut self, from: &IndexPlace, lane: Lane) -> Result<Option<IndexPlace>, ViewError> {
+        let (mut due, mut passed, mut left) = (Vec::new(), 0, None);
+        walk_index(self.view, self.range, from.clone(), self.stamp.ms() + 1, &mut |ms, data_key| {
+            let place = || IndexPlace { ms, data_key: Bytes::copy_from_slice(data_key) };
+            let is_own = (key::is_head(data_key) == Ok(true)) == (lane == Lane::Deadlines);
+            if passed == PASSED_RECORDS_MAX || (is_own && due.len() == self.room.records) {
+                left = Some(place());
+                return ControlFlow::Break(());
             }
-            self.swept_sets.push(data_key.clone());
-        } else if !decoded.sub.is_empty() {
-            let orphans = Generation::decode_whole(decoded.sub)
-                .ok_or_else(|| ViewError::corrupt(&index_key, CorruptReason::ExpiryIndex))?;
-            let span = orphans.span(head_key(&data_key, decoded.sub));
-            // The previous sweep stored where it stopped, so that its deleted records are not scanned again.
-            let from = self.view.get(&index_key)?.unwrap_or_default();
-            let left = self.remove_orphans([&span.start[..], &from].concat()..span.end)?;
-            let position = left.map(|next| {
-                let next = &next[span.start.len()..];
-                Bytes::copy_from_slice(&next[..next.len().min(RESUME_KEY_BYTES_MAX)])
-            });
-            let is_done = position.is_none();
-            // The index record changes even without room for it. The live export recognizes a sweep by this change.
-            self.effects.push(put_or_delete(index_key, position));
-            self.room.records = self.room.records.saturating_sub(1);
-            return Ok(is_done);
+            due.extend(is_own.then(place));
+            passed += usize::from(!is_own);
+            ControlFlow::Continue(())
+        })?;
+        for place in due {
+            let is_removed = match lane {
+                Lane::Deadlines => self.remove_expired(place.ms, &place.data_key)?,
+                Lane::Garbage => self.remove_garbage(place.ms, &place.data_key)?,
+            };
+            if !is_removed {
+                return Ok(Some(place));
+            }
         }
-        let Some(records) = self.room.records.checked_sub(1) else {
+        Ok(left)
+    }
+
+    /// Removes a due index record of a head, with the key or the fields that have expired. False if there was no room for everything.
+    fn remove_expired(&mut self, deadline_ms: u64, data_key: &Bytes) -> Result<bool, ViewError> {
+        if !self.room.has_room() {
             return Ok(false);
-        };
-        self.room.records = records;
+        }
+        let deletion_bytes = data_key.len() + DELETION_BYTES;
         // The index is only a hint; the head decides. A key with another deadline has another index record. If that is
         // due too, it removes the key: no key is removed twice in one sweep.
-        let record = if decoded.sub.is_empty() { Record::get(self.view, &data_key)? } else { None };
-        match record {
+        match Record::get(self.view, data_key)? {
             Some(Record { head, .. }) if head.expires_at_ms == Some(deadline_ms) => {
-                self.room.records = records.saturating_sub(chunks_removed_at_once(&head).unwrap_or(0) as usize);
-                self.changes.push(Change::Key { key: data_key, record: None, was: Some(head) });
+                let chunks = chunks_removed_at_once(&head).unwrap_or(0) as usize;
+                // The head, its index record, and its chunks or the index record of its orphans.
+                if !self.room.take((2 + chunks.max(head.generation.map_or(0, |_| 1))) * deletion_bytes) {
+                    return Ok(false);
+                }
+                self.room.records = self.room.records.saturating_sub(chunks);
+                self.changes.push(Change::Key { key: data_key.clone(), record: None, was: Some(head) });
             }
             Some(Record { head, .. })
                 if head.members_expire_from_ms == Some(deadline_ms) && !head.expired_at(self.stamp.ms()) =>
             {
-                self.room.records = records.max(1);
-                let swept = hash::sweep::sweep(self.view, &data_key, self.stamp, &mut self.room)?;
+                let swept = hash::sweep::sweep(self.view, data_key, self.stamp, &mut self.room)?;
+                self.room.force(swept.changes.first().map_or(0, Change::bytes_len) + 2 * deletion_bytes);
                 self.changes.extend(swept.changes);
                 self.fields.insert(data_key.clone(), swept.fields);
                 return Ok(!swept.more);
             }
-            _ => self.effects.push(WriteOp::Delete { key: index_key }),
+            _ if !self.room.take(deletion_bytes) => return Ok(false),
+            _ => self.effects.push(WriteOp::Delete { key: local::expiry_key(self.range, deadline_ms, data_key) }),
         }
         Ok(true)
     }
 
-    /// Removes detached pages of a sorted set up to the limit. Returns whether none is left.
-    fn remove_detached(&mut self, data_key: &[u8], generation: u64) -> Result<bool, ViewError> {
+    /// Removes a due index record of garbage, with that garbage. False if there was no room for everything: then the index record stays.
+    fn remove_garbage(&mut self, due_ms: u64, named: &Bytes) -> Result<bool, ViewError> {
+        if !self.room.has_room() {
+            return Ok(false);
+        }
+        let index_key = local::expiry_key(self.range, due_ms, named);
+        let decoded = key::decode(named).map_err(|error| ViewError::corrupt(named, error))?;
+        let data_key = head_key(named, decoded.sub);
+        let position = if let Some(generation) = collection::decode_detached(decoded.sub) {
+            if !self.swept.contains(named) && !self.remove_within(data_key, generation)? {
+                return Ok(false);
+            }
+            self.swept.push(named.clone());
+            None
+        } else {
+            let orphans = Generation::decode_whole(decoded.sub)
+                .ok_or_else(|| ViewError::corrupt(&index_key, CorruptReason::ExpiryIndex))?;
+            let span = orphans.span(data_key);
+            // The previous sweep stored where it stopped, so that its deleted records are not scanned again.
+            let from = self.view.get(&index_key)?.unwrap_or_default();
+            self.remove_orphans([&span.start[..], &from].concat()..span.end)?.map(|next| {
+                let next = &next[span.start.len()..];
+                Bytes::copy_from_slice(&next[..next.len().min(RESUME_KEY_BYTES_MAX)])
+            })
+        };
+        let is_done = position.is_none();
+        // The index record of orphans changes even without room for it. The live export recognizes a sweep by this change.
+        self.room.force(index_key.len() + DELETION_BYTES);
+        self.effects.push(put_or_delete(index_key, position));
+        Ok(is_done)
+    }
+
+    /// Removes garbage within a collection up to the limit. Returns whether none is left.
+    fn remove_within(&mut self, data_key: &[u8], generation: u64) -> Result<bool, ViewError> {
         let mut changes = Changes::new();
-        let is_done = zset::sweep(self.view, data_key, generation, &mut self.room, &mut changes)?;
-        // Not settled: that would name the set in the index again.
+        let is_done = garbage::sweep(self.view, data_key, generation, &mut self.room, &mut changes)?;
+        // Not settled: that would name the collection in the index again.
         for change in changes {
             let Change::Sub { key, record } = change else { unreachable!("the head stays") };
             self.effects.push(put_or_delete(key, record));
@@ -209,8 +286,8 @@ impl Removal<'_> {
     fn remove_orphans(&mut self, span: Range<Vec<u8>>) -> Result<Option<Vec<u8>>, ViewError> {
         let (room, effects) = (&mut self.room, &mut self.effects);
         let mut left = None;
-        self.view.scan(&span.start..&span.end, Direction::Forward, &mut |sub_key, _| {
-            if !room.take_member(sub_key.len()) {
+        self.view.scan(&span.start..&span.end, Direction::Forward, &mut |sub_key, record| {
+            if !room.take_record(sub_key.len(), record.len()) {
                 left = Some(sub_key.to_vec());
                 return ControlFlow::Break(());
             }
@@ -238,7 +315,7 @@ pub fn next_deadline(view: &dyn View, range: RangeId, from_ms: u64) -> Result<Op
 pub(crate) fn walk_index(
     view: &dyn View,
     range: RangeId,
-    from: impl Into<SweepPosition>,
+    from: impl Into<IndexPlace>,
     to_ms: u64,
     visit: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>,
 ) -> Result<(), ViewError> {

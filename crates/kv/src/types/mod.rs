@@ -10,6 +10,7 @@ pub(crate) mod collection;
 mod count_min;
 mod cuckoo;
 pub(crate) mod descriptor;
+pub(crate) mod garbage;
 pub(crate) mod geo;
 pub(crate) mod hash;
 pub(crate) mod hyperloglog;

@@ -2,14 +2,17 @@
 //! The log has records and no commands, so this is how `dstore undo --merge` learns what applications have removed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_rdb::{Decimal, ElementId, Intset, Listpack};
 use dstore_storage::layout::collection;
 use dstore_storage::layout::head::{Head, Kind};
 
+use super::collection::dead_spans::DeadSpans;
 use super::collection::members::{names_in_page, split_place};
 use super::collection::records::Table;
+use super::stream::dead;
 use super::stream::stored_ids::{self, GroupNames};
 use super::time_series::times_in_record;
 use super::{hash, set};
@@ -17,6 +20,24 @@ use super::{hash, set};
 /// The records of one key that a write has changed, by what follows the key's name in their storage keys. That is empty for the head.
 /// `None` stands for a deleted record.
 pub type ChangedRecords<'a> = BTreeMap<&'a [u8], Option<Bytes>>;
+
+/// The records of that key before the write, by the same part of their storage keys.
+pub trait RecordsBefore {
+    /// Why they cannot be read.
+    type Error;
+
+    /// Reads one.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    fn read(&self, sub: &[u8]) -> Result<Option<Bytes>, Self::Error>;
+
+    /// Lists those in a span, in any order.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    fn list(&self, subs: Range<&[u8]>) -> Result<Vec<Vec<u8>>, Self::Error>;
+}
 
 /// An element that a write has removed.
 #[derive(Clone, Copy, Debug)]
@@ -93,21 +114,62 @@ fn each_removed_sample<E>(
 }
 
 /// Visits the elements that a write has removed from a hash, set, sorted set, stream or time series. `changed` must be of the key's current
-/// generation, and `read_before` returns one of these records as it was before the write.
+/// generation.
 ///
-/// Members that a sorted set only detaches count as removed when the sweep deletes them.
+/// Members that a sorted set only detaches count as removed when the sweep deletes them. The dead spans of a stream count at once.
 ///
 /// # Errors
-/// The first error of `read_before` or `visit`.
+/// The first error of `before` or `visit`.
 pub fn each_removed_element<E>(
+    kind: Kind,
+    changed: &ChangedRecords<'_>,
+    before: &dyn RecordsBefore<Error = E>,
+    visit: &mut dyn FnMut(Removal<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let generation = changed.keys().find_map(|sub| collection::decode(sub)).map(|(generation, ..)| generation);
+    match (kind, generation) {
+        (Kind::TimeSeries, _) => each_removed_sample(changed, |sub| before.read(sub), visit),
+        (Kind::Stream, Some(generation)) => each_removed_from_stream(generation, changed, before, visit),
+        _ => each_removed_from_records(kind, changed, |sub| before.read(sub), visit),
+    }
+}
+
+/// [`each_removed_element`] for a stream with records. A record counts as deleted from the write on that declares it dead.
+fn each_removed_from_stream<E>(
+    generation: u64,
+    changed: &ChangedRecords<'_>,
+    before: &dyn RecordsBefore<Error = E>,
+    visit: &mut dyn FnMut(Removal<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let prefix = collection::generation(generation).prefix(b"");
+    let sub_of = |place: &[u8]| [&prefix[..], place].concat();
+    let decode = |record: Option<&Bytes>| record.and_then(|record| DeadSpans::decode(record)).unwrap_or_default();
+    let list_sub = sub_of(&[Table::Detached as u8]);
+    let was_dead = decode(before.read(&list_sub)?.as_ref());
+    let is_dead = changed.get(&list_sub[..]).map_or_else(|| was_dead.clone(), |record| decode(record.as_ref()));
+
+    let mut declared = Vec::new();
+    for span in is_dead.all() {
+        for part in was_dead.live_parts(&span.keys.start..&span.keys.end) {
+            for sub in before.list(&sub_of(part.start)..&sub_of(part.end))? {
+                declared.push(dead::pending_place(span, &sub[prefix.len()..]).map_or(sub, |place| sub_of(&place)));
+            }
+        }
+    }
+    let if_live = |spans: &DeadSpans, sub: &[u8], record: Option<Bytes>| {
+        record.filter(|record| !sub.strip_prefix(&prefix[..]).is_some_and(|place| dead::is_dead(spans, place, record)))
+    };
+    let mut live: ChangedRecords<'_> = declared.iter().map(|sub| (&sub[..], None)).collect();
+    live.extend(changed.iter().map(|(sub, record)| (*sub, if_live(&is_dead, sub, record.clone()))));
+    each_removed_from_records(Kind::Stream, &live, |sub| Ok(if_live(&was_dead, sub, before.read(sub)?)), visit)
+}
+
+fn each_removed_from_records<E>(
     kind: Kind,
     changed: &ChangedRecords<'_>,
     read_before: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
     visit: &mut dyn FnMut(Removal<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    if kind == Kind::TimeSeries {
-        return each_removed_sample(changed, read_before, visit);
-    }
     // Each change of a consumer or a pending entry also writes or deletes the record of its group.
     let mut groups = GroupNames::new();
     for (sub, after) in changed.iter().filter(|(sub, _)| is_in(sub, Table::Groups)) {

@@ -216,8 +216,8 @@ fn the_sweep_resumes_among_keys_with_one_deadline() {
     let from = |position: SweepPosition, records| {
         sweep(&store.data, &owner(), Stamp::from_ms(3_000), position, records).unwrap()
     };
-    // Nothing is applied, so the last key of the first sweep is found again.
-    assert_eq!(from(from(0.into(), 6).resume, 100).keys_removed, 5);
+    // Nothing is applied, so a sweep from the start would find all ten.
+    assert_eq!(from(from(0.into(), 6).resume, 100).keys_removed, 4);
 }
 
 #[test]

@@ -165,11 +165,11 @@ impl Script {
     fn sweep(&mut self, index_records_max: usize) -> String {
         let stamp = self.store.next_stamp();
         let sweep = sweep(&self.store.data, &owner(), stamp, self.resume_ms, index_records_max).unwrap();
-        self.resume_ms = sweep.resume.ms;
+        self.resume_ms = sweep.resume.ms();
         self.store.data.apply(&sweep.effects);
         self.store.applied = stamp;
         self.store.last_used = stamp.as_u64();
-        let mut out = format!("removed {}, resume at {}", sweep.keys_removed, sweep.resume.ms);
+        let mut out = format!("removed {}, resume at {}", sweep.keys_removed, sweep.resume.ms());
         out.push_str(if sweep.more { ", more\n" } else { "\n" });
         for effect in &sweep.effects {
             writeln!(out, "  {}", show_effect(effect)).unwrap();

@@ -12,6 +12,7 @@ mod bulk;
 mod collections;
 mod counts;
 mod cursors;
+mod dead_spans;
 mod differential;
 mod differential_arrays;
 mod differential_collections;

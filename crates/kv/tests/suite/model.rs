@@ -455,7 +455,7 @@ impl Run {
 
     fn sweep(&mut self, index_records_max: usize) {
         let stamp = self.ours.next_stamp();
-        let resume_ms = self.resume.ms;
+        let resume_ms = self.resume.ms();
         let next = next_deadline(&self.ours.data, RANGE, 0).unwrap();
         assert_eq!(next_deadline(&self.ours.data, RANGE, resume_ms).unwrap(), next, "resume_ms skips a record");
         let swept = sweep(&self.ours.data, &owner(), stamp, self.resume.clone(), index_records_max).unwrap();

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::ops::Range;
 
-use dstore_kv::{ChangedRecords, View, each_removed_element};
+use bytes::Bytes;
+use dstore_kv::{ChangedRecords, RecordsBefore, View, each_removed_element};
 use dstore_numbers::SplitMix64;
 use dstore_rdb::ElementId;
 use dstore_resp::{Reply, resolve};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::key;
+use dstore_storage::layout::{Generation, key};
 
 use crate::support::{Store, words};
 
@@ -141,20 +143,49 @@ fn bad_requests_change_nothing() {
 }
 
 /// Runs a command on the key `k`. Returns the elements that its records show as removed; acknowledged ones have a `!`.
-fn removed_by(store: &mut Store, line: &str) -> BTreeSet<String> {
-    let (args, data_key) = (words(line), key::encode(0, b"k"));
+pub(crate) fn removed_by(store: &mut Store, line: &str) -> BTreeSet<String> {
+    let args = words(line);
     let (spec, stamp) = (resolve(&args).unwrap(), store.next_stamp());
     let outcome = store.evaluate(spec, &args, dstore_kv::Mode::Write { stamp, ordinal: 0 });
     let mut effects = Vec::new();
     dstore_kv::settle(outcome.changes.clone(), &crate::support::owner(), stamp, &store.data, &mut effects).unwrap();
-    let changed = ChangedRecords::from_iter(effects.iter().filter_map(|op| {
+    let removed = removed_in(store, &effects);
+    store.apply(stamp, &outcome);
+    removed
+}
+
+/// The records of the key `k`.
+struct Before<'a>(&'a Store, &'a [u8]);
+
+impl RecordsBefore for Before<'_> {
+    type Error = Infallible;
+
+    fn read(&self, sub: &[u8]) -> Result<Option<Bytes>, Infallible> {
+        Ok(self.0.data.get(&[self.1, sub].concat()).unwrap())
+    }
+
+    fn list(&self, subs: Range<&[u8]>) -> Result<Vec<Vec<u8>>, Infallible> {
+        let records = self.0.data.0.range([self.1, subs.start].concat()..[self.1, subs.end].concat());
+        Ok(records.map(|(key, _)| key[self.1.len()..].to_vec()).collect())
+    }
+}
+
+/// The same for effects that are not applied yet.
+pub(crate) fn removed_in(store: &Store, effects: &[WriteOp]) -> BTreeSet<String> {
+    let data_key = key::encode(0, b"k");
+    let mut changed = ChangedRecords::from_iter(effects.iter().filter_map(|op| {
         let record = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
         Some((op.key()?.strip_prefix(&data_key[..])?, record))
     }));
-    let read_before = |sub: &[u8]| Ok::<_, Infallible>(store.data.get(&[&data_key[..], sub].concat()).unwrap());
+    let before = Before(store, &data_key);
     let mut removed = BTreeSet::new();
-    if let Ok(Some(head)) = read_before(b"") {
-        let Ok(()) = each_removed_element(Head::decode(&head).unwrap().kind, &changed, read_before, &mut |removal| {
+    if let Ok(Some(head)) = before.read(b"") {
+        let head = Head::decode(&head).unwrap();
+        // The sweep deletes the records of earlier values.
+        changed.retain(|sub, record| {
+            record.is_some() || Generation::decode(sub).is_none_or(|(own, _)| head.sub_records() == Some(own))
+        });
+        let Ok(()) = each_removed_element(head.kind, &changed, &before, &mut |removal| {
             let name = match removal.element {
                 ElementId::Member(name) | ElementId::Group(name) => name.escape_ascii().to_string(),
                 ElementId::Entry(id) => id.to_string(),
@@ -165,7 +196,6 @@ fn removed_by(store: &mut Store, line: &str) -> BTreeSet<String> {
             Ok(())
         });
     }
-    store.apply(stamp, &outcome);
     removed
 }
 

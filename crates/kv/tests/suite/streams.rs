@@ -134,11 +134,11 @@ fn commands_read_and_write_what_they_concern() {
         ("xreadgroup GROUP workers b COUNT 1000 STREAMS x >", 1_100, 2_002),
         ("xack x workers 1-1", 6, 4),
         ("xack x workers 1-500", 5, 4),
-        ("xreadgroup GROUP workers b COUNT 1 STREAMS x 1-700", 9, 3),
+        ("xreadgroup GROUP workers b COUNT 1 STREAMS x 1-700", 9, 4),
         ("xpending x workers 1-600 + 1", 4, 0),
         ("xpending x workers - + 1 a", 3, 0),
         ("xpending x workers", 6, 0),
-        ("xclaim x workers a 0 1-900", 9, 6),
+        ("xclaim x workers a 0 1-900", 9, 7),
     ] {
         let (reads, writes, _) = cost(&mut store, line);
         assert!(reads <= reads_max && writes <= writes_max, "{line}: {reads} read, {writes} written");
@@ -283,6 +283,10 @@ fn a_claim_reads_only_what_it_takes_and_its_index_goes_with_the_group() {
     assert!(cost(&mut store, claim).0 < 12);
     run(&mut store, "xgroup DELCONSUMER x g d");
     run(&mut store, "xgroup DESTROY x g");
+    store.now_ms += 200;
+    store
+        .data
+        .apply(&dstore_kv::sweep(&store.data, &crate::support::owner(), store.next_stamp(), 0, 2_000).unwrap().effects);
     assert_eq!(store.data.0.len(), records);
 }
 

@@ -364,6 +364,7 @@ impl Controller {
         let level_before = self.level();
         self.level.refresh(ranges)?;
         self.level.maybe_fence(host, ranges);
+        ranges.allow_level(self.level());
         if self.level() > level_before {
             for range in ranges.served() {
                 ranges.send(now, range, RangeCommand::FollowLevel(self.level()));

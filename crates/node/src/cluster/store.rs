@@ -41,6 +41,8 @@ pub(crate) trait Store {
     /// The applied data of all replicas.
     fn data(&self) -> &dyn Reader;
     fn log(&self) -> &dyn Log;
+    /// Lets commands write the stored forms of this feature level.
+    fn allow_level(&self, level: u32);
     #[cfg(feature = "planted")]
     fn bug(&self) -> Bug;
 

@@ -157,7 +157,7 @@ struct Resident<E> {
     load: Load,
     size: PerDatabase,
     /// The applied entry at which `size` was last compared with the replica's.
-    sized_at: Option<LogIndex>,
+    sized_at: Option<(LogIndex, u64)>,
 }
 
 /// Data in flight to the log and the engine.
@@ -370,8 +370,8 @@ impl<E: Engine> Ranges<E> {
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
-            let applied = resident.range.applied_state().position.index;
-            if resident.sized_at.replace(applied) != Some(applied)
+            let state = (resident.range.applied_state().position.index, resident.range.size_revision());
+            if resident.sized_at.replace(state) != Some(state)
                 && let Some(size) =
                     resident.range.applied_database_sizes().filter(|size| **size != resident.size).cloned()
             {

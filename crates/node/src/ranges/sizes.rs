@@ -3,7 +3,8 @@
 //! A replica cannot tell that it is stale, and a sum that is too high deletes keys. So the sum rests on the leaders' reports:
 //!
 //! 1. A range counts only while this node has a recent report of it. A range of unknown size counts as empty.
-//! 2. This node's replica takes the place of the report once it has applied the reported entry.
+//! 2. This node's replica takes the place of the report once it has applied the reported entry. Only a leader knows what is garbage, so a
+//!    follower can lower the reported size, but not raise it.
 //! 3. No key counts twice, although the news of a split or merge comes range by range.
 
 use std::collections::BTreeMap;
@@ -103,7 +104,13 @@ impl<E: Engine> Ranges<E> {
         let is_newer = |replica: &&Range<E>| !reported.is_ahead_of(replica) || planted!(self, CountStaleReplica);
         let own = self.get(RangeId(reported.report.range)).filter(is_newer);
         let (shape, bytes) = match own.and_then(|replica| replica.descriptor().zip(replica.applied_database_sizes())) {
-            Some((shape, bytes)) => (shape, bytes.clone()),
+            Some((shape, bytes)) if own.is_some_and(Range::is_leader) || planted!(self, CountStaleReplica) => {
+                (shape, bytes.clone())
+            }
+            Some((shape, bytes)) => {
+                let told = reported.size();
+                (shape, bytes.iter().map(|(db, bytes)| bytes.min(told[db])).collect())
+            }
             None => (reported.shape.as_ref()?, reported.size()),
         };
         Some((&shape.span, Counted { generation: shape.generation, bytes }))

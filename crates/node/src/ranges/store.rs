@@ -58,6 +58,10 @@ impl<E: Engine> Store for Ranges<E> {
         &self.resources.engine
     }
 
+    fn allow_level(&self, level: u32) {
+        self.resources.pool.level.raise(level);
+    }
+
     fn log(&self) -> &dyn Log {
         &*self.resources.log
     }

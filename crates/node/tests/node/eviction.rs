@@ -1,6 +1,8 @@
 //! `maxmemory`: what goes, and what is refused, when the data is as large as it may be.
 
-use crate::driver::Driver;
+use dstore_node::NodeLimits;
+
+use crate::driver::{Driver, limits};
 
 /// A node that knows the size of its data.
 fn limited(limit: &str, policy: &str) -> (Driver, dstore_node::SessionId) {
@@ -49,7 +51,7 @@ fn a_limit_that_nothing_fits_into_counts_from_the_next_command_on() {
     let client = driver.connect();
     for _ in 0..2 {
         assert_eq!(driver.settle(client, "CONFIG SET maxmemory 1"), "+OK");
-        assert!(driver.settle(client, "SET k v").starts_with("-OOM"));
+        assert!(driver.run(client, "SET k v").starts_with("-OOM"));
         assert!(driver.settle(client, "EVAL return(redis.call('set','k','v')) 0").contains("OOM"));
         assert_eq!(driver.settle(client, "CONFIG SET maxmemory 0"), "+OK");
         assert_eq!(driver.settle(client, "SET k v"), "+OK");
@@ -211,4 +213,90 @@ fn a_burst_of_writes_beyond_the_limit_evicts_no_hot_key() {
     assert_eq!(driver.settle(client, &format!("MSET{burst}")), "+OK");
     assert!(size(&mut driver, client) <= 200 << 10);
     assert_eq!(driver.settle(client, &format!("EXISTS {}", hot.join(" "))), ":20");
+}
+
+/// Adds 20,000 members with this command, which take about a megabyte.
+fn fill(driver: &mut Driver, client: dstore_node::SessionId, command: &str, before_each: &str) {
+    for hundred in 0..200 {
+        let members = (0..100).map(|number| format!(" {before_each}{:040}", hundred * 100 + number));
+        assert!(driver.settle(client, &format!("{command}{}", String::from_iter(members))).starts_with(':'));
+    }
+}
+
+#[test]
+fn garbage_and_staged_records_evict_nothing_and_refuse_nothing() {
+    for (command, before_each, removal) in [
+        ("SADD", "", "RENAME new old"),
+        ("SADD", "", "DEL old"),
+        ("SADD", "", "PEXPIRE old 1"),
+        ("RPUSH", "", "LTRIM old 0 2999"),
+        ("ZADD", "0 ", "ZREMRANGEBYRANK old 3000 -1"),
+    ] {
+        for policy in ["allkeys-lru", "noeviction"] {
+            let mut driver = Driver::with_limits(NodeLimits { staged_records_max: 200, ..limits() });
+            let client = driver.connect();
+            fill(&mut driver, client, &format!("{command} old"), before_each);
+            fill(&mut driver, client, &format!("{command} new"), before_each);
+            let limit = size(&mut driver, client) + 50_000;
+            assert_eq!(
+                driver.settle(client, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}")),
+                "+OK"
+            );
+            size(&mut driver, client);
+            let (remover, value) = (driver.connect(), "v".repeat(10_000));
+            assert!(!driver.settle(remover, removal).starts_with('-'));
+            if removal.starts_with("PEXPIRE") {
+                pass(&mut driver);
+            }
+            // No time passes, so the sweep does not run.
+            for number in 0..60 {
+                assert_eq!(driver.settle(client, &format!("SET key:{number} {value}")), "+OK", "{removal}, {policy}");
+                driver.read_all();
+            }
+            assert!(size(&mut driver, client) < limit);
+            assert!(driver.settle(client, "INFO stats").contains("evicted_keys:0 "), "{removal}, {policy}");
+        }
+    }
+}
+
+#[test]
+fn a_deletion_makes_room_at_once_and_only_as_much_as_it_frees() {
+    for restarts in [false, true] {
+        let (mut driver, mut client) = limited("1gb", "noeviction");
+        fill(&mut driver, client, "SADD old", "");
+        let limit = size(&mut driver, client) - 1_000;
+        driver.settle(client, &format!("CONFIG SET maxmemory {limit}"));
+        assert!(driver.settle(client, "SET k v").starts_with("-OOM"));
+        assert_eq!(driver.settle(client, "DEL old"), ":1");
+        if restarts {
+            driver = driver.restart_with(limits());
+            client = driver.connect();
+        }
+        let value = "v".repeat(10_000);
+        let fits = |number: &u64| {
+            let mut reply = driver.run(client, &format!("SET key:{number} {value}"));
+            // A write that has waited for the count of garbage runs in the next turn.
+            driver.end_turn();
+            driver.read_all();
+            reply += &driver.replies(client);
+            reply == "+OK"
+        };
+        let written = (0..1_000).take_while(fits).count() as u64;
+        assert!(written.abs_diff(limit / 10_080) <= 2, "{written} keys for {limit} bytes");
+    }
+}
+
+#[test]
+fn a_limit_holds_while_collections_are_deleted_all_the_time() {
+    let (mut driver, client) = limited("200kb", "allkeys-lru");
+    let (member, value) = ("m".repeat(2_000), "v".repeat(1_000));
+    for number in 0..1_000 {
+        driver.settle(client, &format!("SADD temporary {member}"));
+        driver.settle(client, &format!("SET key:{number} {value}"));
+        driver.settle(client, "DEL temporary");
+        driver.read_all();
+        driver.pass(5);
+        assert!(keys(&mut driver, client) < 220);
+    }
+    assert!(keys(&mut driver, client) > 170);
 }

@@ -80,6 +80,7 @@ impl Executor {
             segments: pool.segments.clone(),
             receipts: pool.receipts.clone(),
             stale_series: pool.stale_series.clone(),
+            level: pool.level.clone(),
             ..RangeState::default()
         };
         Executor {

@@ -11,6 +11,7 @@ pub(crate) mod eviction;
 mod execute;
 mod feeds;
 mod forwarded_requests;
+mod garbage;
 pub(crate) mod gateways;
 mod index_check;
 mod indexing;
@@ -307,6 +308,7 @@ impl Leader {
         if self.reshaper.is_splitting_or_merging() {
             self.step_split_or_merge(context)?;
         }
+        self.proposals.sizes_mut().publish(context);
         // A read may have just started a new log entry. Make sure that the next event loop iteration gives that entry a fresh timestamp.
         self.proposals.keep_entry_open();
         Ok(self.concurrency.has_released_locks() || self.can_wake_clients(context.replica, context.executor))
@@ -363,10 +365,6 @@ impl Leader {
             if self.receipt_sweeper.sweep(&mut self.proposals, context)? {
                 self.sweeper.schedule_bulk(&self.proposals, context);
             }
-            // The expiry sweep skips records that a background write has locked. Eviction must not count such records as deleted.
-            if !self.concurrency.is_locked_by_background_write() {
-                self.eviction.record_expiry_sweep(context.now.mono, is_sweeping);
-            }
             self.access_stats_sync.start_next_scan(context);
             if has_more || is_sweeping {
                 self.sweeper.schedule_soon(context.now.mono);
@@ -396,6 +394,8 @@ impl Leader {
         let is_long_write = self.long_writes.oldest_write_token() == Some(token);
         match read {
             JobOutput::KeyStats(tally) => self.proposals.sizes_mut().add_snapshot_counts(token, *tally),
+            JobOutput::GarbageRecords(found) => self.proposals.handle_found_garbage(token, &found, context.replica)?,
+            JobOutput::GarbageBytes(counts) => self.proposals.sizes_mut().handle_counted_garbage(token, &counts),
             JobOutput::Receipts(totals) => {
                 self.receipt_sweeper.handle_count(token, totals, &mut self.proposals.receipts)
             }

@@ -3,12 +3,16 @@
 //! If the key space is split, each range stores its sizes and updates them with every write. An unsplit range avoids that cost: its leader
 //! counts the data with a [`SizeCounter`], and only if a size limit is set. The same counter initializes a range's stored number of keys
 //! with an expiry, if that is missing.
+//!
+//! These sizes cover all records. Quotas use the *live* sizes, which leave out the [`Garbage`].
 
-use dstore_kv::{PerDatabase, View, ViewError};
-use dstore_storage::layout::local;
+use bytes::Bytes;
+use dstore_kv::{DatabaseSet, Evicted, Owner, PerDatabase, View, ViewError};
+use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Caching, Engine, RangeId, WriteOp};
 
 use super::Leader;
+use super::garbage::Garbage;
 use super::size_counter::SizeCounter;
 use crate::context::Context;
 use crate::error::NodeError;
@@ -27,6 +31,19 @@ pub(crate) struct DatabaseSizes {
     size_counter: Option<Box<SizeCounter>>,
     /// Whether the range stores its count of keys with an expiry.
     has_expiring: bool,
+    /// Kept only while there is a limit.
+    live: Option<Box<LiveSizes>>,
+}
+
+#[derive(Debug, Default)]
+struct LiveSizes {
+    garbage: Garbage,
+    /// The sizes that the node sees: the live ones at the end of the last turn. Growth counts once it is applied.
+    published: Option<PerDatabase>,
+    /// The databases whose published sizes may include garbage.
+    unsure: DatabaseSet,
+    /// Counts the changes of `published`.
+    revision: u64,
 }
 
 impl DatabaseSizes {
@@ -38,12 +55,110 @@ impl DatabaseSizes {
             stored: state.span().map(|_| state.stored_size().clone().into()),
             size_counter: None,
             has_expiring,
+            live: None,
         })
     }
 
     /// Returns the size of each database in this range, or `None` if the range neither stores these sizes nor has counted them.
     pub(crate) fn bytes(&self) -> Option<&PerDatabase> {
         self.stored.as_ref().map(|stored| &stored.0).or_else(|| Some(self.size_counter.as_ref()?.key_stats()?.bytes()))
+    }
+
+    /// The same without garbage, if there is a limit.
+    pub(crate) fn live_bytes(&self) -> Option<PerDatabase> {
+        let bytes = self.bytes()?;
+        Some(self.garbage().map_or_else(|| bytes.clone(), |garbage| garbage.live_bytes(bytes)))
+    }
+
+    /// The live sizes at the end of the last turn, if there is a limit.
+    #[inline]
+    pub(crate) fn published(&self) -> Option<&PerDatabase> {
+        self.live.as_ref()?.published.as_ref()
+    }
+
+    /// Changes whenever [`DatabaseSizes::published`] does.
+    #[inline]
+    pub(crate) fn revision(&self) -> u64 {
+        self.live.as_ref().map_or(0, |live| live.revision)
+    }
+
+    /// The databases whose published sizes may include garbage that is not counted yet.
+    pub(super) fn unsure_databases(&self) -> DatabaseSet {
+        self.live.as_ref().map_or(DatabaseSet::NONE, |live| live.unsure)
+    }
+
+    pub(super) fn garbage(&self) -> Option<&Garbage> {
+        self.live.as_ref().map(|live| &live.garbage)
+    }
+
+    /// Follows the garbage from now on, and takes in the writes since the last call. There must be a limit.
+    pub(super) fn poll_garbage(&mut self, context: &mut Context<'_, impl Engine>) {
+        let mut live = self.live.take().unwrap_or_default();
+        if let Some(bytes) = self.bytes() {
+            live.garbage.poll(bytes, context);
+            self.live = Some(live);
+        }
+    }
+
+    /// Ends a turn.
+    #[inline]
+    pub(super) fn publish(&mut self, context: &mut Context<'_, impl Engine>) {
+        if context.executor.settings().state.shared.has_limit() && !context.replica.is_system() {
+            self.publish_live_sizes(context);
+        } else {
+            self.live = None;
+        }
+    }
+
+    #[inline(never)]
+    fn publish_live_sizes(&mut self, context: &mut Context<'_, impl Engine>) {
+        self.poll_garbage(context);
+        let Some((mut bytes, live)) = self.live_bytes().zip(self.live.as_mut()) else { return };
+        if self.stored.is_some() {
+            let applied = &context.replica.state().stored_size().0;
+            bytes = bytes.iter().map(|(db, bytes)| bytes.min(applied[db])).collect();
+        }
+        live.unsure = match live.garbage.is_known() {
+            true => live.garbage.uncounted_databases(),
+            false => bytes.iter().filter(|(_, bytes)| *bytes > 0).map(|(db, _)| DatabaseSet::of(db)).collect(),
+        };
+        if live.published.as_ref() != Some(&bytes) {
+            live.published = Some(bytes);
+            live.revision += 1;
+        }
+    }
+
+    /// Takes the members of evicted collections for garbage at once, so that no further keys are evicted until they are counted.
+    pub(super) fn add_evicted(&mut self, evicted: &Evicted) {
+        if let Some(live) = &mut self.live {
+            evicted.keys.iter().for_each(|key| live.garbage.add_evicted(key.db, key.orphan_bytes));
+        }
+    }
+
+    /// See [`Garbage::handle_found`].
+    pub(super) fn handle_found_garbage(
+        &mut self,
+        token: Token,
+        found: &[Bytes],
+        view: &dyn View,
+        owner: &Owner,
+    ) -> Result<(), ViewError> {
+        self.live.as_mut().map_or(Ok(()), |live| live.garbage.handle_found(token, found, view, owner))
+    }
+
+    /// See [`Garbage::handle_counted`].
+    pub(super) fn handle_counted_garbage(&mut self, token: Token, counts: &[u64]) {
+        if let Some(live) = &mut self.live {
+            live.garbage.handle_counted(token, counts);
+        }
+    }
+
+    /// Follows the names of garbage in the expiry index, when `op` is added to the log entry at `stamp`.
+    #[inline]
+    pub(super) fn follow_garbage(&mut self, op: &WriteOp, stamp: Stamp, owner: &Owner) {
+        if let Some(live) = &mut self.live {
+            live.garbage.apply_op(op, stamp, owner);
+        }
     }
 
     #[inline]
@@ -65,7 +180,7 @@ impl DatabaseSizes {
         range: RangeId,
         view: &dyn View,
     ) -> Result<KeyStatsDelta, ViewError> {
-        let delta = KeyStatsDelta::from_write_ops(effects, view)?;
+        let delta = KeyStatsDelta::from_write_ops(effects, view, |key| self.garbage()?.prefix_of(key))?;
         if let Some(stored) = &self.stored {
             for db in delta.emptied.iter().filter(|db| delta.changes.iter().all(|(changed, _)| changed != db)) {
                 effects.extend(stored.size_update_op(range, db, true, 0));
@@ -77,11 +192,13 @@ impl DatabaseSizes {
         Ok(delta)
     }
 
-    /// Updates the database sizes for writes just added to the Raft log. Does nothing unless the sizes are counted in memory.
-    #[inline]
-    pub(super) fn add_delta(&mut self, delta: Option<&KeyStatsDelta>) {
-        if let Some((delta, size_counter)) = delta.zip(self.size_counter.as_mut()) {
+    /// Updates the sizes that are counted in memory, for writes just added to the log entry at `stamp`.
+    pub(super) fn add_delta(&mut self, delta: &KeyStatsDelta, stamp: Stamp, is_sweep: bool) {
+        if let Some(size_counter) = &mut self.size_counter {
             size_counter.add_delta(delta);
+        }
+        if let Some(live) = &mut self.live {
+            live.garbage.add_delta(delta, stamp, is_sweep);
         }
     }
 

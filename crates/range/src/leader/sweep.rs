@@ -5,11 +5,11 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Direction, SweepPosition, View, ViewError, Visitor};
+use dstore_kv::{Direction, SweepLimits, SweepPosition, View, ViewError, Visitor};
 use dstore_raft::Time;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, RangeId, WriteOp};
-use dstore_wire::{NodeLimits, planted};
+use dstore_wire::planted;
 
 use super::proposals::Proposals;
 use super::unsplit;
@@ -21,7 +21,7 @@ use crate::job::Token;
 use crate::pool::removals::count_expired_keys;
 
 /// Interval between sweeps for expired keys; as in Redis.
-pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between expiry sweeps while more keys have expired than one sweep can remove. A sweep runs for about half of this interval.
 const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
@@ -34,7 +34,7 @@ const BULK_SWEEP_UNCOMMITTED_MAX: usize = 4;
 /// up.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The maximum number of expiry index records that one sweep for expired keys reads. This limits how long the sweep blocks the event loop.
+/// The maximum number of records that one sweep deletes for deadlines, and again for garbage. This limits how long the sweep blocks the event loop.
 const SWEEP_RECORDS_MAX: usize = 500;
 
 /// The orphans of a write become due within this time.
@@ -46,8 +46,8 @@ const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of outdated change feed records that one sweep deletes.
 const FEED_RECORDS_PER_SWEEP_MAX: usize = 500;
 
-/// An upper estimate of the bytes that one deletion of an expiry sweep takes in a log entry, not counting its key.
-const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
+/// Deadlines may fill `1 / ENTRY_SHARE_DIVISOR` of a log entry, and so may garbage. The rest is for the records of feeds and indexes.
+const ENTRY_SHARE_DIVISOR: usize = 4;
 
 /// The schedule and position of a leader's expiry sweep, and of its cleanup of change feeds.
 #[derive(Debug, Default)]
@@ -101,9 +101,7 @@ impl Sweeper {
     /// Makes the next expiry sweep start at `from_ms` or earlier, so that it does not miss newly written expiry times as early as
     /// `from_ms`.
     pub(super) fn rewind_expiry_cursor(&mut self, from_ms: u64) {
-        if from_ms <= self.from.ms {
-            self.from = from_ms.into();
-        }
+        self.from.rewind(from_ms);
     }
 
     /// Returns whether a sweep has waited for this prefetch.
@@ -140,10 +138,11 @@ impl Sweeper {
         let settings = context.executor.settings();
         let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        let (from, io, records_max) =
-            (self.from.clone(), self.prefetches.next_io_mode(), records_per_sweep_max(&settings.limits));
-        let mut resume = from.clone();
-        for records in [records_max, 1] {
+        let (from, io) = (self.from.clone(), self.prefetches.next_io_mode());
+        let bytes_max = settings.limits.entry_bytes_max / ENTRY_SHARE_DIVISOR;
+        let mut beyond = from.clone();
+        for records_max in [SWEEP_RECORDS_MAX, SWEEP_RECORDS_MAX / 16, 1] {
+            let limits = SweepLimits { records_max, bytes_max };
             let owner = context.replica.state().range_and_spans();
             let view = UnlockedKeysView {
                 view: &proposals.view(io, context.replica),
@@ -151,12 +150,12 @@ impl Sweeper {
                 end: &owner.span.end,
                 skipped_ms: Cell::new(u64::MAX),
             };
-            let mut sweep = match dstore_kv::sweep(&view, owner, stamp, from.clone(), records) {
+            let mut sweep = match dstore_kv::sweep(&view, owner, stamp, from.clone(), limits) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
                     let (owner, stamp) = (owner.clone(), Stamp::from_ms(context.now.wall_ms()));
                     self.prefetches.start(context.replica, context.scheduler, move |view| {
-                        dstore_kv::sweep(view, &owner, stamp, from, records_max).map(drop)
+                        dstore_kv::sweep(view, &owner, stamp, from, limits).map(drop)
                     });
                     self.schedule_soon(context.now.mono);
                     return Ok(None);
@@ -166,7 +165,10 @@ impl Sweeper {
             if sweep.keys_removed > 0 {
                 mark!(SweepRemoves);
             }
-            resume = sweep.resume.min(view.skipped_ms.get().into());
+            sweep.resume.rewind(view.skipped_ms.get());
+            if records_max == 1 {
+                beyond.pass_over(&sweep);
+            }
             let is_complete = sweep.effects.is_empty() && view.skipped_ms.get() == u64::MAX;
             proposals.swept.record(is_complete.then_some(stamp), context.replica);
             proposals.orphans_stamp.into_iter().for_each(|due| redate_orphans(&mut sweep.effects, owner.range, due));
@@ -174,7 +176,7 @@ impl Sweeper {
             let messages = settings.state.shared.events.messages(&sweep.happened);
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
                 self.prefetches.reset_attempts();
-                (self.from, self.has_backlog) = (resume, sweep.more);
+                (self.from, self.has_backlog) = (sweep.resume, sweep.more);
                 if sweep.more {
                     self.schedule_bulk(proposals, context);
                 }
@@ -192,7 +194,7 @@ impl Sweeper {
         );
         proposals.ensure_timestamp_is_logged(context.now, context.replica);
         self.prefetches.reset_attempts();
-        (self.from, self.has_backlog) = (resume.max((from.ms + 1).into()), false);
+        (self.from, self.has_backlog) = (beyond, false);
         Ok(None)
     }
 
@@ -272,11 +274,4 @@ impl View for UnlockedKeysView<'_> {
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         self.view.key_count(db)
     }
-}
-
-/// Returns the maximum number of records per expiry sweep, chosen so that the deletions fit into one log entry even at the maximum key
-/// length. Each key counts twice, because the sweep deletes both its record and its expiry index record.
-fn records_per_sweep_max(limits: &NodeLimits) -> usize {
-    let record_bytes = 2 * (limits.commands.key_bytes_max + SWEEP_RECORD_OVERHEAD_BYTES);
-    (limits.entry_bytes_max / 2 / record_bytes).clamp(1, SWEEP_RECORDS_MAX)
 }

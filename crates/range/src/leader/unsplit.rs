@@ -55,7 +55,7 @@ pub(crate) fn update_full_databases(leader: Option<&Leader>, replica: &Replica<i
 
 fn range_data_size(eviction: &Eviction, proposals: &Proposals) -> DataSize {
     DataSize {
-        bytes: proposals.sizes().bytes().cloned().unwrap_or_default(),
+        bytes: proposals.sizes().live_bytes().unwrap_or_default(),
         exhausted: eviction.databases_unable_to_evict().collect(),
     }
 }
@@ -70,10 +70,11 @@ pub(super) fn cluster_data_size(
     if proposals.ownership().is_none() {
         return range_data_size(eviction, proposals);
     }
-    let (mut size, applied) = (executor.node_resources().size.get(), &replica.state().stored_size().0);
+    let mut size = executor.node_resources().size.get();
+    let applied = proposals.sizes().published().unwrap_or(&replica.state().stored_size().0);
     // Add this range's unapplied writes. The total may still miss those applied in this event loop iteration.
-    if let Some(logged) = proposals.sizes().bytes() {
-        size.bytes.merge(logged, u64::saturating_add);
+    if let Some(logged) = proposals.sizes().live_bytes() {
+        size.bytes.merge(&logged, u64::saturating_add);
     }
     size.bytes.merge(applied, u64::saturating_sub);
     size

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use dstore_kv::{ClusterReceipts, SegmentCache, StaleSeries, UseTable};
+use dstore_kv::{ClusterReceipts, SegmentCache, StaleSeries, UseTable, WritableForms};
 use dstore_rpc::Identity;
 use dstore_storage::scratch::{MemoryScratch, ScratchStorage};
 use dstore_transaction::messages::{Id, Part};
@@ -23,6 +23,7 @@ use self::absent_keys::KeyChurn;
 use self::data_size::ClusterSize;
 use self::removals::RemovedKeyCounts;
 use self::spools::Spools;
+use crate::format::level::LEVEL_MIN;
 
 /// One event loop iteration may read this many times `portion_bytes_max`, which is the byte limit for a single read on the event loop.
 const LOOP_READ_BUDGET_FACTOR: u64 = 4;
@@ -41,6 +42,8 @@ pub struct NodeResources {
     pub receipts: Arc<ClusterReceipts>,
     /// The time series that the node's gateway will remove from the index of labels.
     pub stale_series: Arc<StaleSeries>,
+    /// Which stored forms commands may write. The node keeps it up to date.
+    pub level: Arc<WritableForms>,
     /// When and how often keys were accessed, for eviction. The node grows the table.
     pub uses: Arc<UseTable>,
     /// The cache for search index segments, shared by the node's ranges. The node sets its capacity.
@@ -86,6 +89,7 @@ impl NodeResources {
             size: Arc::default(),
             receipts: Arc::default(),
             stale_series: Arc::default(),
+            level: WritableForms::new(LEVEL_MIN).into(),
             turn: turn.into(),
             log_cache: log_cache.into(),
             uses: Arc::default(),

@@ -12,15 +12,29 @@ use crate::leader::eviction::THROTTLE_WAIT_MAX;
 use crate::scheduler::WaitReason;
 
 impl<E: Engine> Range<E> {
-    /// Returns the size of each database in this range as of the last applied entry, or `None` if the key space is not split.
+    /// Returns the size of each database in this range as of the last applied entry, or `None` if the key space is not split. While
+    /// there is a limit, a leader leaves out the garbage. A follower cannot.
     #[inline]
     pub fn applied_database_sizes(&self) -> Option<&PerDatabase> {
-        self.span().map(|_| &self.replica.state().stored_size().0)
+        self.span().map(|_| self.live_sizes().unwrap_or(&self.replica.state().stored_size().0))
+    }
+
+    #[inline]
+    fn live_sizes(&self) -> Option<&PerDatabase> {
+        self.leader.as_ref()?.proposals().sizes().published()
+    }
+
+    /// Those sizes change only together with this number or the applied index.
+    #[inline]
+    pub fn size_revision(&self) -> u64 {
+        self.leader.as_ref().map_or(0, |leader| leader.proposals().sizes().revision())
     }
 
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub(super) fn database_bytes(&self) -> Option<&PerDatabase> {
-        self.applied_database_sizes().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
+        self.applied_database_sizes()
+            .or_else(|| self.live_sizes())
+            .or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
     }
 
     /// The number of keys with an expiry in each database; none until the range has counted them.
@@ -35,7 +49,8 @@ impl<E: Engine> Range<E> {
     /// On the leader: returns a histogram of the scores that decide which keys are evicted first, for each size limit that the data has
     /// nearly reached.
     pub fn eviction_score_histograms(&self, now: Now) -> Vec<Scores> {
-        let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.corrected_wall_clock_ms(now));
+        let applied = self.applied_database_sizes().unwrap_or(&self.replica.state().stored_size().0);
+        let now_ms = self.replica.corrected_wall_clock_ms(now);
         self.leader
             .as_ref()
             .map(|leader| leader.eviction().score_histograms(applied, now_ms, &self.executor))

@@ -424,6 +424,8 @@ impl<E: Engine> Range<E> {
             | JobOutput::Records(_)
             | JobOutput::Written(_)
             | JobOutput::KeyStats(_)
+            | JobOutput::GarbageRecords(_)
+            | JobOutput::GarbageBytes(_)
             | JobOutput::Receipts(_)
             | JobOutput::EvictionSample(_)
             | JobOutput::Catalog(_)

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::generation::{Form, Generation};
 use super::key;
 
-/// The table that lists the removed pages of a sorted set until they are deleted.
+/// The table that lists what bulk removals have left to the sweep: the pages of a sorted set, or spans of a list or a stream.
 pub const DETACHED_TABLE: u8 = 11;
 
 /// The generation of the empty key that holds the index of the labels of a database's time series. No version is 0, so no head names it.
@@ -25,6 +25,12 @@ pub const LABEL_INDEX_GENERATION: u64 = 0;
 /// The generation, if `sub` is the first record of its [`DETACHED_TABLE`]. The expiry index names that record while it exists.
 pub fn decode_detached(sub: &[u8]) -> Option<u64> {
     decode(sub).filter(|(_, table, rest)| *table == DETACHED_TABLE && rest.is_empty()).map(|(number, ..)| number)
+}
+
+/// Whether `sub` is a group of a stream (table 6), or a record about its producers (21 to 24). A write of a list, a sorted set or a stream
+/// changes the head or one of these records. Within a generation that a head names, the sweep changes neither.
+pub fn changes_without_head(sub: &[u8]) -> bool {
+    decode(sub).is_some_and(|(_, table, _)| matches!(table, 6 | 21..=24))
 }
 
 /// The generation of a large collection.

@@ -4,6 +4,8 @@
 //! must agree whatever became of earlier requests. SWAPDB rewrites both elsewhere.
 //!
 //! A hash has the same members. Its pages split and merge with each change, and some of its values are too long for a page.
+//!
+//! Each change also replaces the elements of a list, and the pending entries of a stream. That leaves dead spans in both.
 
 use std::ops::Range;
 
@@ -20,6 +22,15 @@ pub(super) const DB: u8 = 9;
 pub(super) const MAP: &str = "map";
 pub(super) const SET: &str = "scores";
 const HASH: &str = "values";
+const LIST: &str = "queue";
+const STREAM: &str = "stream";
+
+/// A removal of so many nodes or pending entries leaves them to the sweep.
+const BACKLOG: usize = 20;
+/// Two such elements do not share a node.
+const ELEMENT_BYTES: usize = 260;
+/// The replies of a MULTI without changes.
+const LOOKS: usize = 5;
 
 const STRIPES: u64 = 6;
 /// Four stripes are enough for a removal to leave pages to the sweep.
@@ -62,6 +73,34 @@ fn change(stripes: Range<u64>, adds: bool) -> [Vec<u8>; 2] {
     [of_set, encode(&["SETRANGE", MAP, &stripes.start.to_string(), &signs])]
 }
 
+/// The requests that replace the backlogs of the list and the stream. The last two read them.
+fn replace_backlogs(random: &mut Random) -> Vec<Vec<u8>> {
+    let element = format!("{:0ELEMENT_BYTES$}", random.below(1 << 30));
+    let (push, first, last) =
+        if random.one_in(2) { ("LPUSH", 0, BACKLOG as i64 - 1) } else { ("RPUSH", -(BACKLOG as i64), -1) };
+    let mut lines =
+        vec![format!("{push} {LIST}{}", format!(" {element}").repeat(BACKLOG)), format!("LTRIM {LIST} {first} {last}")];
+    lines.extend(vec![format!("XADD {STREAM} MAXLEN {BACKLOG} * a b"); BACKLOG]);
+    lines.extend([
+        format!("XGROUP DESTROY {STREAM} g"),
+        format!("XGROUP CREATE {STREAM} g 0"),
+        format!("XREADGROUP GROUP g gone STREAMS {STREAM} >"),
+        format!("XGROUP DELCONSUMER {STREAM} g gone"),
+        format!("XGROUP SETID {STREAM} g 0"),
+        format!("XREADGROUP GROUP g stays COUNT {} CLAIM 0 STREAMS {STREAM} >", BACKLOG - 1),
+        format!("SORT_RO {LIST} ALPHA"),
+        format!("XPENDING {STREAM} g - + 100"),
+    ]);
+    lines.iter().map(|line| encode(&Vec::from_iter(line.split(' ')))).collect()
+}
+
+/// Checks the last replies of a MULTI that has replaced the backlogs.
+fn check_backlogs(changes: &[Reply]) -> Result<(), &'static str> {
+    let [.., Reply::Array(elements), Reply::Array(pending)] = changes else { return Ok(()) };
+    let is_new = elements.len() == BACKLOG && elements.iter().all(|element| *element == elements[0]);
+    if is_new && pending.len() == BACKLOG - 1 { Ok(()) } else { Err("a backlog shows what was removed") }
+}
+
 /// Compares the map with the size of a collection and one member of each stripe. Returns the number of stripes.
 fn check(map: &Reply, replies: &[Reply]) -> Result<u64, &'static str> {
     let [Reply::Integer(size), Reply::Array(scores), changes @ ..] = replies else {
@@ -96,6 +135,7 @@ impl Errand for Trim {
                 let stripes = random.below(2)..STRIPES - random.below(2);
                 requests.extend(change(stripes.clone(), !self.is_full));
                 requests.push(change_hash(stripes, !self.is_full, random));
+                requests.extend(replace_backlogs(random));
             }
             _ => {}
         }
@@ -109,9 +149,9 @@ impl Errand for Trim {
         let stripes = match reply {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
-            Reply::Array(replies) if replies.len() >= 3 => {
-                check(&replies[0], &replies[1..]).and(check(&replies[0], &replies[3..]))
-            }
+            Reply::Array(replies) if replies.len() >= LOOKS => check_backlogs(&replies[LOOKS..])
+                .and(check(&replies[0], &replies[1..]))
+                .and(check(&replies[0], &replies[3..])),
             _ => Err("a trimmer got an invalid reply"),
         };
         // The first line names the failure for the shrinker.

@@ -2,33 +2,16 @@
 
 use bytes::Bytes;
 use dstore_node::SYSTEM_RANGE;
-use dstore_storage::layout::{Generation, key, local};
+use dstore_storage::layout::local;
 
 use super::World;
 use crate::audit::leftover;
-use crate::machine::Machine;
 use crate::peers::node_of;
 
 impl World {
     /// Whether all members have removed everything expired and orphaned.
     pub fn is_swept(&self) -> bool {
         self.unswept_record().is_none()
-    }
-
-    /// The most orphans that any replica of a range has yet to delete.
-    pub fn orphan_count(&self) -> usize {
-        let count = |member: &Machine, range| {
-            let index = local::expiry_span(range);
-            let spans = member.records(&index.start[..]..&index.end[..]).into_iter().filter_map(|(index_key, _)| {
-                let data_key = local::decode_expiry(&index_key)?.1;
-                let (head, sub) = data_key.split_at(key::head(data_key).ok()?.len());
-                Some(Generation::decode_whole(sub)?.span(head))
-            });
-            spans.map(|span| member.records(&span.start[..]..&span.end[..]).len()).sum()
-        };
-        let members = self.written_members();
-        let counts = self.ranges().into_iter().flat_map(|range| members.iter().map(move |member| count(member, range)));
-        counts.max().unwrap_or(0)
     }
 
     /// Describes the first record of an expiry index that must still be removed.

@@ -8,13 +8,14 @@
 //! - it acknowledged a pending entry.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_import::undo::is_mergeable;
-use dstore_kv::{ChangedRecords, each_removed_element};
+use dstore_kv::{ChangedRecords, RecordsBefore, each_removed_element};
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, chunk, key};
-use dstore_storage::{Reader, WriteOp};
+use dstore_storage::{Direction, Reader, WriteOp};
 
 use super::marks::Mark;
 use super::old_state::KeyspaceAtCutoff;
@@ -38,6 +39,37 @@ pub(super) struct RemovalTracker<'a> {
     keep_after: Stamp,
     /// The spans in which the old state no longer shows through the overlay: flushed ones, and everything after a gap in the archive.
     hidden: BTreeSet<[Bytes; 2]>,
+}
+
+/// The records of one key, as of the entries that were applied so far.
+struct KeyBefore<'a> {
+    tracker: &'a RemovalTracker<'a>,
+    data_key: &'a [u8],
+}
+
+impl RecordsBefore for KeyBefore<'_> {
+    type Error = anyhow::Error;
+
+    fn read(&self, sub: &[u8]) -> anyhow::Result<Option<Bytes>> {
+        self.tracker.read(self.data_key, sub)
+    }
+
+    fn list(&self, subs: Range<&[u8]>) -> anyhow::Result<Vec<Vec<u8>>> {
+        let mut found = Vec::new();
+        for head in [self.data_key, &Mark::Overlay.key(&[self.data_key])] {
+            let [start, end] = [subs.start, subs.end].map(|sub| [head, sub].concat());
+            let mut cursor = self.tracker.state.engine.scan(&start..&end, Direction::Forward)?;
+            while let Some((key, _)) = cursor.entry() {
+                let sub = &key[head.len()..];
+                // A deleted record of a consumer must not stand for an entry that another consumer holds by now.
+                if self.read(sub)?.is_some() {
+                    found.push(sub.to_vec());
+                }
+                cursor.advance()?;
+            }
+        }
+        Ok(found)
+    }
 }
 
 fn decode_head(record: Option<&Bytes>) -> anyhow::Result<Option<Head>> {
@@ -134,7 +166,7 @@ impl<'a> RemovalTracker<'a> {
         let mut records: ChangedRecords<'_> = write.records;
         records.retain(|sub, _| is_current(sub));
         records.extend(chunk.as_deref().filter(|sub| !is_current(sub)).map(|sub| (sub, None)));
-        each_removed_element(before.kind, &records, |sub| self.read(data_key, sub), &mut |removal| {
+        each_removed_element(before.kind, &records, &KeyBefore { tracker: self, data_key }, &mut |removal| {
             if is_applications || removal.is_acknowledgement {
                 self.state.mark_removed(data_key, &removal.element.to_bytes())?;
             }
@@ -146,7 +178,7 @@ impl<'a> RemovalTracker<'a> {
     /// collection with more members is taken to be deleted as a whole, which may be part of the mistake.
     fn mark_only_member(&self, data_key: &[u8], kind: Kind, chunk: Option<&[u8]>) -> anyhow::Result<()> {
         let (deletion, mut members) = (ChangedRecords::from([(chunk.unwrap_or_default(), None)]), Vec::new());
-        each_removed_element(kind, &deletion, |sub| self.read(data_key, sub), &mut |removal| {
+        each_removed_element(kind, &deletion, &KeyBefore { tracker: self, data_key }, &mut |removal| {
             members.push(removal.element.to_bytes());
             Ok(())
         })?;

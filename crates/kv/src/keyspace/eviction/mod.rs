@@ -51,8 +51,6 @@ pub struct Evicted {
     pub passed: usize,
     /// The estimated size of the evicted keys.
     pub bytes: u64,
-    /// The part of it that is left for the sweep: the members of large collections.
-    pub orphan_bytes: u64,
 }
 
 /// A key that was evicted.
@@ -64,6 +62,8 @@ pub struct EvictedKey {
     pub hash: KeyHash,
     /// Whether it was read within the last minute, after its last write.
     pub was_in_use: bool,
+    /// The estimated size of the records that it leaves to the sweep: the members of a large collection.
+    pub orphan_bytes: u64,
 }
 
 /// Deletes candidates until enough bytes are free, or until one is not in memory.
@@ -73,8 +73,7 @@ pub struct EvictedKey {
 pub fn evict<'a>(view: &'a dyn View, context: Context<'a>, wanted: Wanted<'_>) -> Result<Evicted, ViewError> {
     assert!(matches!(context.mode, Mode::Write { .. }), "an eviction is part of an entry");
     let mut evaluation = Evaluation::new(view, context);
-    let mut done =
-        Evicted { outcome: Outcome::unchanged(Reply::OK), keys: Vec::new(), passed: 0, bytes: 0, orphan_bytes: 0 };
+    let mut done = Evicted { outcome: Outcome::unchanged(Reply::OK), keys: Vec::new(), passed: 0, bytes: 0 };
     for candidate in wanted.candidates {
         if done.bytes >= wanted.bytes {
             break;
@@ -111,15 +110,20 @@ fn remove(
         return Ok(());
     }
     let mut bytes = key_bytes(evaluation, record, &name.key, MEMORY_SAMPLES)?;
-    if record.head.chunked.is_none() && record.head.generation.is_some() {
+    let leaves_orphans = record.head.chunked.is_none() && record.head.generation.is_some();
+    if leaves_orphans {
         // It is an estimate. If too few keys are evicted, the next call makes up for it.
         bytes += bytes / 4;
-        done.orphan_bytes += bytes;
     }
     done.bytes += bytes + (record.head.encoded_len() + data_key.len() - name.key.len()) as u64;
     let last_use = state.uses.as_ref().and_then(|uses| uses.get(now_ms, ranked.hash));
     let was_in_use = last_use.is_some_and(|last| last.at_ms > ranked.written_ms && now_ms < last.at_ms + IN_USE_MS);
-    done.keys.push(EvictedKey { db: name.db, hash: ranked.hash, was_in_use });
+    done.keys.push(EvictedKey {
+        db: name.db,
+        hash: ranked.hash,
+        was_in_use,
+        orphan_bytes: if leaves_orphans { bytes } else { 0 },
+    });
     if state.shared.events.is_any() {
         done.outcome.messages.extend(state.shared.events.messages(&[evicted(data_key)]));
     }

@@ -11,6 +11,7 @@
 //! A command loads the collection into an object of its type, changes that, and stores it at the end.
 //!
 //! - [`records`]: the records of one generation, with the command's own changes on top;
+//! - [`dead_spans`]: those among them that a bulk removal has left to the sweep;
 //! - [`members`]: members by hash: lookup, scan, random choice;
 //! - [`counts`]: positions in an ordered table; [`late`]: changes that they do not contain yet;
 //! - [`scan`]: HSCAN and related commands;
@@ -19,6 +20,7 @@
 
 mod changed;
 pub(crate) mod counts;
+pub(crate) mod dead_spans;
 pub(crate) mod late;
 pub(crate) mod members;
 pub(crate) mod records;

@@ -16,6 +16,7 @@ use dstore_storage::{Direction, join};
 use smallvec::SmallVec;
 
 use super::changed::Changed;
+use super::dead_spans::{DeadSpan, DeadSpans, FLAG_DEAD_SPANS};
 use crate::eval::change::Changes;
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::layer::{Bounds, scan_through};
@@ -58,7 +59,7 @@ pub(crate) enum Table {
     Held = 9,
     /// Boundaries of the parts counted in `Counts`.
     Boundaries = 10,
-    /// The pages of a sorted set that the sweep has yet to delete: see [`detached`](crate::types::zset::detached).
+    /// What the sweep has yet to delete: see [`garbage`](crate::types::garbage).
     Detached = collection::DETACHED_TABLE,
     /// The pending entries of a group, in the order in which they are claimed.
     ClaimOrder = 20,
@@ -131,6 +132,8 @@ pub(crate) struct Records<'a> {
     /// The memory of the records that were added to `changed` since the last spill.
     added_bytes: usize,
     has_spilled: bool,
+    /// None if there have been none since the command began.
+    dead: Option<Box<DeadSpans>>,
 }
 
 /// Whether a record belongs to this table, by its key.
@@ -157,7 +160,23 @@ impl<'a> Records<'a> {
             changed: Changed::new(prefix_len),
             added_bytes: 0,
             has_spilled: false,
+            dead: None,
         }
+    }
+
+    /// The same for a list or a stream, whose head has these flags.
+    #[inline]
+    pub(crate) fn open(
+        view: &'a dyn View,
+        data_key: &[u8],
+        generation: u64,
+        flags: u8,
+    ) -> Result<Records<'a>, ViewError> {
+        let mut records = Records::new(view, data_key, generation);
+        if flags & FLAG_DEAD_SPANS != 0 {
+            records.read_dead_spans()?;
+        }
+        Ok(records)
     }
 
     /// The records of another generation, in the same view.
@@ -320,6 +339,9 @@ impl<'a> Records<'a> {
             // A meter that has run out also fails the next read.
             let _ran_out = meter.spend(((self.prefix_len - FREE_NAME_BYTES) * NAME_BYTE_COST) as u64);
         }
+        if let Some(dead) = self.dead.as_mut().filter(|_| record.is_some()) {
+            dead.revive(&key[self.prefix_len..]);
+        }
         let bytes = CHANGE_OVERHEAD_BYTES + key.len() + record.as_ref().map_or(0, Bytes::len);
         if self.changed.insert(key, record) {
             self.added_bytes += bytes;
@@ -414,6 +436,14 @@ impl<'a> Records<'a> {
         visit: &mut Visitor<'_>,
     ) -> Result<(), ViewError> {
         let span = self.span(table, bounds);
+        if let Some(dead) = &self.dead {
+            return self.scan_live_parts(
+                dead,
+                &span.start[self.prefix_len..]..&span.end[self.prefix_len..],
+                direction,
+                visit,
+            );
+        }
         self.scan_span(&span.start..&span.end, self.prefix_len + 1, direction, visit)
     }
 
@@ -500,7 +530,105 @@ impl<'a> Records<'a> {
     }
 
     /// Adds the command's changes to `changes`.
-    pub(crate) fn store(self, changes: &mut Changes) {
+    pub(crate) fn store(mut self, changes: &mut Changes) {
+        if let Some(dead) = self.dead.take().filter(|dead| dead.is_changed()) {
+            self.store_dead_spans(&dead);
+        }
         self.changed.append_to(changes);
+    }
+}
+
+/// The [dead spans](super::dead_spans).
+impl Records<'_> {
+    #[cold]
+    fn read_dead_spans(&mut self) -> Result<(), ViewError> {
+        if let Some(stored) = self.get(Table::Detached, &[])? {
+            self.dead = Some(DeadSpans::decode(&stored).ok_or_else(|| self.corruption())?.into());
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn store_dead_spans(&mut self, dead: &DeadSpans) {
+        if dead.all().is_empty() {
+            self.remove(Table::Detached, &[]);
+        } else {
+            self.put(Table::Detached, &[], dead.encode().into());
+        }
+    }
+
+    /// Their list, if there may be any.
+    pub(crate) fn dead(&self) -> Option<&DeadSpans> {
+        self.dead.as_deref()
+    }
+
+    pub(crate) fn dead_spans(&self) -> &[DeadSpan] {
+        self.dead().map_or(&[], DeadSpans::all)
+    }
+
+    /// The flags for the head of a list or a stream.
+    pub(crate) fn head_flags(&self) -> u8 {
+        if self.dead_spans().is_empty() { 0 } else { FLAG_DEAD_SPANS }
+    }
+
+    /// Whether it is cheaper to declare so many records dead than to delete them.
+    pub(crate) fn is_bulk(&self, records: u64) -> bool {
+        self.dead().unwrap_or(&DeadSpans::default()).pays_for(records)
+    }
+
+    /// Leaves the records in a span of a table to the sweep. The command must store the head, with [`Records::head_flags`].
+    pub(crate) fn declare_dead(&mut self, table: Table, places: Range<&[u8]>, group: u64) {
+        let [start, end] = [places.start, places.end].map(|place| [&[table as u8], place].concat());
+        self.dead.get_or_insert_default().add(DeadSpan { keys: start..end, group });
+    }
+
+    /// Scans the records between two keys that lack the part up to the generation, and leaves out `skipped` more bytes of each key.
+    fn scan_behind_prefix(
+        &self,
+        keys: Range<&[u8]>,
+        skipped: usize,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let [start, end] = [keys.start, keys.end].map(|key| [&self.prefix()[..], key].concat());
+        self.scan_span(&start..&end, self.prefix_len + skipped, direction, visit)
+    }
+
+    #[cold]
+    fn scan_live_parts(
+        &self,
+        dead: &DeadSpans,
+        keys: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let (mut parts, mut flow) = (dead.live_parts(keys), ControlFlow::Continue(()));
+        if direction == Direction::Backward {
+            parts.reverse();
+        }
+        for part in parts {
+            self.scan_behind_prefix(part, 1, direction, &mut |place, record| {
+                flow = visit(place, record);
+                flow
+            })?;
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the records of a dead span. Their keys are passed without the part up to the generation.
+    pub(crate) fn scan_dead(&self, span: &DeadSpan, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.scan_behind_prefix(&span.keys.start..&span.keys.end, 0, Direction::Forward, visit)
+    }
+
+    /// Deletes the records with these keys. The first dead span then begins at `left`, or is gone.
+    pub(crate) fn delete_dead<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>, left: Option<Vec<u8>>) {
+        let prefix = self.prefix();
+        for key in keys {
+            self.change(join(&[&prefix, key]), None);
+        }
+        self.dead.get_or_insert_default().shorten_first(left);
     }
 }

@@ -59,8 +59,7 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
         let mut hash = Hash::open(&evaluation, &name.key)?;
         hash.version = Some(hash.slot.version());
         let page_bytes = hash.table().map_or(0, MemberTable::removal_bytes);
-        let has_room =
-            &mut |name: &[u8]| room.take_member(RECORDS_PER_FIELD * (data_key.len() + name.len()) + page_bytes);
+        let has_room = &mut |name: &[u8]| room.take(RECORDS_PER_FIELD * (data_key.len() + name.len()) + page_bytes);
         let due = hash.due(stamp.ms(), has_room)?;
         for field in &due {
             hash.take(field)?;

@@ -1,10 +1,13 @@
 //! LPUSH, LPOP, LMOVE and related commands on the ends of lists.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::List;
 use super::ends::End;
+use super::nodes::CUT_ELEMENTS_MIN;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
@@ -90,7 +93,20 @@ impl<'a> List<'a> {
     /// Removes up to `count` elements from an end.
     pub(crate) fn take(mut self, evaluation: &mut Evaluation<'a>, end: End, count: u64) -> Result<Vec<Bytes>, Stop> {
         let mut room = ReplyRoom::new(evaluation);
-        let mut found = Vec::new();
+        let (mut found, count) = (Vec::new(), count.min(self.len()));
+        if count >= CUT_ELEMENTS_MIN {
+            let first = if end == End::Back { self.len() - 1 } else { 0 };
+            self.each(first, end == End::Back, &mut |element| {
+                room.take(element.len())?;
+                found.push(Bytes::copy_from_slice(element));
+                Ok(if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+            if count == self.len() {
+                self.clear();
+            } else {
+                self.discard(evaluation, end, count)?;
+            }
+        }
         while (found.len() as u64) < count
             && let Some(element) = self.pop(end)?
         {

@@ -11,6 +11,8 @@
 //!
 //! The ends are stored in the head, so a push or pop writes one record. An end that becomes too long is moved to a node,
 //! which later pushes do not touch; when an end is empty, the next node takes its place. A long element gets its own node.
+//!
+//! A removal of many nodes at an end leaves them to the sweep, as a [dead span](crate::types::collection::dead_spans).
 
 pub(crate) mod commands;
 pub(super) mod descriptor;
@@ -31,6 +33,7 @@ use self::nodes::Large;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
+use crate::types::collection::dead_spans::DEAD_SPANS_LEVEL;
 use crate::types::collection::records::Records;
 use crate::types::collection::{Small, parts};
 
@@ -68,14 +71,14 @@ impl<'a> List<'a> {
     pub(crate) fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<List<'a>, Stop> {
         let slot = evaluation.open_as(Kind::List, key)?;
         let Some(record) = slot.live() else { return Ok(List::new(slot)) };
-        let (_, rest) = parts(&slot, record, evaluation)?;
+        let (flags, rest) = parts(&slot, record, evaluation)?;
         let (elements, len) = match record.head.generation {
             None => {
                 let len = Listpack::trusted(&rest).len() as u64;
                 (Elements::Small(Small::Stored(rest)), len)
             }
             Some(generation) => {
-                let records = Records::new(evaluation.view, slot.data_key(), generation);
+                let records = Records::open(evaluation.view, slot.data_key(), generation, flags)?;
                 let (large, len) = Large::decode(records, &rest).ok_or_else(|| Record::corrupt(slot.data_key()))?;
                 (Elements::Large(large), len)
             }
@@ -186,15 +189,18 @@ impl<'a> List<'a> {
             (self.elements, self.len) = (Elements::Small(Small::new()), 0);
             return rest.iter().try_for_each(|element| self.push(evaluation, End::Back, element));
         }
-        for (end, count) in [(End::Front, first), (End::Back, removed - first)] {
-            let cut = match &mut self.elements {
-                Elements::Small(_) => 0,
-                Elements::Large(large) => large.cut(end, count)?,
-            };
-            self.len -= cut;
-            (cut..count).try_for_each(|_| self.pop(end).map(drop))?;
-        }
-        Ok(())
+        self.discard(evaluation, End::Front, first)?;
+        self.discard(evaluation, End::Back, removed - first)
+    }
+
+    /// Removes `count` elements from an end. They must exist.
+    fn discard(&mut self, evaluation: &Evaluation<'a>, end: End, count: u64) -> Result<(), Stop> {
+        let cut = match &mut self.elements {
+            Elements::Small(_) => 0,
+            Elements::Large(large) => large.cut(end, count, evaluation.context.state.level.has(DEAD_SPANS_LEVEL))?,
+        };
+        self.len -= cut;
+        (cut..count).try_for_each(|_| self.pop(end).map(drop))
     }
 
     /// `count` elements from a position on, unless they exceed [`REBUILD_BYTES_MAX`].
@@ -285,7 +291,7 @@ impl<'a> List<'a> {
             Elements::Small(listpack) => evaluation.put_collection(self.slot, head, 0, listpack.read().as_bytes()),
             Elements::Large(large) => {
                 let head = Head { generation: Some(large.generation()), ..head };
-                evaluation.put_collection(self.slot, head, 0, &large.encode(self.len))?;
+                evaluation.put_collection(self.slot, head, large.flags(), &large.encode(self.len))?;
                 large.store(&mut evaluation.changes);
                 Ok(())
             }

@@ -30,7 +30,7 @@ const MIDDLE: u64 = 1 << 63;
 const LOOKED_UP_NODES_MAX: usize = 128;
 
 /// Fewer elements are trimmed one by one: they hardly fill a node.
-const CUT_ELEMENTS_MIN: u64 = 32;
+pub(super) const CUT_ELEMENTS_MIN: u64 = 32;
 
 /// See the [module](self).
 pub(super) struct Large<'a> {
@@ -67,6 +67,11 @@ impl<'a> Large<'a> {
 
     pub(super) fn bytes(&self) -> usize {
         usize::try_from(self.bytes).unwrap_or(usize::MAX)
+    }
+
+    /// The flags for its head.
+    pub(super) fn flags(&self) -> u8 {
+        self.records.head_flags()
     }
 
     pub(super) fn store(self, changes: &mut Changes) {
@@ -156,11 +161,20 @@ impl<'a> Large<'a> {
 
     /// Adds a node before or after all others.
     fn put_node_at(&mut self, end: End, listpack: Bytes) -> Result<(), Stop> {
-        let place = match (&self.nodes, end) {
+        let mut place = match (&self.nodes, end) {
             (None, _) => MIDDLE,
             (Some((first, _)), End::Front) => number_of(first) - 1,
             (Some((_, last)), End::Back) => number_of(last) + 1,
         };
+        // Pass over dead spans, which each new node would otherwise cut in two.
+        while let Some(dead) = self.records.dead()
+            && let Some(span) = dead.at(&[&[Table::Nodes as u8], &place.to_be_bytes()[..]].concat())
+        {
+            place = match end {
+                End::Front => number_of(&span.keys.start[1..]) - 1,
+                End::Back => number_of(&span.keys.end[1..]) + 1,
+            };
+        }
         self.put_new_node(&place.to_be_bytes(), listpack)
     }
 
@@ -229,8 +243,9 @@ impl<'a> Large<'a> {
         Ok(element)
     }
 
-    /// Removes the nodes that lie wholly within `count` elements from an end. Returns how many elements they had.
-    pub(super) fn cut(&mut self, end: End, count: u64) -> Result<u64, Stop> {
+    /// Removes the nodes that lie wholly within `count` elements from an end. Returns how many elements they had. Many nodes are left
+    /// to the sweep, if the feature level allows dead spans.
+    pub(super) fn cut(&mut self, end: End, count: u64, allows_dead_spans: bool) -> Result<u64, Stop> {
         let count = count.saturating_sub(self.end(end).read().len() as u64);
         if count < CUT_ELEMENTS_MIN {
             return Ok(0);
@@ -245,7 +260,11 @@ impl<'a> Large<'a> {
             ControlFlow::Continue(())
         })?;
         self.bytes = self.bytes.saturating_sub(bytes);
-        cut.places.iter().for_each(|place| self.records.remove(Table::Nodes, place));
+        if allows_dead_spans && self.records.is_bulk(cut.places.len() as u64) {
+            self.records.declare_dead(Table::Nodes, first..&[last, &[0][..]].concat(), 0);
+        } else {
+            cut.places.iter().for_each(|place| self.records.remove(Table::Nodes, place));
+        }
         let first = self.counts.at(&self.records, 0)?;
         let last = self.counts.at(&self.records, (total - cut.elements).saturating_sub(1))?;
         self.nodes = first.zip(last).map(|(first, last)| (first.place, last.place));

@@ -113,7 +113,11 @@ pub(crate) fn xgroup_setid(evaluation: &mut Evaluation<'_>, command: Command<'_>
 pub(crate) fn xgroup_destroy(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut stream = open_existing(evaluation, &command.args[2])?;
     let Some(group) = stream.group(&command.args[3])? else { return Ok(Reply::Integer(0)) };
-    group.remove(stream.of_groups())?;
+    if stream.is_bulk(group.pending + group.consumers) {
+        group.remove_in_bulk(stream.of_groups());
+    } else {
+        group.remove(stream.of_groups())?;
+    }
     // Clients that wait for this group must get an error.
     stream.store_unchanged(evaluation)?;
     Ok(Reply::Integer(1))
@@ -137,9 +141,14 @@ pub(crate) fn xgroup_createconsumer(evaluation: &mut Evaluation<'_>, command: Co
 pub(crate) fn xgroup_delconsumer(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (mut stream, mut group) = open_group(evaluation, command.args)?;
     let Some(consumer) = group.consumer(stream.of_groups(), &command.args[4])? else { return Ok(Reply::Integer(0)) };
-    group.remove_consumer(stream.of_groups(), &consumer)?;
+    let is_bulk = stream.is_bulk(consumer.pending);
+    group.remove_consumer(stream.of_groups(), &consumer, is_bulk)?;
     group.put(stream.of_groups())?;
-    stream.store_groups(evaluation);
+    if is_bulk {
+        stream.store_unchanged(evaluation)?;
+    } else {
+        stream.store_groups(evaluation);
+    }
     Ok(count_of(consumer.pending))
 }
 

@@ -19,8 +19,10 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dstore_rdb::StreamId;
 use dstore_storage::Direction;
+use smallvec::SmallVec;
 
 use super::claim_order::{ClaimOrder, Rank};
+use super::dead;
 use super::ids::{MAX, MIN};
 use super::tables::{encode, key, numbers, walk};
 use super::totals::Totals;
@@ -86,6 +88,9 @@ pub(crate) struct Pending {
 /// Called with each pending entry. Returns whether to continue, or fails the command.
 pub(crate) type VisitPending<'v> = dyn FnMut(StreamId, Pending) -> Result<ControlFlow<()>, Stop> + 'v;
 
+/// The same with its id alone.
+pub(super) type VisitId<'v> = dyn FnMut(StreamId) -> Result<ControlFlow<()>, Stop> + 'v;
+
 impl Consumer {
     fn decode(name: &[u8], record: &[u8]) -> Option<Consumer> {
         let ([number, seen, active, pending], []) = numbers(record)? else { return None };
@@ -106,7 +111,21 @@ pub(crate) fn is_release(data_key: &[u8], record: &[u8]) -> bool {
 }
 
 impl Pending {
-    fn decode(record: &[u8]) -> Option<Pending> {
+    /// The consumer's number in the first number of a record.
+    pub(super) fn consumer_in(stored: u64) -> u64 {
+        stored & !HAS_TURN
+    }
+
+    pub(super) fn consumer(&self) -> u64 {
+        self.consumer
+    }
+
+    /// Whether its consumer was deleted in bulk, and the sweep has yet to delete it.
+    fn is_stale(&self, records: &Records<'_>) -> bool {
+        records.dead().is_some_and(|spans| dead::is_deleted(spans, self.consumer))
+    }
+
+    pub(super) fn decode(record: &[u8]) -> Option<Pending> {
         let ([consumer, delivered, deliveries], rest) = numbers(record)?;
         let (turn, name) = match consumer & HAS_TURN {
             0 => (None, rest),
@@ -124,7 +143,7 @@ impl Pending {
         }
     }
 
-    fn rank(&self) -> Rank {
+    pub(super) fn rank(&self) -> Rank {
         Rank::new((!self.is_released()).then_some(self.delivered_ms), self.turn.unwrap_or(0))
     }
 
@@ -180,6 +199,10 @@ impl Group {
         })
     }
 
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
+
     /// The group with this name.
     pub(crate) fn get(records: &Records<'_>, name: &[u8]) -> Result<Option<Group>, Stop> {
         let Some(record) = records.get(Table::Groups, name)? else { return Ok(None) };
@@ -216,13 +239,21 @@ impl Group {
         }
         let (last, first) = (self.last_id, self.first_pending);
         let read = self.read.unwrap_or(u64::MAX);
-        let numbers = [self.number, last.ms, last.seq, read, self.pending, first.ms, first.seq, self.consumers];
-        records.put(
-            Table::Groups,
-            &self.name,
-            encode(&numbers, &self.order.as_ref().map(ClaimOrder::encode).unwrap_or_default()),
-        );
+        let own = [self.number, last.ms, last.seq, read, self.pending, first.ms, first.seq, self.consumers];
+        let mut numbers = SmallVec::<[u64; 24]>::from_slice(&own);
+        if let Some(order) = &self.order {
+            order.encode(&mut numbers);
+        }
+        records.put(Table::Groups, &self.name, encode(&numbers, &[]));
         Ok(())
+    }
+
+    /// Removes the group, and leaves its consumers and pending entries to the sweep.
+    pub(crate) fn remove_in_bulk(self, records: &mut Records<'_>) {
+        for table in [Table::Consumers, Table::Pending, Table::ClaimOrder] {
+            dead::declare(records, table, self.number, 0);
+        }
+        records.remove(Table::Groups, &self.name);
     }
 
     /// Removes the group with all its consumers and pending entries.
@@ -283,9 +314,17 @@ impl Group {
         records.put(Table::Consumers, &key(self.number, &consumer.name), encode(&numbers, &[]));
     }
 
-    /// Removes a consumer and its pending entries.
-    pub(crate) fn remove_consumer(&mut self, records: &mut Records<'_>, consumer: &Consumer) -> Result<(), Stop> {
-        for id in self.held_by(records, consumer, MIN, usize::MAX)? {
+    /// Removes a consumer and its pending entries. If `is_bulk`, those are left to the sweep.
+    pub(crate) fn remove_consumer(
+        &mut self,
+        records: &mut Records<'_>,
+        consumer: &Consumer,
+        is_bulk: bool,
+    ) -> Result<(), Stop> {
+        if is_bulk {
+            dead::declare(records, Table::Held, consumer.number, self.number);
+        }
+        for id in self.held_by(records, consumer, MIN, if is_bulk { 0 } else { usize::MAX })? {
             if self.has_claim_order()
                 && let Some(pending) = self.pending_at(records, id)?
             {
@@ -306,6 +345,11 @@ impl Group {
         if self.pending == 0 || id < self.first_pending {
             return Ok(None);
         }
+        Ok(self.stored_at(records, id)?.filter(|pending| !pending.is_stale(records)))
+    }
+
+    /// The record of a pending entry, even if it is stale.
+    fn stored_at(&self, records: &Records<'_>, id: StreamId) -> Result<Option<Pending>, Stop> {
         let Some(record) = records.get(Table::Pending, &key(self.number, &id.to_bytes()))? else { return Ok(None) };
         Pending::decode(&record).map(Some).ok_or_else(|| Record::corrupt(&self.name))
     }
@@ -327,6 +371,9 @@ impl Group {
         walk(records, (Table::Pending, self.number), (&from, Some(&to)), Direction::Forward, &mut |id, record| {
             let id = id.try_into().map(StreamId::from_bytes).map_err(|_| Record::corrupt(&self.name))?;
             let pending = Pending::decode(record).ok_or_else(|| Record::corrupt(&self.name))?;
+            if pending.is_stale(records) {
+                return Ok(ControlFlow::Continue(()));
+            }
             left -= 1;
             let flow = visit(id, pending)?;
             Ok(if left == 0 { ControlFlow::Break(()) } else { flow })
@@ -363,10 +410,19 @@ impl Group {
             1 => {}
             _ => {
                 let first_id = first.to_bytes();
-                walk(records, (Table::Pending, self.number), (&first_id, None), Direction::Backward, &mut |id, _| {
-                    last = id.try_into().map_or(first, StreamId::from_bytes);
-                    Ok(ControlFlow::Break(()))
-                })?;
+                walk(
+                    records,
+                    (Table::Pending, self.number),
+                    (&first_id, None),
+                    Direction::Backward,
+                    &mut |id, record| {
+                        if Pending::decode(record).is_some_and(|pending| pending.is_stale(records)) {
+                            return Ok(ControlFlow::Continue(()));
+                        }
+                        last = id.try_into().map_or(first, StreamId::from_bytes);
+                        Ok(ControlFlow::Break(()))
+                    },
+                )?;
             }
         }
         Ok(Some((first, last)))
@@ -379,6 +435,28 @@ impl Group {
         consumer: &mut Consumer,
         id: StreamId,
         was: Option<&Pending>,
+        delivered: (i64, u64),
+    ) -> Result<(), Stop> {
+        self.deliver_in_turn(records, consumer, (id, None), was, delivered)
+    }
+
+    /// The same for an entry of a payload. Those have no turns, so their ids break ties.
+    pub(super) fn restore(
+        &mut self,
+        records: &mut Records<'_>,
+        consumer: &mut Consumer,
+        id: StreamId,
+        delivered: (i64, u64),
+    ) -> Result<(), Stop> {
+        self.deliver_in_turn(records, consumer, (id, self.order.map(|_| 0)), None, delivered)
+    }
+
+    fn deliver_in_turn(
+        &mut self,
+        records: &mut Records<'_>,
+        consumer: &mut Consumer,
+        (id, turn): (StreamId, Option<u64>),
+        was: Option<&Pending>,
         (delivered_ms, deliveries): (i64, u64),
     ) -> Result<(), Stop> {
         if !was.is_some_and(|was| was.is_at(consumer)) {
@@ -387,8 +465,7 @@ impl Group {
             records.put(Table::Held, &key(consumer.number, &id.to_bytes()), Bytes::new());
         }
         let (consumer, consumer_name) = (consumer.number, consumer.name.clone());
-        self.put_pending(records, id, was, Pending { consumer, consumer_name, delivered_ms, deliveries, turn: None });
-        Ok(())
+        self.put_pending(records, id, was, Pending { consumer, consumer_name, delivered_ms, deliveries, turn })
     }
 
     /// Marks an entry as pending without a consumer.
@@ -403,23 +480,36 @@ impl Group {
         was.map_or(Ok(()), |was| self.take_from_holder(records, id, was, None))?;
         let pending =
             Pending { consumer: NOBODY, consumer_name: Bytes::new(), delivered_ms: 0, deliveries, turn: None };
-        self.put_pending(records, id, was, pending);
-        Ok(())
+        self.put_pending(records, id, was, pending)
     }
 
-    /// Stores a pending entry with the next turn.
-    fn put_pending(&mut self, records: &mut Records<'_>, id: StreamId, was: Option<&Pending>, mut pending: Pending) {
+    /// Stores a pending entry with the next turn, unless it has one.
+    fn put_pending(
+        &mut self,
+        records: &mut Records<'_>,
+        id: StreamId,
+        was: Option<&Pending>,
+        mut pending: Pending,
+    ) -> Result<(), Stop> {
         if let Some(was) = was {
             self.leave_order(records, was.rank(), id);
         } else {
             self.first_pending = if self.pending == 0 { id } else { self.first_pending.min(id) };
             self.pending += 1;
+            // The sweep finds the rank of a stale entry in the record that this one replaces.
+            if records.dead().is_some()
+                && let Some(stale) = self.stored_at(records, id)?
+                && let Some(ranked) = stale.rank().table_key(self.number, &id.to_bytes())
+            {
+                records.remove(Table::ClaimOrder, &ranked);
+            }
         }
         if let Some(order) = &mut self.order {
-            pending.turn = Some(order.next_turn());
-            order.insert(records, self.number, pending.rank(), id);
+            pending.turn.get_or_insert_with(|| order.next_turn());
+            pending.turn = Some(order.insert(records, self.number, pending.rank(), id));
         }
         records.put(Table::Pending, &key(self.number, &id.to_bytes()), pending.encode());
+        Ok(())
     }
 
     fn leave_order(&mut self, records: &mut Records<'_>, rank: Rank, id: StreamId) {
@@ -431,6 +521,13 @@ impl Group {
     /// Gives turns to further deliveries.
     pub(super) fn count_turns(&mut self) {
         self.order.get_or_insert_default();
+    }
+
+    /// Gives the claim order a new sequence, if no entry is pending.
+    pub(super) fn begin_sequence_if_idle(&mut self) {
+        if self.pending == 0 {
+            self.order.get_or_insert_default().begin_sequence();
+        }
     }
 
     pub(super) fn has_claim_order(&self) -> bool {
@@ -448,9 +545,12 @@ impl Group {
         &mut self,
         records: &Records<'_>,
         until_ms: i64,
-        visit: &mut dyn FnMut(StreamId) -> Result<ControlFlow<()>, Stop>,
+        visit: &mut VisitId<'_>,
     ) -> Result<(), Stop> {
-        self.order.as_mut().map_or(Ok(()), |order| order.each(records, self.number, until_ms, visit))
+        let Some(mut order) = self.order else { return Ok(()) };
+        order.each(records, self, until_ms, visit)?;
+        self.order = Some(order);
+        Ok(())
     }
 
     fn ranks(&self, records: &Records<'_>) -> Result<Vec<(Rank, StreamId)>, Stop> {

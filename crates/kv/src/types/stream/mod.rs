@@ -13,11 +13,14 @@
 //! Nodes are the same as Redis's, entry for entry, since XTRIM with `~` removes whole nodes. An id has 16 bytes, and a node is named by its
 //! first id. The newest entries are stored in the head as a separate node, the *tail*, so XADD writes one record. A tail that becomes too
 //! long is moved to the record of the last node. A stream that fits into its tail has no other records, except for [`groups`] and [`producers`].
+//!
+//! A removal of many nodes or pending entries leaves them to the sweep: see [`dead`].
 
 pub(crate) mod add;
 mod claim_order;
 pub(crate) mod claims;
 pub(crate) mod commands;
+pub(crate) mod dead;
 pub(crate) mod delete;
 pub(super) mod descriptor;
 pub(crate) mod group_commands;
@@ -52,6 +55,7 @@ use self::totals::Totals;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
+use crate::types::collection::dead_spans::DEAD_SPANS_LEVEL;
 use crate::types::collection::parts;
 use crate::types::collection::records::Records;
 
@@ -70,6 +74,8 @@ pub(crate) struct Stream<'a> {
     pub(crate) expires_at_ms: Option<u64>,
     /// The version that it will get, if it was needed already.
     version: Option<u64>,
+    /// Whether the feature level allows dead spans, and sequences in claim orders.
+    has_new_forms: bool,
 }
 
 impl<'a> Stream<'a> {
@@ -83,22 +89,46 @@ impl<'a> Stream<'a> {
     pub(crate) fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Stream<'a>, Stop> {
         let slot = evaluation.open_as(Kind::Stream, key)?;
         let Some(record) = slot.live() else { return Ok(Stream::new(slot)) };
-        let (_, rest) = parts(&slot, record, evaluation)?;
+        let (flags, rest) = parts(&slot, record, evaluation)?;
         let generation = record.head.generation;
-        let records = generation.map(|generation| Records::new(evaluation.view, slot.data_key(), generation));
+        let open = |generation| Records::open(evaluation.view, slot.data_key(), generation, flags);
+        let records = generation.map(open).transpose()?;
         let expires_at_ms = slot.expires_at_ms();
         let Some((totals, nodes, first_node, last)) = decode(&rest) else {
             return Err(Record::corrupt(slot.data_key()));
         };
         let found = Found::default();
-        Ok(Stream { slot, totals, nodes, first_node, last, records, found, expires_at_ms, version: None })
+        let has_new_forms = evaluation.context.state.level.has(DEAD_SPANS_LEVEL);
+        Ok(Stream {
+            slot,
+            totals,
+            nodes,
+            first_node,
+            last,
+            records,
+            found,
+            expires_at_ms,
+            version: None,
+            has_new_forms,
+        })
     }
 
     /// An empty stream that replaces the value in a slot.
     pub(crate) fn new(slot: Slot) -> Stream<'a> {
         let (totals, found) = (Totals::default(), Found::default());
         let (last, records, expires_at_ms, version) = (None, None, None, None);
-        Stream { slot, totals, nodes: 0, first_node: MIN, last, records, found, expires_at_ms, version }
+        Stream {
+            slot,
+            totals,
+            nodes: 0,
+            first_node: MIN,
+            last,
+            records,
+            found,
+            expires_at_ms,
+            version,
+            has_new_forms: false,
+        }
     }
 
     /// Whether the stream exists for clients already.
@@ -118,7 +148,12 @@ impl<'a> Stream<'a> {
     /// The group with this name.
     pub(crate) fn group(&self, name: &[u8]) -> Result<Option<Group>, Stop> {
         let mut group = self.records.as_ref().map_or(Ok(None), |records| Group::get(records, name))?;
-        group.iter_mut().for_each(Group::count_turns);
+        if let Some(group) = &mut group {
+            group.count_turns();
+            if self.has_new_forms {
+                group.begin_sequence_if_idle();
+            }
+        }
         Ok(group)
     }
 
@@ -144,6 +179,11 @@ impl<'a> Stream<'a> {
             return Ok(());
         }
         Producers::default().set_window(self.records_mut(evaluation), window)
+    }
+
+    /// Whether a removal of so many records leaves them to the sweep.
+    fn is_bulk(&self, count: u64) -> bool {
+        self.has_new_forms && self.records.as_ref().is_some_and(|records| records.is_bulk(count))
     }
 
     /// The records of a stream with groups, for reading.
@@ -174,7 +214,7 @@ impl<'a> Stream<'a> {
         let generation = self.records.as_ref().map(Records::generation);
         let head = Head { generation, ..Head::of(Kind::Stream, version, self.expires_at_ms) };
         let rest = self.encode();
-        evaluation.put_collection(self.slot, head, 0, &rest)?;
+        evaluation.put_collection(self.slot, head, self.records.as_ref().map_or(0, Records::head_flags), &rest)?;
         if let Some(records) = self.records {
             records.store(&mut evaluation.changes);
         }

@@ -359,7 +359,11 @@ impl<'a> Stream<'a> {
             },
         )?;
         let Some((first_node, removed)) = seen.pop() else { return Ok(()) };
-        seen.iter().for_each(|(id, _)| records.remove(Table::Nodes, &id.to_bytes()));
+        if self.has_new_forms && records.is_bulk(seen.len() as u64) {
+            records.declare_dead(Table::Nodes, &low..&first_node.to_bytes(), 0);
+        } else {
+            seen.iter().for_each(|(id, _)| records.remove(Table::Nodes, &id.to_bytes()));
+        }
         *self.found.get_mut() = None;
         (self.first_node, self.nodes) = (first_node, self.nodes - seen.len() as u64);
         self.totals.entries -= removed;

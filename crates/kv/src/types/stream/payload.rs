@@ -13,6 +13,7 @@ use super::producers::Producers;
 use super::totals::Totals;
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::stop::Stop;
+use crate::types::collection::dead_spans::DEAD_SPANS_LEVEL;
 
 /// XTRIM MINID can leave a node with only deleted entries. Redis 8.8 refuses a payload or a file that has one.
 fn has_entries(node: StreamNode<'_>) -> bool {
@@ -114,7 +115,10 @@ impl<'a> Restoring<'a> {
                     return Ok(false);
                 }
                 self.stream.records_mut(evaluation);
-                self.group = Some(Group::new(&name, evaluation.next_version(), last_id, read));
+                let group = self.group.insert(Group::new(&name, evaluation.next_version(), last_id, read));
+                if evaluation.context.state.level.has(DEAD_SPANS_LEVEL) {
+                    group.begin_sequence_if_idle();
+                }
             }
             StreamPart::Pending { id, delivered_ms, deliveries } => {
                 self.pending.insert(id, (delivered_ms, deliveries));
@@ -139,7 +143,7 @@ impl<'a> Restoring<'a> {
                 else {
                     return Ok(false);
                 };
-                group.deliver(self.stream.of_groups(), consumer, id, None, delivered)?;
+                group.restore(self.stream.of_groups(), consumer, id, delivered)?;
             }
         }
         Ok(true)
@@ -172,7 +176,7 @@ impl<'a> Restoring<'a> {
             if !pending.is_empty() {
                 let mut consumer = self.stream.consumer(evaluation, &mut group, &Bytes::new())?;
                 for (id, delivered) in pending {
-                    group.deliver(self.stream.of_groups(), &mut consumer, id, None, delivered)?;
+                    group.restore(self.stream.of_groups(), &mut consumer, id, delivered)?;
                 }
                 group.put_consumer(self.stream.of_groups(), &consumer);
             }

@@ -28,7 +28,6 @@ use dstore_storage::layout::head::{Head, Kind};
 use self::page::{Large, Visit};
 use self::place::{END, ordered, place};
 use crate::eval::change::Changes;
-use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::sweep_room::SweepRoom;
@@ -355,27 +354,28 @@ impl<'a> SortedSet<'a> {
     }
 }
 
-/// Deletes [detached] pages of a generation of the set at `data_key`, while there is room. Returns whether none is left.
+/// Deletes [detached] pages of the set with this head, while there is room. Returns whether none is left.
 pub(crate) fn sweep(
     view: &dyn View,
-    data_key: &[u8],
+    head: &Record,
     generation: u64,
     room: &mut SweepRoom,
     changes: &mut Changes,
-) -> Result<bool, ViewError> {
-    let is_current =
-        |record: &Record| record.head.kind == Kind::SortedSet && record.head.generation == Some(generation);
-    // Otherwise all its records are orphans.
-    let Some(head) = Record::get(view, data_key)?.filter(is_current) else { return Ok(true) };
-    let swept = Large::open(view, &head, generation).and_then(|(mut large, _)| {
-        let is_done = large.sweep(data_key.len(), room)?;
-        large.table.records.store(changes);
-        Ok(is_done)
-    });
-    swept.map_err(|stop| match stop {
-        Stop::View(error) => error,
-        Stop::Reply(_) | Stop::Own(..) | Stop::NeedsTime => ViewError::corrupt(data_key, CorruptReason::Collection),
-    })
+) -> Result<bool, Stop> {
+    let (mut large, _) = Large::open(view, head, generation)?;
+    let is_done = large.sweep(head.data_key().len(), room)?;
+    large.table.records.store(changes);
+    Ok(is_done)
+}
+
+/// The estimated size of the [detached] pages and their members. Stops early once `is_wanted` returns false.
+pub(crate) fn detached_bytes(
+    view: &dyn View,
+    head: &Record,
+    generation: u64,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<u64, Stop> {
+    Large::open(view, head, generation)?.0.detached_bytes(is_wanted)
 }
 
 fn sort_by_place(members: &mut [(Bytes, f64)]) {

@@ -19,6 +19,7 @@ use smallvec::SmallVec;
 use super::detached::Detached;
 use super::place::{END, ordered, score_of, short_place};
 use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::sweep_room::SweepRoom;
 use crate::eval::value::Record;
@@ -427,10 +428,9 @@ impl<'a> Large<'a> {
     /// Deletes detached pages while there is room. The set's key has `key_bytes`. Returns whether none is left.
     pub(super) fn sweep(&mut self, key_bytes: usize, room: &mut SweepRoom) -> Result<bool, Stop> {
         while let Some(at) = self.detached.front(&self.table.records)? {
-            let is_counted = self.counts.path(&self.table.records, &at)?.is_some_and(|path| path.place == at);
-            let page = if is_counted { None } else { self.find_page(&at)? };
+            let page = self.detached_page(&at)?;
             let (members, bytes) = page.as_ref().map_or((0, 0), |page| (entries(page).count(), page.len()));
-            if !room.take_member((members + 1) * (key_bytes + self.table.removal_bytes()) + at.len() + bytes) {
+            if !room.take((members + 1) * (key_bytes + self.table.removal_bytes()) + at.len() + bytes) {
                 return Ok(false);
             }
             room.records = room.records.saturating_sub(members);
@@ -438,6 +438,25 @@ impl<'a> Large<'a> {
             self.detached.pop_front(&mut self.table.records)?;
         }
         Ok(true)
+    }
+
+    /// The page at a place of the queue, unless it is gone or a counted page has taken the place.
+    fn detached_page(&self, at: &[u8]) -> Result<Option<Bytes>, Stop> {
+        let is_counted = self.counts.path(&self.table.records, at)?.is_some_and(|path| path.place == at);
+        if is_counted { Ok(None) } else { self.find_page(at) }
+    }
+
+    /// See [`detached_bytes`](super::detached_bytes).
+    pub(super) fn detached_bytes(mut self, is_wanted: &dyn Fn() -> bool) -> Result<u64, Stop> {
+        let (overhead, mut bytes) = (self.table.records.prefix_len() + 1 + RECORD_OVERHEAD_BYTES, 0);
+        while let Some(at) = self.detached.front(&self.table.records)?.filter(|_| is_wanted()) {
+            if let Some(page) = self.detached_page(&at)? {
+                let members = entries(&page).map(|it| self.table.member_bytes(it.member.len() + SCORE_BYTES, overhead));
+                bytes += (overhead + 2 * at.len() + page.len() + members.sum::<usize>()) as u64;
+            }
+            self.detached.pop_front(&mut self.table.records)?;
+        }
+        Ok(bytes)
     }
 
     /// Removes the member at `place` from its page, with those after it there, up to `count_max` members. Returns their number.

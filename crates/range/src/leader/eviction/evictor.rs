@@ -6,7 +6,6 @@
 //!
 //! In a large range, one full pass over the keys (a [`Lap`]) takes several scans.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,6 @@ use dstore_wire::eviction::{ScoreStep, Scores};
 use crate::context::Context;
 use crate::eval::view::OverlayView;
 use crate::job::{JobOutput, Token};
-use crate::leader::sweep::SWEEP_INTERVAL;
 use crate::shares::{EvictionAllowance, divide_eviction_bytes};
 
 /// The memory that all leaders on a node may use for eviction candidates, unless a quarter of `cache_bytes_max` is less. Each quota of each
@@ -59,10 +57,6 @@ const SPARSE_TTL_KEYS_DIVISOR: u64 = 8;
 /// lowest scores, which are evicted first.
 const SCORE_BUCKET_START_RANKS: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
 
-/// The maximum length of `orphans`, the list of evicted collections that await garbage collection. The evictor counts their bytes as
-/// already freed, so an unbounded list would let the data grow far beyond the quota.
-const EVICTIONS_AWAITING_GC_MAX: usize = 100;
-
 /// The range's size and key counts in the quota's databases, including unapplied writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QuotaUsage {
@@ -72,6 +66,8 @@ pub(super) struct QuotaUsage {
     pub(super) applied_keys: u64,
     /// The number of keys that the eviction policy may evict. `None` if the range has not counted them yet.
     pub(super) eligible: Option<u64>,
+    /// Whether `bytes` rests on the estimated sizes of evicted collections.
+    pub(super) is_estimated: bool,
 }
 
 /// A candidate scan that is running on a background thread.
@@ -137,9 +133,6 @@ pub(super) struct Evictor {
     /// Whether the evictor still waits to learn the lowest eviction score in the cluster (the floor). Only random policies need that score,
     /// as the base of their random scores. With a base of zero, this range would lose its keys before any other range.
     lacks_floor: bool,
-    /// The evicted collections whose members are not deleted yet, oldest first. Each entry holds the collection's size and the time at
-    /// which its garbage collection is due.
-    orphans: VecDeque<(u64, Time)>,
 }
 
 impl Evictor {
@@ -162,7 +155,6 @@ impl Evictor {
             awaited_keys: None,
             allowance: is_shared.then(EvictionAllowance::default),
             lacks_floor: is_shared && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
-            orphans: VecDeque::new(),
         }
     }
 
@@ -180,26 +172,18 @@ impl Evictor {
         self.usage = usage;
     }
 
-    /// Stops counting evicted collections as space that is about to be freed, if their deletion was due by `now`. Call this after the
-    /// expiry sweep has deleted their members.
-    pub(super) fn record_expiry_sweep(&mut self, now: Time) {
-        self.orphans.retain(|(_, due)| now < *due);
-    }
-
     /// The number of keys that the policy may evict. If the range has not counted them, it is estimated from the last full pass.
     fn evictable_key_count(&self) -> u64 {
         self.usage.eligible.or(self.sampled.as_ref().map(|it| it.sample.visited)).unwrap_or(self.usage.keys)
     }
 
-    /// Whether no key can be evicted, and pending garbage collection will not make room either.
+    /// Whether no key can be evicted, and the count of the evicted collections will not make room either.
     pub(super) fn has_nothing_to_free(&self) -> bool {
-        self.evictable_key_count() == 0 && self.orphans.is_empty()
+        self.evictable_key_count() == 0 && !self.usage.is_estimated
     }
 
-    /// Returns how many bytes this range should evict now, when the data is `excess` bytes over the quota. Evicted collections count as
-    /// freed even before the expiry sweep deletes their members, so that no extra keys are evicted meanwhile.
+    /// Returns how many bytes this range should evict now, when the data is `excess` bytes over the quota.
     pub(super) fn bytes_to_evict(&self, excess: u64) -> u64 {
-        let excess = excess.saturating_sub(self.orphans.iter().map(|(bytes, _)| bytes).sum());
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
     }
 
@@ -211,7 +195,7 @@ impl Evictor {
     }
 
     /// Advances past the candidates that were just evicted or skipped, and updates the sample and the bytes left to evict.
-    pub(super) fn record_evicted(&mut self, now: Time, done: &Evicted) {
+    pub(super) fn record_evicted(&mut self, done: &Evicted) {
         self.passed += done.passed;
         self.has_evicted |= !done.keys.is_empty();
         self.evicted.extend(done.keys.iter().map(|key| key.hash));
@@ -223,10 +207,6 @@ impl Evictor {
         }
         if let Some(allowance) = &mut self.allowance {
             allowance.bytes = allowance.bytes.saturating_sub(done.bytes);
-        }
-        if done.orphan_bytes > 0 {
-            self.orphans.push_back((done.orphan_bytes, now + SWEEP_INTERVAL));
-            self.orphans.drain(..self.orphans.len().saturating_sub(EVICTIONS_AWAITING_GC_MAX));
         }
     }
 

@@ -17,6 +17,7 @@ use dstore_wire::eviction::Scores;
 use dstore_wire::{Batch, Command};
 
 use self::evictor::{Evictor, QuotaUsage};
+use super::garbage::Garbage;
 use super::proposals::Proposals;
 use super::sweep::Sweeper;
 use super::{Leader, unsplit};
@@ -68,11 +69,6 @@ pub fn may_grow_databases(batch: &Batch, databases: DatabaseSet) -> bool {
 }
 
 impl Eviction {
-    /// Tells the evictors that a sweep has deleted the expired keys. Does nothing if the sweep has more to delete (`has_more`).
-    pub(super) fn record_expiry_sweep(&mut self, now: Time, has_more: bool) {
-        self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.record_expiry_sweep(now));
-    }
-
     pub(super) fn set_suspended(&mut self, is_held: bool) {
         self.is_held = is_held;
     }
@@ -127,6 +123,7 @@ impl Eviction {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
+        proposals.sizes_mut().poll_garbage(context);
         let size = unsplit::cluster_data_size(self, proposals, context.replica, context.executor);
         let is_shared = proposals.ownership().is_some_and(|ownership| !ownership.has_all_keys());
         self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_shared);
@@ -134,12 +131,14 @@ impl Eviction {
         // evicted.
         let is_held =
             self.is_held || context.replica.state().has_apply_backlog() || concurrency.is_locked_by_background_write();
+        let is_known = proposals.sizes().garbage().is_some_and(Garbage::is_known);
         for place in 0..self.evictors.len() {
             let quota = self.evictors[place].quota;
             let excess = quota.excess(&size.bytes, 0);
             let bytes = self.evictors[place].bytes_to_evict(excess);
             if bytes > 0
                 && !is_held
+                && is_known
                 && !self.prefetches.is_running()
                 && unsplit::has_latest_quotas(proposals, concurrency, context)?
             {
@@ -148,7 +147,8 @@ impl Eviction {
             let (usage, evictor) = (quota_usage(&quota, proposals, context.replica)?, &mut self.evictors[place]);
             evictor.set_usage(usage);
             let is_near = quota.excess(&size.bytes, quota.bytes_max / QUOTA_HEADROOM_DIVISOR) > 0;
-            if is_near || evictor.exceeds_candidate_budget(context) {
+            // Until the range has ranked its keys, the others evict nothing for it. Its size may still include garbage.
+            if is_known && (is_near || evictor.exceeds_candidate_budget(context)) {
                 evictor.maybe_scan_candidates(bytes > 0, is_near, context);
             }
             if excess > 0
@@ -195,7 +195,8 @@ impl Eviction {
                     done.keys.clear();
                 }
                 self.prefetches.reset_attempts();
-                self.evictors[place].record_evicted(context.now.mono, &done);
+                self.evictors[place].record_evicted(&done);
+                proposals.sizes_mut().add_evicted(&done);
                 context.executor.node_resources().removed_key_counts().count_evicted(&done.keys);
             }
             // The current log entry is full. Retry in the next event loop iteration, with a new entry.
@@ -234,17 +235,20 @@ impl Eviction {
 }
 
 impl Leader {
-    /// Whether a batch must wait because eviction in its database, or search indexing of its keys, lags behind the writes.
+    /// Whether a batch must wait because eviction in its database, or search indexing of its keys, lags behind the writes. It also
+    /// waits in a full database whose garbage is being counted, since that may make room.
     #[inline]
     pub(crate) fn must_throttle(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let shared = &executor.settings().state.shared;
         self.batch_writes_lagging_index(batch)
-            || shared.has_limit()
-                && may_grow_databases(
-                    batch,
-                    unsplit::cluster_data_size(&self.eviction, &self.proposals, replica, executor)
-                        .throttled_databases(shared),
-                )
+            || shared.has_limit() && {
+                let size = unsplit::cluster_data_size(&self.eviction, &self.proposals, replica, executor);
+                let (unsure, full) = (self.proposals.sizes().unsure_databases(), executor.settings().state.full);
+                let may_have_room = |quota: &Quota| quota.databases.overlaps(unsure) && quota.databases.overlaps(full);
+                let undecided: DatabaseSet =
+                    shared.quotas().filter(may_have_room).map(|quota| quota.databases).collect();
+                may_grow_databases(batch, size.throttled_databases(shared) | undecided)
+            }
     }
 
     /// Evicts keys if a database is too large.
@@ -274,8 +278,8 @@ fn candidates_to_evict_now(candidates: &[Candidate], names_bytes_max: usize, byt
 }
 
 fn quota_usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<QuotaUsage, ViewError> {
-    let (sizes, view) = (proposals.sizes().bytes(), proposals.view(IoMode::Blocking, replica));
-    let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[*db] > 0));
+    let (sizes, view) = (proposals.sizes().live_bytes(), proposals.view(IoMode::Blocking, replica));
+    let used = quota.databases.iter().filter(|db| proposals.sizes().bytes().is_none_or(|sizes| sizes[*db] > 0));
     let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);
     for db in used {
         keys += view.key_count(db)?;
@@ -285,5 +289,12 @@ fn quota_usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engi
         true => expiring_counts(&view, replica.id())?.map(|counts| quota.databases.sum(&counts)),
         false => Some(keys),
     };
-    Ok(QuotaUsage { bytes: sizes.map_or(0, |sizes| quota.databases.sum(sizes)), keys, applied_keys, eligible })
+    let is_estimated = proposals.sizes().garbage().is_some_and(|it| it.estimated_databases().overlaps(quota.databases));
+    Ok(QuotaUsage {
+        bytes: sizes.map_or(0, |sizes| quota.databases.sum(&sizes)),
+        keys,
+        applied_keys,
+        eligible,
+        is_estimated,
+    })
 }

@@ -1,5 +1,6 @@
 //! Logs the writes of background work: commands that another thread has evaluated, expiry and eviction.
 
+use bytes::Bytes;
 use dstore_kv::{Message, Outcome, ViewError};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, WriteOp};
@@ -7,8 +8,9 @@ use dstore_wire::{Now, Outgoing};
 
 use super::Proposals;
 use crate::concurrency::ConcurrencyManager;
-use crate::eval::view::IoMode;
+use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry;
+use crate::job::Token;
 use crate::leader::open_entry::OpenEntry;
 use crate::replica::Replica;
 
@@ -64,7 +66,7 @@ impl Proposals {
             }
             concurrency
                 .record_logged_writes(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
-            self.update_sizes_and_indexer(delta.as_ref());
+            self.update_sizes_and_indexer(delta.as_ref(), true);
             self.append_effects(effects.into_iter(), versions, replica)
                 .messages
                 .extend(messages.into_iter().map(Outgoing::from));
@@ -80,6 +82,17 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) {
         self.append_effects(effects.into_iter(), 0, replica);
+    }
+
+    /// Takes in the records of the expiry index that name the garbage of earlier leaders.
+    pub(in crate::leader) fn handle_found_garbage(
+        &mut self,
+        token: Token,
+        found: &[Bytes],
+        replica: &Replica<impl Engine>,
+    ) -> Result<(), ViewError> {
+        let view = OverlayView { overlay: Some(&self.overlay), ..replica.state().view(IoMode::Blocking) };
+        self.sizes.handle_found_garbage(token, found, &view, replica.state().range_and_spans())
     }
 
     /// The number of operations in the current log entry.

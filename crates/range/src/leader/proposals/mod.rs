@@ -288,7 +288,7 @@ impl Proposals {
         }
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
-        self.update_sizes_and_indexer(delta.as_ref());
+        self.update_sizes_and_indexer(delta.as_ref(), false);
         if let Some(growth) = growth.filter(|growth| growth.bytes != 0) {
             self.add_growth(growth, replica);
         }
@@ -395,8 +395,10 @@ impl Proposals {
 
     /// Updates the tracked sizes and the search indexer, once the current command's writes are known to fit into the log entry.
     #[inline]
-    fn update_sizes_and_indexer(&mut self, delta: Option<&KeyStatsDelta>) {
-        self.sizes.add_delta(delta);
+    fn update_sizes_and_indexer(&mut self, delta: Option<&KeyStatsDelta>, is_sweep: bool) {
+        if let Some((delta, open)) = delta.zip(self.open.as_ref()) {
+            self.sizes.add_delta(delta, open.stamp, is_sweep);
+        }
         if !self.indexer.is_empty() {
             self.indexer.commit();
         }
@@ -477,6 +479,7 @@ impl Proposals {
             }
             if is_internal {
                 self.receipts.apply_op(&op, replica.state().range_and_spans());
+                self.sizes.follow_garbage(&op, open.stamp, replica.state().range_and_spans());
             }
             replica.state_mut().client_tracking_mut().record_key_writer(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);

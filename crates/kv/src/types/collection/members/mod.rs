@@ -162,6 +162,13 @@ impl<'a> MemberTable<'a> {
         if self.has_pages() { page::PAGE_BYTES_MAX } else { 0 }
     }
 
+    /// The estimated size of a member whose name and data have `bytes`, if each record adds `overhead`. Pages count as half full.
+    pub(crate) fn member_bytes(&self, bytes: usize, overhead: usize) -> usize {
+        let entry = HEADER_BYTES + bytes;
+        let is_paged = self.has_pages() && bytes <= SHORT_BYTES_MAX;
+        entry + if is_paged { 2 * overhead * entry / page::PAGE_BYTES_MAX } else { overhead }
+    }
+
     fn page_for(&self, hash: u32) -> Result<Page, ViewError> {
         match self.last_page.take().filter(|page| page.prefix.has(hash)) {
             Some(page) => self.records.count_unread(0).map(|()| page),
