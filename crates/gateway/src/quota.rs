@@ -5,7 +5,7 @@
 //! Near that bound, it is divided equally among the clients that have some. The driver reads nothing from a client that has its
 //! quota. Further requests wait in the socket, where they take no memory and cannot time out.
 //!
-//! Each client may have one command. So a client without a pipeline is never held back, and waits behind a bounded amount of work.
+//! Each client may have one command. So a client without a pipeline is never held back by the quota.
 //!
 //! There is no accounting per reply. The commands are counted again when enough were admitted to reach the bound.
 
