@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
@@ -26,6 +27,8 @@ pub(crate) struct EvaluationRequest {
     pub(crate) forwarded: Option<(RangeId, Member)>,
     /// Whether the request is already known to be too expensive for the event loop.
     pub(crate) is_long: bool,
+    /// Whether its changes must be deferred however few they are, because a leader has found that they exceed an entry.
+    pub(crate) must_defer: bool,
     /// The wall-clock time that the range leaders reported when they granted the transaction's locks. If it is `None`, the transaction
     /// holds no locks and uses this node's clock.
     pub(crate) date_ms: Option<u64>,
@@ -90,6 +93,8 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
 pub(crate) enum EvaluationStatus {
     /// A long-running transaction has taken its snapshot and started to run its commands. Its result follows in a later status.
     Frozen(Assumptions),
+    /// A long-running transaction has stopped, and waits for memory or for a thread again.
+    Requeued,
     /// The evaluation is complete.
     Done(Box<Evaluation>),
     /// The request exceeds a limit. The value is the error reply for the client.
@@ -154,9 +159,10 @@ pub(crate) struct Evaluation {
     pub(crate) feed: Option<FeedRead>,
     /// Whether the transaction flushes only empty databases. No range then sends cache invalidations to tracking clients.
     pub(crate) flushes_nothing: bool,
-    /// The new values that are too large for the transaction's Prepare message. Their ranges must replicate them in separate Raft log
-    /// entries first.
+    /// The changes that are too many for the transaction's Prepare. Their ranges must log them first.
     pub(crate) staged: Option<StagedRecords>,
+    /// For a single request that writes: the time from its evaluation until the first key expires that it has read.
+    pub(crate) read_keys_expire_in: Option<Duration>,
     /// The key spans that the transaction read through search indexes.
     pub(crate) searched: KeySet,
 }
@@ -172,7 +178,7 @@ pub(crate) struct BatchedRequestResult {
     pub(crate) blocks: bool,
 }
 
-/// The records of a transaction's large new collections and strings, which their ranges replicate before the transaction prepares.
+/// The changes of a large transaction, which their ranges replicate before the transaction prepares.
 #[derive(Debug, Default)]
 pub(crate) struct StagedRecords {
     /// The records, grouped by range and split into chunks that each fit in one Raft log entry. Empty if this attempt held no locks: such

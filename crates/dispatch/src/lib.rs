@@ -54,5 +54,5 @@ mod status;
 pub use cache::{RangeCache, Route};
 pub use dispatcher::{Dispatcher, Event, LocalRanges, Output, SpoolTransport};
 pub use evaluate::job::JobDone;
-pub use send::{ClientNotice, FinishedSubBatch, LaneOutcome, Sender, WatchedKeysByMulti};
+pub use send::{ClientNotice, FORWARDED_ARGUMENTS_MAX, FinishedSubBatch, LaneOutcome, Sender, WatchedKeysByMulti};
 pub use status::{OpenTransaction, TransactionCounts};

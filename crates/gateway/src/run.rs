@@ -6,29 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply, Traits, resolve};
+use dstore_dispatch::FORWARDED_ARGUMENTS_MAX;
+use dstore_resp::{CommandFlags, CommandSpec, Group, ProtocolVersion, Reply, Traits, resolve};
 use dstore_wire::{Batch, bytes_of};
-
-/// Maximum keys that one command may change atomically, since no other client is served meanwhile. A larger deletion runs in chunks.
-pub(crate) const CHANGED_KEYS_MAX: usize = 50_000;
-
-/// A sketch refuses a shorter command for its size only if an item has more than 40 hashes.
-const FEW_ITEMS_ARGS_MAX: usize = 2_000;
-
-/// Whether a request adds so many items to a sketch that it may have to run in chunks. If so, returns the position of its first item,
-/// and the number of arguments for each.
-#[inline]
-pub(crate) fn many_items(spec: &CommandSpec, args: &[Bytes]) -> Option<(usize, usize)> {
-    match spec.id {
-        _ if args.len() <= FEW_ITEMS_ARGS_MAX => None,
-        CommandId::BfMAdd | CommandId::TopKAdd => Some((2, 1)),
-        CommandId::CmsIncrBy | CommandId::TopKIncrBy => Some((2, 2)),
-        CommandId::BfInsert | CommandId::CfInsert | CommandId::CfInsertNx => {
-            Some((3 + args[2..].iter().position(|word| word.eq_ignore_ascii_case(b"ITEMS"))?, 1))
-        }
-        _ => None,
-    }
-}
 
 /// A request that the gateway only passes to a range. It does not block, changes nothing in its session, and is no script or search.
 #[derive(Debug)]
@@ -48,7 +28,7 @@ impl PlainCommand {
     #[inline]
     pub fn resolve(args: Vec<Bytes>) -> Result<PlainCommand, Vec<Bytes>> {
         match resolve(&args) {
-            Ok(spec) if is_plain(spec) && args.len() <= CHANGED_KEYS_MAX && many_items(spec, &args).is_none() => {
+            Ok(spec) if is_plain(spec) && args.len() <= FORWARDED_ARGUMENTS_MAX => {
                 Ok(PlainCommand { spec, bytes: bytes_of(&args), args })
             }
             _ => Err(args),

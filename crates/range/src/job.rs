@@ -95,6 +95,8 @@ pub(crate) enum JobOutput {
     Prefetched(Box<PrefetchedReply>),
     /// The records that a prefetch has read from the engine.
     Records(dstore_cache::Misses),
+    /// A portion of a part's deferred changes.
+    Deferred(Vec<dstore_transaction::messages::WireChange>),
     /// The result of a background write.
     Written(Box<BackgroundWriteResult>),
     /// A sample of keys for eviction: the progress of the scan, and the candidates found.

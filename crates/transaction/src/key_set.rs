@@ -11,6 +11,8 @@ use dstore_storage::layout::{key, receipt, tag};
 
 /// Maximum number of single keys.
 const KEYS_MAX: usize = 10_000;
+/// Maximum size of all single keys. The sets of a part must fit into its Prepare, and so into the smallest log entry.
+const KEY_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of single spans.
 const SPANS_MAX: usize = 100;
 
@@ -18,14 +20,20 @@ const SPANS_MAX: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeySet {
     keys: BTreeSet<Bytes>,
+    key_bytes: usize,
     spans: Vec<Range<Bytes>>,
 }
 
 impl KeySet {
+    fn of_keys(keys: impl Iterator<Item = Bytes>) -> KeySet {
+        let keys = BTreeSet::from_iter(keys);
+        KeySet { key_bytes: keys.iter().map(Bytes::len).sum(), keys, spans: Vec::new() }
+    }
+
     /// All user keys, scripts and functions.
     pub fn everything() -> KeySet {
         let all = Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::LIBRARY + 1]);
-        KeySet { keys: BTreeSet::new(), spans: vec![all] }
+        KeySet { spans: vec![all], ..KeySet::default() }
     }
 
     /// The records of all scripts, and the texts of functions.
@@ -49,11 +57,21 @@ impl KeySet {
 
     /// The keys that these records belong to. It shares their bytes.
     pub(crate) fn of_records(records: &[Bytes]) -> KeySet {
-        let mut set = KeySet::default();
         if records.len() <= KEYS_MAX {
-            set.keys = records.iter().filter_map(|record| Some(record.slice_ref(name_of(record)?))).collect();
-        } else {
-            records.iter().for_each(|record| set.add(record));
+            return KeySet::of_keys(records.iter().filter_map(|record| Some(record.slice_ref(name_of(record)?))));
+        }
+        let mut set = KeySet::default();
+        records.iter().for_each(|record| set.add(record));
+        set
+    }
+
+    /// The keys with these databases and names. If they are too many, one span has them all: finding it takes only comparisons.
+    pub fn of_names<'a, I: Iterator<Item = (u8, &'a Bytes)>>(names: impl Fn() -> I) -> KeySet {
+        let mut set = KeySet::default();
+        if names().nth(KEYS_MAX).is_none() && names().map(|(_, name)| name.len()).sum::<usize>() <= KEY_BYTES_MAX / 2 {
+            names().for_each(|(db, name)| set.add(&key::encode_buf(db, name)));
+        } else if let Some(((first_db, first), (last_db, last))) = names().min().zip(names().max()) {
+            set.add_span(&key::encode_buf(first_db, first), &behind(&key::encode_buf(last_db, last)));
         }
         set
     }
@@ -84,13 +102,20 @@ impl KeySet {
     pub fn add_record(&mut self, data_key: &[u8]) {
         if !self.keys.contains(data_key) {
             self.keys.insert(Bytes::copy_from_slice(data_key));
+            self.key_bytes += data_key.len();
         }
-        if self.keys.len() > KEYS_MAX
-            && let (Some(first), Some(last)) = (self.keys.pop_first(), self.keys.pop_last())
+        if (self.keys.len() > KEYS_MAX || self.key_bytes > KEY_BYTES_MAX)
+            && let Some(span) = self.take_keys()
         {
-            self.keys.clear();
-            self.add_records(&first, &behind(&last));
+            self.add_records(&span.start, &span.end);
         }
+    }
+
+    /// Removes the single keys, and returns a span that has them all.
+    fn take_keys(&mut self) -> Option<Range<Bytes>> {
+        let keys = std::mem::take(&mut self.keys);
+        self.key_bytes = 0;
+        Some(keys.first()?.clone()..behind(keys.last()?).into())
     }
 
     /// Adds the keys in a span.
@@ -142,7 +167,7 @@ impl KeySet {
     /// The part of it that lies in a span. The span must not be inverted.
     #[must_use]
     pub fn within(&self, span: &Range<Bytes>) -> KeySet {
-        let mut part = KeySet { keys: self.keys.range(span.clone()).cloned().collect(), spans: Vec::new() };
+        let mut part = KeySet::of_keys(self.keys.range(span.clone()).cloned());
         for Range { start, end } in &self.spans {
             part.add_records(start.max(&span.start), end.min(&span.end));
         }
@@ -157,8 +182,7 @@ impl KeySet {
     /// If it has spans, one span takes the place of all that it has. That covers the same keys however they are summarized.
     pub fn close_gaps(&mut self) {
         if !self.spans.is_empty() {
-            let keys = std::mem::take(&mut self.keys);
-            let ends = keys.first().zip(keys.last()).map(|(first, last)| first.clone()..behind(last).into());
+            let ends = self.take_keys();
             self.spans = Vec::from_iter(self.spans.drain(..).chain(ends).reduce(hull));
         }
     }
@@ -333,6 +357,14 @@ mod tests {
         assert!(!head.meets(&of(&[put(key::encode(1, b"k"))])), "another database");
         assert!(!head.meets(&of(&[put(key::encode(0, b"k2"))])));
         assert!(of(&[put(vec![tag::RANGE_LOCAL, 1])]).is_empty(), "what the range notes for itself");
+    }
+
+    #[test]
+    fn long_keys_become_a_span_before_they_fill_a_log_entry() {
+        let ops = Vec::from_iter((0..5_000).map(|number| put(key::encode(0, format!("{number:01000}").as_bytes()))));
+        let set = of(&ops);
+        assert!(set.keys().map(Bytes::len).sum::<usize>() <= KEY_BYTES_MAX);
+        assert!(ops.iter().all(|op| set.has(op.key().unwrap())));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! The coordinator is in `dstore-dispatch`, and the leader in `dstore-range`. `docs/internals/transactions.md` explains the protocol.
 
 mod balance;
+mod deferred;
 mod key_set;
 mod locks;
 mod member;
@@ -11,6 +12,7 @@ mod staged;
 mod status;
 
 pub use balance::balance_of;
+pub use deferred::{DeferredPortion, Progress};
 pub use key_set::{KeyBag, KeySet, name_of};
 pub use locks::{LockBag, Locks};
 pub use member::{Member, Waiter, Waiters, awaited_keys};

@@ -1,4 +1,4 @@
-//! [`StagedPortion`]: the records of one log entry of a large new value. They may wait in a file, which only another thread may read.
+//! [`StagedPortion`]: the records of one log entry of a large write. They may wait in a file, which only another thread may read.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -7,11 +7,12 @@ use std::sync::{Arc, OnceLock};
 use dstore_kv::{Changes, ViewError};
 use dstore_storage::RangeId;
 
-/// The records of a large new value for one log entry, in memory or in a scratch file.
+/// The records of a large write for one log entry, in memory or in a scratch file.
 #[derive(Debug)]
 pub struct StagedPortion {
     changes: Arc<OnceLock<Changes>>,
     load: Option<PortionLoad>,
+    is_deferred: bool,
 }
 
 /// The job that brings a [`StagedPortion`] into memory.
@@ -23,13 +24,20 @@ pub struct PortionLoad {
 impl StagedPortion {
     /// A portion that needs no load.
     pub fn in_memory(changes: Changes) -> StagedPortion {
-        StagedPortion { changes: Arc::new(changes.into()), load: None }
+        StagedPortion { changes: Arc::new(changes.into()), load: None, is_deferred: false }
     }
 
     /// A portion that this function reads.
     pub fn stored(read: impl FnOnce() -> Result<Changes, ViewError> + Send + Sync + 'static) -> StagedPortion {
         let changes = Arc::new(OnceLock::new());
-        StagedPortion { load: Some(PortionLoad { read: Box::new(read), into: changes.clone() }), changes }
+        let load = Some(PortionLoad { read: Box::new(read), into: changes.clone() });
+        StagedPortion { load, changes, is_deferred: false }
+    }
+
+    /// The same records as [deferred changes](crate::DeferredPortion), instead of those of a new value.
+    #[must_use]
+    pub fn deferred(self) -> StagedPortion {
+        StagedPortion { is_deferred: true, ..self }
     }
 }
 
@@ -60,6 +68,11 @@ impl PortionQueue {
     /// How many portions that range has logged.
     pub fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Whether the current portion has deferred changes.
+    pub fn is_deferred(&self) -> bool {
+        self.left.front().is_some_and(|(_, portion)| portion.is_deferred)
     }
 
     /// Whether any range has logged a portion.

@@ -115,6 +115,9 @@ pub struct Hint {
     /// Whether many writes of its node meet conflicts, each on another key.
     #[prost(bool, tag = "4")]
     pub is_crowded: bool,
+    /// With [`Refused::Long`].
+    #[prost(bool, tag = "5")]
+    pub is_long: bool,
 }
 
 /// The number of the field [`Executed::stamp`].

@@ -25,6 +25,8 @@ pub struct NodeLimits {
     pub fetched_bytes_max: usize,
     /// If a long write creates more records than this, they are logged in portions of so many.
     pub staged_records_max: usize,
+    /// A transaction defers its other changes if they would fill more portions than this.
+    pub undeferred_portions_max: usize,
     /// Above this many bytes of writes in flight, no further requests are read. It also bounds the number of unanswered commands.
     pub inflight_bytes_max: usize,
     /// Bytes of Pub/Sub messages that a node sends to its subscribers in one go. A turn of the loop has three such slices.
@@ -101,6 +103,7 @@ impl Default for NodeLimits {
             fetched_bytes_max: 64 << 20,
             read_bytes_max: 8 << 20,
             staged_records_max: 4_000,
+            undeferred_portions_max: 4,
             inflight_bytes_max: 64 << 20,
             fanout_bytes_max: 4 << 20,
             replies_bytes_max: 256 << 20,

@@ -120,7 +120,7 @@ planted_bugs! {
     // The nodes.
     /// A write is reported durable to consensus when it is submitted.
     DurableWhenSubmitted,
-    /// The records that a long write logs before its last entry are not written.
+    /// Of the records that a long write logs before its Prepare, only the first of each portion is written.
     LoseStaged,
     /// The log is cut up to its durable end, even if the data is not durable.
     CutAheadOfData,

@@ -25,6 +25,8 @@ pub enum Refused {
     WrongRange,
     /// The first item has met a lock, and must queue for its keys as a transaction.
     Locked,
+    /// The first item writes, and is too long for the event loop. It must run as a transaction.
+    Long,
     /// The work cannot run in a batch across ranges.
     Unbatched,
     /// The work competes for the key that its [`Hint`](crate::Hint) names.
@@ -62,7 +64,7 @@ impl Refused {
             Refused::Stale | Refused::Cancelled | Refused::Unreadable => RefusalCode::Stale,
             Refused::Lost => RefusalCode::Lost,
             Refused::Forgotten => RefusalCode::Forgotten,
-            Refused::WrongRange | Refused::Locked | Refused::Unbatched => RefusalCode::Elsewhere,
+            Refused::WrongRange | Refused::Locked | Refused::Long | Refused::Unbatched => RefusalCode::Elsewhere,
             Refused::Contended => RefusalCode::Contended,
         }
     }

@@ -54,6 +54,8 @@ pub enum Routing {
     ToHome,
     /// A range has returned it, so the coordinator does not send it to another.
     Returned,
+    /// It is one write that is too long for the event loop, and the receiver is the coordinator.
+    Long,
 }
 
 /// A range's answer to a request.

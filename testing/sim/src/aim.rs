@@ -13,7 +13,8 @@ use crate::workload::{Habits, Values};
 
 /// The features that a run has only if its bug needs them. They would take time, and their checks might notice the bug first.
 /// Most clusters with `Members` begin as one node, and `OddClock` makes the checks of deadlines lenient.
-const OPTIONAL: [Feature; 19] = [
+const OPTIONAL: [Feature; 20] = [
+    Feature::Deferring,
     Feature::Sharding,
     Feature::Outage,
     Feature::Churn,

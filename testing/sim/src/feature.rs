@@ -106,6 +106,8 @@ features! {
     WarmCaches = "warm-caches", 2 in 3;
     /// The cache is too small for the data.
     SmallCache = "small-cache", 1 in 5;
+    /// Transactions defer all their changes, as the largest do.
+    Deferring = "deferring", 1 in 6, excludes [Outage];
     /// Usual replies wait for memory, and are fetched in parts.
     SmallReplies = "small-replies", 1 in 4, excludes [Outage];
 

@@ -259,6 +259,9 @@ impl Draw<'_> {
             // Each portion takes a commit, and meanwhile a request that exceeds `inflight_bytes_max` holds up its node's other clients.
             limits.staged_records_max = limits.staged_records_max.max(100);
         }
+        if self.has(Feature::Deferring) {
+            limits.undeferred_portions_max = 0;
+        }
         limits.commands.measures_scripts = false;
         if !self.has(Feature::WrongDate) {
             // Clocks lie by minutes, and the workload's deadlines must be taken all the same.

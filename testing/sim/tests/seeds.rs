@@ -249,6 +249,13 @@ fn searches_are_exact_while_their_indexes_are_built_divided_and_moved() {
 }
 
 #[test]
+#[cfg(feature = "marks")]
+fn deferred_changes_show_at_one_moment_while_leaders_fail() {
+    let marks = ["DeferredMoved", "DeferredInherited", "DeferredDiscarded", "TornKeyHidden"];
+    run_until(&[Deferring, Sharding, Bank], &[Calm, Upgrade], 6, |outcomes| have_reached(outcomes, &marks));
+}
+
+#[test]
 fn searches_through_lists_return_no_stale_vector_while_ranges_split_and_move() {
     run_until(&[Seekers, Moves], &[], 8, |outcomes| {
         let mut searches = ListSearches::default();

@@ -12,6 +12,7 @@ mod every_type;
 mod history;
 mod import;
 pub(crate) mod indexes;
+mod large_deletion;
 mod level_20;
 mod losses;
 mod mistakes;

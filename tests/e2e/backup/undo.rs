@@ -11,7 +11,7 @@ use dstore_testkit::scratch::Scratch;
 
 use crate::cli::demo::start_demo;
 
-fn check(scratch: &Scratch, script: &str, addresses: &str, flags: &str) {
+pub(super) fn check(scratch: &Scratch, script: &str, addresses: &str, flags: &str) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new(python::interpreter(&here.join("requirements.txt")));
     command.arg("-B").arg(here.join("e2e/backup/undo").join(script)).arg(dstore_program()).arg(addresses);
@@ -66,7 +66,7 @@ fn the_printed_commands_undo_a_mistake_at_once() {
 }
 
 #[test]
-fn values_that_cannot_be_renamed_come_back() {
+fn large_values_come_back() {
     check_on_node("sizes.py", &["e"]);
 }
 

@@ -134,13 +134,13 @@ fn a_value_a_key_a_pattern_and_lcs_have_their_limits() {
 }
 
 #[test]
-fn a_transaction_a_reply_and_an_entry_have_their_limits() {
+fn a_transaction_and_a_reply_have_their_limits() {
     let _alone = alone();
     let scratch = Scratch::new("limits");
     let flags = ["--value-bytes-max", "1MiB", "--request-bytes-max", "4MiB", "--log-segment-bytes", "10MiB"];
     let server = start(&scratch, &flags);
     let mut client = client(&server);
-    // The queue of a MULTI: bytes, and commands.
+    // The queue of a MULTI.
     let value = "x".repeat(1 << 20);
     call(&mut client, &["MULTI"]);
     for _ in 0..3 {
@@ -148,34 +148,18 @@ fn a_transaction_a_reply_and_an_entry_have_their_limits() {
     }
     assert!(refusal(call(&mut client, &["SET", "k", &value])).contains("the transaction is too large"));
     assert!(refusal(call(&mut client, &["EXEC"])).starts_with("EXECABORT"));
-    let mut pings = Vec::new();
-    pack(&mut pings, &[b"MULTI"]);
-    (0..100_001).for_each(|_| pack(&mut pings, &[b"PING"]));
-    client.send(&pings).unwrap();
-    let replies: Vec<Reply> = (0..100_002).map(|_| client.receive().unwrap()).collect();
-    assert_eq!(replies[100_000], Reply::Simple("QUEUED".into()));
-    assert!(refusal(replies[100_001].clone()).contains("it may hold 100000 commands"));
-    assert!(refusal(call(&mut client, &["EXEC"])).starts_with("EXECABORT"));
-    // A command on many keys counts for each of them, and one that changes them has a bound of its own.
+    // Neither the keys of a command nor the changes of a transaction are limited by an entry.
     let many = |name: &str, keys: usize| [name.to_owned()].into_iter().chain((0..keys).map(key)).collect::<Vec<_>>();
     call(&mut client, &["MULTI"]);
-    assert_eq!(call(&mut client, &many("EXISTS", 60_000)), Reply::Simple("QUEUED".into()));
-    assert!(refusal(call(&mut client, &many("DEL", 50_000))).contains("it may hold 100000 commands"));
-    assert!(refusal(call(&mut client, &["EXEC"])).starts_with("EXECABORT"));
-    call(&mut client, &["MULTI"]);
-    assert!(refusal(call(&mut client, &many("DEL", 50_001))).contains("one command may change 50000"));
-    call(&mut client, &["DISCARD"]);
-    assert_eq!(call(&mut client, &many("DEL", 50_001)), Reply::Integer(0));
-    assert_eq!(call(&mut client, &many("DEL", 50_000)), Reply::Integer(0));
-    // The changes of a transaction are one entry: a few words may ask for many of them.
+    assert_eq!(call(&mut client, &many("DEL", 50_001)), Reply::Simple("QUEUED".into()));
+    assert_eq!(call(&mut client, &["EXEC"]), Reply::Array(vec![Reply::Integer(0)]));
     assert_eq!(call(&mut client, &["SET", "k", &value]), Reply::Simple("OK".into()));
     call(&mut client, &["MULTI"]);
     for n in 0..100 {
         call(&mut client, &["COPY", "k", &format!("copy:{n}")]);
     }
-    let refused = refusal(call(&mut client, &["EXEC"]));
-    assert_eq!(refused, "ERR the changes are too large for one log entry; nothing was done");
-    assert_eq!(call(&mut client, &["DBSIZE"]), Reply::Integer(1));
+    assert_eq!(call(&mut client, &["EXEC"]), Reply::Array(vec![Reply::Integer(1); 100]));
+    assert_eq!(call(&mut client, &["DBSIZE"]), Reply::Integer(101));
     // A reply, alone and of a transaction.
     let many: Vec<&str> = ["MGET"].into_iter().chain(std::iter::repeat_n("k", 300)).collect();
     assert!(refusal(call(&mut client, &many)).contains("reply-bytes-max"));

@@ -63,6 +63,7 @@ mod chunker;
 mod compression;
 mod connection;
 mod continuous;
+mod deferred;
 mod directory;
 mod download;
 mod encryption;

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_range::Entry;
-use dstore_rpc::{Incarnation, NodeId};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
@@ -66,6 +65,8 @@ struct TransactionState {
     unseen: BTreeSet<u64>,
     prepared: BTreeMap<u64, Part>,
     keys: BTreeSet<Bytes>,
+    /// Whether a part changes anything. The archiver does not know the keys of deferred changes.
+    has_changes: bool,
     is_committed: bool,
 }
 
@@ -80,8 +81,7 @@ fn possible_first_keys_of_commit(part: &Part) -> impl Iterator<Item = &Bytes> {
 
 /// If `op` writes or deletes a transaction record, returns that transaction's id.
 pub(crate) fn transaction_id_of_record_op(op: &WriteOp) -> Option<Id> {
-    let [node, incarnation, number] = local::decode_transaction(op.key()?)?;
-    Some(Id { node: NodeId(node), incarnation: Incarnation(incarnation), number })
+    local::decode_transaction(op.key()?).map(Id::from_numbers)
 }
 
 /// Decodes the transaction records that a log entry writes, each with its transaction's id.
@@ -140,10 +140,11 @@ impl TransactionTracker {
         written.filter(move |id| deleted_transaction_records(entry).all(|deleted| deleted != *id))
     }
 
-    /// If `op` is the first write of a prepared transaction's commit in `range`, returns that transaction's id.
+    /// If `op` is the first write of a prepared transaction's commit in `range`, or records its progress, returns that transaction's id.
     fn find_commit_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
+            WriteOp::Put { key, .. } if let Some(id) = local::decode_progress(key) => Some(Id::from_numbers(id)),
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),
             WriteOp::DeleteRange { start, .. } => (1..=2).find_map(|bytes| locked.get(start.get(..bytes)?)).copied(),
         }
@@ -170,6 +171,7 @@ impl TransactionTracker {
         }
         let heads = part.changes.iter().map(|change| key::head(&change.key).unwrap_or(&change.key));
         parts.keys.extend(heads.map(Bytes::copy_from_slice));
+        parts.has_changes |= part.has_changes();
         self.first_keys
             .entry(range)
             .or_default()
@@ -186,7 +188,7 @@ impl TransactionTracker {
         parts.is_committed = true;
         // Wait for the other ranges' records only if a write was seen. A range that the transaction only reads cannot break atomicity, and
         // may log its commit after a restore point that has all the writes.
-        for range in parts.unseen.iter().filter(|_| !parts.keys.is_empty()) {
+        for range in parts.unseen.iter().filter(|_| parts.has_changes) {
             self.awaited.entry(*range).or_default().insert(id);
         }
     }
@@ -228,7 +230,7 @@ impl TransactionTracker {
         behind: BTreeMap<u64, u64>,
     ) -> TransactionResolution {
         let mut settlement = TransactionResolution { complete_ms, behind, ..TransactionResolution::default() };
-        for (id, parts) in self.open.into_iter().filter(|(_, parts)| !parts.keys.is_empty()) {
+        for (id, parts) in self.open.into_iter().filter(|(_, parts)| parts.has_changes) {
             let open = OpenTransaction { id, keys: parts.keys, missing: Vec::from_iter(parts.unseen) };
             if parts.is_committed {
                 settlement.unfinished.extend(parts.prepared.into_iter().map(|(range, part)| (RangeId(range), part)));

@@ -285,6 +285,10 @@ impl Commits {
                 commit.stalled = Some(range);
                 return None;
             }
+            (Phase::Finishing { .. }, Verdict::Waiting(())) => {
+                commit.advanced_at = now;
+                return None;
+            }
             _ => return None,
         }
         let is_hasty = planted!(self, CommitAtFirstYes) && commit.phase == Phase::Voting;

@@ -8,12 +8,15 @@
 //! One slow range must not block keys in the others. So a transaction that waits long for one lock releases all its other locks, and starts
 //! over when that lock is granted.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::Time;
+use dstore_range::METADATA_RANGE;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, Grant, Id, LockRequest, Participant, Subject, TransactionName};
 use dstore_transaction::{KeySet, Locks};
+use dstore_wire::Work;
 
 use super::outbox::Outbox;
 use crate::evaluation::Evaluation;
@@ -64,6 +67,8 @@ pub(super) struct TransactionLocks {
     /// Whether the transaction requests its locks from all ranges in parallel from the start. This shortens the time for which it holds
     /// locks that block many writers.
     is_parallel: bool,
+    /// Whether the leaders must log the locks, because keys that the transaction reads expire before it can commit.
+    are_logged: bool,
     /// The last range that has queued this transaction's lock request behind another holder.
     queued_in: Option<RangeId>,
     /// The range whose lock is taking so long that the transaction has released its locks in all other ranges.
@@ -121,7 +126,12 @@ impl TransactionLocks {
     }
 
     fn lock_action(&self, range: RangeId, locks: &Locks) -> Action {
-        let (reads, writes) = ((&locks.reads).into(), (&locks.writes).into());
+        let (is_logged, mut writes) = (self.are_logged && range != METADATA_RANGE, Cow::Borrowed(&locks.writes));
+        if is_logged {
+            // No reader could be validated under a logged lock, so none may share it.
+            writes.to_mut().join(&locks.reads);
+        }
+        let (reads, writes) = ((&locks.reads).into(), (&*writes).into());
         let invites = self.batch.as_ref().is_some_and(|batch| batch.inviting == Some(range));
         Action::Lock(Box::new(LockRequest {
             reads,
@@ -130,6 +140,7 @@ impl TransactionLocks {
             invites,
             is_reservation: self.is_try_lock(),
             is_parallel: self.is_parallel,
+            is_logged,
         }))
     }
 
@@ -232,6 +243,21 @@ impl TransactionLocks {
             let writes = if evaluation.has_writes() { reads.clone() } else { KeySet::default() };
             self.wanted.entry(range).or_default().join(&Locks { reads, writes });
         }
+    }
+
+    /// Makes the first attempt of a long write lock the keys that it names. Without locks it would seldom be valid, and could not be staged.
+    pub(super) fn lock_named_keys(&mut self, work: &Work, outbox: &Outbox<'_>) {
+        let mut keys = KeySet::of_names(|| work.commands().iter().flat_map(|it| it.keys().map(|name| (it.db, name))));
+        work.commands().iter().filter_map(|command| command.receipt_name()).for_each(|name| keys.add(name));
+        let states = outbox.ranges.read_states().filter(|(_, state)| !state.span.is_empty());
+        let shares =
+            states.map(|(range, state)| (range, keys.within(&state.span))).filter(|(_, keys)| !keys.is_empty());
+        self.wanted = shares.map(|(range, keys)| (range, Locks { reads: keys.clone(), writes: keys })).collect();
+    }
+
+    /// Makes the leaders log the locks of all further attempts, so that no key expires under them. False if they already do.
+    pub(super) fn log_locks(&mut self) -> bool {
+        !std::mem::replace(&mut self.are_logged, true)
     }
 
     /// Makes the attempt read-lock `keys` in all their ranges in parallel, in one round trip.

@@ -32,7 +32,7 @@ use dstore_storage::RangeId;
 use dstore_transaction::messages::{Answer, Id, TransactionName, Verdict};
 use dstore_transaction::{Member, Overdue};
 use dstore_wire::traffic::Traffic;
-use dstore_wire::{LaneId, NodeLimits, Origin, Request};
+use dstore_wire::{LaneId, NodeLimits, Origin, Request, Routing};
 
 use self::batches::Batches;
 use self::blocked::BlockedRequests;
@@ -117,14 +117,12 @@ impl Coordinator {
     pub(crate) fn handle_request(&mut self, now: Time, ranges: &mut RangeCache, request: Request) {
         let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
         self.drive_transaction(now, ranges, name, ActiveTransaction::end);
-        if request.batch.may_join() {
-            self.batches.enqueue_local(BatchMember::new(Member { request, ticket: None }, deadline));
+        let is_long = request.routing == Routing::Long;
+        let member = BatchMember { is_long, ..BatchMember::new(Member { request, ticket: None }, deadline) };
+        if !is_long && member.inner.request.batch.may_join() {
+            self.batches.enqueue_local(member);
         } else {
-            self.begin_transaction(
-                now,
-                ranges,
-                ActiveTransaction::for_unbatched_request(BatchMember::new(Member { request, ticket: None }, deadline)),
-            );
+            self.begin_transaction(now, ranges, ActiveTransaction::for_unbatched_request(member));
         }
     }
 

@@ -1,7 +1,7 @@
-//! [`LargeValueStaging`]: replicates values that do not fit in a Prepare message ([`StagedRecords`]). They are sent before the Prepare,
+//! [`LargeValueStaging`]: replicates the changes that do not fit in a Prepare message ([`StagedRecords`]). They are sent before the Prepare,
 //! while the transaction holds its locks.
 //!
-//! The values are sent in chunks ([`Portion`]s) of one Raft log entry each, and each chunk waits until the previous one is committed. A
+//! The changes are sent in chunks ([`Portion`]s) of one Raft log entry each, and each chunk waits until the previous one is committed. A
 //! chunk that was spilled to a temporary file is read back first.
 
 use std::time::Duration;
@@ -58,6 +58,7 @@ impl LargeValueStaging {
             since: part.since,
             number: portions.number(),
             has_begun: portions.has_begun(),
+            is_deferred: portions.is_deferred(),
             changes,
         };
         locking.send_if_lock_requested(range, Action::Stage(portion.into()), outbox);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
 use dstore_range::blocking::{StillBlockedReason, timeout_reply};
 use dstore_range::eval::{
-    Evaluator, Granularity, NewValueRecords, RecordingView, encode_large_item_replies, event_loop_read_meter,
+    Evaluator, Granularity, RecordingView, StagedChanges, encode_large_item_replies, event_loop_read_meter,
     finalize_script_calls, is_script_key, to_item_result,
 };
 use dstore_resp::Reply;
@@ -284,7 +284,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             || meter.has_question()
             || meter.shown_version() >= stamp.as_u64()
             || !outcome.changes.iter().all(is_plain)
-            || !NewValueRecords::fit_one_entry(&outcome.changes, stamp, sources.limits())
+            || !StagedChanges::fit_one_entry(&outcome.changes, stamp, sources.limits())
         {
             return Ok(None);
         }

@@ -196,10 +196,9 @@ impl View for ClusterView<'_> {
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         self.searched.borrow_mut().add_span(span.start, span.end);
-        for source in self.overlapping_sources(&span) {
-            source.decided_transactions().overlay_on(self.local).read_indexed(span.clone(), changed)?;
-        }
-        Ok(true)
+        self.overlapping_sources(&span).iter().try_fold(true, |is_indexed, source| {
+            Ok(source.decided_transactions().overlay_on(self.local).read_indexed(span.clone(), changed)? && is_indexed)
+        })
     }
 
     fn remote(&self) -> Option<&dyn RemoteRanges> {

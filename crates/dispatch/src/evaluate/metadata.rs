@@ -4,6 +4,9 @@
 //! A metadata change involves every range. To prepare, it needs a lock on all keys, which ensures that no older transaction is still under
 //! way. Once prepared, it locks only the metadata version, the keys that it uses, and the code that it removes or replaces. So a change
 //! whose outcome stays unknown does not block unrelated commands.
+//!
+//! The drop of an index with very many documents would stop all writers for as long as it is staged. It never locks all keys: an older
+//! transaction that has used the index comes before the drop, and conflicts with it if they share a document.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -15,7 +18,7 @@ use dstore_range::metadata_span;
 use dstore_storage::Direction;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::tag;
-use dstore_transaction::messages::Part;
+use dstore_transaction::messages::{Part, WireLocks};
 use dstore_transaction::{KeySet, Locks};
 
 /// How much of the metadata range a transaction locks. Most metadata reads need no lock, because any range leader can validate them by
@@ -53,11 +56,37 @@ impl MetadataLockScope {
 
 /// Makes a metadata change lock all keys of one range while it prepares. Once prepared, it keeps only its existing locks, plus locks on the
 /// metadata version and on `removed`: the scripts, functions and indexes that it removes or replaces.
-pub(super) fn add_metadata_change_locks((locks, part): &mut (Locks, Part), removed: &KeySet) {
-    locks.writes.join(removed);
-    locks.writes.join(&KeySet::metadata_version());
-    part.held = Some(Box::new((&*locks).into()));
-    locks.writes = KeySet::everything();
+///
+/// With `unpaused`, the span of the range, it locks no other keys than its own and the span's first record. That lock ends at a split or
+/// merge, which the change must not miss.
+pub(super) fn add_metadata_change_locks(
+    (locks, part): &mut (Locks, Part),
+    removed: &KeySet,
+    unpaused: Option<&Range<Bytes>>,
+) {
+    if let Some(Range { start, .. }) = unpaused {
+        locks.reads.add_span(start, &[start, &[0][..]].concat());
+    }
+    let mut held = locks.clone();
+    held.writes.join(removed);
+    held.writes.join(&KeySet::metadata_version());
+    part.held = Some(Box::new((&held).into()));
+    if unpaused.is_none() {
+        locks.writes = KeySet::everything();
+    }
+}
+
+/// The locks that must be free for a part's Prepare: those that its evaluation has wanted, and those that it will hold.
+pub(super) fn locks_needed_to_prepare(wanted: &Locks, part: &Part) -> WireLocks {
+    part.held.as_deref().filter(|_| wanted.writes != KeySet::everything()).cloned().unwrap_or_else(|| wanted.into())
+}
+
+/// Whether all changes of the metadata among these remove indexes or their aliases.
+pub(super) fn only_drops_indexes(changes: &[Change]) -> bool {
+    changes
+        .iter()
+        .filter(|change| must_bump_metadata_version(change))
+        .all(|change| matches!(change, Change::Sub { key, record: None } if library::catalog::name(key).is_some()))
 }
 
 /// The scripts, functions and indexes among an evaluation's metadata reads.

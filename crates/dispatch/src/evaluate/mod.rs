@@ -471,8 +471,9 @@ impl Evaluations {
                 Some((request.name, EvaluationStatus::Done(evaluation)))
             }
             None if request.members.is_none() => {
+                let news = claim.is_some().then_some((request.name, EvaluationStatus::Requeued));
                 self.long.push_back((request, claim.unwrap_or_else(|| self.pool.replies.claim())));
-                None
+                news
             }
             evaluated => Some((request.name, evaluated.unwrap_or(EvaluationStatus::Regroup(Regroup::TooMany)))),
         }

@@ -18,7 +18,7 @@ use crate::evaluation::{Evaluation, EvaluationStatus};
 pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &ClusterView<'a>) -> EvaluationStatus {
     let number = |number: u64| Reply::Bulk(number.to_string().into());
     // Set a dummy expiry time: only then do leaders compare the restore point's time with their clocks.
-    let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), ..sources.assumptions().clone() };
+    let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), is_point: true, ..sources.assumptions().clone() };
     let mut evaluation = Box::new(Evaluation { is_point: true, ..Evaluation::default() });
     let mut reply = vec![number(Stamp::from_u64(assumptions.stamp).ms())];
     let mut by_id = Vec::from_iter(&sources.all);

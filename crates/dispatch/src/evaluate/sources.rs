@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
-    CHANGES_TOO_LARGE, Evaluator, NewValueRecords, Settings, encode_large_item_replies, finalize_script_calls,
+    CHANGES_TOO_LARGE, Evaluator, Settings, StagedChanges, encode_large_item_replies, finalize_script_calls,
     limit_exceeded_message, rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
@@ -26,8 +27,8 @@ use super::data::ClusterView;
 use super::feeds::{self, MergedFeeds};
 use super::job::PassOutcome;
 use super::metadata::{
-    MetadataLockScope, MetadataReadTracker, add_metadata_change_locks, must_bump_metadata_version,
-    removed_script_and_index_keys, used_script_and_index_keys,
+    MetadataLockScope, MetadataReadTracker, add_metadata_change_locks, locks_needed_to_prepare,
+    must_bump_metadata_version, only_drops_indexes, removed_script_and_index_keys, used_script_and_index_keys,
 };
 use super::point;
 use super::remote::fetches::Fetches;
@@ -67,6 +68,7 @@ pub(super) struct EvaluationInputs {
     pub(super) settings: Arc<Settings>,
     assumptions: Assumptions,
     pub(super) has_locks: bool,
+    must_defer: bool,
     /// The unavailable ranges that a change to cluster metadata may commit without. They catch up later.
     skipped: Vec<RangeId>,
 }
@@ -93,7 +95,8 @@ impl EvaluationInputs {
             {
                 let decided =
                     members.as_ref().map(|members| local.decided_transactions(|id| members.outcomes.get(&id).copied()));
-                let decided = view.unfinished_metadata.clone().or(decided).unwrap_or_default();
+                let decided =
+                    view.unfinished_metadata.clone().or(decided).unwrap_or_default().hiding_torn_keys(ownership);
                 all.push(RangeSource::local(range, ownership.clone(), applied, decided));
                 if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
                     waiters = super::waiters::waiters_for_batch(local, ownership.span(), &members.all, coordinator);
@@ -136,6 +139,7 @@ impl EvaluationInputs {
             settings,
             assumptions,
             has_locks: request.date_ms.is_some(),
+            must_defer: request.must_defer,
             skipped: cache.down_ranges().filter(|_| coordinator.may_skip_down_ranges()).collect(),
         };
         Some((sources, metadata.engine))
@@ -234,7 +238,7 @@ impl EvaluationInputs {
         let data = &MergedFeeds::new(all_data, self, &first.work);
         let (all, stamp) = (MetadataReadTracker::new(data), Stamp::from_u64(self.assumptions.stamp));
         let mut evaluator = Evaluator::new(self.date_ms(), &self.settings, cursors, meter);
-        evaluator.finds_misses = true;
+        (evaluator.finds_misses, evaluator.must_defer) = (true, self.must_defer);
         let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory_budget());
         let (Outcome { reply, changes, versions_used, needs_time, messages, own_error: _ }, staged) =
             self.map_limit_error_to_reply(result, &first.work, is_last_try)?;
@@ -262,10 +266,14 @@ impl EvaluationInputs {
         evaluation.searched = all_data.searched.take();
         let mut reads = read.into_keys();
         data.read_spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
-        let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
+        let has_changes = !changes.is_empty() || assumptions.is_staged;
+        evaluation.read_keys_expire_in = (assumptions.expires_at_ms.filter(|_| has_changes))
+            .map(|at_ms| Duration::from_millis(at_ms.saturating_sub(stamp.ms())));
+        let forwarded = self.forwarded.as_ref().filter(|_| has_changes);
         // A request of KV.ONCE has changes whenever it runs. If its receipt has answered it, its watched keys no longer matter.
-        let checks_watch = first.work.once().is_none() || !changes.is_empty();
+        let checks_watch = first.work.once().is_none() || has_changes;
         let removed = removed_script_and_index_keys(&changes, all_data)?;
+        let pauses_ranges = !(assumptions.is_staged && only_drops_indexes(&changes));
         let mut shares = self.partition_by_range(&reads, changes).expect(MISSING_SOURCE_MESSAGE);
         if let Some((home, member)) = forwarded {
             let Some(home) = self.source_position_for_range(*home) else { return Ok(EvaluationStatus::Unavailable) };
@@ -277,10 +285,10 @@ impl EvaluationInputs {
         self.ensure_nonempty_read_set(first.work.commands().iter(), &mut shares);
         evaluation.staged = assumptions
             .is_staged
-            .then(|| self.stage_large_values(staged, all_data.memory_budget(), &mut shares))
+            .then(|| self.divide_into_portions(staged, all_data.memory_budget(), &mut shares))
             .transpose()?;
         if changes_metadata {
-            let skipped = self.add_metadata_participants(&removed, &assumptions, &mut shares);
+            let skipped = self.add_metadata_participants(&removed, &assumptions, pauses_ranges, &mut shares);
             revocations::report_skipped(&first.work, &mut evaluation.done[0], &self.settings.state.shared, &skipped);
         }
         Ok(self.with_participants(evaluation, shares, &assumptions, all.lock_scope(), all_data))
@@ -292,6 +300,7 @@ impl EvaluationInputs {
         &self,
         removed: &KeySet,
         assumptions: &Assumptions,
+        pauses_ranges: bool,
         shares: &mut [(Locks, Part)],
     ) -> Vec<RangeId> {
         let down = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
@@ -302,7 +311,8 @@ impl EvaluationInputs {
                 skipped.push(range);
                 continue;
             }
-            add_metadata_change_locks(share, removed);
+            let pauses = pauses_ranges || source.range() == Some(METADATA_RANGE);
+            add_metadata_change_locks(share, removed, if pauses { None } else { Some(source.span()) });
         }
         skipped
     }
@@ -341,7 +351,8 @@ impl EvaluationInputs {
                     mark!(DraftAfterBatch);
                 }
                 part.used_code = Some((&code).into());
-                let part = Part { assumptions: assumptions.clone(), since, after, locks: (&locks).into(), ..part };
+                let needed = locks_needed_to_prepare(&locks, &part);
+                let part = Part { assumptions: assumptions.clone(), since, after, locks: needed, ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
                     return if assumptions.is_batch {
                         EvaluationStatus::Regroup(Regroup::TooMany)
@@ -360,10 +371,10 @@ impl EvaluationInputs {
     /// validate the reads, because the commands may have hit the limit only by reading stale data.
     fn map_limit_error_to_reply(
         &self,
-        outcome: Result<(Outcome, NewValueRecords), ViewError>,
+        outcome: Result<(Outcome, StagedChanges), ViewError>,
         work: &Work,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<(Outcome, NewValueRecords), ViewError> {
+    ) -> Result<(Outcome, StagedChanges), ViewError> {
         let why = match &outcome {
             Err(ViewError::TooMuch) if is_last_try() => limit_exceeded_message(work),
             Ok((outcome, _))
@@ -373,7 +384,7 @@ impl EvaluationInputs {
             }
             _ => return outcome,
         };
-        Ok((Outcome::unchanged(rejection_reply(why)), NewValueRecords::default()))
+        Ok((Outcome::unchanged(rejection_reply(why)), StagedChanges::default()))
     }
 
     /// The position in `all` of the range that owns an encoded key.

@@ -57,6 +57,7 @@ pub(crate) use self::output::SenderOutput;
 pub use self::queue::WatchedKeysByMulti;
 use self::queue::{Queue, SubBatch, SubBatchLocation};
 use self::retries::Retries;
+pub use self::router::FORWARDED_ARGUMENTS_MAX;
 use self::router::Router;
 pub(crate) use self::router::Target;
 use self::uploads::{Progress, Uploads};

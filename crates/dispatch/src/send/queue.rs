@@ -63,6 +63,8 @@ pub(super) struct SubBatch {
     contended: Option<RangeId>,
     /// Whether a home has handed these commands back. They then go to no home again, which could hand them back without end.
     has_left_home: bool,
+    /// Whether a range has returned the first command, because it is too long for the event loop.
+    is_long: bool,
     bytes: usize,
     /// The client's blocking XREAD, set aside until a lookup has replaced each `$` with the stream's last id: see
     /// [`replace_xread_with_id_lookup`].
@@ -84,6 +86,7 @@ impl SubBatch {
             items[0].has_waited = true;
             self.batch = self.batch.with_items(items);
         }
+        self.is_long = hint.is_long;
         let Some(data_key) = &hint.contended else { return };
         self.contended = Some(hint.home.map_or_else(|| router.ranges.target_range_for_key(data_key), RangeId));
         match hint.home {
@@ -278,10 +281,18 @@ impl Queue {
         }
         let (stopwatch, users_version) = (Stopwatch::new(start, late_at), router.users_version);
         let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch, users_version });
-        let home = if target == Target::Coordinator { router.initial_forward_target(&batch) } else { None };
+        let (target, routing) = match target {
+            _ if bytes > BATCH_BYTES_MAX && router.is_large_write(&batch, bytes) => {
+                (Target::Coordinator, Routing::Long)
+            }
+            Target::Coordinator if let Some(home) = router.initial_forward_target(&batch) => {
+                (Target::Range(home), Routing::ToHome)
+            }
+            _ => (target, Routing::Direct),
+        };
         self.sub_batch = Some(SubBatch {
-            target: home.map_or(target, Target::Range),
-            routing: if home.is_some() { Routing::ToHome } else { Routing::Direct },
+            target,
+            routing,
             batch,
             place: SubBatchLocation::Held,
             deadline,
@@ -296,6 +307,7 @@ impl Queue {
             lost_leaders: LostLeaders::default(),
             contended: None,
             has_left_home: false,
+            is_long: false,
             sent_to: None,
             bytes,
             xread,
@@ -367,8 +379,8 @@ impl Queue {
             .then(|| router.initial_forward_target(&sub_batch.batch))
             .flatten()
             .map(|home| (Target::Range(home), Routing::ToHome));
-        let (target, routing) =
-            target.map(|target| (target, Routing::Direct)).or(home).unwrap_or((Target::Coordinator, Routing::Returned));
+        let returned = (Target::Coordinator, if sub_batch.is_long { Routing::Long } else { Routing::Returned });
+        let (target, routing) = target.map(|target| (target, Routing::Direct)).or(home).unwrap_or(returned);
         // The range has run none of the commands. Those that have left a transaction before must not join one again.
         let was_direct = sub_batch.routing == Routing::Direct && sub_batch.target != Target::Coordinator;
         if was_direct && routing == Routing::Returned && !rest.is_empty() && self.last_number >= self.joined_until {
@@ -383,6 +395,7 @@ impl Queue {
             maybe_executed: false,
             is_recorded: false,
             upload: None,
+            is_long: false,
             has_left_home: sub_batch.has_left_home || sub_batch.routing == Routing::ToHome,
             bytes: sub_batch.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
             ..sub_batch

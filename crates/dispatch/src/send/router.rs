@@ -16,6 +16,11 @@ use crate::search::indexes::searched_index;
 /// cross-range transaction shared by many clients, which commits only once.
 const CROSS_RANGE_PIPELINE_RUNS_MIN: usize = 3;
 
+/// A write with more bytes goes to the coordinator at once. No event loop could run it, so forwarding it would be in vain.
+const FORWARDED_BYTES_MAX: usize = 8 << 20;
+/// So does a write with more arguments.
+pub const FORWARDED_ARGUMENTS_MAX: usize = 50_000;
+
 /// The receiver of a sub-batch: the commands of one connection that are sent together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
@@ -59,6 +64,16 @@ impl Router {
     pub(super) fn evident_range<'a>(&self, mut items: impl Iterator<Item = &'a Work>) -> Option<RangeId> {
         let has_one_key = |work: &Work| matches!(work, Work::One(it) if it.spec.has_one_key() && it.args.len() > 1 && !publishes(it.spec));
         self.ranges.range_of_all_keys().filter(|_| !self.homes.has_blocked_keys() && items.all(has_one_key))
+    }
+
+    /// Whether a batch whose arguments have so many bytes is one write that is too large to be sent to a range.
+    #[cold]
+    pub(super) fn is_large_write(&self, batch: &Batch, bytes: usize) -> bool {
+        let arguments = || batch.commands().map(|command| command.args.len()).sum::<usize>();
+        batch.items.len() == 1
+            && batch.writes()
+            && (bytes > FORWARDED_BYTES_MAX || arguments() > FORWARDED_ARGUMENTS_MAX)
+            && self.ranges.has_coordinators()
     }
 
     /// How many leading items of a pipeline should run in a shared cross-range transaction, instead of range by range; may be 0.

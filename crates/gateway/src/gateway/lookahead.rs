@@ -5,14 +5,14 @@
 //! sub-batch. Those that the leader has not run with it return to the backlog, as if they had never left.
 
 use bytes::Bytes;
-use dstore_dispatch::Sender;
+use dstore_dispatch::{FORWARDED_ARGUMENTS_MAX, Sender};
 use dstore_raft::Time;
 use dstore_resp::resolve;
 use dstore_wire::{Command, Item, SessionId, Tracks, Work, bytes_of, is_blocking_pop};
 
 use super::Gateway;
 use super::admission::check_command;
-use crate::run::{CHANGED_KEYS_MAX, is_plain};
+use crate::run::is_plain;
 use crate::session::{Expects, Session};
 
 /// Limits on what is sent ahead at once: commands, and the bytes of their arguments. If the pop has to wait, they were sent in vain.
@@ -33,7 +33,7 @@ impl Gateway {
         session.begin_request();
         for _ in 0..COMMANDS_MAX {
             let may_go = |args: &[Bytes]| {
-                let spec = resolve(args).ok().filter(|_| args.len() <= CHANGED_KEYS_MAX)?;
+                let spec = resolve(args).ok().filter(|_| args.len() <= FORWARDED_ARGUMENTS_MAX)?;
                 let is_admitted = check_command(Some(&*user), (spec, args, db)).is_ok();
                 let is_simple = is_plain(spec) || is_blocking_pop(spec);
                 (is_simple && is_admitted && bytes_of(args) <= bytes_left).then_some(spec)

@@ -23,8 +23,8 @@ use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 use crate::pubsub::{Topic, TopicKind};
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::run::{CHANGED_KEYS_MAX, PlainCommand, is_plain, many_items};
-use crate::session::{Addition, Blocked, ChunkedRequest, Deletion, Expects, IndexDrop, MessagePaths, Session};
+use crate::run::{PlainCommand, is_plain};
+use crate::session::{Blocked, ChunkedRequest, Expects, MessagePaths, Session, level_20};
 
 /// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
 /// before the commands in its body are read, as in Redis.
@@ -149,12 +149,8 @@ impl Gateway {
     /// Submits a command as a whole, or else its first chunk.
     #[inline]
     fn submit_command(&mut self, env: Env<'_>, id: SessionId, command: Command, expects: Expects) {
-        if command.args.len() > 1 + CHANGED_KEYS_MAX && Deletion::takes(command.spec) {
-            self.submit_chunk(env, id, Box::new(ChunkedRequest::Keys(Deletion::new(command))));
-        } else if many_items(command.spec, &command.args).is_some() {
-            self.submit_chunk(env, id, Box::new(ChunkedRequest::Items(Addition::new(command))));
-        } else if IndexDrop::takes(&command) {
-            self.submit_chunk(env, id, Box::new(ChunkedRequest::Index(IndexDrop::new(command))));
+        if ChunkedRequest::takes(&command, || env.node.feature_level()) {
+            self.submit_chunk(env, id, Box::new(ChunkedRequest::new(command)));
         } else {
             self.submit(env, id, Work::One(command), None, expects);
         }
@@ -236,13 +232,7 @@ impl Gateway {
         if spec.traits.has(Traits::MATCHES) && args.iter().any(is_long) {
             return fail("ERR the pattern is too long");
         }
-        if args.len() > CHANGED_KEYS_MAX
-            && spec.writes()
-            && (in_multi || !Deletion::takes(spec))
-            && spec.keys(args).count() > CHANGED_KEYS_MAX
-        {
-            return fail(format!("ERR too many keys: one command may change {CHANGED_KEYS_MAX}; use several commands"));
-        }
+        level_20::check_key_count(spec, args, !in_multi, || env.node.feature_level())?;
         let Some(multi) = session.transaction.multi() else { return Ok(spec) };
         check_fits_receipt(multi, spec)?;
         check_can_be_discarded(multi, spec)?;

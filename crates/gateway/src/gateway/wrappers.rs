@@ -16,8 +16,7 @@ use crate::auth::{may_be_guessing, restricted_user};
 use crate::commands::script_kill;
 use crate::env::Env;
 use crate::reply::{OrError, fail};
-use crate::run::CHANGED_KEYS_MAX;
-use crate::session::{Expects, OnceOptions, Session};
+use crate::session::{Expects, OnceOptions, Session, level_20};
 
 /// An admitted request that begins with a wrapper.
 struct WrappedRequest {
@@ -85,6 +84,7 @@ impl Gateway {
         let spec = self.admit(env, id, inner)?;
         if !self.sessions.get(id).is_some_and(|session| is_queued(session, spec, inner)) {
             check_can_be_wrapped(wrapper, spec, inner)?;
+            level_20::check_key_count(spec, inner, false, || env.node.feature_level())?;
             self.refusal_of_read(id, once.is_some() && !has_effects(spec)).map_or(Ok(()), Err)?;
         }
         Ok(WrappedRequest { once, is_atomic, command: (spec, args.len() - inner.len()) })
@@ -110,8 +110,6 @@ fn check_can_be_wrapped(wrapper: &CommandSpec, spec: &'static CommandSpec, args:
             name(wrapper),
             name(spec)
         ))
-    } else if args.len() > CHANGED_KEYS_MAX && spec.keys(args).count() > CHANGED_KEYS_MAX {
-        fail(format!("ERR too many keys: one command may change {CHANGED_KEYS_MAX}; use several commands"))
     } else {
         Ok(())
     }

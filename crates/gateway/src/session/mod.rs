@@ -8,10 +8,8 @@
 //! Invariants: each pending slot belongs to one item in the dispatcher, in the same order. A reply is sent when its slot is
 //! the first.
 
-mod addition;
 mod client;
-mod deletion;
-mod index_drop;
+pub(crate) mod level_20;
 mod library;
 mod paths;
 mod replica_handshake;
@@ -30,11 +28,9 @@ use dstore_resp::{CommandFlags, CommandId, CommandSpec, ProtocolVersion, Reply, 
 use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
-pub(crate) use self::addition::Addition;
 pub(crate) use self::client::Client;
 pub use self::client::ClientAddress;
-pub(crate) use self::deletion::{ChunkedRequest, Deletion};
-pub(crate) use self::index_drop::IndexDrop;
+pub(crate) use self::level_20::ChunkedRequest;
 pub(crate) use self::library::Library;
 pub(crate) use self::paths::MessagePaths;
 pub(crate) use self::replica_handshake::{RdbFilter, ReplicaHandshake};
@@ -387,12 +383,12 @@ impl Session {
         (!self.is_muted).then_some(self.client.resp)
     }
 
-    /// Whether the next outcome belongs to an [`IndexDrop`], but not to its first command.
+    /// Whether the next outcome belongs to the drop of an index in chunks, but not to its first command.
     pub(crate) fn continues_index_drop(&self) -> bool {
         let Some(Slot::Pending(Pending { expects: Expects::Chunk(request), .. })) = self.slots.front() else {
             return false;
         };
-        matches!(&**request, ChunkedRequest::Index(index_drop) if index_drop.has_listed())
+        request.continues_index_drop()
     }
 
     /// Adds a slot for the reply to the current request, which a range executes.

@@ -52,7 +52,7 @@ pub(crate) enum Expects {
     Exec(Vec<Step>),
     /// The versions of watched keys, for the transaction with this number.
     Versions { transaction: u64 },
-    /// The reply to one chunk of a large deletion or addition.
+    /// The reply to one chunk of a large deletion.
     Chunk(Box<ChunkedRequest>),
 }
 

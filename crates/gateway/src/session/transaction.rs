@@ -8,11 +8,9 @@ use dstore_wire::{Command, Done, Watched, Work, bytes_of};
 use super::WAITING_OVERHEAD_BYTES;
 use crate::reply::{OrError, WRONG_OUTCOME, database, fail};
 
-/// Commands queued by one MULTI, or the number of their keys: no other client is served while they run. Their bytes are
-/// limited too, by the maximum request size.
-const MULTI_COMMANDS_MAX: usize = 100_000;
-/// The weight of a command that scans keys.
-const WALK_WEIGHT: usize = 1_000;
+/// Commands queued by one MULTI. The event loop turns them into work, and their replies into one, without a pause. Their bytes are limited
+/// too, by the maximum request size.
+const MULTI_COMMANDS_MAX: usize = 1_000_000;
 
 /// A command of a MULTI, with its arguments.
 type QueuedCommand = (&'static CommandSpec, Vec<Bytes>);
@@ -52,8 +50,6 @@ pub(crate) struct Multi {
     bytes: usize,
     /// Number of arguments of all commands.
     args: usize,
-    /// Their total weight: commands on several keys count more than once.
-    weight: usize,
     /// Whether a command could not be queued: EXEC returns EXECABORT.
     is_aborted: bool,
     /// The database that its last SELECT names.
@@ -159,18 +155,15 @@ impl MultiState {
     ) -> Reply {
         let multi = self.multi.get_or_insert_default();
         let bytes = bytes_of(&args);
-        let weight = if spec.walks() { WALK_WEIGHT } else { spec.keys(&args).count().max(1) };
-        if multi.weight + weight > MULTI_COMMANDS_MAX || multi.bytes + bytes > bytes_max {
+        if multi.commands.len() >= MULTI_COMMANDS_MAX || multi.bytes + bytes > bytes_max {
             multi.is_aborted = true;
             return Reply::error(format!(
-                "ERR the transaction is too large: it may hold {MULTI_COMMANDS_MAX} commands, or keys of commands, and \
-                 {bytes_max} bytes"
+                "ERR the transaction is too large: it may hold {MULTI_COMMANDS_MAX} commands, and {bytes_max} bytes"
             ));
         }
         if !multi.is_aborted {
             multi.bytes += bytes;
             multi.args += args.len();
-            multi.weight += weight;
             if spec.id == CommandId::Select {
                 multi.selected = database(&args[1], count).ok().or(multi.selected);
             }

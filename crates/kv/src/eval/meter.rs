@@ -51,6 +51,17 @@ impl<F: Fn(usize) -> bool> Memory for F {
     }
 }
 
+/// Whether work may go on with changes of some size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// It may.
+    Enough,
+    /// The changes must fit into one log entry, and do not.
+    ExceedsEntry,
+    /// They can be deferred, but not be kept in memory until then.
+    ExceedsMemory,
+}
+
 /// A limit on reads. One meter may serve several evaluations in sequence.
 ///
 /// When it runs out, evaluation fails with [`ViewError::TooMuch`] and changes nothing, unless the `goes_on` callback
@@ -154,6 +165,23 @@ impl<'a> Meter<'a> {
             self.expect(self.portion)?;
         }
         Ok(self.overflow())
+    }
+
+    /// Whether the work may have changes of `bytes`, of which one log entry takes `entry_bytes_max`.
+    ///
+    /// # Errors
+    /// [`ViewError::TooMuch`] if they exceed an entry, and the work runs on the loop.
+    #[inline]
+    pub fn room_for_changes(&self, bytes: usize, entry_bytes_max: usize) -> Result<Room, ViewError> {
+        if bytes <= entry_bytes_max {
+            return Ok(Room::Enough);
+        }
+        let Some(overflow) = self.overflow() else { return self.expect(self.portion).map(|()| Room::ExceedsEntry) };
+        Ok(match overflow.deferred_bytes_max() {
+            None => Room::ExceedsEntry,
+            Some(bytes_max) if bytes > bytes_max => Room::ExceedsMemory,
+            Some(_) => Room::Enough,
+        })
     }
 
     /// See [`Memory::new_spool`].

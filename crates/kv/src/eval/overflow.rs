@@ -21,6 +21,11 @@ pub trait Overflow {
     /// A command spills whenever its new records take so much memory.
     fn buffer_bytes_max(&self) -> usize;
 
+    /// The size up to which the work's changes may exceed a log entry, because they can be deferred. None if they must fit into one.
+    fn deferred_bytes_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Whether a finished value of this size may stay in memory, beside the earlier values of the same work.
     fn may_keep(&self, bytes: usize) -> bool;
 

@@ -23,14 +23,19 @@ pub(crate) struct PageWrites {
 impl PageWrites {
     /// Counts a page of this size. False if the work has reached `bytes_max`, and must leave the page alone.
     pub(crate) fn try_rewrite(&self, page: (u64, u32), bytes: usize, bytes_max: usize) -> bool {
-        let mut counted = self.counted.borrow_mut();
         if self.bytes.get() >= bytes_max {
-            return counted.as_ref().is_some_and(|counted| counted.contains(&page));
+            return self.counted.borrow().as_ref().is_some_and(|counted| counted.contains(&page));
         }
-        if self.bytes.get() < UNLISTED_BYTES_MAX || counted.get_or_insert_default().insert(page) {
+        self.rewrite(page, bytes);
+        true
+    }
+
+    /// Counts a page of this size, and returns the size of all counted pages.
+    pub(crate) fn rewrite(&self, page: (u64, u32), bytes: usize) -> usize {
+        if self.bytes.get() < UNLISTED_BYTES_MAX || self.counted.borrow_mut().get_or_insert_default().insert(page) {
             self.bytes.update(|total| total + bytes);
         }
-        true
+        self.bytes.get()
     }
 
     /// Counts a step of conversion. False if the work has had its share.

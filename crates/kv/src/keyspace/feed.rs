@@ -250,6 +250,11 @@ impl Feeds {
         (version - first_version, called)
     }
 
+    /// The most records that the change of one key can get: the length of the longest chain of prefixes that contain each other.
+    pub fn records_per_key_max(&self) -> u64 {
+        self.all.iter().map(|(prefix, _)| self.containing(prefix).count() as u64).max().unwrap_or(0)
+    }
+
     /// The records for a flush of the database, or all, whose span has this start; each with its prefix in the form of a key.
     pub fn flushes(&self, start: &[u8], version: u64) -> impl Iterator<Item = (WriteOp, Bytes)> {
         self.all.iter().filter(move |(prefix, _)| prefix.starts_with(start)).map(move |(prefix, id)| {
@@ -261,12 +266,16 @@ impl Feeds {
     /// The feeds of the prefixes that a data key begins with. If it stands for a whole database, all feeds in it.
     fn concerned<'a>(&'a self, data_key: &'a [u8]) -> impl Iterator<Item = &'a (Bytes, u64)> {
         let whole = if data_key.len() <= 2 { &self.all[..] } else { &[] };
-        let exact = self.lengths.range(..=data_key.len()).filter_map(|length| {
+        let exact = self.containing(data_key).filter(|_| whole.is_empty());
+        whole.iter().filter(|(prefix, _)| prefix.starts_with(data_key)).chain(exact)
+    }
+
+    /// The feeds of the prefixes that a data key begins with.
+    fn containing<'a>(&'a self, data_key: &'a [u8]) -> impl Iterator<Item = &'a (Bytes, u64)> {
+        self.lengths.range(..=data_key.len()).filter_map(|length| {
             let found = self.all.binary_search_by(|(prefix, _)| prefix[..].cmp(&data_key[..*length]));
             found.ok().map(|at| &self.all[at])
-        });
-        let exact = exact.filter(|_| whole.is_empty());
-        whole.iter().filter(|(prefix, _)| prefix.starts_with(data_key)).chain(exact)
+        })
     }
 }
 

@@ -12,7 +12,9 @@ use dstore_script::{Flags, Halt, Host, LogLevel};
 use crate::eval::block::Block;
 use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::databases::DatabaseSet;
+use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::meter::Room;
 use crate::eval::need::Need;
 use crate::eval::number::parse_i64;
 use crate::eval::own_error::{OwnError, discarded_script};
@@ -59,7 +61,7 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 /// Maximum size of a command that the client's node must answer.
 const QUESTION_BYTES_MAX: usize = 8 << 10;
 
-/// Maximum size of a script's changes and messages. Larger than a log entry, so that the entry's limit applies first.
+/// Maximum size of a script's changes and messages, unless they can be deferred. Larger than a log entry, so that the entry's limit applies first.
 const CHANGES_BYTES_MAX: usize = 72 << 20;
 
 impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
@@ -103,11 +105,14 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
                 "ERR the script has too many keyspace events; nothing was done",
             ));
         }
-        if self.block.bytes_len() <= CHANGES_BYTES_MAX {
-            let kept = self.evaluation.context.meter.keep(self.block.take_growth());
-            return kept.or_else(|error| self.stop(Stop::View(error)));
+        let meter = self.evaluation.context.meter;
+        let kept = meter.keep(self.block.take_growth());
+        match kept.and_then(|()| meter.room_for_changes(self.block.bytes_len(), CHANGES_BYTES_MAX)) {
+            Ok(Room::Enough) => Ok(()),
+            Ok(Room::ExceedsEntry) => self.stop(Stop::from(OwnError::ScriptChanges)),
+            Ok(Room::ExceedsMemory) => self.stop(Stop::own(OwnError::ScriptChanges, errors::CHANGES_EXCEED_MEMORY)),
+            Err(error) => self.stop(Stop::View(error)),
         }
-        self.stop(Stop::from(OwnError::ScriptChanges))
     }
 
     /// Looks up a command, or returns the error if scripts may not call it.

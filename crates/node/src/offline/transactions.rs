@@ -3,12 +3,10 @@
 //! Its replicas end at different moments. So one may have the changes of a transaction that another has never heard of, and the records
 //! of that transaction may be gone. The [balances](balance_of) of the ranges still show it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dstore_raft::NodeId;
 use dstore_range::METADATA_RANGE;
-use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_transaction::balance_of;
@@ -20,6 +18,8 @@ use crate::metadata::{self, USER_RANGE};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     records: BTreeMap<([u64; 3], RangeId), Record>,
+    /// The parts of which some deferred changes are in place.
+    finishing: BTreeSet<([u64; 3], RangeId)>,
     balances: BTreeMap<RangeId, u64>,
     metadata_versions: BTreeMap<RangeId, u64>,
 }
@@ -36,6 +36,9 @@ pub(super) struct Account {
     ids: Vec<u64>,
     #[prost(message, repeated, tag = "4")]
     records: Vec<Record>,
+    /// Three numbers for each part of which some deferred changes are in place.
+    #[prost(uint64, repeated, tag = "5")]
+    finishing: Vec<u64>,
 }
 
 impl Ledger {
@@ -50,6 +53,7 @@ impl Ledger {
             account.ids.extend(id);
             account.records.push(Record { part, is_committed: record.is_committed, is_confirmed: false });
         }
+        account.finishing.extend(self.finishing.iter().filter(|(_, of)| *of == range).flat_map(|(id, _)| id));
         account
     }
 
@@ -57,6 +61,7 @@ impl Ledger {
     pub(super) fn add(&mut self, range: RangeId, account: &Account) {
         self.balances.insert(range, account.balance);
         self.metadata_versions.insert(range, account.metadata_version);
+        self.finishing.extend(account.finishing.as_chunks().0.iter().map(|id| (*id, range)));
         self.records
             .extend(account.ids.as_chunks().0.iter().map(|id| (*id, range)).zip(account.records.iter().cloned()));
     }
@@ -74,11 +79,13 @@ impl Ledger {
         for key in [local::balance_key(range), local::library_version_key(range)] {
             self.set(range, &key, data.get(&key)?);
         }
-        metadata::scan(data, local::transaction_span(range), usize::MAX, |key, stored| {
-            self.set(range, key, Some(Bytes::copy_from_slice(stored)));
-            Some(())
-        })
-        .map(drop)
+        for span in [local::transaction_span(range), local::progress_and_lock_span(range)] {
+            metadata::scan(data, span, usize::MAX, |key, stored| {
+                self.set(range, key, Some(Bytes::copy_from_slice(stored)));
+                Some(())
+            })?;
+        }
+        Ok(())
     }
 
     /// Takes in the next operation of its log.
@@ -106,6 +113,8 @@ impl Ledger {
         if let Some(id) = local::decode_transaction(key) {
             self.records.remove(&(id, range));
             self.records.extend(metadata::decode(stored).map(|record| ((id, range), record)));
+        } else if let Some(id) = local::decode_progress(key) {
+            _ = if stored.is_some() { self.finishing.insert((id, range)) } else { self.finishing.remove(&(id, range)) };
         } else if local::is_library_version(key) {
             self.metadata_versions.insert(range, number);
         } else if key == local::balance_key(range) {
@@ -113,29 +122,26 @@ impl Ledger {
         }
     }
 
-    /// Whether the new cluster has to finish a transaction: all its parts have a record, and some are only prepared.
-    fn will_commit(&self, id: [u64; 3], record: &Record) -> bool {
+    /// Whether the new cluster has to finish a transaction's part in `range`: all parts have a record, and some are only prepared. A part
+    /// that is half written is always finished, since its keys would be damaged otherwise.
+    fn will_commit(&self, (id, range): ([u64; 3], RangeId), record: &Record) -> bool {
         let parts = || record.part.participants.iter().map(|participant| self.records.get(&(id, participant.range)));
-        parts().all(|part| part.is_some()) && parts().flatten().any(|part| !part.is_committed)
+        self.finishing.contains(&(id, range))
+            || (parts().all(|part| part.is_some()) && parts().flatten().any(|part| !part.is_committed))
     }
 
     /// The sum of all balances after that. Unless it is zero, a transaction is written in only some of its ranges.
     pub(super) fn imbalance(&self) -> u64 {
         let open =
-            self.records.iter().filter(|((id, _), record)| !record.is_committed && self.will_commit(*id, record));
-        let amounts = open.map(|(&([node, incarnation, number], range), record)| {
-            balance_of(
-                Id { node: NodeId(node), incarnation: Incarnation(incarnation), number },
-                &record.part.participants,
-                range,
-            )
-        });
+            self.records.iter().filter(|(part, record)| !record.is_committed && self.will_commit(**part, record));
+        let amounts =
+            open.map(|(&(id, range), record)| balance_of(Id::from_numbers(id), &record.part.participants, range));
         amounts.chain(self.balances.values().copied()).fold(0, u64::wrapping_add)
     }
 
     /// Deletes the records of all other transactions: they may name terms that the new cluster never reaches. Accepts torn transactions.
     pub(super) fn close(&self) -> Vec<WriteOp> {
-        let ended = self.records.iter().filter(|((id, _), record)| !self.will_commit(*id, record));
+        let ended = self.records.iter().filter(|(part, record)| !self.will_commit(**part, record));
         let mut ops: Vec<_> =
             ended.map(|((id, range), _)| WriteOp::Delete { key: local::transaction_key(*range, *id) }).collect();
         let put = |key, number| WriteOp::Put { key, value: local::encode_count(number) };
@@ -145,7 +151,7 @@ impl Ledger {
         // A range runs nothing while its version is ahead of the metadata range's. One that was down has taken its version without a transaction.
         let version = self.metadata_versions.values().copied().max().unwrap_or(0);
         let metadata_will_change = self.records.iter().any(|((id, range), record)| {
-            *range == METADATA_RANGE && !record.is_committed && self.will_commit(*id, record)
+            *range == METADATA_RANGE && !record.is_committed && self.will_commit((*id, *range), record)
         });
         if self.imbalance() != 0 || (self.metadata_version(METADATA_RANGE) < version && !metadata_will_change) {
             let ranges = self.metadata_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);

@@ -265,8 +265,8 @@ fn a_power_loss_keeps_what_was_answered() {
 }
 
 #[test]
-fn a_block_that_grows_beyond_an_entry_is_undone_whole() {
-    let mut driver = Driver::new();
+fn at_level_20_a_block_that_grows_beyond_an_entry_is_undone_whole() {
+    let mut driver = Driver::at_level_20(limits());
     let (client, other) = (driver.connect(), driver.connect());
     driver.settle(client, "SET before 1");
     driver.call(other, "SET pending 1");
@@ -278,7 +278,7 @@ fn a_block_that_grows_beyond_an_entry_is_undone_whole() {
     }
     driver.replies(client);
     driver.request(other, "SET same-turn 1");
-    assert_eq!(driver.settle(client, "EXEC"), "-ERR the changes are too large for one log entry; nothing was done");
+    assert_eq!(driver.run(client, "EXEC"), "-ERR the changes are too large for one log entry; nothing was done");
     assert_eq!(driver.replies(other), "+OK | +OK");
     assert_eq!(driver.call(client, "MGET before a b c pending same-turn"), "*6 $1 1 $-1 $-1 $-1 $1 1 $1 1");
     assert_eq!(driver.call(client, "DBSIZE"), ":3");

@@ -23,14 +23,16 @@ fn reply_bytes(cluster: &Cluster) -> usize {
 }
 
 #[test]
-fn a_slow_command_is_answered_however_long_the_leader_works_on_it() {
+fn a_slow_command_is_answered_however_long_a_node_works_on_it() {
     let (mut cluster, [leader, follower, _], client) = start();
-    for (request, reply) in [("GET long", "$3000000 "), ("BITOP OR all long long long long", ":3000000")] {
-        cluster.machine(leader).reads_stand_still = true;
+    // The leader evaluates a long read, and the client's node a long write.
+    let cases = [(leader, "GET long", "$3000000 "), (follower, "BITOP OR all long long long long", ":3000000")];
+    for (node, request, reply) in cases {
+        cluster.machine(node).reads_stand_still = true;
         cluster.send(follower, client, request);
         cluster.pass(LONG);
         assert_eq!(cluster.take_replies(follower), [""; 0], "{request}");
-        cluster.read(leader);
+        cluster.read(node);
         cluster.pass(10);
         assert!(cluster.take_replies(follower)[0].starts_with(reply), "{request}");
     }
@@ -52,7 +54,7 @@ fn a_slow_command_fails_when_the_leader_falls_silent() {
 fn a_large_reply_waits_for_memory_at_either_node_and_small_ones_do_not() {
     let (mut cluster, [leader, follower, _], client) = start();
     let other = cluster.connect(follower);
-    for (node, request) in [leader, follower].into_iter().flat_map(|node| [(node, "GET long"), (node, "GETEX long")]) {
+    for (node, request) in [(leader, "GET long"), (follower, "GET long"), (follower, "GETEX long")] {
         let unread = cluster.machines[&node].node.replies().charge(256 << 20);
         cluster.send(follower, client, request);
         cluster.pass(LONG);
@@ -113,9 +115,10 @@ fn messages_keep_their_order_whichever_path_is_slow() {
 fn a_long_write_with_a_small_reply_passes_one_that_waits_for_memory() {
     let (mut cluster, [leader, follower, _], client) = start();
     let other = cluster.connect(follower);
-    let _unread = cluster.machines[&leader].node.replies().charge(256 << 20);
+    let _unread = [leader, follower].map(|node| cluster.machines[&node].node.replies().charge(256 << 20));
     cluster.send(follower, client, "GETEX long");
     cluster.pass(10);
     let script = "for\tn=1,5000000\tdo\tend\treturn(1)";
     assert_eq!(cluster.request(follower, other, &format!("EVAL {script} 0")), ":1");
+    assert_eq!(cluster.request(follower, other, "EXPIRE long 100"), ":1", "the waiting write gives up its lock");
 }

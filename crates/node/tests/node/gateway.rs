@@ -510,16 +510,13 @@ fn a_queue_that_is_too_long_is_refused_and_leaves_nothing() {
     let mut driver = Driver::new();
     let client = driver.connect();
     driver.settle(client, "MULTI");
-    for _ in 0..100_000 {
+    for _ in 0..1_000_000 {
         driver.request(client, "SET k v");
     }
     let replies = driver.replies(client);
     assert!(replies.split(" | ").all(|reply| reply == "+QUEUED"));
     let refusal = driver.settle(client, "SET k v");
-    assert!(
-        refusal.starts_with("-ERR the transaction is too large: it may hold 100000 commands, or keys"),
-        "{refusal}"
-    );
+    assert!(refusal.starts_with("-ERR the transaction is too large: it may hold 1000000 commands"), "{refusal}");
     assert!(driver.settle(client, "EXEC").starts_with("-EXECABORT"));
     assert_eq!(driver.settle(client, "EXISTS k"), ":0");
 }

@@ -1,7 +1,7 @@
-//! A DEL or UNLINK of more than 50,000 keys runs in chunks, between the requests of other clients.
+//! A command on more than 50,000 keys is one write. At feature level 20, a DEL or UNLINK runs in chunks, and others are refused.
 
-use crate::driver::Driver;
 use crate::driver::cluster::Cluster;
+use crate::driver::{Driver, limits};
 
 /// A command on `k0` to `k59999`, and on `k0` once more.
 fn of_many(name: &str) -> String {
@@ -12,21 +12,24 @@ const FILL: &str = "MSET k0 a k999 a k1000 a k30000 a k59999 a kept a";
 
 #[test]
 fn others_are_served_meanwhile_and_later_requests_of_the_connection_wait() {
-    let mut driver = Driver::new();
+    [Driver::new(), Driver::at_level_20(limits())].into_iter().for_each(delete_beside_another_client);
+}
+
+fn delete_beside_another_client(mut driver: Driver) {
     let (client, other) = (driver.connect(), driver.connect());
     assert_eq!(driver.settle(client, FILL), "+OK");
     for line in [&of_many("DEL"), "SET k59999 new", "DBSIZE"] {
         driver.request(client, line);
     }
-    driver.call(other, "SET kept b");
-    driver.sync_one();
+    driver.call(other, "SET other b");
+    driver.sync_all();
     assert_eq!([other, client].map(|session| driver.replies(session)), ["+OK", ""]);
     for _ in 0..200 {
         driver.end_turn();
         driver.read_all();
         driver.sync_all();
     }
-    assert_eq!(driver.replies(client), ":5 | +OK | :2");
+    assert_eq!(driver.replies(client), ":5 | +OK | :3");
 }
 
 #[test]
@@ -42,8 +45,19 @@ fn the_keys_may_be_in_several_ranges_with_leaders_elsewhere() {
 }
 
 #[test]
-fn a_write_that_must_be_atomic_is_refused_instead() {
+fn any_command_and_a_multi_take_any_number_of_keys() {
     let mut driver = Driver::new();
+    let client = driver.connect();
+    let pairs = Vec::from_iter((0..60_000).map(|number| format!("k{number} v"))).join(" ");
+    assert_eq!(driver.run(client, &format!("MSET {pairs}")), "+OK");
+    let replies = ["MULTI", &of_many("DEL"), "DBSIZE", "EXEC"].map(|line| driver.run(client, line));
+    assert_eq!(replies[3], "*2 :60000 :0");
+    assert!(driver.longest_payload <= 1 << 20, "{} bytes", driver.longest_payload);
+}
+
+#[test]
+fn at_level_20_a_write_that_must_be_atomic_is_refused() {
+    let mut driver = Driver::at_level_20(limits());
     let client = driver.connect();
     assert!(driver.settle(client, &format!("MSET{}", " k v".repeat(50_001))).starts_with("-ERR too many keys"));
     assert_eq!(driver.settle(client, "MULTI"), "+OK");

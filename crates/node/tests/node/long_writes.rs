@@ -1,5 +1,7 @@
 //! Work that writes and takes long: another thread does it, others go on, and it is as if it had been done at one moment.
 
+mod level_20;
+
 use crate::driver::{Driver, limits};
 use dstore_node::{NodeLimits, SessionId};
 
@@ -31,52 +33,6 @@ fn others_go_on_while_a_long_write_is_under_way() {
     driver.sync_all();
     assert_eq!(driver.replies(client), "*4 $1 1 $-1 $-1 :1");
     assert_eq!(driver.settle(other, "GET n"), "$1 1");
-}
-
-#[test]
-fn what_others_change_meanwhile_is_seen_and_then_they_wait_for_its_keys_alone() {
-    let mut driver = driver();
-    let (client, first, second) = (driver.connect(), driver.connect(), driver.connect());
-    begin(&mut driver, client);
-    assert_eq!(driver.settle(first, "INCR n"), ":1", "nothing is locked at the first try");
-    driver.read_one();
-    driver.sync_all();
-    assert_eq!(driver.replies(client), "", "it is done again");
-    assert_eq!(driver.settle(first, "INCR n"), "", "the key is locked");
-    assert_eq!(driver.settle(second, "INCR n"), "");
-    let third = driver.connect();
-    assert_eq!(driver.settle(third, "INCR m"), ":1", "no other key is");
-    assert_eq!(driver.settle(third, "GET n"), "$1 1", "and it can be read");
-    driver.read_all();
-    assert_eq!(driver.replies(client), "*4 $-1 $-1 $-1 :2");
-    assert_eq!([driver.replies(first), driver.replies(second)], [":3", ":4"], "in the order in which they came");
-}
-
-#[test]
-fn the_sweep_removes_other_keys_while_a_long_write_has_locks() {
-    let mut driver = driver();
-    let (client, other) = (driver.connect(), driver.connect());
-    driver.settle(other, "SET unrelated 1 PX 50");
-    begin(&mut driver, client);
-    driver.settle(other, "INCR n");
-    driver.read_one();
-    driver.sync_all();
-    assert_eq!(driver.records(), 2);
-    driver.pass(300);
-    driver.sync_all();
-    assert_eq!((driver.records(), driver.replies(client).as_str()), (1, ""));
-    driver.read_all();
-    assert_eq!(driver.replies(client), "*4 $-1 $-1 $-1 :2");
-}
-
-#[test]
-fn a_key_that_is_only_read_counts_as_well() {
-    let mut driver = driver();
-    let (client, other) = (driver.connect(), driver.connect());
-    begin(&mut driver, client);
-    driver.settle(other, "SET b late");
-    driver.read_all();
-    assert_eq!(driver.replies(client), "*4 $-1 $4 late $-1 :1");
 }
 
 #[test]
@@ -125,23 +81,7 @@ fn a_watched_key_that_changes_while_it_is_under_way_ends_the_transaction() {
 }
 
 #[test]
-fn client_kill_ends_it_and_those_who_waited_go_on() {
-    let mut driver = driver();
-    let (client, other, waiting) = (driver.connect(), driver.connect(), driver.connect());
-    begin(&mut driver, client);
-    driver.settle(other, "SET n 5");
-    driver.read_one();
-    assert_eq!(driver.settle(waiting, "INCR n"), "", "it waits for the lock");
-    assert_eq!(driver.settle(other, &format!("CLIENT KILL ID {}", client.client())), ":1");
-    driver.sync_all();
-    assert_eq!(driver.replies(waiting), ":6");
-    driver.read_all();
-    assert_eq!(driver.replies(client), "");
-    assert_eq!(driver.settle(other, "GET n"), "$1 6", "nothing of it was done");
-}
-
-#[test]
-fn long_writes_are_done_one_after_the_other() {
+fn long_writes_of_one_key_are_done_one_after_the_other() {
     let mut driver = driver();
     let clients = [driver.connect(), driver.connect(), driver.connect()];
     begin(&mut driver, clients[0]);
@@ -175,8 +115,8 @@ fn a_prefix_watched_in_a_long_transaction_has_all_changes_after_it() {
 }
 
 /// A driver that logs what is created in portions of 20 records, with a set of 300 members at `s`.
-fn with_a_large_set() -> (Driver, SessionId) {
-    let limits = NodeLimits { read_bytes_max: 1_600, staged_records_max: 20, ..limits() };
+fn with_a_large_set(level_max: u32) -> (Driver, SessionId) {
+    let limits = NodeLimits { read_bytes_max: 1_600, staged_records_max: 20, level_max, ..limits() };
     let mut driver = Driver::with_limits(limits);
     let client = driver.connect();
     // Such long members have a record each.
@@ -226,49 +166,8 @@ fn a_transaction_changes_more_documents_than_an_entry_could_hold() {
 }
 
 #[test]
-fn a_large_copy_is_logged_in_portions_and_shows_at_once() {
-    let (mut driver, client) = with_a_large_set();
-    let (reader, writer) = (driver.connect(), driver.connect());
-    driver.request(client, "COPY s t");
-    driver.end_turn();
-    driver.read_one();
-    driver.request(writer, "SADD t other");
-    let mut portions = 0;
-    while driver.replies(client).is_empty() {
-        assert_eq!(driver.call(reader, "SCARD t"), ":0");
-        driver.sync_one();
-        portions += 1;
-    }
-    assert!((15..30).contains(&portions), "{portions} portions");
-    driver.sync_all();
-    assert_eq!(driver.replies(writer), ":1", "it has waited for the copy");
-    assert_eq!(driver.settle(reader, "SCARD t"), ":301");
-    driver.pass(60_000);
-    driver.read_all();
-    assert_eq!(driver.records(), 300 + 301 + 2, "nothing was taken for an orphan");
-}
-
-#[test]
-fn what_was_logged_for_one_who_left_is_swept() {
-    let (mut driver, client) = with_a_large_set();
-    driver.request(client, "COPY s t");
-    driver.end_turn();
-    driver.read_one();
-    driver.sync_one();
-    assert!(driver.records() > 301);
-    driver.node.disconnect(client);
-    driver.end_turn();
-    driver.sync_all();
-    for _ in 0..20 {
-        driver.pass(1_000);
-        driver.sync_all();
-    }
-    assert_eq!(driver.records(), 301);
-}
-
-#[test]
 fn emptying_the_database_in_the_same_transaction_removes_only_what_was_there() {
-    let (mut driver, client) = with_a_large_set();
+    let (mut driver, client) = with_a_large_set(u32::MAX);
     let members: Vec<String> = (0..400).map(|number| format!("n{number}")).collect();
     for line in ["MULTI", "FLUSHALL", &format!("SADD t {}", members.join(" ")), "EXEC"] {
         driver.request(client, line);
@@ -277,4 +176,46 @@ fn emptying_the_database_in_the_same_transaction_removes_only_what_was_there() {
     driver.read_all();
     assert!(driver.replies(client).ends_with("*2 +OK :400"));
     assert_eq!(driver.settle(client, "SINTERCARD 2 t t"), ":400");
+}
+
+#[test]
+fn writers_of_its_keys_wait_in_order_and_readers_do_not() {
+    let mut driver = driver();
+    let [client, first, second, third] = [(); 4].map(|()| driver.connect());
+    begin(&mut driver, client);
+    assert_eq!([driver.settle(first, "INCR n"), driver.settle(second, "INCR n")], ["", ""]);
+    assert_eq!(driver.settle(third, "GET n"), "$-1");
+    driver.read_all();
+    assert_eq!(driver.replies(client), "*4 $-1 $-1 $-1 :1");
+    assert_eq!([driver.replies(first), driver.replies(second)], [":2", ":3"]);
+}
+
+#[test]
+fn client_kill_ends_it_and_those_who_waited_go_on() {
+    let mut driver = driver();
+    let (client, other, waiting) = (driver.connect(), driver.connect(), driver.connect());
+    begin(&mut driver, client);
+    assert_eq!(driver.settle(waiting, "INCR n"), "", "it waits for the lock");
+    assert_eq!(driver.settle(other, &format!("CLIENT KILL ID {}", client.client())), ":1");
+    driver.read_all();
+    assert_eq!([driver.replies(waiting), driver.replies(client)], [":1", ""]);
+    assert_eq!(driver.settle(other, "GET n"), "$1 1", "nothing of it was done");
+}
+
+#[test]
+fn a_long_write_does_not_wait_for_one_of_other_keys() {
+    let (mut driver, client) = with_a_large_set(u32::MAX);
+    let other = driver.connect();
+    driver.settle(client, "RENAME s t");
+    let rename = driver.readings.pop_front().unwrap();
+    let script = "EVAL for\ti=1,30000\tdo\tredis.call('incr',KEYS[1])end\treturn(1) 1 n";
+    driver.request(other, script);
+    for _ in 0..50 {
+        driver.pass(1);
+        driver.read_all();
+    }
+    assert_eq!([driver.replies(other), driver.replies(client)], [":1", ""]);
+    driver.readings.push_back(rename);
+    driver.read_all();
+    assert_eq!([driver.replies(client), driver.run(other, "SCARD t")], ["+OK", ":300"]);
 }

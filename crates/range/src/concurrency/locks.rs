@@ -45,15 +45,12 @@ pub(super) struct LockTable {
     turns: LockBag,
     /// The prepared transactions whose outcome is overdue, sorted by id.
     in_doubt: Vec<Id>,
+    /// The prepared transactions whose Finish takes many entries.
+    pub(super) long_prepared: Vec<Id>,
     has_released: bool,
 }
 
 impl LockTable {
-    /// Whether a background write has locks.
-    pub(super) fn has_background_write(&self) -> bool {
-        matches!(self.owners.keys().next(), Some(LockOwner::Unreplicated(LockHolder::LongWrite(_))))
-    }
-
     /// An owner's locks.
     pub(super) fn locks_of(&self, owner: LockOwner) -> Option<&Locks> {
         self.owners.get(&owner)

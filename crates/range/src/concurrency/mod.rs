@@ -19,6 +19,7 @@ mod locks;
 mod tests;
 mod unreplicated;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -35,9 +36,13 @@ pub(crate) use self::blocked::{BlockedClients, RemoteWait, WakeOutcome};
 pub(crate) use self::history::{ChangedKeys, KeyChangeHistory};
 use self::locks::LockTable;
 pub(crate) use self::locks::{LockHolder, LockOwner};
+pub(crate) use self::unreplicated::LoggedPortions;
 use self::unreplicated::{LockState, UnreplicatedLocks};
 use crate::job::Token;
 use crate::pool::absent_keys::AbsentKeyVersions;
+
+/// A lock on more keys may cover all candidates of an eviction.
+const WIDE_LOCK_KEYS_MIN: usize = 64;
 
 /// A leader's concurrency control: its locks and their queue, the change history for optimistic validation, and the blocked clients.
 pub(crate) struct ConcurrencyManager {
@@ -233,6 +238,22 @@ impl ConcurrencyManager {
     pub(crate) fn release_prepared(&mut self, id: Id) {
         self.locks.release(LockOwner::Prepared(id));
     }
+
+    /// Notes that a prepared transaction keeps its locks for long, although its outcome is known.
+    pub(crate) fn mark_prepared_as_long(&mut self, id: Id) {
+        self.locks.long_prepared.push(id);
+    }
+
+    /// Ends a part with deferred changes at `stamp`. All keys that it has locked for writing count as changed then, even if it is aborted:
+    /// readers of earlier states may have found them [absent](crate::eval::DecidedTransactions::hiding_torn_keys), and no restore point may
+    /// lie between its portions and its Prepare.
+    pub(crate) fn end_long_finish(&mut self, id: Id, stamp: Stamp) {
+        self.locks.long_prepared.retain(|long| *long != id);
+        let Some(Locks { writes, .. }) = self.locks.locks_of(LockOwner::Prepared(id)) else { return };
+        let keys = writes.keys().map(|key| WriteOp::Delete { key: key.clone() });
+        let spans = writes.spans().iter().cloned().map(|Range { start, end }| WriteOp::DeleteRange { start, end });
+        self.history.record_writes(stamp, &Vec::from_iter(keys.chain(spans)));
+    }
 }
 
 /// Unreplicated locks, and their queue.
@@ -386,15 +407,48 @@ impl ConcurrencyManager {
         self.locks.set_in_doubt(in_doubt);
     }
 
-    /// Returns how many chunks of large values the transaction has written to the Raft log under its in-memory lock. Returns 0 once the
-    /// lock is released.
-    pub(crate) fn logged_chunk_count(&self, id: Id) -> u64 {
-        self.unreplicated.logged_chunk_count(id)
+    /// The portions that a transaction has logged under the lock `id`; none once that lock has ended.
+    pub(crate) fn logged_portions(&self, id: Id) -> LoggedPortions {
+        self.unreplicated.logged_portions(id)
     }
 
-    /// Records that one more chunk of a transaction's large values is in the Raft log, and renews the transaction's in-memory lock.
-    pub(crate) fn record_logged_chunk(&mut self, now: Time, id: Id) {
-        self.unreplicated.record_logged_chunk(now, id);
+    /// Counts one more portion of the lock `id`, and renews that lock. A deferred portion comes with the size of its largest head.
+    pub(crate) fn record_logged_portion(&mut self, now: Time, id: Id, deferred_head_bytes: Option<usize>) {
+        self.unreplicated.record_logged_portion(now, id, deferred_head_bytes);
+    }
+
+    /// Whether a transaction has logged deferred changes, and may still be prepared with them.
+    pub(crate) fn has_unprepared_deferred_changes(&self) -> bool {
+        self.unreplicated.has_deferred_changes()
+    }
+
+    /// Notes that the requested lock `id` must be logged when it is granted.
+    pub(crate) fn set_lock_logged(&mut self, id: Id) {
+        self.unreplicated.set_logged(id);
+    }
+
+    pub(crate) fn is_lock_logged(&self, id: Id) -> bool {
+        self.unreplicated.is_logged(id)
+    }
+
+    /// Notes a lock of an earlier leader that has left records.
+    pub(crate) fn inherit_lock_records(&mut self, id: Id, has_deferred: bool) {
+        *self.unreplicated.ended_with_records.entry(id).or_default() |= has_deferred;
+    }
+
+    #[inline]
+    pub(crate) fn has_ended_locks_with_records(&self) -> bool {
+        !self.unreplicated.ended_with_records.is_empty()
+    }
+
+    /// Whether a lock with this id has ended, and its records are not deleted yet.
+    pub(crate) fn has_records_to_delete(&self, id: Id) -> bool {
+        self.unreplicated.ended_with_records.contains_key(&id)
+    }
+
+    /// The locks whose records must be deleted; true if there are deferred changes among these.
+    pub(crate) fn take_ended_locks_with_records(&mut self) -> BTreeMap<Id, bool> {
+        std::mem::take(&mut self.unreplicated.ended_with_records)
     }
 
     /// Whether some holder of an unreplicated lock may be unable to proceed until a log entry newer than `stamp` is applied.
@@ -408,8 +462,15 @@ impl ConcurrencyManager {
         self.locks.awaits_metadata_change()
     }
 
-    pub(crate) fn is_locked_by_background_write(&self) -> bool {
-        self.locks.has_background_write()
+    /// Whether long work has locked so much that a sweep or an eviction may find no other keys.
+    pub(crate) fn is_widely_locked(&self) -> bool {
+        self.locks.owners().any(|(owner, held)| {
+            let is_wide = matches!(owner, LockOwner::Unreplicated(LockHolder::LongWrite(_)))
+                || [&held.reads, &held.writes]
+                    .iter()
+                    .any(|keys| !keys.spans().is_empty() || keys.keys().nth(WIDE_LOCK_KEYS_MIN).is_some());
+            is_wide && self.unreplicated.is_long_running(*owner, &self.locks)
+        })
     }
 
     pub(crate) fn is_locked_by_long_transaction(&self) -> bool {

@@ -44,6 +44,16 @@ pub(super) enum LockState {
     Turn,
 }
 
+/// How many portions a lock has logged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LoggedPortions {
+    pub(crate) all: u64,
+    /// Those with deferred changes.
+    pub(crate) deferred: u64,
+    /// The size of the largest deferred change of a head.
+    pub(crate) head_bytes_max: usize,
+}
+
 #[derive(Debug, Default)]
 struct UnreplicatedLock {
     /// Identifies the transaction in the leader's replies to its coordinator. Unused if a background write owns the lock.
@@ -52,8 +62,9 @@ struct UnreplicatedLock {
     renewed_at: Time,
     /// Whether the lock was renewed after its grant, which marks its transaction as long-running.
     is_long_running: bool,
-    /// How many chunks of large values the lock's holder has written to the Raft log.
-    portions: u64,
+    portions: LoggedPortions,
+    /// Whether the leader logs the lock when it grants it.
+    is_logged: bool,
     is_for_batch: bool,
     /// The log must be applied up to this timestamp before the lock holder's commands can be evaluated.
     needs: Stamp,
@@ -69,6 +80,8 @@ pub(super) struct UnreplicatedLocks {
     /// The waiting lock requests, oldest first. `queued` holds the keys for which newer requests must wait their turn.
     queue: VecDeque<LockHolder>,
     queued: LockBag,
+    /// The locks that have ended, and whose records are not deleted yet; true if there are deferred changes among these.
+    pub(super) ended_with_records: BTreeMap<Id, bool>,
 }
 
 impl UnreplicatedLocks {
@@ -134,14 +147,44 @@ impl UnreplicatedLocks {
         self.all.values().any(|lock| lock.is_long_running)
     }
 
-    /// Returns how many chunks of large values the holder of lock `id` has written to the Raft log, or 0 if the lock no longer exists.
-    pub(super) fn logged_chunk_count(&self, id: Id) -> u64 {
-        self.all.get(&id.into()).map_or(0, |lock| lock.portions)
+    /// The portions that the lock `id` has logged; none if it no longer exists.
+    pub(super) fn logged_portions(&self, id: Id) -> LoggedPortions {
+        self.all.get(&id.into()).map(|lock| lock.portions).unwrap_or_default()
     }
 
-    /// Records that transaction `id` has written one more chunk of a large value to the Raft log, and renews the transaction's lock.
-    pub(super) fn record_logged_chunk(&mut self, now: Time, id: Id) {
-        self.all.entry(id.into()).and_modify(|lock| (lock.portions, lock.renewed_at) = (lock.portions + 1, now));
+    /// Counts one more portion of the lock `id`, and renews the lock.
+    pub(super) fn record_logged_portion(&mut self, now: Time, id: Id, deferred_head_bytes: Option<usize>) {
+        if let Some(lock) = self.all.get_mut(&id.into()) {
+            lock.portions.all += 1;
+            lock.portions.deferred += u64::from(deferred_head_bytes.is_some());
+            lock.portions.head_bytes_max = lock.portions.head_bytes_max.max(deferred_head_bytes.unwrap_or(0));
+            (lock.renewed_at, lock.is_long_running) = (now, true);
+        }
+    }
+
+    /// Whether a lock has logged deferred changes.
+    pub(super) fn has_deferred_changes(&self) -> bool {
+        self.all.values().any(|lock| lock.portions.deferred > 0)
+    }
+
+    pub(super) fn set_logged(&mut self, id: Id) {
+        self.all.entry(id.into()).and_modify(|lock| lock.is_logged = true);
+    }
+
+    pub(super) fn is_logged(&self, id: Id) -> bool {
+        self.all.get(&id.into()).is_some_and(|lock| lock.is_logged)
+    }
+
+    /// Whether this owner will keep its locks for long.
+    pub(super) fn is_long_running(&self, owner: LockOwner, table: &LockTable) -> bool {
+        match owner {
+            LockOwner::Unreplicated(LockHolder::LongWrite(_)) => true,
+            LockOwner::Unreplicated(id) => {
+                self.all.get(&id).is_some_and(|lock| lock.is_long_running && !lock.is_for_batch)
+            }
+            LockOwner::Prepared(id) => table.long_prepared.contains(&id),
+            LockOwner::Turn(_) => false,
+        }
     }
 
     /// Whether these locks conflict with a queued request that may not be overtaken.
@@ -156,14 +199,9 @@ impl UnreplicatedLocks {
 
     /// The background write or long transaction that these locks would wait for.
     pub(super) fn long_running_blocker(&self, locks: &Locks, table: &LockTable) -> Option<LockOwner> {
-        let is_long = |owner: &LockOwner| match owner {
-            LockOwner::Unreplicated(LockHolder::LongWrite(_)) => true,
-            LockOwner::Unreplicated(id) => {
-                self.all.get(id).is_some_and(|lock| lock.is_long_running && !lock.is_for_batch)
-            }
-            LockOwner::Prepared(_) | LockOwner::Turn(_) => false,
-        };
-        table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
+        let blocks =
+            |(owner, held): &(&LockOwner, &Locks)| self.is_long_running(**owner, table) && held.conflict_with(locks);
+        table.owners().find(blocks).map(|(owner, _)| *owner)
     }
 
     /// Lets later lock requests overtake the queued request `id`, if it is waiting for a background write or a long-running transaction.
@@ -198,7 +236,11 @@ impl UnreplicatedLocks {
 
     /// Ends a lock and releases its keys.
     pub(super) fn release(&mut self, id: LockHolder, table: &mut LockTable) -> Option<LockState> {
-        let UnreplicatedLock { state, parked_behind, is_long_running, .. } = self.all.remove(&id)?;
+        let UnreplicatedLock { state, parked_behind, is_long_running, portions, is_logged, subject, .. } =
+            self.all.remove(&id)?;
+        if is_logged || portions.deferred > 0 {
+            self.ended_with_records.insert(subject.id, portions.deferred > 0);
+        }
         table.release(if matches!(state, LockState::Turn) { LockOwner::Turn(id) } else { LockOwner::Unreplicated(id) });
         if let LockState::Queued(locks) = &state {
             if parked_behind.is_none() {

@@ -4,9 +4,12 @@
 //! A two-phase commit is decided once the last participant has voted, but its keys stay locked until the range applies the outcome. That
 //! takes another Raft commit. A reader that knows the outcome need not wait: it reads a committed transaction's writes from the prepared
 //! record, and ignores the locks of an aborted one.
+//!
+//! The same view hides the keys that are [half written](Ownership::torn_keys) from readers that ignore locks. These keys are locked, and
+//! count as changed when their Finish ends. So no leader accepts a result that depends on them.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,6 +26,7 @@ use crate::pool::UnappliedMetadataChange;
 pub struct DecidedTransactions {
     /// Each transaction's id, its writes in this range, and whether it is committed.
     transactions: Vec<(Id, Arc<PreparedWrites>, bool)>,
+    torn: Vec<Arc<PreparedWrites>>,
 }
 
 /// A view that lets readers see the writes of committed transactions early, while this range still holds those writes as prepared.
@@ -44,6 +48,7 @@ impl DecidedTransactions {
         let batches = ownership.prepared_transactions().iter().filter(|(_, part)| part.changes.is_some());
         DecidedTransactions {
             transactions: batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect(),
+            torn: Vec::new(),
         }
     }
 
@@ -55,12 +60,19 @@ impl DecidedTransactions {
         let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
         let prepared =
             PreparedWrites { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
-        DecidedTransactions { transactions: vec![(*id, Arc::new(prepared), true)] }
+        DecidedTransactions { transactions: vec![(*id, Arc::new(prepared), true)], torn: Vec::new() }
     }
 
-    /// Whether no prepared transaction has a known outcome.
+    /// The same, for a reader that ignores the locks of `ownership`: the keys that are half written look absent.
+    #[must_use]
+    #[inline]
+    pub fn hiding_torn_keys(self, ownership: &Ownership) -> DecidedTransactions {
+        DecidedTransactions { torn: ownership.torn_keys().cloned().collect(), ..self }
+    }
+
+    /// Whether it changes nothing of what a reader sees.
     pub fn is_empty(&self) -> bool {
-        self.transactions.is_empty()
+        self.transactions.is_empty() && self.torn.is_empty()
     }
 
     /// The ids of the transactions that are known to be committed.
@@ -78,6 +90,10 @@ impl DecidedTransactions {
         UndecidedLocks { decided: self, ownership }
     }
 
+    fn is_torn(&self, key: &[u8]) -> bool {
+        self.torn.iter().any(|torn| torn.keys.has(key))
+    }
+
     /// The changes of each committed transaction. No two of these transactions write the same key.
     fn committed_changes(&self) -> impl Iterator<Item = &[WireChange]> {
         self.transactions
@@ -89,6 +105,10 @@ impl DecidedTransactions {
 
 impl View for DecidedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if self.decided.is_torn(key) {
+            mark!(TornKeyHidden);
+            return Ok(None);
+        }
         let found = self.decided.committed_changes().find_map(|changes| {
             changes.binary_search_by(|change| change.key[..].cmp(key)).ok().map(|at| changes[at].record.clone())
         });
@@ -96,13 +116,22 @@ impl View for DecidedView<'_> {
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        if self.decided.torn.iter().any(|torn| torn.keys.overlaps_span(span.start, span.end)) {
+            return Ok(false);
+        }
         let keys = self.decided.committed_changes().flatten().map(|change| &change.key[..]);
         keys.filter(|key| span.contains(key)).for_each(&mut *changed);
         self.below.read_indexed(span, changed)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        scan_through(self.decided, span.clone(), direction, visit, |visit| self.below.scan(span, direction, visit))
+        scan_through(self.decided, span.clone(), direction, visit, |visit| match self.decided.torn[..] {
+            [] => self.below.scan(span, direction, visit),
+            // The reader has read a locked key from there on, so the rest does not matter.
+            _ => self.below.scan(span, direction, &mut |key, value| {
+                if self.decided.is_torn(key) { ControlFlow::Break(()) } else { visit(key, value) }
+            }),
+        })
     }
 
     /// Always fails: the stored key counts do not include the changes of transactions that are still prepared.

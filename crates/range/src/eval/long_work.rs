@@ -15,8 +15,7 @@ use super::overflow::SpillingMemoryBudget;
 use super::refusals::{FUNCTION_LOAD_TIMED_OUT, READ_LIMIT_EXCEEDED, SCRIPT_RUNS_TOO_LONG};
 use crate::pool::NodeResources;
 
-/// Maximum bytes that a write command may read on a background thread. Bounds its run time and the size of its
-/// temporary file.
+/// Maximum bytes that FUNCTION LOAD may read, or a long write of an unsplit range, which holds up the others.
 const WRITE_COMMAND_READ_BYTES_MAX: u64 = 2 << 30;
 
 /// Limits how long a script that may write can run, since an endless script would block other background writes. Running time is counted as
@@ -54,9 +53,9 @@ impl BackgroundEvaluation {
             (true, true) if !work.commands().iter().all(|command| loads_functions(command.spec.id)) => {
                 WRITE_SCRIPT_BUDGET_BYTES
             }
-            (true, _) => WRITE_COMMAND_READ_BYTES_MAX,
+            (true, true) => WRITE_COMMAND_READ_BYTES_MAX,
             (false, true) => READ_ONLY_SCRIPT_BUDGET_BYTES,
-            (false, false) => u64::MAX,
+            (_, false) => u64::MAX,
         };
         let aggregation = if let Work::One(command) = work {
             (command.spec.id == CommandId::FtAggregate).then(|| command.clone())

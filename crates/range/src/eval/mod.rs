@@ -18,7 +18,7 @@ pub(crate) mod view;
 use bytes::Bytes;
 use dstore_kv::{
     Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, OwnError,
-    RangeState, ScriptCalls, View, ViewError, Wanted, describe_failure, discarded_transaction, first_error,
+    RangeState, Room, ScriptCalls, View, ViewError, Wanted, describe_failure, discarded_transaction, first_error,
 };
 use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
@@ -31,9 +31,9 @@ pub use self::long_work::{
 pub use self::overflow::SpillingMemoryBudget;
 pub use self::ownership::{Ownership, ReadBarrier, is_code_or_index_key, is_script_key};
 pub use self::read_set::{Granularity, ReadSet, RecordingView};
+use self::refusals::{CHANGES_EXCEED_MEMORY, REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
 pub use self::refusals::{CHANGES_TOO_LARGE, FETCH_SPILL_FAILED, rejection_reply};
-use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
-pub use self::staged::NewValueRecords;
+pub use self::staged::StagedChanges;
 pub use self::view::{IoMode, OverlayView};
 use crate::pool::absent_keys::{AbsentKeyVersions, UNKNOWN_VERSION, is_absent};
 
@@ -110,6 +110,8 @@ pub struct Evaluator<'a> {
     /// Whether to keep evaluating a MULTI block when one of its commands needs records from another node. A single pass can then discover
     /// all the records that must be fetched.
     pub finds_misses: bool,
+    /// Whether to defer the changes however few they are, because a leader has found that they exceed an entry.
+    pub must_defer: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -129,6 +131,7 @@ impl<'a> Evaluator<'a> {
             meter,
             spare: Changes::new(),
             finds_misses: false,
+            must_defer: false,
             #[cfg(feature = "planted")]
             planted: None,
         }
@@ -254,8 +257,10 @@ impl<'a> Evaluator<'a> {
             if block.has_too_many_events() {
                 return Ok(Outcome::unchanged(rejection_reply(TOO_MANY_EVENTS)));
             }
-            if block.bytes_len() > self.settings.limits.entry_bytes_max {
-                return Ok(Outcome::unchanged(changes_too_large()));
+            match self.meter.room_for_changes(block.bytes_len(), self.settings.limits.entry_bytes_max)? {
+                Room::Enough => {}
+                Room::ExceedsEntry => return Ok(Outcome::unchanged(changes_too_large())),
+                Room::ExceedsMemory => return Ok(Outcome::unchanged(rejection_reply(CHANGES_EXCEED_MEMORY))),
             }
         }
         Ok(block.into_outcome(Reply::Array(replies)))
@@ -287,21 +292,22 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Evaluates `work` at timestamp `stamp` without taking locks. Returns the outcome, the records of any large new values, and the read
+    /// Evaluates `work` at timestamp `stamp` without taking locks. Returns the outcome, the changes that must be staged, and the read
     /// set.
     ///
-    /// The caller may commit the outcome only if nothing in the read set has changed, and must log the new values' records first.
+    /// The caller may commit the outcome only if nothing in the read set has changed, and must log the staged changes first.
     pub fn evaluate_optimistically(
         &mut self,
         work: &Work,
         view: &dyn View,
         stamp: Stamp,
         memory: Option<&SpillingMemoryBudget>,
-    ) -> (Result<(Outcome, NewValueRecords), ViewError>, ReadSet) {
+    ) -> (Result<(Outcome, StagedChanges), ViewError>, ReadSet) {
         let recorder = RecordingView::new(view, Granularity::Key(stamp));
         let result = self.evaluate_without_watch_check(work, &recorder, Mode::Write { stamp, ordinal: 0 }).and_then(
             |mut outcome| {
-                let new = NewValueRecords::take_from(&mut outcome, stamp, &self.settings.limits, memory)?;
+                let new =
+                    StagedChanges::take_from(&mut outcome, stamp, &self.settings.limits, memory, self.must_defer)?;
                 Ok((outcome, new))
             },
         );

@@ -8,7 +8,7 @@
 //! The version does not cover everything: loading a script does not raise it, and creating a function or index skips
 //! ranges that are down. So a script, function or index that is missing locally may still exist.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{key, local, receipt, tag};
 use dstore_storage::{Direction, RangeId, Reader, WriteOp};
-use dstore_transaction::messages::{Id, Record, WireChange};
+use dstore_transaction::messages::{Id, Record, WireChange, WireKeys};
 use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
@@ -36,7 +36,11 @@ pub struct Ownership {
     metadata_version: u64,
     /// The prepared transaction that changes the cluster metadata, such as users or settings. There is at most one.
     metadata_change: Option<Id>,
+    /// The prepared parts, and the logged locks, which count as parts that write their keys.
     prepared: BTreeMap<Id, Arc<PreparedWrites>>,
+    logged_locks: BTreeSet<Id>,
+    /// The prepared parts whose deferred changes are being moved into place.
+    finishing: BTreeSet<Id>,
     locked: KeyBag,
     /// For each prepared transaction that writes keys watched with KV.WATCH: the first version number that it has reserved for its change
     /// events.
@@ -46,7 +50,7 @@ pub struct Ownership {
 /// The writes of a prepared transaction in this range.
 #[derive(Debug)]
 pub(crate) struct PreparedWrites {
-    pub(super) keys: KeySet,
+    pub(crate) keys: KeySet,
     /// The transaction's changes in key order, so that reads can use them as soon as it is known to have committed. They are kept only for
     /// a transaction that batches the cross-range requests of many clients.
     pub(super) changes: Option<Vec<WireChange>>,
@@ -163,6 +167,12 @@ impl Ownership {
         stored_transactions(range, data)?
             .into_iter()
             .for_each(|(id, record)| ownership.set_transaction(id, Some(record)));
+        let span = local::progress_and_lock_span(range);
+        let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
+        while let Some((key, stored)) = cursor.entry() {
+            ownership.set_record(key, Some(Bytes::copy_from_slice(stored)));
+            cursor.advance()?;
+        }
         Ok(Some(ownership))
     }
 
@@ -204,6 +214,34 @@ impl Ownership {
         &self.prepared
     }
 
+    pub(crate) fn logged_locks(&self) -> impl Iterator<Item = Id> {
+        self.logged_locks.iter().copied()
+    }
+
+    /// The prepared parts whose deferred changes are being moved into place.
+    pub(crate) fn finishing(&self) -> impl Iterator<Item = Id> {
+        self.finishing.iter().copied()
+    }
+
+    /// Whether some keys may be half written.
+    #[inline]
+    pub fn has_torn_keys(&self) -> bool {
+        !self.finishing.is_empty()
+    }
+
+    /// The keys that may be half written, because their deferred changes are being moved into place. Commands would take their records for
+    /// damaged ones.
+    pub(crate) fn torn_keys(&self) -> impl Iterator<Item = &Arc<PreparedWrites>> {
+        self.finishing.iter().filter_map(|id| self.prepared.get(id))
+    }
+
+    /// Forgets a logged lock, and returns its keys.
+    pub(crate) fn take_logged_lock(&mut self, id: Id) -> Option<Arc<PreparedWrites>> {
+        let lock = self.logged_locks.take(&id).and_then(|id| self.prepared.remove(&id))?;
+        self.locked.remove(&lock.keys);
+        Some(lock)
+    }
+
     /// The keys that the prepared transaction `id` writes in this range.
     pub(crate) fn prepared_write_keys(&self, id: Id) -> Option<&KeySet> {
         self.prepared.get(&id).map(|part| &part.keys)
@@ -219,19 +257,36 @@ impl Ownership {
             .min()
     }
 
-    /// Whether `op` changes a transaction record or the metadata version, and so must be passed to [`Ownership::apply_op`].
+    /// Whether `op` changes the locks or the metadata version, and so must be passed to [`Ownership::apply_op`].
     #[inline]
     pub(crate) fn is_affected_by(op: &WriteOp) -> bool {
-        op.key().is_some_and(|key| local::is_library_version(key) || transaction_record::id_of(key).is_some())
+        op.key().is_some_and(|key| local::is_library_version(key) || local::concerns_locks(key))
     }
 
-    /// Updates this in-memory state after `op` has changed a transaction record or the version of the cluster metadata. The caller must
+    /// Updates this in-memory state after `op` has changed the locks or the version of the cluster metadata. The caller must
     /// pass operations in log order.
     pub(crate) fn apply_op(&mut self, op: &WriteOp) {
         let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
-        match op.key().and_then(|key| transaction_record::id_of(key)) {
-            Some(id) => self.set_transaction(id, stored.and_then(|stored| Record::decode(stored).ok())),
-            None => self.metadata_version = decode_metadata_version(stored.as_deref()),
+        op.key().into_iter().zip([stored]).for_each(|(key, stored)| self.set_record(key, stored));
+    }
+
+    fn set_record(&mut self, key: &[u8], stored: Option<Bytes>) {
+        if let Some(id) = transaction_record::id_of(key) {
+            self.set_transaction(id, stored.and_then(|stored| Record::decode(stored).ok()));
+        } else if let Some(id) = local::decode_progress(key).map(Id::from_numbers) {
+            _ = if stored.is_some() { self.finishing.insert(id) } else { self.finishing.remove(&id) };
+        } else if let Some(id) = local::decode_lock(key).map(Id::from_numbers) {
+            self.take_logged_lock(id);
+            if let Some(wire) = stored.and_then(|stored| WireKeys::decode(stored).ok())
+                && !self.prepared.contains_key(&id)
+            {
+                let keys = KeySet::from(&wire);
+                self.locked.add(&keys);
+                self.logged_locks.insert(id);
+                self.prepared.insert(id, Arc::new(PreparedWrites { keys, changes: None }));
+            }
+        } else if local::is_library_version(key) {
+            self.metadata_version = decode_metadata_version(stored.as_deref());
         }
     }
 

@@ -28,9 +28,18 @@ pub(crate) const READ_KEYS_EXPIRE_TOO_FAST: &str = "keys that it reads expire fa
 /// The error for a command or transaction whose writes to one range exceed the maximum size of a log entry.
 pub const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
 
+/// The error for a MULTI block whose changes exceed the node's memory for clients.
+pub(crate) const CHANGES_EXCEED_MEMORY: &str = "the changes are too large for this node's memory (memory_bytes_max)";
+
 /// Builds the error reply for writes that do not fit into one log entry.
 pub(crate) fn changes_too_large() -> Reply {
     rejection_reply(CHANGES_TOO_LARGE)
+}
+
+/// Whether this is the reply of [`changes_too_large`].
+#[inline]
+pub(crate) fn is_changes_too_large(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.get("ERR ".len()..).is_some_and(|it| it.starts_with(CHANGES_TOO_LARGE.as_bytes())))
 }
 
 /// Builds an error reply that gives the `reason` and tells the client that no data was changed.

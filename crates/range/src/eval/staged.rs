@@ -1,4 +1,6 @@
-//! Staging: writes a large new value in several log entries, and makes it visible atomically with a final entry.
+//! Staging: logs a large write in several entries, before the entry that decides it.
+//!
+//! Changes of records that readers can see are [*deferred*](dstore_transaction::DeferredPortion), and logged twice. New values need less.
 //!
 //! A command such as COPY can create a collection that is too large for one Raft log entry, yet readers must never see half of it.
 //!
@@ -17,8 +19,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Change, Changes, Outcome, ViewError};
-use dstore_storage::layout::{Stamp, local};
+use dstore_kv::{Change, Changes, Outcome, Overflow as _, ViewError};
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::{PortionLoad, PortionQueue, StagedPortion};
 use dstore_wire::NodeLimits;
@@ -28,81 +30,132 @@ use super::overflow::{
 };
 use super::refusals::changes_too_large;
 
+/// A portion of deferred changes has only a share of the bytes of other portions: it is one record, and grows when it is moved.
+const DEFERRED_PORTION_DIVISOR: usize = 4;
+
 /// Returns the key prefix shared by a value's elements, if `change` writes one of them and the value was created at `stamp` or later.
 fn new_value_prefix(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
     element_prefix_and_generation(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(prefix, _)| prefix)
 }
 
-/// The element records of large new values. They are logged in chunks, before the entry that makes the values visible.
+/// The changes of a large write that are logged in portions, before the entry that decides it.
 #[derive(Clone, Default)]
-pub struct NewValueRecords {
-    /// The key prefixes of the values whose records have spilled to the temporary file.
+pub struct StagedChanges {
+    /// The key prefixes of the new values whose records have spilled to the temporary file.
     pub spilled: Vec<Bytes>,
     /// The new values' records that are still in memory. They may overwrite or delete records in the temporary file.
     pub changes: Changes,
+    /// The deferred changes.
+    pub deferred: Changes,
+    /// Whether the new values' records are deferred too, because the write empties a database first.
+    pub defers_all: bool,
 }
 
-impl NewValueRecords {
-    /// Whether all elements of the newly created values fit into one log entry. If not, they must be logged in chunks.
+/// Whether these changes are at most `factor` times as many and as large as those of a portion.
+fn fit_portions<'a>(changes: impl Iterator<Item = &'a Change>, factor: usize, limits: &NodeLimits) -> bool {
+    let (records, bytes) = changes.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
+    records <= factor * limits.staged_records_max && bytes <= chunk_bytes_max(limits)
+}
+
+/// Whether a change can be deferred. Flushes, receipts and changes of the metadata stay in the Prepare.
+fn is_deferrable(change: &Change) -> bool {
+    matches!(change, Change::Key { key, .. } | Change::Sub { key, .. } if key::is_users(key))
+}
+
+fn must_stage_new_values(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
+    !fit_portions(changes.iter().filter(|change| new_value_prefix(change, stamp).is_some()), 1, limits)
+}
+
+fn are_too_many_for_prepare(changes: &Changes, limits: &NodeLimits) -> bool {
+    !fit_portions(changes.iter().filter(|change| is_deferrable(change)), limits.undeferred_portions_max, limits)
+}
+
+impl StagedChanges {
+    /// Whether these changes need no portions.
     pub fn fit_one_entry(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
-        let new = changes.iter().filter(|change| new_value_prefix(change, stamp).is_some());
-        let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
-        records <= limits.staged_records_max && bytes <= chunk_bytes_max(limits)
+        !must_stage_new_values(changes, stamp, limits) && !are_too_many_for_prepare(changes, limits)
     }
 
-    /// Takes the elements of new values (created at `stamp` or later) out of `outcome`, so that they can be logged in chunks. Takes nothing
-    /// unless the elements have spilled to disk or do not fit into one log entry.
+    /// Takes the changes out of `outcome` that must be staged. New values are those created at `stamp` or later. Only work with a `memory`
+    /// budget can defer changes: work on the loop that needs this fails with [`ViewError::TooMuch`].
     pub(super) fn take_from(
         outcome: &mut Outcome,
         stamp: Stamp,
         limits: &NodeLimits,
         memory: Option<&SpillingMemoryBudget>,
-    ) -> Result<NewValueRecords, ViewError> {
-        let changes = &mut outcome.changes;
-        // Keeps all changes in one log entry: FLUSHDB or FLUSHALL would delete any chunks logged before it.
-        if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
-            if !memory.map_or(Ok(true), |memory| memory.load_spilled_records_into(changes, limits.entry_bytes_max))? {
+        must_defer: bool,
+    ) -> Result<StagedChanges, ViewError> {
+        let (changes, mut staged) = (&mut outcome.changes, StagedChanges::default());
+        let may_defer = memory.is_some_and(|memory| memory.deferred_bytes_max().is_some());
+        // A flush would delete the records of new values that were logged before it.
+        staged.defers_all = changes.iter().any(|change| matches!(change, Change::Emptied { .. }));
+        if let Some(memory) = memory.filter(|_| staged.defers_all && !may_defer) {
+            if !memory.load_spilled_records_into(changes, limits.entry_bytes_max)? {
                 *outcome = Outcome::unchanged(changes_too_large());
             }
-            return Ok(NewValueRecords::default());
+            return Ok(StagedChanges::default());
         }
-        let spilled = memory.map(|memory| memory.referenced_prefixes(changes)).unwrap_or_default();
-        if spilled.is_empty() && NewValueRecords::fit_one_entry(changes, stamp, limits) {
-            return Ok(NewValueRecords::default());
+        staged.spilled = memory.map(|memory| memory.referenced_prefixes(changes)).unwrap_or_default();
+        if !staged.defers_all && (!staged.spilled.is_empty() || must_stage_new_values(changes, stamp, limits)) {
+            let others = changes.extract_if(.., |change| new_value_prefix(change, stamp).is_none()).collect();
+            staged.changes = std::mem::replace(changes, others);
         }
-        let others = changes.extract_if(.., |change| new_value_prefix(change, stamp).is_none()).collect();
-        Ok(NewValueRecords { spilled, changes: std::mem::replace(changes, others) })
+        let defers = must_defer
+            || (staged.defers_all && !staged.spilled.is_empty())
+            || are_too_many_for_prepare(changes, limits);
+        if defers && memory.is_none() {
+            return Err(ViewError::TooMuch);
+        } else if defers && may_defer {
+            let others = changes.extract_if(.., |change| !is_deferrable(change)).collect();
+            staged.deferred = std::mem::replace(changes, others);
+        }
+        Ok(staged)
     }
 
     /// Whether there are no records, either in memory or in the temporary file.
     pub fn is_empty(&self) -> bool {
-        self.spilled.is_empty() && self.changes.is_empty()
+        self.spilled.is_empty() && self.changes.is_empty() && self.deferred.is_empty()
     }
 
-    /// Splits the records into chunks, one per log entry. The chunks must be logged in the returned order.
-    pub fn into_chunks(
+    /// Splits the changes into portions, one for each log entry, in the order in which they must be logged. Also returns how many of them
+    /// are deferred.
+    pub fn into_portions(
         self,
         limits: &NodeLimits,
         memory: Option<&SpillingMemoryBudget>,
-    ) -> Result<Vec<StagedPortion>, ViewError> {
-        let (mut remaining, bytes_max) = (self.changes.into_iter().peekable(), chunk_bytes_max(limits));
-        let chunks = std::iter::from_fn(|| {
-            let mut portion = vec![remaining.next()?];
-            let mut bytes = portion[0].bytes_len();
-            while portion.len() < limits.staged_records_max
-                && let Some(change) = remaining.next_if(|next| bytes + next.bytes_len() <= bytes_max)
-            {
-                bytes += change.bytes_len();
-                portion.push(change);
+    ) -> Result<(Vec<StagedPortion>, u64), ViewError> {
+        let store = |changes: Changes, bytes_max: usize| -> Vec<StagedPortion> {
+            let portions = divide(changes, limits.staged_records_max, bytes_max);
+            match memory {
+                Some(memory) => memory.spill_excess(portions).collect(),
+                None => portions.map(StagedPortion::in_memory).collect(),
             }
-            Some(portion)
-        });
-        let Some(memory) = memory else { return Ok(chunks.map(StagedPortion::in_memory).collect()) };
-        let mut portions = memory.spilled_chunks_under(&self.spilled)?;
-        portions.extend(memory.spill_excess(chunks));
-        Ok(portions)
+        };
+        let mut portions = memory.map(|it| it.spilled_chunks_under(&self.spilled)).transpose()?.unwrap_or_default();
+        portions.extend(store(self.changes, chunk_bytes_max(limits)));
+        let mut deferred = if self.defers_all { std::mem::take(&mut portions) } else { Vec::new() };
+        deferred.extend(store(self.deferred, chunk_bytes_max(limits) / DEFERRED_PORTION_DIVISOR));
+        let count = deferred.len() as u64;
+        portions.extend(deferred.into_iter().map(StagedPortion::deferred));
+        Ok((portions, count))
     }
+}
+
+/// Divides changes into runs of at most so many records and bytes. A larger change is a run of its own.
+fn divide(changes: Changes, records_max: usize, bytes_max: usize) -> impl Iterator<Item = Changes> {
+    let mut remaining = changes.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let mut portion = vec![remaining.next()?];
+        let mut bytes = portion[0].bytes_len();
+        while portion.len() < records_max
+            && let Some(change) = remaining.next_if(|next| bytes + next.bytes_len() <= bytes_max)
+        {
+            bytes += change.bytes_len();
+            portion.push(change);
+        }
+        Some(portion)
+    })
 }
 
 /// Returns the key prefixes of the new collections that `changes` write to. Returns `None` unless every change writes an element of a
@@ -155,7 +208,7 @@ impl StagedValues {
     /// `final_changes` go into the write's last log entry, which makes the new values visible.
     pub(crate) fn new(
         range: RangeId,
-        new: NewValueRecords,
+        new: StagedChanges,
         final_changes: &Changes,
         stamp: Stamp,
         limits: &NodeLimits,
@@ -167,7 +220,7 @@ impl StagedValues {
             staged.generations = new.spilled.iter().cloned().chain(in_memory).collect();
             staged.referenced =
                 final_changes.iter().filter_map(|change| referenced_new_value_prefix(change, stamp)).collect();
-            staged.portions.extend(range, new.into_chunks(limits, Some(memory))?);
+            staged.portions.extend(range, new.into_portions(limits, Some(memory))?.0);
             staged.portions.take_load().map_or(Ok(()), PortionLoad::run)?;
         }
         Ok(staged)

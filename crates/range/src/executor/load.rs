@@ -78,7 +78,7 @@ impl LoadMeter {
     /// Adds a sampled cross-range transaction to this range's load statistics. Each key written in this range counts as one write command.
     /// If the transaction only reads from this range, each key read counts as one read command.
     pub(super) fn record_transaction(&mut self, now: Time, epoch: GenerationAndTerm, part: &Part) {
-        let writes = !part.changes.is_empty();
+        let writes = part.has_changes();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
         self.add_commands(now, epoch, writes, keys.len());
         self.request_samples.push_if_due(now, || {

@@ -7,6 +7,7 @@
 //! level 20   all formats of release 0.2.0
 //! level 21   eras of timestamps, by which the cluster's time is reset
 //!            dead spans in lists and streams; sequences in the claim orders of groups
+//!            deferred changes and logged locks, for large writes
 //! ```
 
 use bytes::Bytes;

@@ -2,8 +2,6 @@
 
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
-use dstore_raft::NodeId;
-use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Participant, Record};
@@ -11,17 +9,13 @@ use prost::Message as _;
 
 /// The key of a transaction's record in a range.
 pub fn key(range: RangeId, id: Id) -> Bytes {
-    local::transaction_key(range, [id.node.0, id.incarnation.0, id.number])
+    local::transaction_key(range, id.numbers())
 }
 
 /// The transaction whose record has this key.
 #[inline]
 pub fn id_of(key: &[u8]) -> Option<Id> {
-    local::decode_transaction(key).map(|[node, incarnation, number]| Id {
-        node: NodeId(node),
-        incarnation: Incarnation(incarnation),
-        number,
-    })
+    local::decode_transaction(key).map(Id::from_numbers)
 }
 
 /// Decodes a stored transaction record. Returns `None` if the record or any of its changes is invalid.

@@ -19,10 +19,11 @@ use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Routing, Told, Work,
 
 use super::proposals::Proposals;
 use super::results::PendingResult;
-use super::{Leader, forwarded_requests, waking, watch};
+use super::{Leader, forwarded_requests, unsplit, waking, watch};
 use crate::blocking::{StillBlockedReason, timeout_reply};
 use crate::context::Context;
 use crate::error::NodeError;
+use crate::eval::refusals::is_changes_too_large;
 use crate::eval::view::IoMode;
 use crate::eval::{Attempt, to_item_result};
 use crate::executor::{Executor, prefetch};
@@ -111,8 +112,28 @@ impl Leader {
         Ok(None)
     }
 
-    /// Suspends a client's batch of commands until the wait that `reason` names is over. Also starts the disk read or queues the background
-    /// write that the commands wait for, if any.
+    /// Passes on a write that is too long for the event loop. `has_waited` is true for a blocked client that was woken.
+    pub(super) fn hand_over_long_write(
+        &mut self,
+        task: Task,
+        has_waited: bool,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        if unsplit::runs_long_writes(&self.proposals) {
+            let resume = self.gateways.resume_state_for(&task);
+            self.long_writes.push(context.now.mono, resume, task, context.executor, context.scheduler);
+        } else {
+            mark!(LongWriteHandedOver);
+            context.scheduler.refuse_with_hint(
+                task,
+                Refused::Long,
+                Hint { is_long: true, has_waited, ..Hint::default() },
+            );
+        }
+    }
+
+    /// Suspends a client's batch of commands until the wait that `reason` names is over. Also starts the disk read that the commands wait
+    /// for, if any. A write that is too long for the event loop goes back to its node's coordinator instead.
     pub(crate) fn park(&mut self, task: Task, reason: WaitReason, context: &mut Context<'_, impl Engine>) {
         let resume = self.gateways.resume_state_for(&task);
         match reason {
@@ -127,9 +148,7 @@ impl Leader {
                     context.scheduler,
                 );
             }
-            WaitReason::LongWrite => {
-                self.long_writes.push(context.now.mono, resume, task, context.executor, context.scheduler)
-            }
+            WaitReason::LongWrite => self.hand_over_long_write(task, false, context),
             WaitReason::NextTurn | WaitReason::Lock | WaitReason::Backlog => {
                 _ = context.scheduler.park(context.now.mono, task, reason, resume)
             }
@@ -355,6 +374,9 @@ impl Leader {
         else {
             return Ok(Attempt::EntryFull);
         };
+        if !has_changed && is_changes_too_large(&outcome.reply) {
+            return Ok(Attempt::TooMuch);
+        }
         executor.recycle_changes(outcome.changes);
         Ok(Attempt::Done(to_item_result(work, outcome.reply), has_changed))
     }

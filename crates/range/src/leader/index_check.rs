@@ -60,7 +60,8 @@ impl Leader {
     pub(super) fn check_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
         let serves = self.is_serving(context.replica);
         let (Some(status), Some(checker)) = (&mut self.check, &mut self.index_checker) else { return };
-        if !serves || !status.finished || checker.job.is_some() {
+        let awaits_whole_keys = checker.data.is_none() && context.replica.state().has_torn_keys();
+        if !serves || !status.finished || checker.job.is_some() || awaits_whole_keys {
             return;
         }
         let mut verdict = if checker.check.as_ref().is_some_and(IndexCheck::is_done) {

@@ -51,6 +51,8 @@ pub(super) struct IndexScheduler {
     /// True from a reload of the index definitions until the next attempt to index. No further reload starts meanwhile, so that frequent
     /// metadata changes cannot starve indexing.
     is_catalog_new: bool,
+    /// True while documents may be half written. A step ignores locks, so none runs then, and no writer waits for one.
+    is_paused: bool,
 }
 
 /// Loads the state of the range's search indexes, for a new leader.
@@ -226,7 +228,9 @@ impl Leader {
             proposals.indexer.set_split_key(reshaper.split_key());
             proposals.indexer.lay_out();
         }
-        if !indexing.log_next_index_writes(proposals, context) {
+        indexing.is_paused = (context.replica.state().ownership().into_iter().flat_map(|it| it.torn_keys()))
+            .any(|torn| proposals.indexer.spans().any(|span| torn.keys.overlaps_span(span.start, span.end)));
+        if !indexing.log_next_index_writes(proposals, context) && !indexing.is_paused {
             indexing.start_next_indexing_step(&mut proposals.indexer, context);
         }
     }
@@ -235,12 +239,17 @@ impl Leader {
     #[inline]
     pub(super) fn batch_writes_lagging_index(&self, batch: &Batch) -> bool {
         let indexer = &self.proposals.indexer;
-        !indexer.is_empty() && batch.writes() && batch.data_keys().any(|key| indexer.is_outrun_at(&key))
+        !indexer.is_empty()
+            && !self.indexing.is_paused
+            && batch.writes()
+            && batch.data_keys().any(|key| indexer.is_outrun_at(&key))
     }
 
     /// Whether a transaction's Prepare writes a key whose search index lags too far behind the writes.
     pub(crate) fn writes_to_lagging_index(&self, step: &Step) -> bool {
         let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
-        !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
+        !indexer.is_empty()
+            && !self.indexing.is_paused
+            && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
     }
 }

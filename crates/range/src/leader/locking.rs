@@ -14,7 +14,7 @@ use dstore_transaction::{KeySet, Locks};
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
 use super::steps::{CONFLICT_RESPONSE, Response, answer_to_coordinator, refusal_response};
-use super::{Leader, validation};
+use super::{Leader, lock_records, validation};
 use crate::blocking::{StillBlockedReason, WakeCondition};
 use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, WakeOutcome};
 use crate::context::Context;
@@ -63,7 +63,11 @@ impl Leader {
                 .values()
                 .any(|it| matches!(it.resume, ResumeAction::Write(_)))
         };
-        match self.concurrency.request_lock(context.now.mono, subject, locks, request.is_for_batch, writes_wait) {
+        let free = self.concurrency.request_lock(context.now.mono, subject, locks, request.is_for_batch, writes_wait);
+        if request.is_logged && context.executor.node_resources().allows_large_writes() {
+            self.concurrency.set_lock_logged(subject.id);
+        }
+        match free {
             Some(locks) => Response::Now(Verdict::Granted(grant_lock(
                 subject,
                 locks,
@@ -100,12 +104,18 @@ fn grant_lock(
     locks: Locks,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
-    context: &Context<'_, impl Engine>,
+    context: &mut Context<'_, impl Engine>,
 ) -> Grant {
+    // The keys of a lock may be too long for an entry.
+    let is_logged = concurrency.is_lock_logged(subject.id)
+        && locks.reads.keys().map(|key| key.len() + size_of::<u64>()).sum::<usize>() <= proposals.entry_bytes_max / 2;
+    if is_logged {
+        lock_records::log_lock(context.now, subject.id, &locks.reads, proposals, context.replica);
+    }
     let (now, replica) = (context.now, &*context.replica);
     // A metadata change that gets stuck blocks all later ones. So first prove that this range has a quorum, by making the coordinator wait
-    // until a new log entry commits.
-    let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
+    // until a new log entry commits. The holder of a logged lock waits for that lock's entry.
+    let new_entry = (is_logged || locks.writes.covers(&KeySet::everything())).then(|| {
         proposals.ensure_timestamp_is_logged(now, replica);
         proposals.next_command_timestamp(now, replica)
     });

@@ -1,4 +1,6 @@
-//! [`BackgroundWrites`]: runs writes that would stall the event loop on a background thread, one at a time per range.
+//! [`BackgroundWrites`]: runs writes that would stall the event loop on a background thread, one at a time.
+//!
+//! Only an [unsplit](super::unsplit) range does this, so the file goes with feature level 20. Elsewhere such a write is a transaction.
 //!
 //! Other writes continue meanwhile, so each background write is an optimistic transaction. It involves only this range, and therefore
 //! commits in one phase. A large new value is first [logged in chunks](crate::eval::staged), while an in-memory lock protects the keys.
@@ -28,7 +30,7 @@ use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex};
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::{Batch, Claim, Done, Refused, planted};
+use dstore_wire::{Batch, Claim, Done, Refused};
 
 use super::proposals::Proposals;
 use super::{waking, watch};
@@ -248,11 +250,8 @@ impl BackgroundWrites {
             concurrency.grant_to_background_write(write.token, write.locks_for_retry(locks.clone()));
         }
         mark!(LongWriteStaged);
-        let mut changes = staged.portions.changes().expect("the portion is loaded").clone();
+        let changes = staged.portions.changes().expect("the portion is loaded").clone();
         staged.portions.advance();
-        if planted!(context.replica, LoseStaged) {
-            changes.clear();
-        }
         let mut portion = Outcome { changes, versions_used, ..Outcome::unchanged(Reply::Null) };
         proposals.append_background_write(context.now, &mut portion, *stamp, concurrency, context.replica)?;
         if matches!(portion.reply, Reply::Error(_)) {
@@ -316,7 +315,7 @@ impl BackgroundWrite {
         let mut cursors = executor.scan_cursors_mut().branch(&work.cursors());
         scheduler.spawn_job(range, self.token, move || {
             let (limits, item, claim) = (&settings.limits, &batch.items[0], long.memory_reservation());
-            let memory = long.new_memory_budget(pool, limits);
+            let memory = long.new_memory_budget(pool, limits).without_deferring();
             let view = OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref());
             let evaluate = |meter: &Meter<'_>| {
                 let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);

@@ -15,9 +15,11 @@ mod garbage;
 pub(crate) mod gateways;
 mod index_check;
 mod indexing;
+mod lock_records;
 mod locking;
 mod long_writes;
 mod metadata;
+mod moves;
 mod new_generations;
 mod open_entry;
 mod participant;
@@ -56,6 +58,7 @@ use self::gateways::GatewayTable;
 use self::index_check::IndexChecker;
 use self::indexing::IndexScheduler;
 use self::long_writes::{BackgroundWrites, Step};
+use self::moves::Moves;
 use self::participant::ParticipantState;
 use self::proposals::Proposals;
 use self::receipts::{ReceiptCounter, ReceiptSweeper};
@@ -77,6 +80,7 @@ pub(crate) struct Leader {
     proposals: Proposals,
     concurrency: ConcurrencyManager,
     participant: ParticipantState,
+    moves: Moves,
     long_writes: BackgroundWrites,
     gateways: GatewayTable,
     forwarded_requests: ForwardedRequests,
@@ -118,7 +122,10 @@ impl Leader {
         let (mut concurrency, mut participant) =
             (ConcurrencyManager::new(history, absent), ParticipantState::default());
         participant.load_from_earlier_terms(now, &mut concurrency, replica)?;
+        let moves = Moves::read(&mut participant, &mut concurrency, replica)?;
+        lock_records::find_inherited(&mut concurrency, replica)?;
         Ok(Leader {
+            moves,
             proposals,
             concurrency,
             participant,
@@ -301,6 +308,12 @@ impl Leader {
             let step = self.long_writes.poll(&mut self.proposals, &mut self.concurrency, context)?;
             self.step_background_write(step, context)?;
         }
+        if !self.moves.is_empty() {
+            self.advance_moves(context)?;
+        }
+        if self.concurrency.has_ended_locks_with_records() {
+            self.delete_records_of_ended_locks(context.now, context.replica);
+        }
         self.maintain_indexes(context);
         if self.index_checker.is_some() {
             self.check_indexes(context);
@@ -409,6 +422,7 @@ impl Leader {
                 }
             }
             JobOutput::Uses(known, next) => self.access_stats_sync.send_scanned_stats(token, (known, next), context),
+            JobOutput::Deferred(changes) => self.moves.handle_portion(token, changes),
             JobOutput::Refused(why) if is_long_write => self.step_background_write(Step::Return(why), context)?,
             JobOutput::Written(written) if is_long_write => {
                 self.step_background_write(Step::Validate(written), context)?

@@ -26,7 +26,7 @@ use prost::Message as _;
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::proposals::Proposals;
 use super::steps::{Response, answer_to_coordinator};
-use super::{forwarded_requests, portions};
+use super::{forwarded_requests, lock_records, portions};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
 use crate::error::NodeError;
@@ -161,6 +161,11 @@ impl ParticipantState {
     /// Whether a transaction that committed after this timestamp has woken blocked clients.
     pub(super) fn has_woken_clients_after(&self, stamp: Stamp) -> bool {
         self.woke_at > stamp
+    }
+
+    /// Keeps a prepared part from becoming overdue, because this leader is finishing it.
+    pub(super) fn suspend_recovery(&mut self, id: Id) {
+        self.records.entry(id).and_modify(|(_, overdue_at)| *overdue_at = Time::FAR_FUTURE);
     }
 
     /// Puts back the record of a transaction whose commit could not be logged. The transaction is immediately due for recovery, without the
@@ -383,7 +388,10 @@ impl ParticipantState {
         concurrency.attribute_writes_to_batch(record.part.assumptions.is_batch.then_some(id));
         let bytes_max = context.executor.settings().limits.entry_bytes_max;
         let drops_changes = !commits || (planted!(context.replica, LosePart) && context.replica.id().0 % 2 == 1);
+        // Deferred changes are in place by now, and the part's own with them.
+        let has_deferred = record.part.deferred_portions > 0;
         let is_written = drops_changes
+            || has_deferred
             || portions::log_committed_changes(
                 context.now,
                 &record.part,
@@ -394,16 +402,11 @@ impl ParticipantState {
             )?;
         concurrency.attribute_writes_to_batch(None);
         if !is_written {
-            tracing::warn!(
-                "range {}: the keys of transaction {id} stay locked, because a member is too long for a log entry; \
-                 raise value_bytes_max and log_segment_bytes to what they were",
-                context.replica.id()
-            );
+            portions::warn_of_oversized_member(context.replica.id(), id);
             self.restore_as_in_doubt(context.now.mono, id, record);
             return Ok(Response::Nothing);
         }
         let part = record.part;
-        concurrency.release_prepared(id);
         if commits {
             proposals.attribute_writes_to_clients(&part.writers, context.replica);
             forwarded_requests::store_dedup_records(context.now, &part.forwarded_requests, proposals, context.replica)?;
@@ -411,6 +414,17 @@ impl ParticipantState {
             let op = transaction_record::atomicity_checksum_op(context.replica.id(), id, &part.participants, &view)?;
             proposals.append_internal_op(context.now, op, context.replica);
         }
+        if has_deferred && commits {
+            let key = local::progress_key(context.replica.id(), id.numbers());
+            proposals.append_internal_op(context.now, WriteOp::Delete { key }, context.replica);
+        } else if has_deferred {
+            let op = lock_records::discard_deferred_op(context.replica.id(), part.lock_id(id));
+            proposals.append_internal_op(context.now, op, context.replica);
+        }
+        if has_deferred {
+            concurrency.end_long_finish(id, proposals.next_command_timestamp(context.now, context.replica));
+        }
+        concurrency.release_prepared(id);
         let left = Part { participants: part.participants, timeout_ms: part.timeout_ms, ..Part::default() };
         self.log_transaction_record(
             context.now,

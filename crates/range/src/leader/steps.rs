@@ -64,7 +64,7 @@ pub(super) fn refusal_response(why: Option<RefusalReason>, keys: impl IntoIterat
     Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(KEYS_LISTED_IN_REFUSAL_MAX).collect() }))
 }
 
-fn author_of(subject: Subject) -> ChangeAuthor {
+pub(super) fn author_of(subject: Subject) -> ChangeAuthor {
     subject.origin().map_or(ChangeAuthor::Batch(subject.id), ChangeAuthor::Client)
 }
 
@@ -79,7 +79,7 @@ impl Leader {
         let Step { subject: subject @ Subject { id, .. }, term, replica_term, action } = step;
         let Some(action) = action else { return Ok(()) };
         context.executor.record_transaction_accesses(context.now, &action, context.replica);
-        let (now, Leader { proposals, concurrency, participant, sweeper, .. }) = (context.now, &mut *self);
+        let (now, Leader { proposals, concurrency, participant, sweeper, moves, .. }) = (context.now, &mut *self);
         concurrency.expect_validations();
         let send = match action {
             _ if term > proposals.term().0 => Response::Now(Verdict::NotLeader(())),
@@ -88,10 +88,18 @@ impl Leader {
             {
                 Response::Nothing
             }
+            // A part whose Finish has begun is committed.
+            Action::Revoke(()) | Action::Confirm(()) if moves.contains(id) => {
+                Response::AfterCommit(Verdict::Confirmed(()))
+            }
+            Action::Finish(false) if moves.contains(id) => Response::Nothing,
+            Action::Finish(true) if participant.get(id).is_some_and(|it| it.part.deferred_portions > 0) => {
+                self.begin_move((from, subject), context)?
+            }
             Action::Probe(()) => participant.handle_recovery_probe(id),
             Action::Revoke(()) => participant.try_abort_prepared(id, proposals, concurrency, context)?,
             Action::Confirm(()) => participant.mark_irrevocable(id, proposals, context),
-            Action::Finish(commits) => self.finish_txn_and_wake_clients((from, subject), commits, context)?,
+            Action::Finish(commits) => self.finish_part(id, commits, Some((from, subject)), context)?,
             Action::Forget(()) => participant.delete_transaction_record(now, id, proposals, context.replica),
             _ if term < proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => {
@@ -99,12 +107,13 @@ impl Leader {
             }
             Action::Prepare(part) => {
                 proposals.set_change_author(Some(author_of(subject)));
-                let response = self.prepare_transaction(id, Part { feed_version: 0, ..*part }, context)?;
+                let response =
+                    self.prepare_transaction(id, Part { feed_version: 0, first_version: 0, ..*part }, context)?;
                 self.proposals.set_change_author(None);
                 response
             }
             Action::Read(reads) => reads::serve_forwarded_reads(reads, proposals, concurrency, context)?,
-            Action::Stage(portion) => portions::stage_chunk(id, &portion, sweeper, proposals, concurrency, context)?,
+            Action::Stage(portion) => portions::stage_portion(id, *portion, sweeper, proposals, concurrency, context)?,
             Action::KeepTurn(keys) => {
                 concurrency.keep_wait_queue_priority(now.mono, subject, KeySet::from(&*keys));
                 Response::Nothing
@@ -169,31 +178,27 @@ impl Leader {
     }
 
     /// Commits or aborts a prepared transaction, and serves the clients that are blocked on its keys.
-    fn finish_txn_and_wake_clients(
+    pub(super) fn finish_part(
         &mut self,
-        sender @ (_, subject): (NodeId, Subject),
+        id: Id,
         commits: bool,
+        sender: Option<(NodeId, Subject)>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
         let mut chained = Vec::new();
-        if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
+        if let Some(Record { part, is_committed: false, .. }) = self.participant.get(id).filter(|_| commits) {
             chained = deferred_finishes::keys_with_further_waiters(part, &self.concurrency);
             // The expiry times that the transaction sets may have passed since its commands ran.
             self.sweeper.rewind_expiry_cursor(Stamp::from_u64(part.assumptions.stamp).ms());
         }
-        self.proposals.set_change_author(Some(author_of(subject)));
-        let response = self.participant.commit_or_abort(
-            subject.id,
-            commits,
-            &mut self.proposals,
-            &mut self.concurrency,
-            context,
-        )?;
+        self.proposals.set_change_author(sender.map(|(_, subject)| author_of(subject)));
+        let response =
+            self.participant.commit_or_abort(id, commits, &mut self.proposals, &mut self.concurrency, context)?;
         self.proposals.set_change_author(None);
         self.wake_blocked(context)?;
-        if chained.is_empty() || matches!(response, Response::Nothing) {
+        let Some(sender) = sender.filter(|_| !chained.is_empty() && !matches!(response, Response::Nothing)) else {
             return Ok(response);
-        }
+        };
         self.deferred_finishes.push(context.now.mono, sender, chained);
         Ok(Response::Nothing)
     }
@@ -210,13 +215,13 @@ impl Leader {
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
             Action::Probe(()) if is_stalled => return Some(answer_to_coordinator(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {
-                self.concurrency.unlock(Id { number: part.lock_number, ..id });
+                self.concurrency.unlock(part.lock_id(id));
                 self.participant.record_vote_if_newer(id)
             }
             // Under mere overload, accept a Prepare that holds an in-memory lock: it was admitted when it took the lock. Remember a
             // refusal, so that a retry cannot get a Yes vote.
             Action::Prepare(part) => {
-                part.lock_number == 0 && !part.changes.is_empty() && self.participant.record_vote_if_newer(id)
+                part.lock_number == 0 && part.has_changes() && self.participant.record_vote_if_newer(id)
             }
             Action::Lock(locks) => {
                 (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.can_accept_lock_request(id)
@@ -255,11 +260,12 @@ impl Leader {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
         if participant.has_record(id) || !participant.record_vote_if_newer(id) {
             // Answer a repeated or late Prepare only after the pending log entries commit: one of them may abort the transaction.
-            concurrency.unlock(Id { number: part.lock_number, ..id });
+            concurrency.unlock(part.lock_id(id));
             return Ok(participant.handle_recovery_probe(id));
         }
         let mut locks = Locks::of(&part);
-        let has_all_chunks = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
+        let logged = concurrency.logged_portions(part.lock_id(id));
+        let has_all_chunks = (logged.all, logged.deferred) == (part.portions, part.deferred_portions);
         let valid =
             validation::validate_reads_and_unlock(now, id, &part, &locks.reads, proposals, concurrency, replica);
         if let Err(refusal) = validation::check_watched_keys(now, &part, proposals, concurrency, replica)? {
@@ -267,10 +273,10 @@ impl Leader {
         }
         let own = Participant { range: replica.id(), term: proposals.term() };
         if !part.participants.contains(&own)
-            || !valid
-                .is_some_and(|was_locked| has_all_chunks && concurrency.may_lock_without_waiting(&locks, was_locked))
+            || !valid.is_some_and(|it| has_all_chunks && concurrency.may_lock_without_waiting(&locks, it.was_locked))
             || reshaper.refuses_prepare(&locks)
-            || validation::may_have_read_expired_key(now, &part.assumptions, proposals, replica)
+            || (!valid.is_some_and(|it| it.was_logged)
+                && validation::may_have_read_expired_key(now, &part.assumptions, proposals, replica))
         {
             return Ok(validation::conflict_vote(&part, &locks, participant, proposals, concurrency));
         }
@@ -293,7 +299,9 @@ impl Leader {
         let continues_chain = !deferred_finishes::keys_with_further_waiters(&part, concurrency).is_empty();
         let mut record = prepared_record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
-        if bytes.max(effect_bytes) > bytes_max {
+        // A deferred change shares its entry with the copies that feeds get.
+        let moved_bytes = logged.head_bytes_max * (1 + proposals.feeds().records_per_key_max() as usize);
+        if bytes.max(effect_bytes).max(moved_bytes) > bytes_max {
             return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
         }
         if proposals.open_entry_bytes() + bytes > BATCHED_LOG_ENTRY_BYTES_MAX.min(bytes_max) {
@@ -301,7 +309,7 @@ impl Leader {
         }
         locks = record.part.held.as_deref().map_or(locks, Locks::from);
         concurrency.lock_prepared(id, locks);
-        forwarded_requests.mark_batch_prepared(Id { number: record.part.lock_number, ..id }, id);
+        forwarded_requests.mark_batch_prepared(record.part.lock_id(id), id);
         versions::assign_transaction_versions(now, &mut record.part, feed_records, proposals, replica);
         participant.log_transaction_record(now, id, Some(record), proposals, replica);
         Ok(Response::AfterCommit(Verdict::Yes(Versions { continues_chain, ..Versions::default() })))
@@ -310,8 +318,8 @@ impl Leader {
 
 /// Returns the refusal of a transaction whose changes this range cannot take, although its reads are valid.
 fn refuse_changes(part: &Part, proposals: &Proposals, executor: &Executor) -> Option<Response> {
-    if let Some(quota_state) = quota_state_if_stricter(&part.assumptions, part.assumptions.is_staged, executor)
-        .filter(|_| !part.changes.is_empty())
+    if let Some(quota_state) =
+        quota_state_if_stricter(&part.assumptions, part.assumptions.is_staged, executor).filter(|_| part.has_changes())
     {
         return Some(Response::Now(RefusalReason::OverQuota(quota_state).into()));
     }

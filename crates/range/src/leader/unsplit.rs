@@ -98,3 +98,8 @@ pub(super) fn has_latest_quotas(
         }
     }
 }
+
+/// Whether the leader runs its [long writes](super::long_writes) itself. Any other range leaves them to a coordinator.
+pub(super) fn runs_long_writes(proposals: &Proposals) -> bool {
+    proposals.ownership().is_none()
+}

@@ -18,6 +18,7 @@ use super::{feeds, watch};
 use crate::concurrency::{Blocker, ConcurrencyManager, Validation};
 use crate::eval::unlimited_meter;
 use crate::eval::view::IoMode;
+use crate::format::spans::METADATA_RANGE;
 use crate::replica::Replica;
 use crate::replica::validator::TIMESTAMP_MAX;
 
@@ -25,8 +26,16 @@ use crate::replica::validator::TIMESTAMP_MAX;
 /// the transaction sets; a later one makes all keys of the range expire early.
 const TOLERATED_CLOCK_OFFSET_MS: RangeInclusive<i64> = -100..=5;
 
-/// Validates a transaction's reads in this range, and releases the transaction's in-memory lock. Returns `None` if validation fails;
-/// otherwise returns whether the transaction held the lock until this call.
+/// What has protected the reads of a valid part until its validation.
+#[derive(Clone, Copy)]
+pub(super) struct Protection {
+    /// The transaction has held an unreplicated lock.
+    pub(super) was_locked: bool,
+    /// That lock was logged before the evaluation, and covers all reads. So nobody has seen one of the keys expire since.
+    pub(super) was_logged: bool,
+}
+
+/// Validates a transaction's reads in this range, and releases the transaction's in-memory lock. Returns `None` if validation fails.
 pub(super) fn validate_reads_and_unlock(
     now: Now,
     id: Id,
@@ -35,14 +44,16 @@ pub(super) fn validate_reads_and_unlock(
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
-) -> Option<bool> {
-    let (lock_id, since, assumptions) =
-        (Id { number: part.lock_number, ..id }, Stamp::from_u64(part.since), &part.assumptions);
+) -> Option<Protection> {
+    let (lock_id, since, assumptions) = (part.lock_id(id), Stamp::from_u64(part.since), &part.assumptions);
+    let was_logged = concurrency.is_lock_logged(lock_id)
+        && proposals.lift_logged_lock(lock_id, reads)
+        && concurrency.locks_unchanged_since(lock_id.into(), since).is_some();
     let Validation { is_unchanged, was_locked } =
         concurrency.validate_reads_and_unlock(lock_id.into(), reads, since, &part.after);
     let ownership = proposals.expect_ownership();
     // Skip the clock check if the transaction does not depend on time, or if it got the leaders' time when it took its in-memory locks.
-    let is_timeless = part.changes.is_empty()
+    let is_timeless = !part.has_changes()
         && part.participants.is_empty()
         && assumptions.expires_at_ms.is_none()
         && !assumptions.needs_time;
@@ -58,12 +69,13 @@ pub(super) fn validate_reads_and_unlock(
         && assumptions.metadata_version == ownership.metadata_version()
         && !(ownership.is_metadata_changing() && ownership.locked_keys().meets(&required_metadata_keys(part)))
         && KeySet::from(ownership.span().clone()).covers(reads)
-        && !ownership.locked_keys().meets(reads);
+        && !ownership.locked_keys().meets(reads)
+        && !(assumptions.is_point && concurrency.has_unprepared_deferred_changes());
     if is_current && assumptions.needs_time && !part.watched.is_empty() {
         // Advance this range's clock, so that a watched key which the coordinator saw as expired counts as changed here too.
         proposals.advance_clock_past(now, Stamp::from_u64(assumptions.stamp), replica);
     }
-    is_current.then_some(was_locked)
+    is_current.then_some(Protection { was_locked, was_logged })
 }
 
 /// Returns the keys of the metadata records, such as scripts and functions, that a transaction relies on. Validation requires that no
@@ -100,14 +112,16 @@ pub(super) fn conflict_vote(
 }
 
 /// Whether a key that the transaction read as present has expired by this range's clock. If so, the range may already have reported the key
-/// as expired to another client.
+/// as expired to another client. Nothing expires in the metadata range.
 pub(super) fn may_have_read_expired_key(
     now: Now,
     assumptions: &Assumptions,
     proposals: &mut Proposals,
     replica: &Replica<impl Engine>,
 ) -> bool {
-    assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.next_command_timestamp(now, replica).ms())
+    assumptions.expires_at_ms.is_some_and(|at_ms| {
+        replica.id() != METADATA_RANGE && at_ms <= proposals.next_command_timestamp(now, replica).ms()
+    })
 }
 
 /// Checks that the keys which a transaction watches in this range are unchanged. Returns the key versions that the transaction has asked
@@ -165,8 +179,7 @@ pub(super) fn handle_validate_step(
         Err(refusal) => return Ok(refusal),
     };
     // A read that held a lock takes effect when it ran, so it is valid even if its keys expired since.
-    if checked
-        .is_none_or(|was_locked| !was_locked && may_have_read_expired_key(now, &part.assumptions, proposals, replica))
+    if checked.is_none_or(|it| !it.was_locked && may_have_read_expired_key(now, &part.assumptions, proposals, replica))
     {
         return Ok(conflict_vote(part, &locks, participant, proposals, concurrency));
     }

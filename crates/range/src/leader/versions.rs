@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use dstore_kv::{Change, Feeds};
 use dstore_storage::layout::Stamp;
-use dstore_storage::layout::head::Head;
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::messages::{Part, WireChange};
 use dstore_wire::Now;
@@ -39,6 +38,10 @@ impl FeedVersions {
             flushed: flushed_database_keys(part).cloned().collect(),
             flushed_at: part.assumptions.end(),
         }
+    }
+
+    pub(super) fn first(&self) -> u64 {
+        self.first
     }
 
     /// Skips the version numbers that the change feed records for `changes` use, so that later records get new ones.
@@ -85,7 +88,7 @@ fn flushed_database_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
 /// versions, and the transaction's versions cannot be renumbered because clients see them.
 pub(super) fn has_stale_versions(part: &Part, proposals: &Proposals) -> bool {
     let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
-    let is_late = !part.changes.is_empty() && part.assumptions.stamp <= proposals.last_version();
+    let is_late = part.has_changes() && part.assumptions.stamp <= proposals.last_version();
     is_late && (part.assumptions.shows_versions || flushed_database_keys(part).any(is_watched))
 }
 
@@ -101,18 +104,13 @@ pub(super) fn assign_transaction_versions(
     let (evaluated, count) = (part.assumptions.stamp..part.assumptions.end(), part.assumptions.versions);
     let keeps_versions = part.assumptions.shows_versions || proposals.last_version() < evaluated.start;
     proposals.advance_clock_past(now, Stamp::from_u64(evaluated.end), replica);
-    if part.changes.is_empty() {
+    if !part.has_changes() {
         return;
     }
     let first = proposals.reserve_versions(now, count + feed_records, replica);
     part.feed_version = if feed_records > 0 { first + count } else { 0 };
-    for wire in part.changes.iter_mut().filter(|_| !keeps_versions) {
-        if let Some(Change::Key { record: Some(record), .. }) = wire.to_change()
-            && let Ok(head) = Head::decode(&record)
-            && evaluated.contains(&head.version)
-        {
-            let renumbered = Head { version: first + (head.version - evaluated.start), ..head }.encode(b"");
-            wire.record = Some([renumbered, head.into_value(record)].concat().into());
-        }
+    if !keeps_versions {
+        part.changes.iter_mut().for_each(|change| change.renumber(evaluated.clone(), first));
+        part.first_version = if part.deferred_portions > 0 { first } else { 0 };
     }
 }

@@ -117,7 +117,7 @@ impl Leader {
             // again.
             Attempt::TooMuch => {
                 self.concurrency.blocked_clients_mut().take(token, context.scheduler);
-                self.park(task, WaitReason::LongWrite, context);
+                self.hand_over_long_write(task, true, context);
                 WakeOutcome::Done
             }
             Attempt::NotInMemory => {

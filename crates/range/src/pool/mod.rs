@@ -28,6 +28,9 @@ use crate::format::level::LEVEL_MIN;
 /// One event loop iteration may read this many times `portion_bytes_max`, which is the byte limit for a single read on the event loop.
 const LOOP_READ_BUDGET_FACTOR: u64 = 4;
 
+/// The feature level that has deferred changes and logged locks.
+const LARGE_WRITES_LEVEL: u32 = 21;
+
 /// The number of slots in a [`KeyHashSlots`]. The table takes 512 KiB, and keeps collisions rare at 100,000 key creations per second.
 const KEY_HASH_TABLE_SLOTS: usize = 1 << 16;
 
@@ -112,6 +115,11 @@ impl NodeResources {
     /// How many evicted and expired keys the leaders on this node have removed.
     pub fn removed_key_counts(&self) -> MutexGuard<'_, RemovedKeyCounts> {
         self.removals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the cluster's feature level allows deferred changes and logged locks.
+    pub fn allows_large_writes(&self) -> bool {
+        self.level.has(LARGE_WRITES_LEVEL)
     }
 
     /// The highest metadata version that any node has recently reported. No command runs with older metadata.

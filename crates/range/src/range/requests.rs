@@ -422,6 +422,7 @@ impl<E: Engine> Range<E> {
             | JobOutput::Nothing
             | JobOutput::Prefetched(_)
             | JobOutput::Records(_)
+            | JobOutput::Deferred(_)
             | JobOutput::Written(_)
             | JobOutput::KeyStats(_)
             | JobOutput::GarbageRecords(_)

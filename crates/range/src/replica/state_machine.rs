@@ -168,6 +168,11 @@ impl<E: Engine> StateMachine<E> {
         self.ownership.as_ref()
     }
 
+    /// See [`Ownership::has_torn_keys`].
+    pub(crate) fn has_torn_keys(&self) -> bool {
+        self.ownership.as_deref().is_some_and(Ownership::has_torn_keys)
+    }
+
     /// The interval of storage keys that the range owns. `None` if the key space is not split into ranges.
     pub(crate) fn span(&self) -> Option<&Range<Bytes>> {
         self.ownership.as_deref().map(Ownership::span)

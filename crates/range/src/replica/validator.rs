@@ -7,6 +7,8 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::snapshot::{Install, Spans};
+use dstore_transaction::{DeferredPortion, Progress};
+use prost::Message as _;
 
 use super::applied::AppliedState;
 use super::log::to_storage_position;
@@ -135,6 +137,10 @@ impl EntryValidator {
             OpRef::Put { key, value } if transaction_record::id_of(key).is_some() => {
                 transaction_record::decode(Bytes::copy_from_slice(value)).is_some()
             }
+            OpRef::Put { key, value } if local::decode_deferred(key).is_some() => {
+                DeferredPortion::read(Bytes::copy_from_slice(value)).is_some()
+            }
+            OpRef::Put { key, value } if local::decode_progress(key).is_some() => Progress::decode(value).is_ok(),
             _ => true,
         };
         if readable { Ok(()) } else { Err(EntryRejection::Record) }

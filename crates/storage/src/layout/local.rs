@@ -25,6 +25,10 @@
 //!                                                   end); absent until they have been counted
 //! field 0x13                                        which operations of the entry that wrote this record evict keys: pairs of
 //!                                                   start and end (u64 each). Only readers of the archive use it
+//! field 0x18 | lock | number (u64)                  a portion of a transaction's deferred changes (the node's format); a lock is
+//!                                                   named like a transaction
+//! field 0x19 | node | incarnation | number          how far a transaction's deferred changes are in place (the node's format)
+//! field 0x1a | lock                                 the keys of a logged lock (the node's format)
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -58,6 +62,9 @@ const FIELD_BALANCE: u8 = 0x10;
 const FIELD_RETIRED: u8 = 0x11;
 const FIELD_EXPIRING: u8 = 0x12;
 const FIELD_EVICTIONS: u8 = 0x13;
+const FIELD_DEFERRED: u8 = 0x18;
+const FIELD_PROGRESS: u8 = 0x19;
+const FIELD_LOCK: u8 = 0x1a;
 
 /// Added to the deadline of a receipt in the expiry index. Deadlines of keys are signed integers, so they are all lower.
 pub(super) const RECEIPT_DEADLINE_OFFSET: u64 = 1 << 63;
@@ -151,7 +158,20 @@ pub fn is_library_version(key: &[u8]) -> bool {
 
 /// The key of the range's part of the transaction with this node, incarnation and number.
 pub fn transaction_key(range: RangeId, id: [u64; 3]) -> Bytes {
-    join(&[&prefix(range, FIELD_TRANSACTION), id.map(u64::to_be_bytes).as_flattened()])
+    numbered_key(range, FIELD_TRANSACTION, &id)
+}
+
+fn numbered_key(range: RangeId, field: u8, numbers: &[u64]) -> Bytes {
+    let mut key = prefix(range, field);
+    key.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+    key.into()
+}
+
+#[inline]
+fn decode_numbered<const N: usize>(key: &[u8], field: u8) -> Option<[u64; N]> {
+    let ([tag::RANGE_LOCAL, .., found], rest) = key.split_at_checked(PREFIX_BYTES)? else { return None };
+    let (numbers, []) = rest.as_chunks() else { return None };
+    <[[u8; 8]; N]>::try_from(numbers).ok().filter(|_| *found == field).map(|numbers| numbers.map(u64::from_be_bytes))
 }
 
 /// The key span of a range's parts of transactions.
@@ -162,9 +182,64 @@ pub fn transaction_span(range: RangeId) -> Range<Vec<u8>> {
 /// The id in a [`transaction_key`]; none for other keys.
 #[inline]
 pub fn decode_transaction(key: &[u8]) -> Option<[u64; 3]> {
-    let ([tag::RANGE_LOCAL, .., FIELD_TRANSACTION], id) = key.split_at_checked(PREFIX_BYTES)? else { return None };
-    let (&[node, incarnation, number], []) = id.as_chunks() else { return None };
-    Some([node, incarnation, number].map(u64::from_be_bytes))
+    decode_numbered(key, FIELD_TRANSACTION)
+}
+
+/// The key of a portion of the deferred changes that a lock has logged.
+pub fn deferred_key(range: RangeId, [node, incarnation, lock]: [u64; 3], number: u64) -> Bytes {
+    numbered_key(range, FIELD_DEFERRED, &[node, incarnation, lock, number])
+}
+
+/// The key span of all deferred changes of a range.
+pub fn deferred_span(range: RangeId) -> Range<Bytes> {
+    prefix(range, FIELD_DEFERRED).into()..prefix(range, FIELD_DEFERRED + 1).into()
+}
+
+/// The key span of the deferred changes that a lock has logged.
+pub fn deferred_span_of_lock(range: RangeId, lock: [u64; 3]) -> Range<Bytes> {
+    deferred_key(range, lock, 0)..join(&[&deferred_key(range, lock, u64::MAX), &[0]])
+}
+
+/// The lock and the number in a [`deferred_key`]; none for other keys.
+#[inline]
+pub fn decode_deferred(key: &[u8]) -> Option<([u64; 3], u64)> {
+    decode_numbered(key, FIELD_DEFERRED).map(|[node, incarnation, lock, number]| ([node, incarnation, lock], number))
+}
+
+/// The key of the record that says how far a transaction's deferred changes are in place.
+pub fn progress_key(range: RangeId, id: [u64; 3]) -> Bytes {
+    numbered_key(range, FIELD_PROGRESS, &id)
+}
+
+/// The id in a [`progress_key`]; none for other keys.
+#[inline]
+pub fn decode_progress(key: &[u8]) -> Option<[u64; 3]> {
+    decode_numbered(key, FIELD_PROGRESS)
+}
+
+/// The key of a logged lock.
+pub fn lock_key(range: RangeId, lock: [u64; 3]) -> Bytes {
+    numbered_key(range, FIELD_LOCK, &lock)
+}
+
+/// The lock in a [`lock_key`]; none for other keys.
+#[inline]
+pub fn decode_lock(key: &[u8]) -> Option<[u64; 3]> {
+    decode_numbered(key, FIELD_LOCK)
+}
+
+/// The key span of a range's [`progress_key`]s and [`lock_key`]s.
+pub fn progress_and_lock_span(range: RangeId) -> Range<Vec<u8>> {
+    prefix(range, FIELD_PROGRESS)..prefix(range, FIELD_LOCK + 1)
+}
+
+/// Whether a key may be one that decides which keys are locked: a [`transaction_key`], a [`progress_key`] or a [`lock_key`].
+#[inline]
+pub fn concerns_locks(key: &[u8]) -> bool {
+    matches!(
+        key.first_chunk::<PREFIX_BYTES>(),
+        Some([tag::RANGE_LOCAL, .., FIELD_TRANSACTION | FIELD_PROGRESS | FIELD_LOCK])
+    )
 }
 
 /// The key under which a range with a span stores a record of [`feed`](super::feed).

@@ -20,6 +20,18 @@ pub struct Id {
     pub number: u64,
 }
 
+impl Id {
+    /// The id from the numbers in a key.
+    pub fn from_numbers([node, incarnation, number]: [u64; 3]) -> Id {
+        Id { node: NodeId(node), incarnation: Incarnation(incarnation), number }
+    }
+
+    /// The numbers that stand for it in keys.
+    pub fn numbers(self) -> [u64; 3] {
+        [self.node.0, self.incarnation.0, self.number]
+    }
+}
+
 /// Names a transaction at its coordinator, through all its attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionName {

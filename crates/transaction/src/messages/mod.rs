@@ -113,7 +113,7 @@ pub enum Action {
     /// Wait until a feed has news. It is renewed and released like a Wait. Answer: No.
     #[prost(message, tag = "26")]
     FeedWait(Box<FeedWait>),
-    /// Log records of new generations, under the unreplicated lock with this id. Answer: Staged or No.
+    /// Log records of new generations or deferred changes, under the unreplicated lock with this id. Answer: Staged or No.
     #[prost(message, tag = "32")]
     Stage(Box<Portion>),
     /// Keep a woken client's turn at these keys: only unreplicated locks may pass it. It is renewed and released like a lock. No answer.
@@ -159,7 +159,8 @@ pub enum Verdict {
     /// The keys are locked.
     #[prost(message, tag = "10")]
     Granted(Grant),
-    /// The unreplicated lock or the wait is in its queue. After a Probe: the range is stalled.
+    /// The unreplicated lock or the wait is in its queue. After a Probe: the range is stalled. After a Finish: deferred changes are
+    /// being moved into place.
     #[prost(message, tag = "11")]
     Waiting(()),
     /// The outcome is committed.
@@ -221,6 +222,15 @@ pub struct Part {
     /// The number of portions that the part's unreplicated lock has staged. They have all records of the generations that its changes begin.
     #[prost(uint64, tag = "32")]
     pub portions: u64,
+    /// How many of those portions have [deferred changes](crate::DeferredPortion), which take effect after `changes`.
+    #[prost(uint64, tag = "33")]
+    pub deferred_portions: u64,
+    /// The number of keys that the deferred changes write or remove.
+    #[prost(uint64, tag = "34")]
+    pub deferred_keys: u64,
+    /// In a record: the version that takes the place of the evaluation's first in the deferred changes; 0 if they keep theirs.
+    #[prost(uint64, tag = "35")]
+    pub first_version: u64,
     /// The prepared parts whose changes the evaluation has read, because it knew that they are committed.
     #[prost(message, repeated, tag = "16")]
     pub after: Vec<Id>,
@@ -277,9 +287,13 @@ pub struct LockRequest {
     /// Whether all ranges are asked at once. Then a lock that may be in a circle of waits gets Waiting at once.
     #[prost(bool, tag = "6")]
     pub is_parallel: bool,
+    /// Whether the leader logs the lock on `reads`, so that none of these keys is seen to expire while it lasts.
+    #[prost(bool, tag = "7")]
+    pub is_logged: bool,
 }
 
-/// Records of a large collection or string that an evaluation creates. Nobody sees them until its Finish writes the head.
+/// Some of the changes of a large part: records of a collection or string that it creates, or deferred changes. Nobody sees them before
+/// its Finish.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Portion {
     /// That of the part.
@@ -297,6 +311,9 @@ pub struct Portion {
     /// The records.
     #[prost(message, repeated, tag = "5")]
     pub changes: Vec<WireChange>,
+    /// Whether they are [deferred changes](crate::DeferredPortion).
+    #[prost(bool, tag = "6")]
+    pub is_deferred: bool,
 }
 
 /// What an evaluation has assumed besides the values of its keys.
@@ -338,6 +355,9 @@ pub struct Assumptions {
     /// Whether some of its records are logged in portions, before the Prepare.
     #[prost(bool, tag = "32")]
     pub is_staged: bool,
+    /// Whether it is a restore point, which must not lie between a part's deferred changes and its Prepare.
+    #[prost(bool, tag = "33")]
+    pub is_point: bool,
 }
 
 /// What a range stores of a transaction, from Prepare to Forget.

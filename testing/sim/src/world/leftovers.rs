@@ -42,6 +42,10 @@ impl World {
                 if let Some(what) = records.iter().find_map(|(key, value)| leftover(range, key, value, &running)) {
                     return Some(format!("range {range} at {}: {what}", member.name()));
                 }
+                let (start, end) = (local::deferred_span(range).start, local::progress_and_lock_span(range).end);
+                if let Some((key, _)) = member.records(&start[..]..&end[..]).first() {
+                    return Some(format!("range {range} at {}: a lock or a Finish has left {key:?}", member.name()));
+                }
             }
         }
         None

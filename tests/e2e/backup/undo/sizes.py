@@ -1,12 +1,27 @@
-"""Checks `dstore undo` with values that a node with `--value-bytes-max 1MiB` takes neither in one command nor by RENAME."""
+"""Checks `dstore undo` with values that a node with `--value-bytes-max 1MiB` does not take in one command.
+
+With the argument `in-place`, the node is at feature level 20, where it cannot RENAME them either.
+"""
 
 import json
 import random
+import sys
 
 from data import FAR_MS, assert_equal, run, state
 from scenario import client, do, kill_undo, mistake, program, run_cases, undo_counts
 
 chance = random.Random(1)
+
+
+def values_beyond_a_log_entry_appear_at_once() -> None:
+    run(client, (("RPUSH", "list", f"{number:03}" * 20_000) for number in range(100)))
+    do(f"PEXPIREAT list {FAR_MS}")
+    before, to = state(client, "list"), mistake("DEL list")
+    kill_undo(to, "--match list", b"\r\n$60000\r\n020", 0)
+    assert do("EXISTS list") == 0
+    assert undo_counts(to, "--match list") == {"brought": 1}
+    assert_equal(state(client, "list"), before)
+    assert not client.keys("dstore:*")
 
 
 def values_beyond_a_log_entry_are_written_in_place_exactly_once() -> None:
@@ -70,7 +85,9 @@ def a_series_whose_payload_is_far_larger_than_its_records_comes_back() -> None:
 
 
 run_cases(
-    values_beyond_a_log_entry_are_written_in_place_exactly_once,
+    values_beyond_a_log_entry_are_written_in_place_exactly_once
+    if "in-place" in sys.argv
+    else values_beyond_a_log_entry_appear_at_once,
     large_groups_and_documents_come_back,
     a_large_array_comes_back_with_its_cursor,
     either_series_of_a_rule_comes_back_with_that_rule,

@@ -37,6 +37,7 @@ use super::file::{LogFile, LogFileEnd, RESTORE_POINTS_DIR, restore_points_direct
 use super::read::is_abandoned;
 use super::{ArchiveWriter, frame};
 use crate::compression::COMPRESSED_FILE_BYTES_MAX;
+use crate::deferred::DeferredChanges;
 use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::manifest::{Manifest, RangeBackup};
@@ -430,7 +431,7 @@ impl Store {
         segments: &[ReplaySegment],
         mut take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
     ) -> Result<LastLogIndexByRange, E> {
-        let mut reached = start.indexes.clone();
+        let (mut reached, mut deferred) = (start.indexes.clone(), DeferredChanges::default());
         let starts = std::iter::once(start).chain(segments.iter().map(|segment| &segment.end));
         for (ReplaySegment { files, from, to, end }, start) in segments.iter().zip(starts) {
             self.for_each_log_file(files, |file, content| {
@@ -445,7 +446,8 @@ impl Store {
                             continue;
                         }
                         let entry = (!payload.is_empty()).then(|| Entry::decode(&payload)).transpose();
-                        let entry = entry.map_err(|error| damaged(error.to_string()))?;
+                        let mut entry = entry.map_err(|error| damaged(error.to_string()))?;
+                        entry.iter_mut().try_for_each(|it| deferred.add_to_prepares(range, it)).map_err(damaged)?;
                         advance_log_indexes(&mut reached, (range, index), entry.as_ref()).map_err(damaged)?;
                         take((range, index), &payload, entry)?;
                     }

@@ -47,13 +47,6 @@ pub trait UndoSource: BackupReader {
     /// The time that commands on the old values take for the present.
     fn now_ms(&self) -> u64;
 
-    /// The number of records in which an old value is stored.
-    ///
-    /// # Errors
-    ///
-    /// The data cannot be read.
-    fn count_records(&self, key: &Key) -> anyhow::Result<u64>;
-
     /// What has happened to a key since the target time.
     ///
     /// # Errors

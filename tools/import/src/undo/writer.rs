@@ -29,9 +29,6 @@ use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_re
 /// A value above this size is written by several commands, so that it does not block other clients.
 const RESTORE_PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// The most that RENAME may read, and what a node counts for each record besides its bytes.
-const RENAME_READ_BYTES_MAX: u64 = 2 << 30;
-const RENAME_RECORD_BYTES: u64 = 512;
 /// Parts of the errors with which a node refuses to rename a value because of its size.
 const TOO_LARGE_TO_RENAME_ERRORS: [&str; 3] =
     ["may not read so much", "too large for one log entry", "cannot keep in a temporary file"];
@@ -333,8 +330,7 @@ impl<'a> KeyReverter<'a> {
         task: &KeyUndoTask,
     ) -> anyhow::Result<Option<ConditionalWriteOutcome>> {
         let (rules, limit) = (self.rules, self.value_bytes_max.unwrap_or(STRING_BYTES_MAX));
-        let read_bytes = value.old.bytes + self.past.count_records(value.key)? * RENAME_RECORD_BYTES;
-        if !task.is_unfinished && read_bytes <= RENAME_READ_BYTES_MAX {
+        if !task.is_unfinished {
             let to = RenameDestination { key: value.key, deadline_ms: value.old.deadline_ms, seen: task.version };
             let (prefix, check_interrupt) =
                 (format!("{TEMPORARY_KEY_PREFIX}{}:", rules.id), || rules.check_interrupt());

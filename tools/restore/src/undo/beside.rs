@@ -34,10 +34,6 @@ impl UndoSource for RelocatedKeys<'_> {
         self.state.now_ms()
     }
 
-    fn count_records(&self, key: &Key) -> anyhow::Result<u64> {
-        self.state.count_records(&Key { database: self.from_db.into(), name: key.name.clone() })
-    }
-
     fn later_changes(&self, _: &Key) -> anyhow::Result<LaterChanges> {
         Ok(LaterChanges::default())
     }

@@ -272,19 +272,6 @@ impl UndoSource for KeyspaceAtCutoff {
         self.now.ms()
     }
 
-    fn count_records(&self, key: &Key) -> anyhow::Result<u64> {
-        let (data_key, mut count) = (storage_key(key)?, 1);
-        let head = Head::decode(&self.engine.get(&data_key)?.context("an old key is missing")?)?;
-        if let Some(span) = head.sub_records().map(|generation| generation.span(&data_key)) {
-            let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
-            while cursor.entry().is_some() {
-                count += 1;
-                cursor.advance()?;
-            }
-        }
-        Ok(count)
-    }
-
     fn later_changes(&self, key: &Key) -> anyhow::Result<LaterChanges> {
         let data_key = storage_key(key)?;
         Ok(LaterChanges {

@@ -12,14 +12,19 @@ use crate::evaluation::EvaluationRequest;
 #[derive(Debug)]
 pub(super) struct UnbatchedClient {
     pub(super) request: Request,
-    /// Whether the request is already known to be so expensive that it must run on a background thread.
+    /// Whether the request is already known to be so expensive that it must run on a background thread, until the transaction is told.
     pub(super) is_long: bool,
 }
 
 impl UnbatchedClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
-            Event::Begun => transaction.advance_locks(context),
+            Event::Begun => {
+                if std::mem::take(&mut self.is_long) {
+                    transaction.expect_long_work(context);
+                }
+                transaction.advance_locks(context)
+            }
             Event::Locked => transaction.begin_evaluation(self.evaluation_request(transaction, context.now), context),
             Event::Evaluated(evaluation) => transaction.precheck_evaluation(evaluation, context),
             Event::Checked(mut evaluation, participants) => {
@@ -44,7 +49,8 @@ impl UnbatchedClient {
     }
 
     pub(super) fn evaluation_request(&self, transaction: &Transaction, now: Time) -> EvaluationRequest {
-        EvaluationRequest { is_long: self.is_long, ..transaction.evaluation_request(now) }
+        let request = transaction.evaluation_request(now);
+        EvaluationRequest { is_long: self.is_long || request.is_long, ..request }
     }
 
     fn finish_and_reply(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {

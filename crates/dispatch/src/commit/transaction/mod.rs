@@ -6,7 +6,7 @@
 //!     └── Backoff <── a conflict, or a leader is gone
 //! ```
 //!
-//! The first attempt usually takes no locks; a retry after a conflict does. Very large values are replicated (`Staging`) before `Voting`.
+//! The first attempt usually takes no locks; a retry after a conflict does. Very many changes are logged (`Staging`) before `Voting`.
 //!
 //! This state machine sends no replies. At each decision it emits an [`Event`] to its [driver](super::clients), the request-specific code
 //! that chooses the next step. A driver may also leave it `Idle`, and talk to the leaders itself.
@@ -130,6 +130,10 @@ pub(super) struct Transaction {
     versions: BTreeMap<Bytes, u64>,
     /// How many times the transaction has released its locks because its commands took too long to execute.
     stuck_evaluations: u32,
+    /// Whether the commands are known to be too long for the event loop.
+    is_long: bool,
+    /// Whether a leader has found that the changes exceed an entry, together with the records that it derives from them.
+    must_defer: bool,
     quota_state: QuotaState,
     conflicts: u32,
     obstacle: StallCause,
@@ -162,6 +166,8 @@ impl Transaction {
             evaluation: None,
             versions: BTreeMap::new(),
             stuck_evaluations: 0,
+            is_long: false,
+            must_defer: false,
             quota_state: QuotaState::default(),
             conflicts: 0,
             obstacle: StallCause::Conflicts,
@@ -250,6 +256,14 @@ impl Transaction {
         self.emit(Event::Reshaped { is_void });
     }
 
+    /// Notes before the first attempt that the commands are too long for the event loop.
+    pub(super) fn expect_long_work(&mut self, context: &Context<'_>) {
+        self.is_long = true;
+        if self.work.writes() && self.work.waiting_command().is_none() {
+            self.locking.lock_named_keys(&self.work.items[0].work, &context.outbox);
+        }
+    }
+
     /// Resets the conflict count, so that the next attempts do not back off.
     pub(super) fn reset_conflict_count(&mut self) {
         self.conflicts = 0;
@@ -282,7 +296,8 @@ impl Transaction {
             batch: self.work.clone(),
             members: None,
             forwarded: None,
-            is_long: false,
+            is_long: self.is_long,
+            must_defer: self.must_defer,
             date_ms: self.locking.fastest_leader_clock_ms(now),
             quota_state: self.quota_state.clone(),
             at_least: self.locking.last_change_timestamps(),
@@ -315,6 +330,9 @@ impl Transaction {
                 }
                 self.emit(Event::Obstructed(StallCause::Range(range)))
             }
+            // While it waits, it gives up its locks like any evaluation that is stuck.
+            EvaluationStatus::Requeued if !is_validated => self.phase = Phase::Evaluating { is_long: false },
+            EvaluationStatus::Requeued => {}
             // The commands have restarted on a new snapshot, which the leaders have not validated.
             EvaluationStatus::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
             // Start over: the transaction released its locks while waiting for a background thread, and would conflict again without them.
@@ -423,7 +441,9 @@ impl Transaction {
     fn begin_staging_large_values(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let is_locked = self.locking.lock_request_number() != 0 && self.locking.wanted_locks_cover(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
-        self.evaluation = Some(evaluation);
+        (self.evaluation, self.is_long) = (Some(evaluation), true);
+        // Staging is in vain if a key expires before the Prepare.
+        let staged = staged.filter(|_| !self.log_locks_if_keys_expire(context));
         let Some(staged) = staged else { return self.report_aborted_attempt(Refusal::default(), context) };
         self.phase = Phase::Staging(LargeValueStaging::new(staged));
         self.stage_next_chunk(context);

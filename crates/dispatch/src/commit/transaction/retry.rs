@@ -1,6 +1,7 @@
 //! What a transaction does when an attempt is refused or makes no progress: it retries, backs off or fails.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, RefusalReason};
@@ -9,6 +10,9 @@ use dstore_wire::{Done, Work};
 use super::{Event, IMMEDIATE_RETRIES_MAX, Phase, RETRY_BACKOFF, StallCause, Transaction};
 use crate::commit::context::Context;
 use crate::commit::locking::LockWait;
+
+/// An attempt is expected to commit within so many times the time that it has taken so far.
+const ATTEMPT_TIME_FACTOR: u32 = 4;
 
 impl Transaction {
     /// Retries in a way that suits the refusal, such as with locks after a conflict. Fails the transaction if a retry cannot help.
@@ -19,6 +23,9 @@ impl Transaction {
                 self.emit(Event::Obstructed(StallCause::Range(RangeId(range))))
             }
             Some(RefusalReason::WatchedKeyChanged(())) => self.handle_failed_watch(context),
+            Some(RefusalReason::TooLarge(())) if !std::mem::replace(&mut self.must_defer, true) => {
+                self.retry(Refusal::default(), context)
+            }
             Some(RefusalReason::TooLarge(())) => {
                 self.fail("ERR the changes are too large for one log entry; nothing was done")
             }
@@ -50,6 +57,7 @@ impl Transaction {
                 self.evaluation
                     .iter()
                     .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
+                self.log_locks_if_keys_expire(context);
                 self.conflicts += 1;
                 if self.conflicts < IMMEDIATE_RETRIES_MAX && context.now < self.deadline {
                     self.begin_attempt(context)
@@ -58,6 +66,14 @@ impl Transaction {
                 }
             }
         }
+    }
+
+    /// Has the locks of all further attempts logged if the transaction writes, and has read a key that may expire before it can commit.
+    /// Returns true if they were not logged so far.
+    pub(super) fn log_locks_if_keys_expire(&mut self, context: &Context<'_>) -> bool {
+        let expires_in = self.evaluation.as_ref().and_then(|evaluation| evaluation.read_keys_expire_in);
+        let took = context.now.since(self.before_evaluation.0) + Duration::from_millis(1);
+        expires_in.is_some_and(|time| time <= ATTEMPT_TIME_FACTOR * took) && self.locking.log_locks()
     }
 
     /// Fails a MULTI whose watched key has changed. With KV.ONCE, an earlier copy of the MULTI may have changed it after this evaluation.

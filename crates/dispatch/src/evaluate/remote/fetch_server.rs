@@ -243,6 +243,7 @@ impl FetchServer {
         } else {
             DecidedTransactions::default()
         };
+        let decided = decided.hiding_torn_keys(ownership);
         if !fetch.pins {
             let view = OverlayView::of_all_ranges(engine, IoMode::NonBlocking);
             let bytes_max = fetch_response_bytes_max(&self.limits);

@@ -163,6 +163,11 @@ impl Indexer {
         self.space != Space::Critical && self.sections.around(data_key).any(|at| is_outrun(&self.sections.all[at]))
     }
 
+    /// The spans of keys that the sections cover.
+    pub fn spans(&self) -> impl Iterator<Item = Range<&[u8]>> {
+        self.sections.all.iter().map(|section| &section.id.anchor[..]..&section.manifest.reach[..])
+    }
+
     /// Takes what the range refuses because its disks are nearly full.
     pub fn set_growth(&mut self, refused: Option<&Growth>) {
         let space = refused.map_or(Space::Ample, |it| if it.all_but_removals { Space::Critical } else { Space::Low });

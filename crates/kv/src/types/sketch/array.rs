@@ -8,7 +8,7 @@ use dstore_storage::Direction;
 use smallvec::SmallVec;
 
 use super::pending::{BUFFER_BYTES_MEAN, PendingBits};
-use crate::eval::meter::{Meter, RECORD_BYTES};
+use crate::eval::meter::{Meter, RECORD_BYTES, Room};
 use crate::eval::overflow::CHANGE_OVERHEAD_BYTES;
 use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
@@ -23,8 +23,8 @@ const HEAD_BYTES_MAX: u64 = 1 << 10;
 pub(crate) const BATCH_PAGES_MAX: usize = 256;
 /// Fewer pages are looked up one by one.
 const BATCH_PAGES_MIN: usize = 8;
-/// The bytes of existing sketches that one command, MULTI or script may change. Each page is a record of its log entry, and replicas apply
-/// an entry without a pause. One of Redis's chunks of 16 MiB fits.
+/// The bytes of existing sketches that one command, MULTI or script may change in one log entry, which replicas apply
+/// without a pause. One of Redis's chunks of 16 MiB fits.
 pub(crate) const REWRITTEN_BYTES_MAX: usize = 20 << 20;
 
 type Page = [u8; PAGE_BYTES];
@@ -70,10 +70,12 @@ fn copy_from(source: &[u8], start: usize, target: &mut [u8]) {
 
 /// Counts a page or a buffer, named by its generation and number, against [`REWRITTEN_BYTES_MAX`].
 fn count_rewrite(meter: &Meter<'_>, record: (u64, u32), bytes: usize) -> Result<(), Stop> {
-    if meter.page_writes.try_rewrite(record, bytes, REWRITTEN_BYTES_MAX) {
-        Ok(())
-    } else {
-        Err(Stop::from(OwnError::SketchPages))
+    let total = meter.page_writes.rewrite(record, bytes);
+    match meter.room_for_changes(total, REWRITTEN_BYTES_MAX)? {
+        // A changed page takes as much memory again for its key and its place among the changes.
+        Room::Enough => Ok(meter.hold(2 * total)?),
+        Room::ExceedsEntry => Err(Stop::from(OwnError::SketchPages)),
+        Room::ExceedsMemory => Err(Stop::own(OwnError::SketchPages, crate::eval::errors::CHANGES_EXCEED_MEMORY)),
     }
 }
 

@@ -20,6 +20,7 @@ use dstore_raft::{EntryKind, NodeId, PeerStatus, Status, Time};
 use dstore_range::Entry;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::{index, key, local};
+use dstore_transaction::DeferredPortion;
 use dstore_transaction::messages::Record;
 use dstore_wire::messages::Report;
 use prost::Message as _;
@@ -47,15 +48,21 @@ fn is_index_growth(ops: &[WriteOp]) -> bool {
         && added.sum::<usize>() >= INDEX_GROWTH_BYTES_MIN
 }
 
-/// Whether an entry adds user data. A transaction does so with its Prepare: refusing its Finish would block all deletes behind it.
+/// Whether an entry adds user data. A transaction does so with its portions and its Prepare: refusing its Finish would block all deletes behind it.
 fn is_growth(ops: &[WriteOp]) -> bool {
     let puts =
         || ops.iter().filter_map(|op| if let WriteOp::Put { key, value } = op { Some((key, value)) } else { None });
     let stored = puts().filter(|(key, _)| local::decode_transaction(key).is_some());
     let records = Vec::from_iter(stored.filter_map(|(_, value)| Record::decode(value.clone()).ok()));
-    let mut prepared = records.iter().filter(|record| !record.is_confirmed).flat_map(|record| &record.part.changes);
-    prepared.any(|change| change.record.is_some() && key::is_users(&change.key))
-        || (puts().any(|(key, _)| key::is_users(key)) && !records.iter().any(|record| record.is_committed))
+    let deferred = puts().filter(|(key, _)| local::decode_deferred(key).is_some());
+    let portions = Vec::from_iter(deferred.filter_map(|(_, value)| DeferredPortion::decode(value.clone()).ok()));
+    let prepared = records.iter().filter(|record| !record.is_confirmed).flat_map(|record| &record.part.changes);
+    let is_finish = records.iter().any(|record| record.is_committed)
+        || puts().any(|(key, _)| local::decode_progress(key).is_some());
+    prepared
+        .chain(portions.iter().flat_map(|portion| &portion.changes))
+        .any(|change| change.record.is_some() && key::is_users(&change.key))
+        || (puts().any(|(key, _)| key::is_users(key)) && !is_finish)
 }
 
 /// Free space on a node's disk, as its driver measures it.

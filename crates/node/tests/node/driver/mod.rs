@@ -90,6 +90,11 @@ impl Driver {
         Driver::boot(Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()), now, 1, limits)
     }
 
+    /// A node whose cluster is at the level of the last release, and so unsplit.
+    pub(crate) fn at_level_20(limits: NodeLimits) -> Driver {
+        Driver::with_limits(NodeLimits { level_max: dstore_node::LEVEL_MIN, ..limits })
+    }
+
     fn boot(engine: Arc<MemoryEngine>, log: Arc<MemoryLog>, now: Now, starts: u64, limits: NodeLimits) -> Driver {
         let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(starts) };
         let mut history = dstore_node::History::default();

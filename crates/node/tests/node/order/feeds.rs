@@ -167,15 +167,18 @@ fn old_changes_are_gone_and_a_reader_keeps_its_feed() {
 }
 
 #[test]
-fn a_transaction_that_its_feeds_make_too_large_is_refused_whole() {
+fn a_transaction_that_its_feeds_make_too_large_for_an_entry_is_in_all_of_them() {
     let cluster = &mut cluster();
     let (client, prefix) = (Client::at(1, cluster), "z".repeat(17));
-    for length in 1..=16 {
-        assert!(client.call(cluster, &format!("KV.WATCH {}", &prefix[..length])).starts_with("*2"));
-    }
+    let begun = Vec::from_iter((1..=16).map(|length| client.call(cluster, &format!("KV.WATCH {}", &prefix[..length]))));
     assert!(client.call(cluster, &format!("KV.WATCH {prefix}")).starts_with("-ERR 16 watched"));
     let (value, keys) = ("v".repeat(16_000), crate::driver::limits().entry_bytes_max / 16_000 / 16 + 1);
     let pairs: Vec<_> = (0..keys).map(|number| format!("{prefix}{number} {value}")).collect();
-    assert!(client.call(cluster, &format!("MSET a 1 {}", pairs.join(" "))).contains("too large"));
-    assert_eq!(client.call(cluster, "DBSIZE"), ":0");
+    assert_eq!(client.call(cluster, &format!("MSET a 1 {}", pairs.join(" "))), "+OK");
+    assert_eq!(client.call(cluster, "DBSIZE"), format!(":{}", keys + 1));
+    for (length, begun) in (1..).zip(begun) {
+        let from = begun.split(' ').nth(2).unwrap();
+        let changes = client.call(cluster, &format!("KV.WATCH {} FROM {from}", &prefix[..length]));
+        assert_eq!(changes.matches(" $3 set ").count(), keys, "prefix of {length}");
+    }
 }

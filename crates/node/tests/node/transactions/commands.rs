@@ -131,13 +131,12 @@ fn a_replaced_function_never_runs_again_even_at_a_node_that_lags() {
 }
 
 #[test]
-fn changes_beyond_one_entry_are_refused_and_change_nothing() {
+fn changes_beyond_one_entry_are_written() {
     let cluster = &mut cut_cluster();
     let pairs = Vec::from_iter((0..600).map(|number| format!("z{number} {}", "x".repeat(10_000))));
-    let reply = run(cluster, 3, &format!("MSET k 1 {}", pairs.join(" ")));
-    assert!(reply.starts_with('-') && reply.contains("too large"), "{reply}");
-    assert_eq!((run(cluster, 2, "DBSIZE").as_str(), records(cluster, 1)), (":0", (0, 0)));
-    assert_eq!(run(cluster, 3, &format!("MSET k 1 {}", pairs[..300].join(" "))), "+OK");
+    assert_eq!(run(cluster, 3, &format!("MSET k 1 {}", pairs.join(" "))), "+OK");
+    assert_eq!([run(cluster, 2, "DBSIZE"), run(cluster, 2, "STRLEN z599")], [":601", ":10000"]);
+    assert_nothing_is_left(cluster);
 }
 
 #[test]

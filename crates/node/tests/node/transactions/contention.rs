@@ -114,17 +114,15 @@ fn a_long_write_waits_in_the_queue_for_a_transaction_that_has_read_its_key() {
     begin(cluster, 3, "COPY a z");
     let prepares = take_steps(cluster);
     deliver(cluster, 1, &prepares[..1]);
-    let commits = cluster.machines[&1].node.status().unwrap().transactions.unwrap().counts.commits;
+    let conflicts =
+        |cluster: &Cluster| cluster.machines[&1].node.status().unwrap().transactions.unwrap().counts.conflicts;
+    let before = conflicts(cluster);
     begin(cluster, 1, add);
     cluster.pass(10);
     assert!(cluster.take_replies(1).is_empty());
     deliver(cluster, 1, &prepares[1..]);
     heal(cluster);
     assert_eq!(replies(cluster, 1, 1), [":1"]);
-    assert_eq!(
-        cluster.machines[&1].node.status().unwrap().transactions.unwrap().counts.commits,
-        commits,
-        "no coordinator has run it"
-    );
+    assert_eq!(conflicts(cluster), before, "it is evaluated once");
     assert_eq!(run(cluster, 1, "MGET a z"), "*2 $5 60000 $5 30000");
 }

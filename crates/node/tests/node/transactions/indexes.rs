@@ -291,8 +291,8 @@ fn info_shows_the_first_indexes_and_escapes_their_names() {
 }
 
 #[test]
-fn a_large_drop_deletes_in_chunks() {
-    let limits = NodeLimits { read_bytes_max: 128 << 20, ..limits() };
+fn at_level_20_a_large_drop_deletes_in_chunks() {
+    let limits = NodeLimits { read_bytes_max: 128 << 20, level_max: dstore_node::LEVEL_MIN, ..limits() };
     for mut cluster in [alone(limits.clone()), spread::cut_cluster_with(limits)] {
         let (node, cluster) = (cluster.machines.len().min(3) as u64, &mut cluster);
         for round in 0..3 {

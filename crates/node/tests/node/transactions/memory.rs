@@ -57,10 +57,10 @@ fn spilled_values_equal_those_that_are_built_in_memory() {
         // The script's changes are too large, so what has spilled is discarded with the MULTI.
         &format!(
             "MULTI; {}; SUNIONSTORE z zs; EXEC",
-            script(&format!("{copy} local m=('x'):rep(2^20) for i=1,80 do redis.call('publish','c',m) end"))
+            script(&format!("{copy} local m=('x'):rep(2^20) for i=1,260 do redis.call('publish','c',m) end"))
         ),
         "SORT z ALPHA",
-        // Nothing can be staged before a flush.
+        // New values are deferred behind a flush.
         "MULTI; FLUSHDB; SELECT 1; COPY k z DB 0; SELECT 0; LPOP z 500; EXEC",
         "LRANGE z 0 -1",
     ];

@@ -8,6 +8,7 @@ mod commands;
 mod contention;
 mod counts;
 mod crosswise;
+mod deferred;
 mod failures;
 mod fetches;
 mod homes;

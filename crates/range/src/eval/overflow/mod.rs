@@ -54,6 +54,9 @@ pub struct SpillingMemoryBudget {
     spool_owner: Option<(NodeResources, Option<Bytes>)>,
     file: BlockFile,
     buffer_bytes_max: usize,
+    deferred_bytes_max: Option<usize>,
+    /// The memory of the portions that are not in the file.
+    kept_portion_bytes: Cell<usize>,
     block_max: ChunkSize,
     portion_max: ChunkSize,
     /// The total size of the new values that were small enough to stay in memory. It never exceeds `buffer_bytes_max`.
@@ -104,6 +107,10 @@ impl SpillingMemoryBudget {
         let (records, bytes) = (limits.staged_records_max, chunk_bytes_max(limits).min(SPILLED_CHUNK_BYTES_MAX));
         SpillingMemoryBudget {
             claim,
+            deferred_bytes_max: pool
+                .allows_large_writes()
+                .then(|| limits.replies_bytes_max.max(limits.entry_bytes_max)),
+            kept_portion_bytes: Cell::new(0),
             spool_owner: aggregation.map(|command| (pool.clone(), command.user.clone())),
             file: BlockFile::new(pool, buffer_bytes_max),
             buffer_bytes_max,
@@ -115,6 +122,11 @@ impl SpillingMemoryBudget {
             unspilled_bytes: Cell::new(0),
             generations: RefCell::default(),
         }
+    }
+
+    /// The same budget for work that cannot defer changes, whatever the feature level.
+    pub(crate) fn without_deferring(self) -> SpillingMemoryBudget {
+        SpillingMemoryBudget { deferred_bytes_max: None, ..self }
     }
 
     /// Returns the key prefixes of the values in the temporary file that `changes` still refer to. The commands have since overwritten or
@@ -163,13 +175,13 @@ impl SpillingMemoryBudget {
         Ok(portions)
     }
 
-    /// Bounds the memory used by `portions`, which are chunks of new records. Keeps the first chunks in memory, up to the buffer size, and
+    /// Bounds the memory used by `portions`, which are runs of changes. Keeps the first ones in memory, up to the buffer size, and
     /// writes the rest to the temporary file.
     pub(super) fn spill_excess(&self, portions: impl Iterator<Item = Changes>) -> impl Iterator<Item = StagedPortion> {
-        let mut bytes = 0;
         portions.map(move |changes| {
-            bytes += changes.iter().map(|change| change.bytes_len() + CHANGE_OVERHEAD_BYTES).sum::<usize>();
-            if bytes <= self.buffer_bytes_max {
+            let bytes = changes.iter().map(|change| change.bytes_len() + CHANGE_OVERHEAD_BYTES).sum::<usize>();
+            self.kept_portion_bytes.update(|kept| kept + bytes);
+            if self.kept_portion_bytes.get() <= self.buffer_bytes_max {
                 return StagedPortion::in_memory(changes);
             }
             self.file_backed_chunk(vec![self.file.write(changes.into_iter().map(Into::into).collect())])
@@ -208,8 +220,8 @@ impl SpillingMemoryBudget {
     }
 }
 
-fn to_change(WireChange { key, record, .. }: WireChange) -> Change {
-    Change::Sub { key, record }
+fn to_change(stored: WireChange) -> Change {
+    stored.to_change().expect("it was made from a change")
 }
 
 impl Memory for SpillingMemoryBudget {
@@ -234,6 +246,10 @@ impl Memory for SpillingMemoryBudget {
 impl Overflow for SpillingMemoryBudget {
     fn buffer_bytes_max(&self) -> usize {
         self.buffer_bytes_max
+    }
+
+    fn deferred_bytes_max(&self) -> Option<usize> {
+        self.deferred_bytes_max
     }
 
     fn may_keep(&self, bytes: usize) -> bool {

@@ -127,10 +127,9 @@ impl Eviction {
         let size = unsplit::cluster_data_size(self, proposals, context.replica, context.executor);
         let is_shared = proposals.ownership().is_some_and(|ownership| !ownership.has_all_keys());
         self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_shared);
-        // Pause while a background write holds locks: eviction could skip all candidates as locked, and conclude that nothing can be
+        // Pause while long work holds many locks: eviction could skip all candidates as locked, and conclude that nothing can be
         // evicted.
-        let is_held =
-            self.is_held || context.replica.state().has_apply_backlog() || concurrency.is_locked_by_background_write();
+        let is_held = self.is_held || context.replica.state().has_apply_backlog() || concurrency.is_widely_locked();
         let is_known = proposals.sizes().garbage().is_some_and(Garbage::is_known);
         for place in 0..self.evictors.len() {
             let quota = self.evictors[place].quota;

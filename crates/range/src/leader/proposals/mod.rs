@@ -15,8 +15,9 @@ use dstore_cache::Cached;
 use dstore_kv::{Arena, Change, Feeds, Indexer, Mode, Outcome, PriorData, SizeChange, ViewError};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
+use dstore_transaction::messages::Id;
 use dstore_transaction::messages::batch::Writer;
-use dstore_transaction::name_of;
+use dstore_transaction::{KeySet, name_of};
 use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
 
 use super::open_entry::OpenEntry;
@@ -123,6 +124,16 @@ impl Proposals {
     /// transaction messages can safely call this, because they run only after a split.
     pub(super) fn expect_ownership(&self) -> &Ownership {
         self.shard.as_ref().expect("only a range with a span takes steps")
+    }
+
+    /// Stops applying a logged lock to this leader's commands and validations, because the lock ends in the current step. Returns whether
+    /// it covers these keys.
+    #[inline]
+    pub(super) fn lift_logged_lock(&mut self, id: Id, keys: &KeySet) -> bool {
+        self.shard
+            .as_mut()
+            .and_then(|ownership| ownership.take_logged_lock(id))
+            .is_some_and(|lock| lock.keys.covers(keys))
     }
 
     /// Whether the log entry being built has anything that must be proposed to Raft.

@@ -169,11 +169,9 @@ impl SplitMergeDriver {
             && context.executor.settings().state.growth.is_none();
         if now < split.retry_at || yields || is_changing || lacks_sections {
             split.drains_until = None;
-        } else if !activity
-            .participant
-            .prepared_transactions()
-            .any(|prepared| split.child_span_locks().conflict_with(&Locks::of(prepared.part)))
-        {
+        } else if !activity.participant.prepared_transactions().any(|it| {
+            it.part.assumptions.changes_metadata || split.child_span_locks().conflict_with(&Locks::of(it.part))
+        }) {
             self.pause_serving(proposals, context);
         } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
             (split.drains_until, split.retry_at) = (None, now + timeout);

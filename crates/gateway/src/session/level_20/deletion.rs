@@ -1,4 +1,4 @@
-//! [`Deletion`]: a DEL or UNLINK of too many keys for one log entry, which would hold up all other clients for seconds.
+//! [`Deletion`]: a DEL or UNLINK of too many keys for one log entry, at feature level 20.
 //!
 //! The gateway sends the keys in *chunks*, one after the other, and adds up the replies. Each chunk is an ordinary command, so it is
 //! atomic and runs at most once. The deletion as a whole is not atomic. Later requests of the connection wait for its end.
@@ -7,47 +7,11 @@ use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, Reply, parse_i64};
 use dstore_wire::{Command, bytes_of};
 
-use super::{Addition, IndexDrop};
 use crate::reply::{WRONG_OUTCOME, error_text};
 
 /// A chunk ends at so many keys or bytes. It takes the event loop a few milliseconds.
 pub(super) const CHUNK_KEYS_MAX: usize = 1_000;
 pub(super) const CHUNK_BYTES_MAX: usize = 256 << 10;
-
-/// A request that the gateway runs as several commands.
-#[derive(Debug)]
-pub(crate) enum ChunkedRequest {
-    Keys(Deletion),
-    Index(IndexDrop),
-    Items(Addition),
-}
-
-impl ChunkedRequest {
-    pub(crate) fn memory_bytes(&self) -> usize {
-        match self {
-            ChunkedRequest::Keys(deletion) => deletion.memory_bytes(),
-            ChunkedRequest::Index(index_drop) => index_drop.memory_bytes(),
-            ChunkedRequest::Items(addition) => addition.memory_bytes(),
-        }
-    }
-
-    pub(crate) fn next_command(&mut self) -> Command {
-        match self {
-            ChunkedRequest::Keys(deletion) => deletion.next_chunk(),
-            ChunkedRequest::Index(index_drop) => index_drop.next_command(),
-            ChunkedRequest::Items(addition) => addition.next_command(),
-        }
-    }
-
-    /// Takes the reply to the last command. Returns the reply for the client, unless another command must follow.
-    pub(crate) fn handle_reply(&mut self, reply: Reply) -> Option<Reply> {
-        match self {
-            ChunkedRequest::Keys(deletion) => deletion.handle_reply(reply),
-            ChunkedRequest::Index(index_drop) => index_drop.handle_reply(reply),
-            ChunkedRequest::Items(addition) => addition.handle_reply(reply),
-        }
-    }
-}
 
 /// The keys that a large deletion has yet to send, and its result so far.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! [`IndexDrop`]: drops an index with its documents. As one command, a large drop would hold up all other clients for seconds.
+//! [`IndexDrop`]: drops an index with its documents, at feature level 20. As one command, a large drop would hold up all other clients for seconds.
 //!
 //! ```text
 //!  FT.DROPINDEX i DD _LIST ──> OK: the index was small, and is dropped atomically
