@@ -62,6 +62,8 @@ pub struct ReplyRun {
 
 #[cfg(test)]
 mod tests {
+    use dstore_resp::CommandId;
+
     use super::*;
 
     #[test]

@@ -108,9 +108,6 @@ pub struct Awaited {
     /// The connections, in ascending order.
     #[prost(uint64, repeated, tag = "3")]
     pub connections: Vec<u64>,
-    /// In an answer: those of the connections whose batch is a long write.
-    #[prost(uint64, repeated, tag = "4")]
-    pub long_writes: Vec<u64>,
 }
 
 impl Awaited {

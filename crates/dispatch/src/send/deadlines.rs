@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
 use dstore_resp::Reply;
-use dstore_storage::RangeId;
 use dstore_wire::messages::{AWAITED, Awaited};
 use dstore_wire::{Done, SessionId, SessionLane, planted};
 
@@ -53,8 +52,7 @@ impl Sender {
         }
         for ((leader, range), mut connections) in slow {
             connections.sort_unstable();
-            let awaited =
-                Awaited { range: range.0, incarnation: self.incarnation.0, connections, ..Awaited::default() };
+            let awaited = Awaited { range: range.0, incarnation: self.incarnation.0, connections };
             if leader == self.node {
                 self.extend_timeouts(now, &working_on(&awaited));
             } else {
@@ -71,15 +69,6 @@ impl Sender {
             {
                 mark!(BatchProlonged);
                 sub_batch.deadline = sub_batch.deadline.max(now + self.timeout);
-                if working.long_writes.contains(&id.id().encode()) && sub_batch.batch.waiting_command().is_none() {
-                    let range = RangeId(working.range);
-                    let term = match sub_batch.place {
-                        SubBatchLocation::Sent { term, .. } => Some(term),
-                        SubBatchLocation::Here => self.router.ranges.route(range).leader.map(|(_, term)| term),
-                        SubBatchLocation::Held | SubBatchLocation::Kept(_) => None,
-                    };
-                    term.into_iter().for_each(|term| sub_batch.lost_leaders.note_heavy(range, term));
-                }
             }
         }
     }

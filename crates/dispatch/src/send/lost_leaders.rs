@@ -2,7 +2,8 @@
 //!
 //! A request is sent again to each new leader, and a leader that works on it extends its deadline. If the request is the reason why
 //! leaders fall, that never ends. Nobody can know the reason. So only *heavy* requests are suspects: a single command or MULTI of more than a
-//! batch's bytes, and a write that its leader has reported as long. Such a request is answered with an error when it has lost two leaders.
+//! batch's bytes. Such a request is answered with an error when it has lost two leaders. A long write is none, since its
+//! coordinator evaluates it, and a leader gets only one portion at a time.
 //!
 //! All other requests, and all blocking commands, go to any number of leaders until their deadline. So do those that only wait for
 //! a heavy one.

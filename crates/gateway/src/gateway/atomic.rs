@@ -13,6 +13,7 @@ use super::Gateway;
 use crate::auth::Refusal;
 use crate::commands::connection;
 use crate::env::Env;
+use crate::pubsub::Topic;
 use crate::reply::{OrError, database, error_text, fail};
 use crate::session::Multi;
 
@@ -69,6 +70,9 @@ impl Gateway {
         match command.spec.id {
             CommandId::Select => database(&command.args[1], self.auth.databases()).err(),
             CommandId::Ping => Some(connection::ping(&command.args, false)),
+            id if publishes(command.spec) => {
+                Topic::to_publish(id, &command.args[1], &command.args[2], &self.settings.limits().commands).err()
+            }
             _ => None,
         }
     }

@@ -17,6 +17,7 @@ use super::admission::{Objection, check_command};
 use super::atomic::check_can_be_discarded;
 use super::console::needs_no_right;
 use super::once::check_fits_receipt;
+use super::stale_series::UNLIST_LEVEL;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
 use crate::commands::{monitor, script_kill};
@@ -231,6 +232,9 @@ impl Gateway {
         let is_long = |arg: &Bytes| arg.len() > self.settings.limits().commands.pattern_bytes_max;
         if spec.traits.has(Traits::MATCHES) && args.iter().any(is_long) {
             return fail("ERR the pattern is too long");
+        }
+        if spec.id == CommandId::KvTsUnlist && env.node.feature_level() < UNLIST_LEVEL {
+            return fail("ERR not executed: KV.TSUNLIST works once the upgrade is final");
         }
         level_20::check_key_count(spec, args, !in_multi, || env.node.feature_level())?;
         let Some(multi) = session.transaction.multi() else { return Ok(spec) };

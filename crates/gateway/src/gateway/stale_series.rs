@@ -11,7 +11,7 @@ use super::Gateway;
 use crate::env::Env;
 
 /// The first feature level at which every leader knows KV.TSUNLIST.
-const UNLIST_LEVEL: u32 = 21;
+pub(super) const UNLIST_LEVEL: u32 = 21;
 /// One command takes names with so much memory: about 400 short ones.
 const NAMES_BYTES_MAX: usize = 32 << 10;
 
@@ -22,7 +22,10 @@ impl Gateway {
             return;
         }
         self.unlister.take().into_iter().for_each(|id| self.disconnect(id));
-        let stale = env.node.stale_series().filter(|_| env.node.feature_level() >= UNLIST_LEVEL);
+        let stale = env
+            .node
+            .stale_series()
+            .filter(|_| env.node.feature_level() >= UNLIST_LEVEL && !self.are_writes_paused(env.now));
         let Some((db, mut args)) = stale.and_then(|stale| stale.take(NAMES_BYTES_MAX)) else { return };
         let spec = CommandSpec::of(CommandId::KvTsUnlist);
         args.insert(0, Bytes::from_static(spec.full_name.as_bytes()));

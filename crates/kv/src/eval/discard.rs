@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use dstore_resp::{CommandSpec, Reply};
+use dstore_resp::{CommandId, CommandSpec, Reply};
 
 use crate::eval::context::Outcome;
 use crate::eval::meter::Meter;
@@ -44,7 +44,12 @@ impl Outcome {
     /// Drops the changes and the messages, and replies with `error` instead. That error may still depend on the time.
     pub fn discard(self, error: Reply, meter: &Meter<'_>) -> Outcome {
         if meter.has_script() {
-            meter.note_script(|calls| calls.erased.clear());
+            meter.note_script(|calls| {
+                calls.erased.clear();
+                // A flush that seems to have succeeded would be reported.
+                let is_flush = |id| matches!(id, CommandId::FlushDb | CommandId::FlushAll | CommandId::SwapDb);
+                calls.counts.iter_mut().filter(|count| is_flush(count.id)).for_each(|count| count.failed = count.calls);
+            });
         }
         Outcome { needs_time: self.needs_time, own_error: self.own_error, ..Outcome::unchanged(error) }
     }

@@ -125,21 +125,22 @@ fn a_large_request_is_not_sent_to_a_third_leader_but_small_and_blocking_ones_are
 }
 
 #[test]
-fn a_long_write_is_not_sent_to_a_third_leader() {
+fn a_long_write_burdens_no_leader_and_outlives_several() {
     let mut cluster = with_gateway(NodeLimits { read_bytes_max: 20_000, ..limits() });
     let client = cluster.connect(GATEWAY);
     for line in ["MULTI"].into_iter().chain(["INCR a"; 100]) {
         cluster.request(GATEWAY, client, line);
     }
-    (1..=3).for_each(|node| cluster.machine(node).reads_stand_still = true);
+    (1..=GATEWAY).for_each(|node| cluster.machine(node).reads_stand_still = true);
     cluster.send(GATEWAY, client, "EXEC");
     cluster.pass(100);
+    assert_eq!([1, 2, 3, GATEWAY].map(|node| cluster.machine(node).readings.len()), [0, 0, 0, 1]);
     lose_leader(&mut cluster);
     assert_eq!(cluster.take_replies(GATEWAY), [""; 0]);
     lose_leader(&mut cluster);
+    (1..=GATEWAY).for_each(|node| cluster.read(node));
+    cluster.pass(300);
     let replies = cluster.take_replies(GATEWAY);
-    assert!(matches!(&replies[..], [reply] if reply.contains("two leaders")), "{replies:?}");
-    (1..=3).for_each(|node| cluster.read(node));
-    let client = cluster.connect(GATEWAY);
-    assert_eq!(cluster.request(GATEWAY, client, "GET a"), "$1 1");
+    assert!(matches!(&replies[..], [reply] if reply.starts_with("*100 :2 :3")), "{replies:?}");
+    assert_eq!(cluster.request(GATEWAY, client, "GET a"), "$3 101");
 }

@@ -235,7 +235,10 @@ impl Garbage {
             self.round = Some(Round { uncounted: std::mem::take(&mut self.next), needs: self.last_stamp, job: None });
         }
         let applied = context.replica.state().applied().stamp;
-        if self.round.as_ref().is_some_and(|round| round.job.is_none() && round.needs <= applied) {
+        // The count ignores locks, and would take a half-written key for a damaged one.
+        if self.round.as_ref().is_some_and(|round| round.job.is_none() && round.needs <= applied)
+            && !context.replica.state().has_torn_keys()
+        {
             self.count(applied, context);
         }
     }

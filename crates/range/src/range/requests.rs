@@ -538,10 +538,7 @@ impl<E: Engine> Range<E> {
         let origins = waiters.map(|waiter| waiter.task.origin()).filter(|origin| awaited.has(gateway, *origin));
         let mut connections: Vec<u64> = origins.map(|origin| origin.lane.encode()).collect();
         connections.sort_unstable();
-        let long_writes =
-            self.scheduler.parked_tasks(WaitReason::LongWrite).values().map(|waiter| waiter.task.origin());
-        let long_writes = long_writes.filter(|origin| awaited.has(gateway, *origin)).map(|origin| origin.lane.encode());
-        Awaited { connections, long_writes: long_writes.collect(), ..*awaited }
+        Awaited { connections, ..*awaited }
     }
 
     /// Returns the batches of client commands that are currently running a read or a write on a background thread.

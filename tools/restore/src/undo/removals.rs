@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dstore_import::undo::is_mergeable;
 use dstore_kv::{ChangedRecords, RecordsBefore, each_removed_element};
 use dstore_storage::layout::head::{Head, Kind};
-use dstore_storage::layout::{Generation, Stamp, chunk, key};
+use dstore_storage::layout::{Generation, Stamp, chunk, key, local};
 use dstore_storage::{Direction, Reader, WriteOp};
 
 use super::marks::Mark;
@@ -39,6 +39,8 @@ pub(super) struct RemovalTracker<'a> {
     keep_after: Stamp,
     /// The spans in which the old state no longer shows through the overlay: flushed ones, and everything after a gap in the archive.
     hidden: BTreeSet<[Bytes; 2]>,
+    /// The large writes that are being moved into place, by their progress records: when each began, and its operations so far.
+    moves: BTreeMap<Bytes, (Stamp, Vec<WriteOp>)>,
 }
 
 /// The records of one key, as of the entries that were applied so far.
@@ -78,11 +80,12 @@ fn decode_head(record: Option<&Bytes>) -> anyhow::Result<Option<Head>> {
 
 impl<'a> RemovalTracker<'a> {
     pub(super) fn new(state: &'a KeyspaceAtCutoff, keep_after: Stamp) -> RemovalTracker<'a> {
-        RemovalTracker { state, keep_after, hidden: BTreeSet::new() }
+        RemovalTracker { state, keep_after, hidden: BTreeSet::new(), moves: BTreeMap::new() }
     }
 
     /// Forgets all records, because the log that follows does not continue them.
     pub(super) fn forget_records(&mut self) -> anyhow::Result<()> {
+        std::mem::take(&mut self.moves).into_values().try_for_each(|(stamp, ops)| self.apply_ops(stamp, &ops))?;
         let span = key::user_span();
         self.hide(span.start.into(), span.end.into())
     }
@@ -93,8 +96,27 @@ impl<'a> RemovalTracker<'a> {
         Ok(write_batch_with_retries(&self.state.engine, &[removal])?)
     }
 
-    /// Takes in the next log entry of a range.
+    /// Takes in the next log entry of a range. The entries of a large write count as one, since a removal shows only in all its records.
     pub(super) fn apply_entry(&mut self, stamp: Stamp, ops: &[WriteOp]) -> anyhow::Result<()> {
+        for op in ops {
+            match op {
+                WriteOp::Put { key, .. } if let Some((_, moved)) = self.moves.get_mut(key) => {
+                    moved.extend(ops.iter().filter(|op| op.key().is_some_and(|key| key::is_users(key))).cloned());
+                    return Ok(());
+                }
+                WriteOp::Put { key, .. } if local::decode_progress(key).is_some() => {
+                    self.moves.insert(key.clone(), (stamp, Vec::new()));
+                }
+                WriteOp::Delete { key } if let Some((began, moved)) = self.moves.remove(key) => {
+                    self.apply_ops(began, &moved)?;
+                }
+                WriteOp::Put { .. } | WriteOp::Delete { .. } | WriteOp::DeleteRange { .. } => {}
+            }
+        }
+        self.apply_ops(stamp, ops)
+    }
+
+    fn apply_ops(&mut self, stamp: Stamp, ops: &[WriteOp]) -> anyhow::Result<()> {
         let mut writes = BTreeMap::<&[u8], KeyWrite<'_>>::new();
         for op in ops {
             let (record_key, record) = match op {

@@ -21,6 +21,7 @@ fn failing(other: &str) -> Vec<(String, usize, &'static str)> {
     let mut requests = Vec::from_iter(ends.map(|end| (format!("KV.ATOMIC {}", script(other, end)), 1, "eval")));
     requests.extend([
         (format!("MULTI; KV.ATOMIC INCR a; INCR {other}; PUBLISH news 1; INCR btext; EXEC"), 4, "incr"),
+        (format!("MULTI; KV.ATOMIC INCR a; INCR {other}; PUBLISH {:01025} 1; EXEC", 0), 3, "publish"),
         (format!("MULTI; KV.ATOMIC; PING; INCR {other}; LPUSH btext x; INCR a; EXEC"), 4, "lpush"),
         (format!("WATCH a; MULTI; KV.ATOMIC FLUSHALL; {}; EXEC", script(other, "error()")), 2, "eval"),
         (format!("MULTI; KV.ATOMIC INCR a; SELECT 1000; INCR {other}; EXEC"), 2, "select"),
