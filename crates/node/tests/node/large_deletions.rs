@@ -22,7 +22,9 @@ fn delete_beside_another_client(mut driver: Driver) {
         driver.request(client, line);
     }
     driver.call(other, "SET other b");
-    driver.sync_all();
+    // The large request has used up that turn.
+    driver.end_turn();
+    driver.sync_one();
     assert_eq!([other, client].map(|session| driver.replies(session)), ["+OK", ""]);
     for _ in 0..200 {
         driver.end_turn();

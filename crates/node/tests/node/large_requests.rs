@@ -131,14 +131,14 @@ fn a_long_write_burdens_no_leader_and_outlives_several() {
     for line in ["MULTI"].into_iter().chain(["INCR a"; 100]) {
         cluster.request(GATEWAY, client, line);
     }
-    (1..=GATEWAY).for_each(|node| cluster.machine(node).reads_stand_still = true);
+    cluster.machine(GATEWAY).reads_stand_still = true;
     cluster.send(GATEWAY, client, "EXEC");
     cluster.pass(100);
     assert_eq!([1, 2, 3, GATEWAY].map(|node| cluster.machine(node).readings.len()), [0, 0, 0, 1]);
     lose_leader(&mut cluster);
     assert_eq!(cluster.take_replies(GATEWAY), [""; 0]);
     lose_leader(&mut cluster);
-    (1..=GATEWAY).for_each(|node| cluster.read(node));
+    cluster.read(GATEWAY);
     cluster.pass(300);
     let replies = cluster.take_replies(GATEWAY);
     assert!(matches!(&replies[..], [reply] if reply.starts_with("*100 :2 :3")), "{replies:?}");
