@@ -270,7 +270,9 @@ mod tests {
         assert_eq!(error, "log_segment_bytes is 5B; it must be between 1MiB and 2GiB");
         let error = parse("data_dir = \"x\"\nlog_segment_bytes = \"64MiB\"").unwrap_err().to_string();
         assert_eq!(error, "log_segment_bytes is 64MiB; with value_bytes_max 64MiB it must be at least 136MiB");
-        let error = parse("data_dir = \"x\"\nvalue_bytes_max = \"64MiB\"\nrequest_bytes_max = \"32MiB\"").unwrap_err().to_string();
+        let error = parse("data_dir = \"x\"\nvalue_bytes_max = \"64MiB\"\nrequest_bytes_max = \"32MiB\"")
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("no request could carry"), "{error}");
     }
 

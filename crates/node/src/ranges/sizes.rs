@@ -101,12 +101,11 @@ impl<E: Engine> Ranges<E> {
 
     /// The span and the size of a range, from its report or its replica, whichever is newer. None if the key space is not split.
     fn latest_size<'a>(&'a self, reported: &'a ReportedRange) -> Option<(&'a Span<Bytes>, Counted)> {
-        let is_newer = |replica: &&Range<E>| !reported.is_ahead_of(replica) || planted!(self, CountStaleReplica);
+        let counts_stale = planted!(self, CountStaleReplica);
+        let is_newer = |replica: &&Range<E>| !reported.is_ahead_of(replica) || counts_stale;
         let own = self.get(RangeId(reported.report.range)).filter(is_newer);
         let (shape, bytes) = match own.and_then(|replica| replica.descriptor().zip(replica.applied_database_sizes())) {
-            Some((shape, bytes)) if own.is_some_and(Range::is_leader) || planted!(self, CountStaleReplica) => {
-                (shape, bytes.clone())
-            }
+            Some((shape, bytes)) if own.is_some_and(Range::is_leader) || counts_stale => (shape, bytes.clone()),
             Some((shape, bytes)) => {
                 let told = reported.size();
                 (shape, bytes.iter().map(|(db, bytes)| bytes.min(told[db])).collect())
