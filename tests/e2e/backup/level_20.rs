@@ -198,9 +198,3 @@ fn a_lost_log_is_noticed_before_and_after_the_conversion() {
         }
     }
 }
-
-#[test]
-fn an_undo_writes_values_in_place_that_cannot_be_renamed() {
-    let site = Site::unsplit("undo-in-place");
-    super::undo::check(&site.scratch, "sizes.py", &site.address().to_string(), "in-place");
-}

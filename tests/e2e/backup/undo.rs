@@ -11,7 +11,7 @@ use dstore_testkit::scratch::Scratch;
 
 use crate::cli::demo::start_demo;
 
-pub(super) fn check(scratch: &Scratch, script: &str, addresses: &str, flags: &str) {
+fn check(scratch: &Scratch, script: &str, addresses: &str, flags: &str) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new(python::interpreter(&here.join("requirements.txt")));
     command.arg("-B").arg(here.join("e2e/backup/undo").join(script)).arg(dstore_program()).arg(addresses);

@@ -129,6 +129,8 @@ class Program:
 
     def __init__(self, path: str, address: str) -> None:
         self.path, self.address = path, address
+        # Proxies replace the first with the second in what they pass on.
+        self.rewrite = b"", b""
 
     def start(self, *words: str) -> subprocess.Popen[str]:
         return subprocess.Popen([self.path, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
@@ -171,7 +173,7 @@ class Program:
                     if has_requests and trigger in tail + piece and next(triggers, False):
                         (action or is_lost.set)()
                     tail = piece[1 - len(trigger) :]
-                    sink.sendall(piece)
+                    sink.sendall(piece.replace(*self.rewrite))
                 sink.shutdown(socket.SHUT_RDWR)
 
         def accept() -> None:

@@ -1,11 +1,7 @@
-"""Checks `dstore undo` with values that a node with `--value-bytes-max 1MiB` does not take in one command.
-
-With the argument `in-place`, the node is at feature level 20, where it cannot RENAME them either.
-"""
+"""Checks `dstore undo` with values that a node with `--value-bytes-max 1MiB` does not take in one command."""
 
 import json
 import random
-import sys
 
 from data import FAR_MS, assert_equal, run, state
 from scenario import client, do, kill_undo, mistake, program, run_cases, undo_counts
@@ -24,7 +20,11 @@ def values_beyond_a_log_entry_appear_at_once() -> None:
     assert not client.keys("dstore:*")
 
 
-def values_beyond_a_log_entry_are_written_in_place_exactly_once() -> None:
+def values_that_cannot_be_renamed_are_written_in_place_exactly_once() -> None:
+    # A node at feature level 20 refuses a RENAME of more than 2 GiB. The proxy has this one refuse every RENAME.
+    refusal = b"return redis.error_reply('ERR a command or transaction that writes may not read so much')"
+    program.rewrite = b"*3\r\n$8\r\nRENAMENX", b"*5\r\n$4\r\nEVAL\r\n$%d\r\n%b\r\n$1\r\n0" % (len(refusal), refusal)
+    do("DEL list")
     run(client, (("RPUSH", "list", f"{number:03}" * 20_000) for number in range(100)))
     do(f"PEXPIREAT list {FAR_MS}")
     before, to = state(client, "list"), mistake("DEL list")
@@ -85,9 +85,8 @@ def a_series_whose_payload_is_far_larger_than_its_records_comes_back() -> None:
 
 
 run_cases(
-    values_beyond_a_log_entry_are_written_in_place_exactly_once
-    if "in-place" in sys.argv
-    else values_beyond_a_log_entry_appear_at_once,
+    values_beyond_a_log_entry_appear_at_once,
+    values_that_cannot_be_renamed_are_written_in_place_exactly_once,
     large_groups_and_documents_come_back,
     a_large_array_comes_back_with_its_cursor,
     either_series_of_a_rule_comes_back_with_that_rule,
