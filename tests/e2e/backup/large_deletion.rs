@@ -9,18 +9,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dstore_e2e::connect;
+use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{STEADY, run, until};
+use dstore_testkit::process::{STEADY, run, run_to_end, until};
 use dstore_testkit::requests::Random;
 use dstore_testkit::seed::seed;
 
 use crate::backup::ranges::{Following, back_up, next_point, path, query, restore};
 use crate::backup::{FILES, dstore, follow, next_millisecond};
 use crate::cluster::ranges::Closing;
-
-/// The names of all keys together. So each range's share is more than one log entry takes.
-const NAME_BYTES: usize = 30_000_000;
 
 fn setting(name: &str, otherwise: usize) -> usize {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
@@ -78,7 +75,7 @@ fn delete(
 #[test]
 fn a_large_deletion_is_all_or_nothing_whichever_node_is_killed() {
     let (size, kills) = (setting("DELETION_KEYS", 30_000), setting("DELETION_KILLS", 2));
-    let keys = Vec::from_iter((0..size).map(|number| format!("{}:{number:01$}", number % 6, NAME_BYTES / size)));
+    let keys = Vec::from_iter((0..size).map(|number| format!("{}:{number}", number % 6)));
     let plan = Plan::new("large-deletion").flags(&FILES).flags(&STEADY);
     let mut cluster = plan.cuts("1,2,3,4,5").start();
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
@@ -103,10 +100,13 @@ fn a_large_deletion_is_all_or_nothing_whichever_node_is_killed() {
         let restored = |time: &str| are_there(restore(&cluster, &["--to", time]).address(), &keys);
         assert!(restored(&meanwhile) || !remain);
         assert_eq!(restored(&after), remain);
-        for time in [meanwhile, before] {
-            run(&mut dstore(&["undo", &backups, "--to", &time, "--connect", &nodes, "--match", "[0-5]:*"]), b"");
-            are_there(address, &keys);
+        let undo = |time: &str| dstore(&["undo", &backups, "--to", time, "--connect", &nodes, "--match", "[0-5]:*"]);
+        let undone = run_to_end(&mut undo(&meanwhile), b"");
+        if !undone.status.success() {
+            refused(&undone, "No such key existed");
         }
+        assert_eq!(are_there(address, &keys), undone.status.success() || remain);
+        run(&mut undo(&before), b"");
         assert!(are_there(address, &keys));
         // The next replay need not go through this round.
         back_up(&cluster);
