@@ -38,6 +38,7 @@ use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_raft::{NodeId, Time};
 use dstore_rpc::{Cause, Code, Execution, Incarnation, Status};
+use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::EXECUTE;
 use dstore_wire::{
@@ -250,6 +251,15 @@ impl Sender {
             }
             return None;
         };
+        self.send_to_leader(now, id, range, (leader, term));
+        None
+    }
+
+    /// Sends a held sub-batch to another node, once it is uploaded if it needs that.
+    #[inline]
+    fn send_to_leader(&mut self, now: Time, id: SessionLane, range: RangeId, (leader, term): (NodeId, Term)) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let Some(sub_batch) = queue.sub_batch_mut() else { return };
         let progress = match self.is_at_level_21 {
             true => self.uploads.advance(
                 (id, &sub_batch.batch),
@@ -264,7 +274,7 @@ impl Sender {
             Progress::Complete(number) => Some(number),
             Progress::Uploading => {
                 self.retries.hold_for_retry(id, sub_batch);
-                return None;
+                return;
             }
         };
         if sub_batch.is_oversized() {
@@ -298,7 +308,6 @@ impl Sender {
         (sub_batch.place, sub_batch.sent_to) = (SubBatchLocation::Sent { token, leader, term }, Some((range, term)));
         sub_batch.is_recorded |= sub_batch.batch.writes();
         queue.has_remote_state |= sub_batch.is_recorded || sub_batch.batch.waiting_command().is_some();
-        None
     }
 
     /// Completes a client's commands in flight, provided that they begin at sequence number `first`. Commands that have no result in

@@ -264,11 +264,7 @@ impl Queue {
             Target::Coordinator => at >= joined,
             Target::Range(_) => evident.is_none() && router.target_of(work) != target,
         });
-        let take = |(mut item, transaction)| {
-            attach_watched_keys(&mut item, transaction, watches);
-            item
-        };
-        let mut items = Vec::from_iter(self.unsent.drain(..count).map(take));
+        let mut items = self.take_unsent(count, watches);
         let (deadline, mut xread) = (start + timeout + wait.unwrap_or_default(), None);
         if wait.is_some() {
             items[0].arrived = start;
@@ -281,15 +277,7 @@ impl Queue {
         }
         let (stopwatch, users_version) = (Stopwatch::new(start, late_at), router.users_version);
         let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch, users_version });
-        let (target, routing) = match target {
-            _ if bytes > BATCH_BYTES_MAX && router.is_large_write(&batch, bytes) => {
-                (Target::Coordinator, Routing::Long)
-            }
-            Target::Coordinator if let Some(home) = router.initial_forward_target(&batch) => {
-                (Target::Range(home), Routing::ToHome)
-            }
-            _ => (target, Routing::Direct),
-        };
+        let (target, routing) = first_route(router, target, &batch, bytes);
         self.sub_batch = Some(SubBatch {
             target,
             routing,
@@ -313,6 +301,15 @@ impl Queue {
             xread,
         });
         true
+    }
+
+    #[inline]
+    fn take_unsent(&mut self, count: usize, watches: &mut WatchedKeysByMulti) -> Vec<Item> {
+        let take = |(mut item, transaction)| {
+            attach_watched_keys(&mut item, transaction, watches);
+            item
+        };
+        self.unsent.drain(..count).map(take).collect()
     }
 
     /// The number of the next commands that go to `target` together, and the bytes of their arguments. The first always goes. `is_apart` tells
@@ -482,6 +479,18 @@ impl Queue {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
         self.unblocked = None;
         self.abandon_sub_batch()
+    }
+}
+
+/// Where a new sub-batch of so many bytes goes first, if its keys belong to `target`.
+#[inline]
+fn first_route(router: &Router, target: Target, batch: &Batch, bytes: usize) -> (Target, Routing) {
+    match target {
+        _ if bytes > BATCH_BYTES_MAX && router.is_large_write(batch, bytes) => (Target::Coordinator, Routing::Long),
+        Target::Coordinator if let Some(home) = router.initial_forward_target(batch) => {
+            (Target::Range(home), Routing::ToHome)
+        }
+        _ => (target, Routing::Direct),
     }
 }
 

@@ -27,7 +27,7 @@ use super::participant::ParticipantState;
 use super::proposals::Proposals;
 use super::steps::{Response, author_of};
 use super::versions::FeedVersions;
-use super::{Leader, portions};
+use super::{Leader, lock_records, portions};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
 use crate::error::NodeError;
@@ -235,4 +235,21 @@ impl Finish {
 
 fn progress_op(range: RangeId, id: Id, progress: Progress) -> WriteOp {
     WriteOp::Put { key: local::progress_key(range, id.numbers()), value: progress.encode_to_vec().into() }
+}
+
+/// Deletes what is left of a part's deferred changes: the progress record after a commit, or all portions after an abort.
+pub(super) fn end_part(
+    (id, part): (Id, &Part),
+    is_committed: bool,
+    proposals: &mut Proposals,
+    concurrency: &mut ConcurrencyManager,
+    context: &mut Context<'_, impl Engine>,
+) {
+    let op = if is_committed {
+        WriteOp::Delete { key: local::progress_key(context.replica.id(), id.numbers()) }
+    } else {
+        lock_records::discard_deferred_op(context.replica.id(), part.lock_id(id))
+    };
+    proposals.append_internal_op(context.now, op, context.replica);
+    concurrency.end_long_finish(id, proposals.next_command_timestamp(context.now, context.replica));
 }

@@ -26,7 +26,7 @@ use prost::Message as _;
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::proposals::Proposals;
 use super::steps::{Response, answer_to_coordinator};
-use super::{forwarded_requests, lock_records, portions};
+use super::{forwarded_requests, moves, portions};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
 use crate::error::NodeError;
@@ -414,15 +414,8 @@ impl ParticipantState {
             let op = transaction_record::atomicity_checksum_op(context.replica.id(), id, &part.participants, &view)?;
             proposals.append_internal_op(context.now, op, context.replica);
         }
-        if has_deferred && commits {
-            let key = local::progress_key(context.replica.id(), id.numbers());
-            proposals.append_internal_op(context.now, WriteOp::Delete { key }, context.replica);
-        } else if has_deferred {
-            let op = lock_records::discard_deferred_op(context.replica.id(), part.lock_id(id));
-            proposals.append_internal_op(context.now, op, context.replica);
-        }
         if has_deferred {
-            concurrency.end_long_finish(id, proposals.next_command_timestamp(context.now, context.replica));
+            moves::end_part((id, &part), commits, proposals, concurrency, context);
         }
         concurrency.release_prepared(id);
         let left = Part { participants: part.participants, timeout_ms: part.timeout_ms, ..Part::default() };

@@ -105,13 +105,7 @@ impl Leader {
             Action::Validate(part) => {
                 validation::handle_validate_step(now, id, &part, participant, proposals, concurrency, context.replica)?
             }
-            Action::Prepare(part) => {
-                proposals.set_change_author(Some(author_of(subject)));
-                let response =
-                    self.prepare_transaction(id, Part { feed_version: 0, first_version: 0, ..*part }, context)?;
-                self.proposals.set_change_author(None);
-                response
-            }
+            Action::Prepare(part) => self.prepare_as_author(subject, *part, context)?,
             Action::Read(reads) => reads::serve_forwarded_reads(reads, proposals, concurrency, context)?,
             Action::Stage(portion) => portions::stage_portion(id, *portion, sweeper, proposals, concurrency, context)?,
             Action::KeepTurn(keys) => {
@@ -146,6 +140,20 @@ impl Leader {
             self.participant.respond(sender, finished, &mut self.proposals, context);
         }
         Ok(())
+    }
+
+    /// Prepares a part, and names its transaction as the author of what that logs.
+    fn prepare_as_author(
+        &mut self,
+        subject: Subject,
+        part: Part,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Response, ViewError> {
+        self.proposals.set_change_author(Some(author_of(subject)));
+        let response =
+            self.prepare_transaction(subject.id, Part { feed_version: 0, first_version: 0, ..part }, context);
+        self.proposals.set_change_author(None);
+        response
     }
 
     /// Sends or holds the response to a step. The result of a read gets the cheapest proof that this node still leads: the lease, the
