@@ -84,6 +84,7 @@ fn subscribers_who_have_missed_messages_are_disconnected() {
     let mut listeners = [cut_off, other].map(|node| listener(&cluster, node));
     let mut sender = cluster.dialer().connect(cluster.address(other), PATIENCE).unwrap();
     wait_for_listeners(&mut sender, 2);
+    cluster.wait_all_equal();
     cluster.pause(cut_off);
     // The other nodes take it for dead.
     wait_for_listeners(&mut sender, 1);
@@ -91,9 +92,12 @@ fn subscribers_who_have_missed_messages_are_disconnected() {
     cluster.resume(cut_off);
     assert!(listeners[0].receive().is_err(), "it must not believe that nothing was said");
     assert_eq!(listeners[1].receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), bulk("missed")]));
+    // Until the node hears from its peers again, it may disconnect new subscribers too.
+    let _new = [other, leader].map(|node| listener(&cluster, node));
+    wait_for_listeners(&mut cluster.dialer().connect(cluster.address(cut_off), PATIENCE).unwrap(), 3);
     let mut again = listener(&cluster, cut_off);
-    wait_for_listeners(&mut sender, 2);
-    assert_eq!(publish(&mut sender, "heard"), 2);
+    wait_for_listeners(&mut sender, 4);
+    assert_eq!(publish(&mut sender, "heard"), 4);
     assert_eq!(again.receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), bulk("heard")]));
 }
 
