@@ -6,6 +6,7 @@ mod state_lock;
 #[cfg(test)]
 mod tests;
 mod write_back;
+mod written_keys;
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +22,7 @@ use self::accesses::{CountedView, Counters};
 pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
+use self::written_keys::WrittenKeys;
 use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
@@ -47,6 +49,8 @@ struct Shared<E> {
     writing: Mutex<()>,
     state: StateLock,
     counters: Arc<Counters>,
+    /// Each frozen view has a reference. Without any, no keys are noted.
+    written_keys: Arc<WrittenKeys>,
 }
 
 struct State {
@@ -57,6 +61,8 @@ struct State {
     /// A snapshot is being installed: the engine may block a writer, so only the write-back thread writes to it.
     is_installing: bool,
     engine_writes: EngineWrites,
+    /// The last write to the engine whose keys are not in [`WrittenKeys`].
+    unnoted_write: EngineWrites,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
 }
@@ -66,6 +72,12 @@ impl State {
     #[inline]
     fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.records.get(key).or_else(|| self.buffer.get(key).cloned())
+    }
+
+    /// Counts a write to the engine that may have changed any key.
+    fn count_unnoted_write(&mut self) {
+        self.engine_writes.0 += 1;
+        self.unnoted_write = self.engine_writes;
     }
 
     fn wants_write_back(&self) -> bool {
@@ -123,11 +135,13 @@ impl<E: Engine> Cached<E> {
             is_writing_back: false,
             is_installing: false,
             engine_writes: EngineWrites::default(),
+            unnoted_write: EngineWrites::default(),
             #[cfg(feature = "planted")]
             planted: None,
         };
         let (installing, writing) = (Mutex::new(()), Mutex::new(()));
-        let shared = Shared { engine, installing, writing, state: StateLock::new(state), counters: Arc::default() };
+        let (state, written_keys) = (StateLock::new(state), WrittenKeys::new(bytes_max, seed).into());
+        let shared = Shared { engine, installing, writing, state, counters: Arc::default(), written_keys };
         Cached { shared: Arc::new(shared) }
     }
 
@@ -312,7 +326,7 @@ impl<E: Engine> Stage for CachedStage<E> {
         let result = stage.commit(ops);
         let mut state = shared.state.write();
         state.is_installing = false;
-        state.engine_writes.0 += 1;
+        state.count_unnoted_write();
         // After an error the data is as it was, or the node stops.
         result?;
         spans.iter().for_each(|span| state.records.invalidate(&span.start..&span.end, DataInCache::Loading));
@@ -397,7 +411,7 @@ impl<E: Engine> Engine for Cached<E> {
             batch.extend_from_slice(ops);
             self.shared.engine.write(&batch)
         })?;
-        state.engine_writes.0 += 1;
+        state.count_unnoted_write();
         self.shared.counters.count_writes(ops.len());
         let deletes_range = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { .. });
         for op in ops {

@@ -80,7 +80,7 @@ impl RecordCache {
     /// Creates a cache of about `bytes_max`, including overhead.
     pub(crate) fn new(bytes_max: usize, seed: u64) -> RecordCache {
         let count = (bytes_max / TABLE_BYTES).next_power_of_two();
-        let tables = (0..count).map(|_| Table::new(bytes_max / count)).collect();
+        let tables = (0..count).map(|number| Table::new(bytes_max / count, number)).collect();
         RecordCache {
             bytes_max,
             seeds: (seed, SharedSeed::from_u64(seed)),

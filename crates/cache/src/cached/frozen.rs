@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_storage::{Direction, Engine, Reader};
 use smallvec::SmallVec;
 
-use super::{Begun, Cached, EngineWrites, Found, Shared, State, is_cacheable, lock};
+use super::{Begun, Cached, EngineWrites, Found, Shared, State, WrittenKeys, is_cacheable, lock};
 use crate::record_cache::Record;
 
 /// A search collects at most so many records and bytes, so that a long one neither empties the cache nor holds up the loop.
@@ -36,6 +36,7 @@ pub(super) struct Frozen<E> {
     /// Taken before the view.
     frozen_at: EngineWrites,
     shared: Arc<Shared<E>>,
+    written_keys: Arc<WrittenKeys>,
     misses: Option<Arc<Mutex<Collected>>>,
 }
 
@@ -52,9 +53,11 @@ impl std::fmt::Debug for Misses {
 }
 
 impl State {
-    /// A change since the freeze is either still in the write buffer, or has been counted as a write to the engine.
-    fn is_unchanged(&self, key: &[u8], frozen_at: EngineWrites) -> bool {
-        self.engine_writes == frozen_at && !self.is_installing && self.buffer.get(key).is_none()
+    /// A change since the freeze is still in the write buffer, or it was written to the engine, with or without a note of its key.
+    fn is_unchanged(&self, key: &[u8], frozen_at: EngineWrites, written_keys: &WrittenKeys) -> bool {
+        let is_written_back = self.engine_writes != frozen_at
+            && (self.unnoted_write.0 > frozen_at.0 || written_keys.has_since(key, frozen_at));
+        !is_written_back && !self.is_installing && self.buffer.get(key).is_none()
     }
 }
 
@@ -62,7 +65,13 @@ impl<E: Engine> Cached<E> {
     /// Freezes what is below the write buffer.
     pub(super) fn frozen(&self) -> Frozen<E> {
         let (view, frozen_at) = self.freeze_inner();
-        Frozen { view, frozen_at, shared: self.shared.clone(), misses: None }
+        Frozen {
+            view,
+            frozen_at,
+            shared: self.shared.clone(),
+            written_keys: self.shared.written_keys.clone(),
+            misses: None,
+        }
     }
 
     /// As [`Engine::freeze`], for a reader whose records should go to [`Cached::cache_misses`] afterwards.
@@ -93,7 +102,7 @@ impl<E: Engine> Cached<E> {
         if count > 0 {
             let mut state = self.state_mut();
             for record in records {
-                if state.is_unchanged(record.key(), misses.frozen_at) {
+                if state.is_unchanged(record.key(), misses.frozen_at, &self.shared.written_keys) {
                     state.records.insert(record);
                 }
             }
@@ -105,7 +114,7 @@ impl<E: Engine> Cached<E> {
 impl<E> Frozen<E> {
     fn unchanged(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let state = self.shared.state.try_read()?;
-        let is_unchanged = state.is_unchanged(key, self.frozen_at);
+        let is_unchanged = state.is_unchanged(key, self.frozen_at, &self.written_keys);
         if is_unchanged || planted!(state, FrozenSeesCache) { state.records.get(key) } else { None }
     }
 
@@ -136,7 +145,8 @@ impl<E: Engine> Reader for Frozen<E> {
             if state.records.is_worth_preloading() {
                 state.records.preload(|load| keys.iter().for_each(|key| load(key)));
             }
-            let unchanged = keys.iter().enumerate().filter(|(_, key)| state.is_unchanged(key, self.frozen_at));
+            let unchanged =
+                keys.iter().enumerate().filter(|(_, key)| state.is_unchanged(key, self.frozen_at, &self.written_keys));
             found.extend(unchanged.filter_map(|(at, key)| Some((at, state.records.get(key)??))));
         }
         found.iter().for_each(|(at, value)| visit(*at, value));

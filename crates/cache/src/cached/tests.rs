@@ -202,7 +202,10 @@ fn a_frozen_view_lends_only_the_cached_records_that_are_unchanged() {
     let (frozen, _) = cached.freeze_with_misses();
     apply(&cached, put("after", "new")).unwrap();
     assert_eq!(lent(&*frozen), [1]);
-    cached.write_back_all().unwrap();
+    cached.tick();
+    run_write_back(&cached).unwrap().unwrap();
+    assert_eq!(lent(&*frozen), [1], "a write-back outdates only its own keys");
+    cached.write(&[]).unwrap();
     assert!(lent(&*frozen).is_empty());
 }
 

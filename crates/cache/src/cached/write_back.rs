@@ -50,10 +50,19 @@ impl<E: Engine> Shared<E> {
     pub(super) fn write_outgoing(&self) -> Result<(), EngineError> {
         // This reference outlives the lock below, so the loop does not wait while the memory is freed.
         let Some(outgoing) = self.state.read().buffer.outgoing().cloned() else { return Ok(()) };
-        self.engine.write(&outgoing.ops())?;
+        let ops = outgoing.ops();
+        self.engine.write(&ops)?;
+        let noted_as = (Arc::strong_count(&self.written_keys) > 1).then(|| {
+            let next = EngineWrites(self.state.read().engine_writes.0 + 1);
+            self.written_keys.note(ops.iter().filter_map(|op| op.key().map(|key| &key[..])), next);
+            next
+        });
         let rate_max = self.engine.write_rate_max();
         let mut state = self.state.write();
-        state.engine_writes.0 += 1;
+        match noted_as {
+            Some(next) if next.0 == state.engine_writes.0 + 1 => state.engine_writes = next,
+            _ => state.count_unnoted_write(),
+        }
         state.buffer.drop_outgoing(rate_max);
         Ok(())
     }

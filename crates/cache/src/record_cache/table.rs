@@ -15,6 +15,9 @@ use super::record::Record;
 
 const SLOTS_MIN: usize = 4;
 
+/// The number of different loads at which tables grow.
+const HEADROOMS: usize = 32;
+
 /// While there may be stale records, an eviction passes over so many others to find them.
 const SPARED_MAX: usize = 256;
 
@@ -29,6 +32,10 @@ pub(super) struct Table {
     /// Memory of the records, without the slots.
     record_bytes: usize,
     bytes_max: usize,
+    /// With more records, it doubles its slots if it has the memory.
+    grows_above: usize,
+    /// By so many 256ths of its slots it grows before it is crowded.
+    headroom: usize,
     hand: usize,
     /// The number of records of earlier epochs. The purge ends by this count, since records move between its steps.
     unchecked: usize,
@@ -52,9 +59,11 @@ pub(super) enum Evicted {
 }
 
 impl Table {
-    pub(super) fn new(bytes_max: usize) -> Table {
-        let mut table =
-            Table { slots: Vec::new(), len: 0, record_bytes: 0, bytes_max, hand: 0, unchecked: 0, purge_at: 0 };
+    /// The tables of a cache fill at the same rate. Each `number` grows at another time, or one turn of the loop would rebuild them all.
+    pub(super) fn new(bytes_max: usize, number: usize) -> Table {
+        let (slots, len, record_bytes, grows_above, hand, unchecked, purge_at) = Default::default();
+        let headroom = number % HEADROOMS;
+        let mut table = Table { slots, len, record_bytes, bytes_max, grows_above, headroom, hand, unchecked, purge_at };
         table.rebuild(SLOTS_MIN);
         table
     }
@@ -128,10 +137,10 @@ impl Table {
             free => (*free, self.len) = (Some(Slot { record, hash, epoch }), self.len + 1),
         }
         self.record_bytes += bytes;
-        if !self.is_overfull() {
+        if self.len <= self.grows_above && self.bytes() <= self.bytes_max {
             return Evicted::None;
         }
-        if self.is_crowded() && self.bytes() + size_of_val(&self.slots[..]) <= self.bytes_max {
+        if self.len > self.grows_above && self.bytes() + size_of_val(&self.slots[..]) <= self.bytes_max {
             self.rebuild(2 * self.slots.len());
         }
         self.evict(invalidations)
@@ -228,6 +237,7 @@ impl Table {
     }
 
     fn rebuild(&mut self, slots: usize) {
+        self.grows_above = slots / 4 * 3 - slots * self.headroom / 256;
         let old = std::mem::replace(&mut self.slots, (0..slots).map(|_| None).collect());
         for slot in old.into_iter().flatten() {
             let free = self.probe(slot.hash, |_| false);
@@ -254,7 +264,7 @@ mod tests {
         let mut spans = Invalidations::new();
         // Few hashes, so that keys collide; some are just below 0, so that searches wrap around.
         for (bytes_max, hashes) in [(1 << 20, 7), (1 << 20, 1_000), (6_000, 40), (6_000, 1_000), (0, 7)] {
-            let (mut table, mut model) = (Table::new(bytes_max), BTreeMap::new());
+            let (mut table, mut model) = (Table::new(bytes_max, hashes as usize), BTreeMap::new());
             let hash_of = |key: u8| (hash(key.into()) % hashes).wrapping_sub(3);
             for step in 0..4_000 {
                 let (key, draw) = ((hash(step) % 100) as u8, hash(!step));
