@@ -11,10 +11,6 @@ const TIME_RESET_MAX: Moment = 120 * SECOND;
 /// reconnections, plus the longest timeout of a client.
 const RECOVERY_MAX: Moment = 60 * SECOND;
 
-/// More time if there are seekers. Through a node without a replica, one of their blocks fetches a vector set in 130 pages of 4 KB, and
-/// may be evaluated five times. On slow links that takes over a minute, and the creation of an index waits behind its locks.
-const SEEKER_RECOVERY_MAX: Moment = 120 * SECOND;
-
 /// After that, the members must reach their target within this time: some may need the data first, one after the other.
 const MEMBERS_MAX: Moment = 180 * SECOND;
 
@@ -34,10 +30,6 @@ const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 /// Maximum time until the splits, merges and moves in progress are complete at all members.
 const RESHAPES_MAX: Moment = 60 * SECOND;
 
-/// More time for each request of the retriers. A split or merge copies the index record of its receipt and then deletes the old one; with
-/// the smallest chunks and a slow network, each of the two handles 40 records in a second.
-const RECEIPT_RESHAPE_MAX: Moment = 50 * MILLI;
-
 /// Time in which the planner begins a step that is due.
 const PLANNER_ROUNDS: Moment = 2 * SECOND;
 
@@ -49,10 +41,9 @@ pub(crate) fn settle(world: &mut World, habits: &Habits, request_timeout: Moment
     let timeout = request_timeout + SETTLING;
     // A deadline set by one clock may be compared with another.
     let sweep_max = SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI;
-    let recovery_max = RECOVERY_MAX + if habits.seekers > 0 { SEEKER_RECOVERY_MAX } else { 0 };
     // Each step runs only if the previous one succeeded.
     let _ = reach(world, TIME_RESET_MAX, World::time_is_right, "the time is not reset")
-        && reach(world, recovery_max, World::clients_are_done, "clients do not succeed")
+        && reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
         && reach(
             world,
@@ -90,8 +81,7 @@ fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: 
 
 /// [`reach`] for splits, merges and moves. The minute for which the planner pins the neighbours of a merge does not count.
 fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
-    let requests = world.recorder.retries.request_count() as Moment;
-    let (began, mut bound) = (world.now, RESHAPES_MAX + requests * RECEIPT_RESHAPE_MAX);
+    let (began, mut bound) = (world.now, RESHAPES_MAX);
     let (bound_max, mut waited) = (bound + dstore_node::MERGE_PIN_MS * MILLI, 0);
     while waited < bound && !world.has_failed() {
         if world.ranges_are_settled() {

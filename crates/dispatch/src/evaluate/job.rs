@@ -3,6 +3,7 @@
 use dstore_kv::Cursors;
 use dstore_raft::NodeId;
 use dstore_range::{Job, NodeError};
+use dstore_transaction::KeySet;
 use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
 use dstore_wire::spool::SpoolBlock;
@@ -24,6 +25,8 @@ pub(crate) enum JobResult {
     Spilled(Id),
     /// A chunk of this transaction's large values was read from a temporary file.
     Loaded(TransactionName),
+    /// The keys that this transaction's arguments name.
+    Named(TransactionName, Box<KeySet>),
     /// A block of a cursor's temporary file was read for the gateway on the given node.
     SpoolBlock(NodeId, Box<SpoolBlock>),
     /// A background job has finished freeing a large allocation or a temporary file.
@@ -50,4 +53,12 @@ impl JobDone {
 
 pub(crate) fn new_dispatcher_job(work: impl FnOnce() -> Result<JobResult, NodeError> + Send + 'static) -> Job<JobDone> {
     Job::for_client_requests(|| JobDone(work()))
+}
+
+/// The job that drops a value which would stall the event loop, such as millions of records or a file.
+pub(crate) fn new_freeing_job(value: impl Send + 'static) -> Job<JobDone> {
+    new_dispatcher_job(move || {
+        drop(value);
+        Ok(JobResult::Freed)
+    })
 }

@@ -52,6 +52,9 @@ pub struct Fetch {
     /// The number of another evaluation of the same node, whose pin the fetch reads.
     #[prost(uint64, optional, tag = "15")]
     pub pinned_by: Option<u64>,
+    /// A page from a pinned state may have so many times the usual size. 0 stands for 1.
+    #[prost(uint32, tag = "17")]
+    pub page_factor: u32,
 }
 
 impl Fetch {

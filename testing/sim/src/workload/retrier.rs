@@ -118,10 +118,6 @@ pub(crate) struct Retries {
 }
 
 impl Retries {
-    pub(crate) fn request_count(&self) -> usize {
-        self.requests.len()
-    }
-
     /// Chooses the next request: a new one, one that is under way, or any earlier one.
     fn choose(&mut self, random: &mut Random) -> usize {
         if let Some(open) = self.unanswered.last().filter(|_| random.one_in(2)) {

@@ -16,7 +16,7 @@ use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SHARD_REQUE
 use dstore_transaction::messages::{Id, Subject};
 use dstore_wire::{NodeLimits, Now};
 
-use super::{fetch_response_bytes_max, page_reader};
+use super::{fetch_response_bytes_max, page_factor, page_reader};
 use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
 use crate::evaluate::source::local_replica_state;
 use crate::search::shard_executor::ShardExecutor;
@@ -317,7 +317,7 @@ impl FetchServer {
         fetch: &Fetch,
         PinnedRangeState { frozen, ownership, state, decided, shard_executor }: PinnedRangeState,
     ) -> FetchServerOutput {
-        let (fetch, cost_max) = (fetch.clone(), fetch_response_bytes_max(&self.limits));
+        let (fetch, cost_max) = (fetch.clone(), fetch_response_bytes_max(&self.limits) * page_factor(fetch));
         let counted = fetch.has_shard_request().then(|| self.shard_requests.clone());
         self.jobs += 1;
         self.open.insert((transaction_and_range(fetch.subject), fetch.number), FetchWait::Thread);

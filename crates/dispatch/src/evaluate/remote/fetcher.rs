@@ -14,6 +14,7 @@ use dstore_transaction::messages::Subject;
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX, Scan, State};
 
 use super::fetched_records::FetchedRecords;
+use super::page_factor;
 use crate::evaluate::misses::{RangeMisses, fetched_record_memory_bytes};
 use crate::evaluate::source::Location;
 
@@ -110,9 +111,10 @@ impl Fetcher {
         }
     }
 
-    /// The next fetch, if one is due.
-    pub(super) fn poll(&mut self, page_bytes: u64) -> Option<Fetch> {
+    /// The next fetch, if one is due. From a pinned snapshot, it asks for `page_factor` times the usual size.
+    pub(super) fn poll(&mut self, page_bytes: u64, page_factor: u32) -> Option<Fetch> {
         (self.phase == Phase::Due).then(|| {
+            self.fetch.page_factor = if self.fetch.pins { page_factor } else { 0 };
             self.fetch.number += 1;
             self.phase = Phase::Sent { silent_ticks: 0 };
             self.build_fetch(page_bytes)
@@ -121,7 +123,7 @@ impl Fetcher {
 
     /// Builds the next fetch, with no more keys and scans than one response can answer.
     fn build_fetch(&self, page_bytes: u64) -> Fetch {
-        let mut used = 0;
+        let (mut used, page_bytes) = (0, page_bytes * page_factor(&self.fetch));
         let mut fits = |bytes: u64| {
             used += bytes;
             used - bytes < page_bytes

@@ -17,11 +17,11 @@ use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose};
 use dstore_transaction::messages::{Id, Subject, TransactionName};
 use dstore_wire::{Batch, Charge, Command, Item, NodeLimits, ReplyBudget, Work};
 
-use super::fetch_response_bytes_max;
 use super::fetcher::{Fetcher, LEADER_SILENCE_TICKS_MAX};
 use super::spill::{SpillFileHandle, SpilledLayer};
+use super::{PAGE_FACTOR_MAX, fetch_response_bytes_max};
 use crate::cache::RangeCache;
-use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
+use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job, new_freeing_job};
 use crate::evaluate::misses::Misses;
 use crate::evaluate::source::RangeSource;
 use crate::evaluation::EvaluationRequest;
@@ -279,10 +279,13 @@ impl Fetches {
             fetching.is_waiting = false;
             self.ended.push_back((name, if fits { FetchRoundOutcome::Done } else { FetchRoundOutcome::TooMuch }));
         } else {
+            // A long evaluation's pages have half the size of all its earlier ones.
+            let earned = if fetching.is_long { fetching.cost / (2 * page_bytes) } else { 0 };
+            let busy = fetching.ranges.values().filter(|fetcher| fetcher.is_busy()).count() as u32;
+            let factor = earned.min(PAGE_FACTOR_MAX.into()) as u32 / busy;
             for fetcher in fetching.ranges.values_mut() {
-                self.outputs.extend(
-                    fetcher.poll(page_bytes).map(|fetch| EvaluationOutput::Fetch(fetcher.target_node(), fetch.into())),
-                );
+                let fetch = fetcher.poll(page_bytes, factor);
+                self.outputs.extend(fetch.map(|fetch| EvaluationOutput::Fetch(fetcher.target_node(), fetch.into())));
             }
         }
     }
@@ -305,10 +308,7 @@ impl Fetches {
         if fetching.spill.is_some()
             || fetching.in_memory_bytes() > INLINE_FETCH_RESPONSES_MAX * fetch_response_bytes_max(&self.limits)
         {
-            self.outputs.push_back(EvaluationOutput::Job(new_dispatcher_job(move || {
-                drop(fetching);
-                Ok(JobResult::Freed)
-            })));
+            self.outputs.push_back(EvaluationOutput::Job(new_freeing_job(fetching)));
         }
     }
 

@@ -12,7 +12,8 @@
 //!
 //! 1. A paused leader serves no requests, and has no waiting commands, in-memory locks or background writes. Only this module logs entries
 //!    during the pause.
-//! 2. A step begins only once the previous step's entries are applied, so it always sees the latest descriptor.
+//! 2. A step begins only once the previous step's entries are applied, so it always sees the latest descriptor. Only the
+//!    chunks of moved records follow each other sooner.
 //! 3. The descriptor records the current [`SplitMergePhase`], but not the progress within it. A new leader restarts the phase.
 
 mod entries;
@@ -20,6 +21,8 @@ mod level_20;
 mod merge;
 mod mover;
 mod split;
+
+use std::collections::VecDeque;
 
 use dstore_kv::ViewError;
 use dstore_raft::Time;
@@ -43,6 +46,9 @@ use crate::job::Token;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
+/// So many chunks of moved records may be unapplied. Each would otherwise take a commit of its own.
+const CHUNKS_IN_FLIGHT_MAX: usize = 8;
+
 /// The state machine that takes a leader through a split or a merge.
 #[derive(Debug, Default)]
 pub(super) struct SplitMergeDriver {
@@ -50,6 +56,8 @@ pub(super) struct SplitMergeDriver {
     is_paused: bool,
     /// The last log entry that the split or merge has proposed. The split or merge continues only once that entry is applied.
     logged: LogIndex,
+    /// The last entry of each of the latest chunks of moved records, if nothing else was proposed after the first of them.
+    chunks: VecDeque<LogIndex>,
     /// Whether the split or merge can take its next step immediately, without waiting for an event.
     has_more: bool,
     prefetches: PrefetchState,
@@ -193,9 +201,27 @@ impl SplitMergeDriver {
     }
 
     fn may_step(&self, proposals: &Proposals, context: &Context<'_, impl Engine>) -> bool {
+        self.may_step_after(self.logged, proposals, context)
+    }
+
+    fn may_step_after(&self, entry: LogIndex, proposals: &Proposals, context: &Context<'_, impl Engine>) -> bool {
         context.replica.can_propose_in_term(proposals.term())
-            && context.replica.state().applied().position.index >= self.logged
+            && context.replica.state().applied().position.index >= entry
             && !self.prefetches.is_running()
+    }
+
+    /// The entry that must be applied before the next step.
+    fn awaited_entry(&self) -> LogIndex {
+        let moves_records = match &self.job {
+            Some(SplitMergeJob::Split(split)) => split.is_copying(),
+            Some(SplitMergeJob::Cleanup(mover)) => !mover.is_done(),
+            _ => false,
+        };
+        match self.chunks.len() {
+            count if count == 0 || !moves_records => self.logged,
+            ..CHUNKS_IN_FLIGHT_MAX => LogIndex::default(),
+            _ => self.chunks[0],
+        }
     }
 
     fn step(
@@ -206,7 +232,7 @@ impl SplitMergeDriver {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
         self.has_more = false;
-        if !self.may_step(proposals, context) {
+        if !self.may_step_after(self.awaited_entry(), proposals, context) {
             return Ok(());
         }
         self.job = match self.job.take() {
@@ -258,15 +284,18 @@ impl SplitMergeDriver {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) {
+        self.has_more = true;
         if ops.is_empty() {
-            self.has_more = true;
             return;
         }
         for op in ops {
             proposals.propose_entry_if_half_full(context.replica);
             proposals.append_internal_op(context.now, op, context.replica);
         }
-        self.propose_and_track_entry(proposals, context);
+        proposals.propose_open_entry(context.replica);
+        self.logged = context.replica.state().last_index();
+        self.chunks.push_back(self.logged);
+        self.chunks.drain(..self.chunks.len().saturating_sub(CHUNKS_IN_FLIGHT_MAX));
     }
 
     /// Adds the range's new descriptor to the current log entry, and proposes the entry.
@@ -283,6 +312,7 @@ impl SplitMergeDriver {
     fn propose_and_track_entry(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         proposals.propose_open_entry(context.replica);
         self.logged = context.replica.state().last_index();
+        self.chunks.clear();
     }
 
     /// Stops the range from serving requests, for a split or merge. `cancel_waiting_if_paused` later cancels the client requests that are

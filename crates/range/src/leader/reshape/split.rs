@@ -50,6 +50,11 @@ impl Split {
         level_20::takes_keys(self.child).then_some(&self.counted.start)
     }
 
+    /// Whether records are left to be copied to the new range.
+    pub(super) fn is_copying(&self) -> bool {
+        self.mover.as_ref().is_some_and(|mover| !mover.is_done())
+    }
+
     pub(super) fn refuses_prepare(&self, locks: &Locks) -> bool {
         self.drains_until.is_some() && self.child_span_locks().conflict_with(locks)
     }
