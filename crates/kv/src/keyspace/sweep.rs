@@ -75,6 +75,18 @@ impl SweepPosition {
         }
     }
 
+    /// Both lanes before the index record with this deadline and key.
+    pub fn at(ms: u64, data_key: &[u8]) -> SweepPosition {
+        let place = IndexPlace { ms, data_key: Bytes::copy_from_slice(data_key) };
+        SweepPosition { deadlines: place.clone(), garbage: place }
+    }
+
+    /// The earlier place of each lane.
+    #[must_use]
+    pub fn min(self, other: SweepPosition) -> SweepPosition {
+        SweepPosition { deadlines: self.deadlines.min(other.deadlines), garbage: self.garbage.min(other.garbage) }
+    }
+
     /// Passes over the work of `sweep`: the smallest sweep from here, whose effects cannot be logged.
     pub fn pass_over(&mut self, sweep: &Sweep) {
         let (place, resume) = match sweep.has_deadlines {

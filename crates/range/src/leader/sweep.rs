@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Direction, SweepLimits, SweepPosition, View, ViewError, Visitor};
+use dstore_kv::{Direction, Sweep, SweepLimits, SweepPosition, View, ViewError, Visitor};
 use dstore_raft::Time;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, RangeId, WriteOp};
@@ -59,6 +59,8 @@ pub(super) struct Sweeper {
     era: u64,
     /// Whether the last sweep has left due records. The next one then comes soon, also after an attempt that had to wait.
     has_backlog: bool,
+    /// Where the sweeps go on while more locked records are due than one sweep passes. `from` stays before those.
+    behind_locks: Option<SweepPosition>,
     prefetches: PrefetchState,
     feeds_deadline: Time,
     feed_prefetches: PrefetchState,
@@ -122,7 +124,16 @@ impl Sweeper {
         }
         // Orphans that are due by the date lie before `from`, and so do all deadlines of a new era.
         if std::mem::replace(&mut self.era, stamp.era()) != stamp.era() || (was_ahead && !is_ahead) {
-            self.from = SweepPosition::default();
+            (self.from, self.behind_locks) = Default::default();
+        }
+    }
+
+    /// Where the sweep after this one begins, if it must go on behind locked records. This one has stopped among them at `stopped_at`.
+    fn next_behind_locks(&self, sweep: &Sweep, stopped_at: Option<SweepPosition>) -> Option<SweepPosition> {
+        match stopped_at {
+            Some(stopped_at) if sweep.more => Some(stopped_at.min(sweep.resume.clone())),
+            None if sweep.more && self.behind_locks.is_some() => Some(sweep.resume.clone()),
+            stopped_at => stopped_at,
         }
     }
 
@@ -138,7 +149,7 @@ impl Sweeper {
         let settings = context.executor.settings();
         let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        let (from, io) = (self.from.clone(), self.prefetches.next_io_mode());
+        let (from, io) = (self.behind_locks.as_ref().unwrap_or(&self.from).clone(), self.prefetches.next_io_mode());
         let bytes_max = settings.limits.entry_bytes_max / ENTRY_SHARE_DIVISOR;
         let mut beyond = from.clone();
         for records_max in [SWEEP_RECORDS_MAX, SWEEP_RECORDS_MAX / 16, 1] {
@@ -149,6 +160,7 @@ impl Sweeper {
                 concurrency,
                 end: &owner.span.end,
                 skipped_ms: Cell::new(u64::MAX),
+                stopped_at: Cell::new(None),
             };
             let mut sweep = match dstore_kv::sweep(&view, owner, stamp, from.clone(), limits) {
                 Err(ViewError::NotInMemory) => {
@@ -165,18 +177,23 @@ impl Sweeper {
             if sweep.keys_removed > 0 {
                 mark!(SweepRemoves);
             }
+            let behind_locks = self.next_behind_locks(&sweep, view.stopped_at.take());
             sweep.resume.rewind(view.skipped_ms.get());
             if records_max == 1 {
                 beyond.pass_over(&sweep);
             }
-            let is_complete = sweep.effects.is_empty() && view.skipped_ms.get() == u64::MAX;
+            let is_complete =
+                sweep.effects.is_empty() && view.skipped_ms.get() == u64::MAX && self.behind_locks.is_none();
             proposals.swept.record(is_complete.then_some(stamp), context.replica);
             proposals.orphans_stamp.into_iter().for_each(|due| redate_orphans(&mut sweep.effects, owner.range, due));
             let expired = count_expired_keys(&sweep.effects);
             let messages = settings.state.shared.events.messages(&sweep.happened);
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
                 self.prefetches.reset_attempts();
-                (self.from, self.has_backlog) = (sweep.resume, sweep.more);
+                self.has_backlog = sweep.more || behind_locks.is_some();
+                if std::mem::replace(&mut self.behind_locks, behind_locks).is_none() {
+                    self.from = sweep.resume;
+                }
                 if sweep.more {
                     self.schedule_bulk(proposals, context);
                 }
@@ -194,7 +211,8 @@ impl Sweeper {
         );
         proposals.ensure_timestamp_is_logged(context.now, context.replica);
         self.prefetches.reset_attempts();
-        (self.from, self.has_backlog) = (beyond, false);
+        *self.behind_locks.as_mut().unwrap_or(&mut self.from) = beyond;
+        self.has_backlog = false;
         Ok(None)
     }
 
@@ -251,6 +269,8 @@ struct UnlockedKeysView<'a> {
     end: &'a [u8],
     /// The earliest expiry time among the keys that the sweep has skipped, because they are locked or now belong to another range.
     skipped_ms: Cell<u64>,
+    /// The first place at which a scan has ended because it had skipped so many.
+    stopped_at: Cell<Option<SweepPosition>>,
 }
 
 impl View for UnlockedKeysView<'_> {
@@ -265,7 +285,12 @@ impl View for UnlockedKeysView<'_> {
                 mark!(SweepPassesLock);
                 self.skipped_ms.update(|ms| ms.min(deadline_ms));
                 skipped += 1;
-                if skipped < SWEEP_RECORDS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                if skipped < SWEEP_RECORDS_MAX {
+                    return ControlFlow::Continue(());
+                }
+                let here = SweepPosition::at(deadline_ms, data_key);
+                self.stopped_at.set(self.stopped_at.take().into_iter().chain([here]).reduce(SweepPosition::min));
+                ControlFlow::Break(())
             }
             _ => visit(key, value),
         })

@@ -251,3 +251,20 @@ fn nobody_sees_a_key_expire_that_a_write_has_read_under_its_logged_lock() {
     assert_eq!([replies(cluster, 3, 5).pop().unwrap(), replies(cluster, 2, 1).concat()], ["*3 :0 :1 $1 0", "$1 1"]);
     assert_is_at_rest(cluster);
 }
+
+#[test]
+fn other_keys_are_swept_while_many_due_keys_are_locked() {
+    let cluster = &mut cut_cluster_with(NodeLimits { staged_records_max: 100, ..limits() });
+    let names = Vec::from_iter((0..1_200).map(|number| format!("a{number:04}")));
+    assert_eq!(run(cluster, 1, &format!("MSETEX 1200 {} v PX 3000", names.join(" v "))), ":1");
+    assert_eq!(run(cluster, 1, "SET ab v PX 3500"), "+OK");
+    finish_partly(cluster, &format!("DEL z {}", names.join(" ")));
+    let is_stored = |cluster: &Cluster| {
+        let machine = &cluster.machines[&1];
+        machine.node.write_back_all().unwrap();
+        machine.engine.get(&dstore_storage::layout::key::encode(0, b"ab")).unwrap().is_some()
+    };
+    assert!(is_stored(cluster));
+    cluster.until("the other key is swept", |cluster| !is_stored(cluster));
+    assert!(records_of_locks(cluster, 1) > 0);
+}
