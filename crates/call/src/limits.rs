@@ -5,21 +5,23 @@
 pub struct Limits {
     /// Maximum key length. Keys are kept in memory several times: in indexes, filters and requests.
     pub key_bytes_max: usize,
-    /// Maximum value length; values are copied into log entries. Redis calls this `proto-max-bulk-len`.
+    /// Maximum value length. Redis calls this `proto-max-bulk-len`.
     pub value_bytes_max: usize,
-    /// Work that has rewritten so much of the pages of hashes, sets and sorted sets gives further members records of their own, which
+    /// What a node can send to another in one piece. It limits Pub/Sub messages too.
+    pub payload_bytes_max: usize,
+    /// Only at feature level 20: work that has rewritten so much of the pages of hashes, sets and sorted sets gives further members records of their own, which
     /// take less of its log entry. The chunks of hashes count too: further ones are replaced by new values, which need not fit into it.
     pub rewritten_page_bytes_max: usize,
     /// Maximum size of a reply, which must fit into memory. KEYS on a huge database reaches it.
     pub reply_bytes_max: usize,
     /// Maximum pattern length for KEYS and SCAN: matching takes up to (pattern length x key length) steps per key.
     pub pattern_bytes_max: usize,
-    /// Maximum keys visited by KEYS and KV.RANGE.
-    pub walk_keys_max: u64,
     /// Maximum keys visited by one SCAN, whatever its COUNT, so that it stays short.
     pub scan_count_max: u64,
     /// Memory that scripts may use, for each thread that runs them.
     pub script_memory_bytes_max: usize,
+    /// A script that needs more gets up to this much, from the memory for replies.
+    pub large_script_memory_bytes_max: usize,
     /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
     pub measures_scripts: bool,
     /// If the log's time is further ahead of the date, one of the two is wrong, and commands that depend on which are refused.
@@ -77,6 +79,11 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Maximum length of a Pub/Sub message.
+    pub fn message_bytes_max(&self) -> usize {
+        self.value_bytes_max.min(self.payload_bytes_max)
+    }
+
     /// Whether the log's time is further ahead of the date than [`Limits::time_ahead_ms_max`].
     #[inline]
     pub fn is_far_ahead(&self, time_ms: u64, date_ms: u64) -> bool {
@@ -95,12 +102,13 @@ impl Default for Limits {
         Limits {
             key_bytes_max: 64 << 10,
             value_bytes_max: 64 << 20,
+            payload_bytes_max: 64 << 20,
             rewritten_page_bytes_max: 16 << 20,
             reply_bytes_max: 256 << 20,
             pattern_bytes_max: 1 << 10,
-            walk_keys_max: 10_000_000,
             scan_count_max: 10_000,
             script_memory_bytes_max: 64 << 20,
+            large_script_memory_bytes_max: 0,
             measures_scripts: true,
             time_ahead_ms_max: 10_000,
             hash_max_listpack_entries: 512,

@@ -8,7 +8,7 @@ dstore_raft::list_marks! {
     BatchProlonged => "a leader works on a slow batch, whose timeout begins again",
     FetchWaitsForMemory => "a large answer stays at the leader until the gateway has memory for it",
     AnswerNotFetched => "a part of a large answer does not arrive",
-    RequestUploaded => "a request is too large for one message, and goes to its leader in parts",
+    RequestTooLargeToForward => "a request is too large to be sent to a leader, and runs at its own node",
     BatchLostLeaders => "a heavy batch has lost two leaders, and is not sent to a third",
     BatchRerouted => "a batch goes to another leader because there is one",
     TransactionCommitted => "all parts of a transaction are prepared",

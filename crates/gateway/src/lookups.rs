@@ -10,6 +10,9 @@ use dstore_wire::Command;
 
 use crate::reply::error_text;
 
+/// At most so many items of a reply are looked at. The others are assumed to be alike.
+const INSPECTED_ITEMS_MAX: u64 = 100_000;
+
 /// Counters by database, since the start or the last reset.
 #[derive(Clone, Debug, Default)]
 pub struct Lookups {
@@ -111,7 +114,9 @@ impl Evidence {
     fn hits(self, keys: u64, reply: &Reply) -> u64 {
         let are_found = match (self, Gist::of(reply)) {
             (Evidence::Number, Gist::Integer(found)) => return u64::try_from(found).unwrap_or(0),
-            (Evidence::ItemPerKey, _) => return count_items(reply, |item| item != Gist::Null),
+            (Evidence::ItemPerKey, _) => {
+                return count_items(reply, |item| item != Gist::Null) * keys / keys.clamp(1, INSPECTED_ITEMS_MAX);
+            }
             (Evidence::Something, gist) => !matches!(gist, Gist::Null | Gist::Items(0)),
             (Evidence::Length, gist) => !matches!(gist, Gist::Integer(0) | Gist::Text(0)),
             (Evidence::Deadline, gist) => gist != Gist::Integer(-2),
@@ -180,14 +185,15 @@ fn encoded(reply: &Reply) -> impl Iterator<Item = u8> {
     pieces.iter().flat_map(|piece| piece.iter().copied())
 }
 
-/// Counts the items of an array that pass a test. In an encoded one, it skips the strings, and ends with the first nested collection.
+/// Counts those of an array's first items that pass a test. In an encoded one, it skips the strings, and ends with the first nested collection.
 fn count_items(reply: &Reply, passes: impl Fn(Gist) -> bool) -> u64 {
     if let Reply::Array(items) = reply {
-        return items.iter().filter(|item| passes(Gist::of(item))).count() as u64;
+        return items.iter().take(INSPECTED_ITEMS_MAX as usize).filter(|item| passes(Gist::of(item))).count() as u64;
     }
     let (mut bytes, mut count) = (encoded(reply), 0);
     Gist::read(&mut bytes);
-    while let Some(item) = Gist::read(&mut bytes) {
+    for _ in 0..INSPECTED_ITEMS_MAX {
+        let Some(item) = Gist::read(&mut bytes) else { break };
         count += u64::from(passes(item));
         match item {
             Gist::Text(length) => _ = bytes.nth(length.saturating_add(1)),

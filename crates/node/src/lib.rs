@@ -72,7 +72,6 @@ mod ranges;
 mod replica_choice;
 mod status;
 mod sync_times;
-mod uploads;
 mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};

@@ -61,7 +61,15 @@ pub trait Host {
         0
     }
 
-    /// The script has reached the limit of memory in its second run too. Unless the host ends it, it fails with an error.
+    /// The script has reached its limit of `bytes`. Returns the limit for its next run, which must not be lower.
+    ///
+    /// # Errors
+    /// If the script must end.
+    fn grow_memory(&mut self, bytes: usize) -> Result<usize, Halt> {
+        Ok(bytes)
+    }
+
+    /// The script has reached its highest limit of memory in a new interpreter too. Unless the host ends it, it fails with an error.
     ///
     /// # Errors
     /// If the script must end.

@@ -363,9 +363,6 @@ impl Interpreter {
     }
 
     /// Runs an operation on a script or library for a host.
-    ///
-    /// Earlier scripts have left code and garbage, which must not make this one fail. So it gets a second try in a new interpreter if the
-    /// memory runs out.
     fn using<R>(
         &mut self,
         script: Script<'_>,
@@ -374,14 +371,10 @@ impl Interpreter {
     ) -> Result<Result<R, Reply>, Halt> {
         let mut done = self.attempt(host, |world| operation(world, script));
         if matches!(done, Err(End::OutOfMemory)) {
-            let kept = self.world.take().and_then(|mut world| {
-                let code = world.scripts.by_sha.remove(script.sha).or(world.libraries.by_sha.remove(script.sha));
-                code.map(|code| code.source)
-            });
-            let script = Script { source: kept.as_deref().unwrap_or(script.source), ..script };
-            host.spend(WORLD_NS)?;
-            host.restart();
-            done = self.attempt(host, |world| operation(world, script));
+            let usual_bytes_max = self.limits.memory_bytes_max;
+            let retried = self.retry_with_more_memory(script, host, operation);
+            self.set_memory_bytes_max(usual_bytes_max);
+            done = retried?;
         }
         // The next script must start with most of the memory free.
         self.world.take_if(|world| matches!(done, Err(End::OutOfMemory)) || !world.tidy());
@@ -391,6 +384,37 @@ impl Interpreter {
                 host.run_out_of_memory().map(|()| Err(Reply::error("ERR Error running script: not enough memory")))
             }
             Err(End::Halted) => Err(Halt),
+        }
+    }
+
+    /// Runs an operation in new interpreters, until it has enough memory or the host grants no more. There is at least one such run,
+    /// because earlier scripts have left code and garbage, which must not make this one fail.
+    #[cold]
+    fn retry_with_more_memory<R>(
+        &mut self,
+        script: Script<'_>,
+        host: &mut dyn Host,
+        operation: impl Fn(&mut World, Script<'_>) -> Result<R, Failure>,
+    ) -> Result<Result<Result<R, Failure>, End>, Halt> {
+        let kept = self.world.take().and_then(|mut world| {
+            let code = world.scripts.by_sha.remove(script.sha).or(world.libraries.by_sha.remove(script.sha));
+            code.map(|code| code.source)
+        });
+        let script = Script { source: kept.as_deref().unwrap_or(script.source), ..script };
+        let mut bytes_max = host.grow_memory(self.limits.memory_bytes_max)?;
+        loop {
+            self.set_memory_bytes_max(bytes_max);
+            host.spend(WORLD_NS)?;
+            host.restart();
+            let done = self.attempt(host, |world| operation(world, script));
+            if !matches!(done, Err(End::OutOfMemory)) {
+                return Ok(done);
+            }
+            self.world = None;
+            bytes_max = host.grow_memory(bytes_max)?;
+            if bytes_max == self.limits.memory_bytes_max {
+                return Ok(done);
+            }
         }
     }
 

@@ -251,6 +251,7 @@ fn client_limits(config: &Config) -> ClientLimits {
         clients_max: config.node.clients_max,
         request_bytes_max: config.node.request_bytes_max,
         value_bytes_max: config.node.value_bytes_max,
+        reply_bytes_max: config.reply_bytes_max(),
         output_high_bytes: config.node.output_bytes_high_water,
         clients_bytes_max: config.clients_bytes_max(),
         cache_bytes: cache_bytes(config),
@@ -511,9 +512,10 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
     NodeLimits {
         commands: dstore_kv::Limits {
             script_memory_bytes_max: script_bytes(config),
+            large_script_memory_bytes_max: config.reply_bytes_max() / 2,
+            payload_bytes_max: config.payload_bytes_max(),
             rewritten_page_bytes_max: log.payload_bytes_max() / 4,
-            // The client of a larger reply would be disconnected before it could read it.
-            reply_bytes_max: limits.commands.reply_bytes_max.min(config.clients_bytes_max()),
+            reply_bytes_max: config.reply_bytes_max(),
             ..limits.commands.clone()
         },
         entry_bytes_max: log.payload_bytes_max(),

@@ -300,6 +300,17 @@ impl Work {
         short.filter_map(|argument| std::str::from_utf8(argument).ok()?.parse().ok()).collect()
     }
 
+    /// Whether it has more than `count` arguments and watched keys. It looks at no more than so many commands.
+    #[inline]
+    pub fn has_more_arguments_than(&self, count: usize) -> bool {
+        match self {
+            Work::One(Command { args, .. }) | Work::Watch { keys: args, .. } => args.len() > count,
+            Work::Block { watched, commands } => {
+                commands.len() > count || watched.len() + commands.iter().map(|it| it.args.len()).sum::<usize>() > count
+            }
+        }
+    }
+
     /// Total size of its arguments.
     #[inline]
     pub fn bytes(&self) -> usize {

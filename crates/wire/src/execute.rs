@@ -69,9 +69,6 @@ pub struct Execute {
     /// If the gateway awaits many answers: it wants to fetch one of more bytes than this, even if one message could carry it.
     #[prost(uint32, optional, tag = "21")]
     pub fetches_above: Option<u32>,
-    /// The number of the [upload](crate::upload) that has the arguments and the watched keys, if the items lack them.
-    #[prost(uint64, optional, tag = "22")]
-    pub upload: Option<u64>,
 }
 
 /// The leader's answer: results or a refusal.
@@ -183,9 +180,6 @@ struct WireCommand {
     /// 0 without KV.ATOMIC. Feature level 21.
     #[prost(uint32, tag = "5")]
     atomic_position: u32,
-    /// The number of its arguments, if they are [uploaded](crate::upload).
-    #[prost(uint32, tag = "6")]
-    uploaded_args: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -216,39 +210,18 @@ struct WireDone {
 }
 
 impl Execute {
-    /// Encodes a batch: without its strings, if [`Execute::upload`] is set.
+    /// Encodes a batch.
     pub fn set_batch(&mut self, now: Time, batch: &Batch) {
         let came = batch.items.first().map_or(now, |item| item.arrived);
         self.waited_us = now.since(came).as_micros() as u64;
         self.late_in_us = Some(batch.stopwatch.late_in_us(now));
         self.first = batch.first;
         self.users_version = batch.users_version;
-        self.items = batch.items.iter().map(|item| to_wire(item, self.upload.is_some())).collect();
-    }
-
-    /// Puts the strings of its [upload](crate::upload) into their places. `None` if their number does not fit.
-    pub fn put_strings(&mut self, mut strings: Vec<Bytes>) -> Option<()> {
-        // From the end, so that the first command keeps the vector. It may have millions of arguments.
-        for item in self.items.iter_mut().rev() {
-            for watched in item.watched.iter_mut().rev() {
-                watched.key = strings.pop()?;
-            }
-            for command in item.commands.iter_mut().rev() {
-                command.args = match strings.len().checked_sub(command.uploaded_args as usize)? {
-                    0 => std::mem::take(&mut strings),
-                    at => strings.split_off(at),
-                };
-            }
-        }
-        self.upload = None;
-        strings.is_empty().then_some(())
+        self.items = batch.items.iter().map(to_wire).collect();
     }
 
     /// Decodes the batch. `None` if this version cannot read it or it is invalid.
     pub fn batch(self, now: Time, subscribers: &Subscribers) -> Option<Batch> {
-        if self.upload.is_some() {
-            return None;
-        }
         // The number after the last item must be valid too, since the next batch starts there.
         self.first.checked_add(self.items.len() as u64)?;
         let came = Time::from_nanos(now.as_nanos().saturating_sub(self.waited_us.saturating_mul(1000)));
@@ -264,13 +237,10 @@ fn database(number: u32) -> Option<u8> {
     u8::try_from(number).ok()
 }
 
-fn to_wire(item: &Item, is_uploaded: bool) -> WireItem {
-    let args = |args: &Vec<Bytes>| if is_uploaded { Vec::new() } else { args.clone() };
-    let uploaded_args = |args: &Vec<Bytes>| if is_uploaded { args.len() as u32 } else { 0 };
+fn to_wire(item: &Item) -> WireItem {
     let command = |command: &Command| WireCommand {
         db: command.db.into(),
-        args: args(&command.args),
-        uploaded_args: uploaded_args(&command.args),
+        args: command.args.clone(),
         user: command.user.clone(),
         options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
         atomic_position: command.atomic_position.map_or(0, NonZeroU32::get),
@@ -283,7 +253,7 @@ fn to_wire(item: &Item, is_uploaded: bool) -> WireItem {
         Work::Block { watched, commands } => {
             let watch = |watched: &Watched| WireWatched {
                 db: watched.db.into(),
-                key: if is_uploaded { Bytes::new() } else { watched.key.clone() },
+                key: watched.key.clone(),
                 version: watched.version,
             };
             wire.kind = BLOCK;
@@ -291,15 +261,8 @@ fn to_wire(item: &Item, is_uploaded: bool) -> WireItem {
             wire.watched = watched.iter().map(watch).collect();
         }
         Work::Watch { db, keys } => {
-            (wire.kind, wire.commands) = (
-                WATCH,
-                vec![WireCommand {
-                    db: (*db).into(),
-                    args: args(keys),
-                    uploaded_args: uploaded_args(keys),
-                    ..WireCommand::default()
-                }],
-            );
+            (wire.kind, wire.commands) =
+                (WATCH, vec![WireCommand { db: (*db).into(), args: keys.clone(), ..WireCommand::default() }]);
         }
     }
     if let Some(&Once { ref receipt_key, digest, keep_s, .. }) = item.work.once() {

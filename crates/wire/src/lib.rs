@@ -42,7 +42,6 @@ pub mod spool;
 mod tables;
 pub mod traffic;
 pub mod upgrade;
-pub mod upload;
 pub mod waits;
 
 pub use batch::{

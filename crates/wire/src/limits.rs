@@ -37,8 +37,8 @@ pub struct NodeLimits {
     pub small_reply_bytes_max: usize,
     /// A larger answer to another node is fetched in parts of this size. A usual batch ends at half of it.
     pub answer_part_bytes: usize,
-    /// A larger request to another node is [uploaded](crate::upload) in parts of this size. A usual batch ends at half of it.
-    pub request_part_bytes: usize,
+    /// A command or MULTI with more bytes of arguments goes to no leader: its own node's coordinator runs it, on another thread.
+    pub forwarded_bytes_max: usize,
     /// Size of the cache for small records.
     pub cache_bytes_max: usize,
     /// The cache is loaded with all user data if that fits, so many records at a time. 0: it only gets what is read.
@@ -109,7 +109,7 @@ impl Default for NodeLimits {
             replies_bytes_max: 256 << 20,
             small_reply_bytes_max: 80 << 10,
             answer_part_bytes: 2 << 20,
-            request_part_bytes: 2 << 20,
+            forwarded_bytes_max: 8 << 20,
             cache_bytes_max: 16 << 20,
             warm_up_records: 8_192,
             tracked_bytes_max: 16 << 20,

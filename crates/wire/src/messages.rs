@@ -43,7 +43,6 @@
 //! | 40 | call | [`INSPECT`](crate::operations::INSPECT): a node asks for another's replicas or transactions in doubt, and directs a recovery |
 //! | 41 | message | [`SPOOL_REQUEST`](crate::spool::SPOOL_REQUEST): a gateway reads, renews or releases the file of a cursor |
 //! | 42 | message | [`SPOOL_BLOCK`](crate::spool::SPOOL_BLOCK): a block of that file |
-//! | 43 | call | [`UPLOAD`](crate::upload::UPLOAD): a gateway sends a part of a large request ahead |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
 

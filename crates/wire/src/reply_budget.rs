@@ -243,6 +243,11 @@ impl Claim {
         is_granted
     }
 
+    /// The memory that it has now.
+    pub fn held_bytes(&self) -> usize {
+        self.lock().charge.bytes
+    }
+
     /// Whether it was refused, and has not been granted since.
     pub fn waits(&self) -> bool {
         self.lock().wanted.is_some()

@@ -244,7 +244,7 @@ impl Draw<'_> {
             // On slow links, a list of 4 KB in twenty parts would take longer than clients wait.
             let least = if temper.quality.jitter_mean > 5 * MILLI { 1000 } else { 200 };
             limits.answer_part_bytes = if has_long_values { 32 << 10 } else { least };
-            limits.request_part_bytes = limits.answer_part_bytes;
+            limits.forwarded_bytes_max = limits.answer_part_bytes.max(1000);
             (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
         }
         if self.has(Feature::Upgrade) {
@@ -267,7 +267,7 @@ impl Draw<'_> {
             // Clocks lie by minutes, and the workload's deadlines must be taken all the same.
             limits.commands.time_ahead_ms_max = u64::MAX;
         }
-        // Sometimes so little that writes leave tombstones.
+        // Sometimes so little that writes at level 20 leave tombstones.
         limits.commands.rewritten_page_bytes_max = self.pick("rewritten_page_bytes_max", &[1 << 20, 1 << 20, 1_000]);
         limits
     }

@@ -137,6 +137,7 @@ impl Process {
         parts: impl FnOnce(ClientLimits) -> Parts<SimPlatform>,
     ) -> Process {
         let client_limits = ClientLimits {
+            reply_bytes_max: dstore_kv::Limits::default().reply_bytes_max,
             clients_max: 1000,
             request_bytes_max: 64 << 20,
             value_bytes_max: 32 << 20,

@@ -155,7 +155,7 @@ impl Config {
                 ByteSize(self.clients_bytes_max() as u64)
             );
         }
-        let segment_bytes_min = segment_bytes_for(self.node.value_bytes_max);
+        let segment_bytes_min = segment_bytes_for(self.node.value_bytes_max.min(USUAL_VALUE_BYTES_MAX));
         if (self.node.log_segment_bytes as u64) < segment_bytes_min {
             bail!(
                 "log_segment_bytes is {}; with value_bytes_max {} it must be at least {}",
@@ -172,16 +172,40 @@ impl Config {
     pub fn clients_bytes_max(&self) -> usize {
         clients_bytes_max(self.node.memory_bytes_max, self.node.value_bytes_max)
     }
+
+    /// The size of the largest reply. The client of a larger one would be disconnected before it could read it.
+    pub fn reply_bytes_max(&self) -> usize {
+        self.clients_bytes_max().min(REPLY_BYTES_MAX)
+    }
+
+    /// The longest value that fits into one log entry, and into one message between nodes.
+    pub fn payload_bytes_max(&self) -> usize {
+        (self.node.log_segment_bytes / 2).saturating_sub(VALUE_OVERHEAD_BYTES)
+    }
+}
+
+/// The lengths of replies travel as 32 bits, with room to spare for their encoding.
+const REPLY_BYTES_MAX: usize = 2 << 30;
+
+/// Room for what may share a value's request or log entry.
+const VALUE_OVERHEAD_BYTES: usize = 4 << 20;
+
+/// By default, every node takes values of this size, and a log entry has room for one.
+const USUAL_VALUE_BYTES_MAX: usize = 64 << 20;
+
+/// The longest value for which the clients' share of this memory need not grow, but at least the usual one.
+fn value_bytes_for(memory_bytes_max: usize) -> usize {
+    (memory_bytes_max / 8).saturating_sub(VALUE_OVERHEAD_BYTES).max(USUAL_VALUE_BYTES_MAX)
 }
 
 /// A quarter of the memory, but at least enough for two values of maximum size.
 fn clients_bytes_max(memory_bytes_max: usize, value_bytes_max: usize) -> usize {
-    (memory_bytes_max / 4).max(2 * (value_bytes_max + (4 << 20)))
+    (memory_bytes_max / 4).max(2 * (value_bytes_max + VALUE_OVERHEAD_BYTES))
 }
 
 /// The smallest log file size whose largest entry (half of the file) fits a value of maximum size and what may share its entry.
 fn segment_bytes_for(value_bytes_max: usize) -> u64 {
-    2 * (value_bytes_max as u64 + (4 << 20))
+    2 * (value_bytes_max + VALUE_OVERHEAD_BYTES) as u64
 }
 
 /// Checks that a node without a password is not reachable from other machines.
@@ -264,11 +288,27 @@ mod tests {
     }
 
     #[test]
+    fn the_longest_value_follows_the_memory_and_only_a_given_one_enlarges_the_log() {
+        for (settings, expected_mib) in [
+            ("memory_bytes_max = '256MiB'", [64, 136, 64]),
+            ("memory_bytes_max = '2GiB'", [252, 136, 64]),
+            ("memory_bytes_max = '8GiB'", [512, 136, 64]),
+            ("memory_bytes_max = '8GiB'\nrequest_bytes_max = '100MiB'", [100, 136, 64]),
+            ("memory_bytes_max = '8GiB'\nvalue_bytes_max = '256MiB'", [256, 520, 256]),
+        ] {
+            let config = parse(&format!("data_dir = 'x'\n{settings}")).unwrap();
+            let sizes = [config.node.value_bytes_max, config.node.log_segment_bytes, config.payload_bytes_max()];
+            assert_eq!(sizes.map(|bytes| bytes >> 20), expected_mib, "{settings}");
+        }
+    }
+
+    #[test]
     fn sizes_out_of_range_and_a_missing_directory_are_refused() {
         assert!(parse("").unwrap_err().to_string().contains("--data-dir"));
         let error = parse("data_dir = \"x\"\nlog_segment_bytes = 5").unwrap_err().to_string();
         assert_eq!(error, "log_segment_bytes is 5B; it must be between 1MiB and 2GiB");
-        let error = parse("data_dir = \"x\"\nlog_segment_bytes = \"64MiB\"").unwrap_err().to_string();
+        let error =
+            parse("data_dir = 'x'\nvalue_bytes_max = '64MiB'\nlog_segment_bytes = '64MiB'").unwrap_err().to_string();
         assert_eq!(error, "log_segment_bytes is 64MiB; with value_bytes_max 64MiB it must be at least 136MiB");
         let error = parse("data_dir = \"x\"\nvalue_bytes_max = \"64MiB\"\nrequest_bytes_max = \"32MiB\"")
             .unwrap_err()

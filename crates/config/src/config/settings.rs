@@ -23,7 +23,7 @@ use super::redis_values::{self, Conversion, path, port};
 use super::row::settings;
 use super::size::{ByteSize, mib, tib};
 use super::socket::SocketMode;
-use super::{Config, clients_bytes_max, segment_bytes_for};
+use super::{Config, USUAL_VALUE_BYTES_MAX, clients_bytes_max, segment_bytes_for, value_bytes_for};
 use crate::memory;
 use crate::private::{check_private, read_secret};
 use crate::token::JoinToken;
@@ -87,9 +87,9 @@ settings! {
     clients_max: usize => usize, default 10_000,
         redis "maxclients", get config.node.clients_max, convert redis_values::count;
 
-    /// Maximum size of a value, and of a single argument of a command. [default: 64MiB]
+    /// Maximum size of a value, and of a single argument of a command. [default: nearly an eighth of the memory, from 64MiB to 512MiB]
     #[arg(long, value_name = "SIZE")]
-    value_bytes_max: ByteSize => usize, default mib(64), within mib(1)..=mib(512),
+    value_bytes_max: ByteSize => usize, default default_value(given)?, within mib(1)..=mib(512),
         limit commands.value_bytes_max = config.node.value_bytes_max,
         redis "proto-max-bulk-len", get config.node.value_bytes_max;
 
@@ -107,7 +107,7 @@ settings! {
     #[arg(long, value_name = "SIZE")]
     inflight_bytes_max: ByteSize => usize, default mib(64), within mib(1)..=tib(1);
 
-    /// Size of a log file; an entry may fill half of it. [default: room for one largest value, 136MiB]
+    /// Size of a log file; an entry may fill half of it. [default: 136MiB, or room for one value of --value-bytes-max]
     #[arg(long, value_name = "SIZE")]
     log_segment_bytes: ByteSize => usize, default default_segment(given)?, within mib(1)..=mib(2048);
 
@@ -431,7 +431,15 @@ fn default_request(given: &Settings) -> anyhow::Result<ByteSize> {
 }
 
 fn default_segment(given: &Settings) -> anyhow::Result<ByteSize> {
-    Ok(ByteSize(segment_bytes_for(given.value_bytes_max()?.try_into()?)))
+    let value_bytes = given.value_bytes_max.map_or(Ok(USUAL_VALUE_BYTES_MAX), TryInto::try_into)?;
+    Ok(ByteSize(segment_bytes_for(value_bytes)))
+}
+
+/// Redis's limit, as far as the memory and a given size of requests allow it.
+fn default_value(given: &Settings) -> anyhow::Result<ByteSize> {
+    let bytes = value_bytes_for(given.memory_bytes_max()?.try_into()?) as u64;
+    let request_bytes = given.request_bytes_max.map_or(u64::MAX, |size| size.0.max(USUAL_VALUE_BYTES_MAX as u64));
+    Ok(mib(512).min(ByteSize(bytes.min(request_bytes))))
 }
 
 /// How a leader makes sure, before it answers a read, that no other leader was elected.

@@ -20,6 +20,7 @@ pub(super) struct CoordinatorState {
     /// If a leader hears nothing about a transaction for this long, it releases the transaction's locks, or begins recovery if the
     /// transaction is prepared.
     pub(super) election_timeout: Duration,
+    pub(super) entry_bytes_max: usize,
     pub(super) last_id: Id,
     pub(super) outputs: VecDeque<Output>,
     pub(super) commits: Commits,
@@ -35,6 +36,7 @@ pub(super) struct Context<'a> {
     pub(super) election_timeout: Duration,
     /// The interval at which unanswered messages are resent and locks are renewed.
     pub(super) interval: Duration,
+    pub(super) entry_bytes_max: usize,
     pub(super) outbox: Outbox<'a>,
     pub(super) commits: &'a mut Commits,
     pub(super) counts: &'a mut TransactionCounts,
@@ -75,6 +77,7 @@ impl CoordinatorState {
             request_timeout: self.request_timeout,
             election_timeout: self.election_timeout,
             interval: self.retry_interval(),
+            entry_bytes_max: self.entry_bytes_max,
             outbox: Outbox { ranges, last_id: &mut self.last_id, outputs: &mut self.outputs },
             commits: &mut self.commits,
             counts: &mut self.counts,

@@ -16,7 +16,6 @@ use dstore_range::METADATA_RANGE;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, Grant, Id, LockRequest, Participant, Subject, TransactionName};
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::Work;
 
 use super::outbox::Outbox;
 use crate::evaluation::Evaluation;
@@ -233,10 +232,7 @@ impl TransactionLocks {
         }
         self.growths += 1;
         if self.growths < LOCK_SET_GROWTHS_MAX {
-            return evaluation
-                .parts
-                .iter()
-                .for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
+            return evaluation.parts.iter().for_each(|(range, (locks, _))| self.want_in_range(*range, locks, outbox));
         }
         for (range, replica) in outbox.ranges.read_states() {
             let reads = KeySet::from(replica.span.clone());
@@ -245,14 +241,23 @@ impl TransactionLocks {
         }
     }
 
-    /// Makes the first attempt of a long write lock the keys that it names. Without locks it would seldom be valid, and could not be staged.
-    pub(super) fn lock_named_keys(&mut self, work: &Work, outbox: &Outbox<'_>) {
-        let mut keys = KeySet::of_names(|| work.commands().iter().flat_map(|it| it.keys().map(|name| (it.db, name))));
-        work.commands().iter().filter_map(|command| command.receipt_name()).for_each(|name| keys.add(name));
-        let states = outbox.ranges.read_states().filter(|(_, state)| !state.span.is_empty());
-        let shares =
-            states.map(|(range, state)| (range, keys.within(&state.span))).filter(|(_, keys)| !keys.is_empty());
-        self.wanted = shares.map(|(range, keys)| (range, Locks { reads: keys.clone(), writes: keys })).collect();
+    /// Makes the next attempt lock `keys`, for reading and perhaps for writing.
+    pub(super) fn want(&mut self, keys: &KeySet, writes: bool, outbox: &Outbox<'_>) {
+        for (range, state) in outbox.ranges.read_states().filter(|(_, state)| !state.span.is_empty()) {
+            let reads = keys.within(&state.span);
+            if !reads.is_empty() {
+                let writes = if writes { reads.clone() } else { KeySet::default() };
+                self.want_in_range(range, &Locks { reads, writes }, outbox);
+            }
+        }
+    }
+
+    fn want_in_range(&mut self, range: RangeId, locks: &Locks, outbox: &Outbox<'_>) {
+        let wanted = self.wanted.entry(range).or_default();
+        wanted.join(locks);
+        if let Some(state) = outbox.ranges.read_state(range) {
+            [&mut wanted.reads, &mut wanted.writes].into_iter().for_each(|keys| keys.widen_summary(&state.span));
+        }
     }
 
     /// Makes the leaders log the locks of all further attempts, so that no key expires under them. False if they already do.

@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dstore_raft::{NodeId, Time};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Answer, Id, TransactionName, Verdict};
-use dstore_transaction::{Member, Overdue};
+use dstore_transaction::{KeySet, Member, Overdue};
 use dstore_wire::traffic::Traffic;
 use dstore_wire::{LaneId, NodeLimits, Origin, Request, Routing};
 
@@ -41,6 +41,7 @@ use self::context::{Context, CoordinatorState};
 
 pub(crate) use self::outbox::Output;
 use self::scatter::{ScatterGatherRound, ScatterOutcome};
+pub(crate) use self::transaction::named_keys::named_keys;
 use crate::cache::RangeCache;
 use crate::evaluation::EvaluationStatus;
 use crate::status::{OpenTransaction, TransactionCounts};
@@ -67,9 +68,15 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     /// Creates a node's coordinator. Its transaction ids begin after `last_id`.
     pub(crate) fn new(last_id: Id, limits: &NodeLimits) -> Coordinator {
-        let NodeLimits { request_timeout, election_timeout, .. } = *limits;
+        let NodeLimits { request_timeout, election_timeout, entry_bytes_max, .. } = *limits;
         Coordinator {
-            shared: CoordinatorState { request_timeout, election_timeout, last_id, ..CoordinatorState::default() },
+            shared: CoordinatorState {
+                request_timeout,
+                election_timeout,
+                entry_bytes_max,
+                last_id,
+                ..CoordinatorState::default()
+            },
             ..Coordinator::default()
         }
     }
@@ -201,6 +208,19 @@ impl Coordinator {
     /// Resumes a transaction after [`Output::Load`] has read the next chunk of its large values from disk.
     pub(crate) fn handle_chunk_loaded(&mut self, now: Time, ranges: &mut RangeCache, name: TransactionName) {
         self.drive_transaction(now, ranges, name, |active, context| active.transaction.stage_next_chunk(context));
+    }
+
+    /// Passes the result of an [`Output::CollectKeys`] to its transaction.
+    pub(crate) fn handle_named_keys(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        name: TransactionName,
+        keys: &KeySet,
+    ) {
+        self.drive_transaction(now, ranges, name, |active, context| {
+            active.transaction.handle_named_keys(keys, context)
+        });
     }
 
     /// Passes a leader's answer to the transaction that waits for it.

@@ -1,12 +1,13 @@
 //! [`Outbox`]: addresses and queues everything that leaves the coordinator.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use dstore_raft::NodeId;
 use dstore_storage::RangeId;
 use dstore_transaction::Member;
 use dstore_transaction::messages::{Action, Id, Participant, Pause, Step, Subject, TransactionName};
-use dstore_wire::{Done, Hint, Outcome, Refused, Request, Told};
+use dstore_wire::{Batch, Done, Hint, Outcome, Refused, Request, Told};
 
 use crate::cache::RangeCache;
 use crate::evaluation::EvaluationRequest;
@@ -29,6 +30,9 @@ pub(crate) enum Output {
     /// Read the next chunk of a large value from its temporary file on another thread, then call
     /// [`Coordinator::handle_chunk_loaded`](super::Coordinator::handle_chunk_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
+    /// Find the [`named_keys`](super::named_keys) of this work on another thread, then call
+    /// [`Coordinator::handle_named_keys`](super::Coordinator::handle_named_keys).
+    CollectKeys(TransactionName, Arc<Batch>),
     /// Pass the result of a request to the code that serves client connections.
     Outcome(Outcome),
     /// Return a blocked client to the range where it was waiting, because the batch that tried to pop an element for it has failed.

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use dstore_kv::Change;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, Portion, TransactionName};
@@ -30,6 +31,11 @@ impl LargeValueStaging {
     /// Returns the range that the current chunk of a large value goes to, or `None` once all chunks are in the Raft logs.
     pub(super) fn current_chunk_range(&self) -> Option<RangeId> {
         self.left.portions.range()
+    }
+
+    /// The size of the current chunk, once it is in memory.
+    pub(super) fn current_chunk_bytes(&self) -> usize {
+        self.left.portions.changes().into_iter().flatten().map(Change::bytes_len).sum()
     }
 
     /// Requests a load of the current chunk from its temporary file, if needed. False until the chunk is in memory.

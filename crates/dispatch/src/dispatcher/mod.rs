@@ -7,6 +7,7 @@ mod transport;
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
 use crate::evaluate::{Evaluations, FetchServer};
 use crate::search::pacers::SnapshotRateLimiters;
-use crate::send::{Sender, Target};
+use crate::send::{FORWARDED_ARGUMENTS_MAX, Sender, Target};
 use crate::status::{OpenTransaction, TransactionCounts};
 
 /// Routes the commands of a node's sessions to their ranges, and runs those that need several ranges as transactions.
@@ -52,6 +53,8 @@ pub struct Dispatcher {
     answers: VecDeque<Answer>,
     /// The responses to remote reads that are not sent yet.
     unsent: VecDeque<Page>,
+    /// The requests with very many arguments. The last reference to each is here, so that another thread frees it.
+    large_requests: Vec<Arc<Batch>>,
 }
 
 impl Dispatcher {
@@ -70,6 +73,7 @@ impl Dispatcher {
             me,
             answers: VecDeque::new(),
             unsent: VecDeque::new(),
+            large_requests: Vec::new(),
         }
     }
 
@@ -80,6 +84,11 @@ impl Dispatcher {
         match self.sender.route_sub_batch(now, lane)? {
             (Target::Range(range), request) => Some((range, request)),
             (Target::Coordinator, request) => {
+                if request.batch.items[0].work.has_more_arguments_than(FORWARDED_ARGUMENTS_MAX)
+                    && !self.large_requests.iter().any(|batch| Arc::ptr_eq(batch, &request.batch))
+                {
+                    self.large_requests.push(request.batch.clone());
+                }
                 self.evaluations.advance_clock(self.sender.highest_commit_timestamp());
                 self.coordinator.handle_request(now, self.sender.ranges_mut(), request);
                 None

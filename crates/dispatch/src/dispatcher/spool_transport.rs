@@ -9,7 +9,7 @@ use dstore_wire::spool::{SPOOL_BLOCK, SPOOL_REQUEST, SpoolBlock, SpoolRequest};
 use prost::Message as _;
 
 use super::host::Output;
-use crate::evaluate::job::{JobResult, new_dispatcher_job};
+use crate::evaluate::job::{JobResult, new_dispatcher_job, new_freeing_job};
 
 /// Sends this gateway's requests for spools, and serves this node's spools on other threads. The gateway repeats lost reads.
 pub struct SpoolTransport {
@@ -80,11 +80,6 @@ impl SpoolTransport {
 
     /// Deletes files on another thread, since that may wait for the disk.
     fn free(&mut self, files: impl IntoIterator<Item = Arc<Spool>>) {
-        for file in files {
-            self.outputs.push(Output::Job(new_dispatcher_job(move || {
-                drop(file);
-                Ok(JobResult::Freed)
-            })));
-        }
+        self.outputs.extend(files.into_iter().map(|file| Output::Job(new_freeing_job(file))));
     }
 }

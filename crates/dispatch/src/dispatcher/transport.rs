@@ -2,6 +2,7 @@
 //! node and others.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use dstore_raft::{NodeId, Time};
 use dstore_range::{NodeError, SYSTEM_RANGE};
@@ -14,7 +15,7 @@ use prost::Message as _;
 
 use super::{Dispatcher, Event, LocalRanges, Output};
 use crate::commit::Output as FromCoordinator;
-use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
+use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job, new_freeing_job};
 use crate::evaluate::{EvaluationOutput, FetchServerOutput};
 use crate::evaluation::{EvaluationStatus, Regroup};
 use crate::send::{ClientNotice, SenderOutput, Target};
@@ -141,6 +142,9 @@ impl Dispatcher {
                 self.unsent.push_back(*page);
             }
             JobResult::Loaded(name) => self.coordinator.handle_chunk_loaded(now.mono, self.sender.ranges_mut(), name),
+            JobResult::Named(name, keys) => {
+                self.coordinator.handle_named_keys(now.mono, self.sender.ranges_mut(), name, &keys)
+            }
             JobResult::Spilled(id) => self.evaluations.handle_spill_done(id),
             JobResult::Pass { token, result, .. } => {
                 if let Some((name, evaluated)) =
@@ -240,6 +244,10 @@ impl Dispatcher {
         ranges: &mut impl LocalRanges,
         out: &mut VecDeque<impl From<Output>>,
     ) -> Result<Option<Event>, NodeError> {
+        if !self.large_requests.is_empty() {
+            let ended = self.large_requests.extract_if(.., |batch| Arc::strong_count(batch) == 1);
+            out.extend(ended.map(|batch| Output::Job(new_freeing_job(batch)).into()));
+        }
         loop {
             while let Some(output) = self.coordinator.poll_output() {
                 if let event @ Some(_) = self.execute_output(now, output, ranges, out)? {
@@ -308,6 +316,11 @@ impl Dispatcher {
             FromCoordinator::Load(name, load) => out.push_back(
                 Output::Job(new_dispatcher_job(move || Ok(load.run().map(|()| JobResult::Loaded(name))?))).into(),
             ),
+            FromCoordinator::CollectKeys(name, batch) => {
+                let collect =
+                    move || Ok(JobResult::Named(name, crate::commit::named_keys(&batch.items[0].work).into()));
+                out.push_back(Output::Job(new_dispatcher_job(collect)).into());
+            }
             FromCoordinator::CancelEvaluation(name) => self.evaluations.cancel(now.mono, name),
         }
         Ok(None)

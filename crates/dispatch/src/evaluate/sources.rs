@@ -10,8 +10,8 @@ use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
-    CHANGES_TOO_LARGE, Evaluator, Settings, StagedChanges, encode_large_item_replies, finalize_script_calls,
-    limit_exceeded_message, rejection_reply, to_item_result,
+    CHANGES_EXCEED_MEMORY, CHANGES_TOO_LARGE, Evaluator, Settings, StagedChanges, encode_large_item_replies,
+    finalize_script_calls, limit_exceeded_message, rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::{DatabaseCount, Group};
@@ -241,7 +241,7 @@ impl EvaluationInputs {
         (evaluator.finds_misses, evaluator.must_defer) = (true, self.must_defer);
         let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory_budget());
         let (Outcome { reply, changes, versions_used, needs_time, messages, own_error: _ }, staged) =
-            self.map_limit_error_to_reply(result, &first.work, is_last_try)?;
+            self.map_limit_error_to_reply(result, &first.work, meter, is_last_try)?;
         let mut done = vec![to_item_result(&first.work, encode_large_item_replies(first, reply))];
         let (ends, changes_metadata) = (read.key_bounds(), changes.iter().any(must_bump_metadata_version));
         let assumptions = Assumptions {
@@ -373,9 +373,11 @@ impl EvaluationInputs {
         &self,
         outcome: Result<(Outcome, StagedChanges), ViewError>,
         work: &Work,
+        meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<(Outcome, StagedChanges), ViewError> {
         let why = match &outcome {
+            Err(ViewError::TooMuch) if meter.has_exceeded_memory() => CHANGES_EXCEED_MEMORY,
             Err(ViewError::TooMuch) if is_last_try() => limit_exceeded_message(work),
             Ok((outcome, _))
                 if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>

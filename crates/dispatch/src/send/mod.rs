@@ -27,7 +27,6 @@ mod queue;
 mod readmission;
 mod retries;
 mod router;
-mod uploads;
 mod waits;
 
 use std::collections::BTreeMap;
@@ -61,7 +60,6 @@ use self::retries::Retries;
 pub use self::router::FORWARDED_ARGUMENTS_MAX;
 use self::router::Router;
 pub(crate) use self::router::Target;
-use self::uploads::{Progress, Uploads};
 use crate::cache::{RangeCache, Route};
 
 /// The timeout of an RPC that carries commands to a leader, after which this node resends them. It is separate from the commands' own
@@ -94,7 +92,7 @@ pub struct Sender {
     /// The value is half of the threshold for slow requests.
     late_after_ns: u64,
     follower_reads: bool,
-    /// Whether all leaders take uploads, and keep the answers that this node wants to fetch. Those of release 0.2.0 do not.
+    /// Whether all leaders keep the answers that this node wants to fetch. Those of release 0.2.0 do not.
     is_at_level_21: bool,
     router: Router,
     queues: Queues,
@@ -104,7 +102,6 @@ pub struct Sender {
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
     large_answers: LargeAnswers,
-    uploads: Uploads,
     fences: PubSubFences,
     /// The Redis commands that a client's scripts called on another node, with the id of that client's queue. Only the report in the latest
     /// response is kept.
@@ -132,13 +129,12 @@ impl Sender {
             late_after_ns: 0,
             follower_reads: limits.follower_reads,
             is_at_level_21: false,
-            router: Router::new(ranges),
+            router: Router::new(ranges, limits),
             queues: Queues::default(),
             waiting_bytes: 0,
             calls: BTreeMap::new(),
             retries: Retries::default(),
             large_answers: LargeAnswers::new(limits),
-            uploads: Uploads::new(limits.request_part_bytes),
             fences: PubSubFences::default(),
             called: None,
             closed: ClosedConnections::default(),
@@ -226,7 +222,7 @@ impl Sender {
             self.retries.given_up.push_back(id);
             return None;
         }
-        if sub_batch.routing == Routing::ToHome && sub_batch.upload.is_none() {
+        if sub_batch.routing == Routing::ToHome {
             self.router.record_forwarded_keys(now, &sub_batch.batch, range);
         }
         let may_follow = self.follower_reads
@@ -255,28 +251,11 @@ impl Sender {
         None
     }
 
-    /// Sends a held sub-batch to another node, once it is uploaded if it needs that.
+    /// Sends a held sub-batch to another node.
     #[inline]
     fn send_to_leader(&mut self, now: Time, id: SessionLane, range: RangeId, (leader, term): (NodeId, Term)) {
         let Some(queue) = self.queues.get_mut(id) else { return };
         let Some(sub_batch) = queue.sub_batch_mut() else { return };
-        let progress = match self.is_at_level_21 {
-            true => self.uploads.advance(
-                (id, &sub_batch.batch),
-                &mut sub_batch.upload,
-                (leader, self.timeout),
-                &mut self.out,
-            ),
-            false => Progress::Unneeded,
-        };
-        let upload = match progress {
-            Progress::Unneeded => None,
-            Progress::Complete(number) => Some(number),
-            Progress::Uploading => {
-                self.retries.hold_for_retry(id, sub_batch);
-                return;
-            }
-        };
         if sub_batch.is_oversized() {
             sub_batch.lost_leaders.note_heavy(range, term);
         }
@@ -291,7 +270,6 @@ impl Sender {
                 .large_answers
                 .fetches_above(self.calls.len(), &self.out.budget)
                 .filter(|_| self.is_at_level_21),
-            upload,
             stamp: self.stamp,
             generation: self.router.ranges.generation(range),
             is_for_home: sub_batch.routing == Routing::ToHome,
@@ -331,10 +309,6 @@ impl Sender {
     pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<FinishedSubBatch> {
         if let Some(fetching) = self.large_answers.take_in_flight_fetch(token) {
             return self.handle_fetched_chunk(now, fetching, result);
-        }
-        if self.uploads.awaits(token) {
-            self.handle_uploaded(now, token, result);
-            return None;
         }
         let mut result = result.map(Executed::decode);
         if let Ok(Ok(executed)) = &result {

@@ -17,7 +17,6 @@ use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, arra
 use super::fences::LastPublisher;
 use super::lost_leaders::LostLeaders;
 use super::router::{Router, Target};
-use super::uploads::Upload;
 use crate::search::indexes::searched_index;
 
 /// Limits on the commands that are sent together: the bytes of their arguments, and their number. A single command may exceed the byte
@@ -54,10 +53,6 @@ pub(super) struct SubBatch {
     pub(super) needs_leader: bool,
     /// Set if CLIENT UNBLOCK was called for this blocking command. The value is true if the client must get an error reply.
     pub(super) unblocked: Option<bool>,
-    /// The upload of their arguments to the leader, if they are too large for one message.
-    pub(super) upload: Option<Box<Upload>>,
-    /// How many uploads of these commands a leader has admitted.
-    pub(super) uploads: u8,
     pub(super) lost_leaders: LostLeaders,
     /// After these commands conflicted with other requests, the range whose leader is suggested to coordinate the retry.
     contended: Option<RangeId>,
@@ -290,8 +285,6 @@ impl Queue {
             is_recorded: false,
             needs_leader: false,
             unblocked: self.unblocked.take(),
-            upload: None,
-            uploads: 0,
             lost_leaders: LostLeaders::default(),
             contended: None,
             has_left_home: false,
@@ -391,7 +384,6 @@ impl Queue {
             deadline: sub_batch.deadline.max(now + timeout),
             maybe_executed: false,
             is_recorded: false,
-            upload: None,
             is_long: false,
             has_left_home: sub_batch.has_left_home || sub_batch.routing == Routing::ToHome,
             bytes: sub_batch.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
@@ -486,7 +478,12 @@ impl Queue {
 #[inline]
 fn first_route(router: &Router, target: Target, batch: &Batch, bytes: usize) -> (Target, Routing) {
     match target {
-        _ if bytes > BATCH_BYTES_MAX && router.is_large_write(batch, bytes) => (Target::Coordinator, Routing::Long),
+        _ if let [item] = &batch.items[..]
+            && router.is_too_large_to_forward(&item.work, bytes) =>
+        {
+            mark!(RequestTooLargeToForward);
+            (Target::Coordinator, Routing::Long)
+        }
         Target::Coordinator if let Some(home) = router.initial_forward_target(batch) => {
             (Target::Range(home), Routing::ToHome)
         }
@@ -563,7 +560,7 @@ pub(super) mod tests {
     /// Queues the commands in `lines`, and returns the range, first sequence number and length of each resulting sub-batch. Range 2 starts
     /// at the key `h`, and range 3 at the key `p`.
     fn sub_batches(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
-        let mut router = Router::new(crate::cache::RangeCache::new(RangeId(1)));
+        let mut router = Router::new(crate::cache::RangeCache::new(RangeId(1)), &dstore_wire::NodeLimits::default());
         let (mut queue, mut sub_batches) = (Queue::default(), Vec::new());
         for (range, name) in [(2, b"h"), (3, b"p")] {
             router.ranges.update_span(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);

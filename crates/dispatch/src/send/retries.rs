@@ -42,10 +42,6 @@ impl Sender {
         let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
         let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
         sub_batch.needs_leader |= sub_batch.place == SubBatchLocation::Here;
-        // A busy leader keeps the upload. If it has none after all, it refuses the next attempt as stale.
-        if why != RefusalCode::Busy {
-            sub_batch.upload = None;
-        }
         match why {
             RefusalCode::Elsewhere => {
                 self.queues.get_or_default(id).reroute_sub_batch(now, &self.router, self.timeout);

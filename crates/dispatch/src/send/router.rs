@@ -6,7 +6,7 @@ use dstore_raft::Time;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
-use dstore_wire::{Batch, Command, Item, Work, has_caller, joining, publishes};
+use dstore_wire::{Batch, Command, Item, NodeLimits, Work, has_caller, joining, publishes};
 
 use super::contention_routes::ContentionRoutes;
 use crate::cache::RangeCache;
@@ -16,9 +16,7 @@ use crate::search::indexes::searched_index;
 /// cross-range transaction shared by many clients, which commits only once.
 const CROSS_RANGE_PIPELINE_RUNS_MIN: usize = 3;
 
-/// A write with more bytes goes to the coordinator at once. No event loop could run it, so forwarding it would be in vain.
-const FORWARDED_BYTES_MAX: usize = 8 << 20;
-/// So does a write with more arguments.
+/// A command or MULTI with more arguments runs at its own node: to encode or decode it would stall a loop.
 pub const FORWARDED_ARGUMENTS_MAX: usize = 50_000;
 
 /// The receiver of a sub-batch: the commands of one connection that are sent together.
@@ -37,11 +35,13 @@ pub(super) struct Router {
     pub(super) homes: ContentionRoutes,
     /// The version of the users by which the gateway admits requests.
     pub(super) users_version: u64,
+    forwarded_bytes_max: usize,
 }
 
 impl Router {
-    pub(super) fn new(ranges: RangeCache) -> Router {
-        Router { ranges, homes: ContentionRoutes::default(), users_version: 0 }
+    pub(super) fn new(ranges: RangeCache, limits: &NodeLimits) -> Router {
+        let forwarded_bytes_max = limits.forwarded_bytes_max;
+        Router { ranges, homes: ContentionRoutes::default(), users_version: 0, forwarded_bytes_max }
     }
 
     /// The range that owns all keys of a command or MULTI block; else the coordinator. A search is routed by the key
@@ -66,13 +66,10 @@ impl Router {
         self.ranges.range_of_all_keys().filter(|_| !self.homes.has_blocked_keys() && items.all(has_one_key))
     }
 
-    /// Whether a batch whose arguments have so many bytes is one write that is too large to be sent to a range.
-    #[cold]
-    pub(super) fn is_large_write(&self, batch: &Batch, bytes: usize) -> bool {
-        let arguments = || batch.commands().map(|command| command.args.len()).sum::<usize>();
-        batch.items.len() == 1
-            && batch.writes()
-            && (bytes > FORWARDED_BYTES_MAX || arguments() > FORWARDED_ARGUMENTS_MAX)
+    /// Whether work whose arguments have so many bytes is too large to be sent to a range.
+    #[inline]
+    pub(super) fn is_too_large_to_forward(&self, work: &Work, bytes: usize) -> bool {
+        (bytes > self.forwarded_bytes_max || work.has_more_arguments_than(FORWARDED_ARGUMENTS_MAX))
             && self.ranges.has_coordinators()
     }
 
@@ -155,6 +152,9 @@ impl Router {
     /// Returns the position in `RangeCache::ids_in_key_order` of the range that can execute the request on its own. Returns `None` if the
     /// request needs a transaction coordinator.
     pub(super) fn owner_position(&self, work: &Work) -> Option<usize> {
+        if self.is_too_large_to_forward(work, 0) {
+            return None;
+        }
         let mut owner = None;
         let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;
         let has_one_range = self.ranges.range_of_all_keys().is_some();
@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn commands_without_keys_go_to_the_range_that_has_all_keys() {
-        let (mut router, metadata) = (Router::new(RangeCache::new(RangeId(1))), metadata_span());
+        let (mut router, metadata) =
+            (Router::new(RangeCache::new(RangeId(1)), &NodeLimits::default()), metadata_span());
         router.ranges.update_span(RangeId(1), (&Bytes::new(), &metadata.start), 1);
         router.ranges.update_span(METADATA_RANGE, (&metadata.start, &metadata.end), 1);
         let lines = ["DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "EVAL return(1) 0", "FCALL f 0", "FT.SEARCH i *"];

@@ -46,6 +46,8 @@ pub struct ClientLimits {
     pub request_bytes_max: usize,
     /// Maximum size of a value.
     pub value_bytes_max: usize,
+    /// Maximum size of a reply.
+    pub reply_bytes_max: usize,
     /// A client's requests wait while it has more unsent output than this.
     pub output_high_bytes: usize,
     /// Maximum memory of all clients together.
@@ -61,7 +63,7 @@ impl ClientLimits {
             input_bytes_max: self.request_bytes_max,
             output_high_bytes: self.output_high_bytes,
             output_low_bytes: self.output_high_bytes / 2,
-            output_bytes_max: self.output_high_bytes + OUTPUT_REPLIES * dstore_kv::Limits::default().reply_bytes_max,
+            output_bytes_max: self.output_high_bytes + OUTPUT_REPLIES * self.reply_bytes_max,
             ..ConnectionConfig::default()
         }
     }

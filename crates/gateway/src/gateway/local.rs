@@ -71,7 +71,8 @@ impl Gateway {
         match name {
             CommandId::Exec => return self.exec(env, id),
             CommandId::Watch => {
-                let expects = Expects::Versions { transaction: session.transaction.begin_watch()? };
+                let expects =
+                    Expects::Versions { transaction: session.transaction.begin_watch(command.db, &args[1..])? };
                 self.submit(env, id, Work::Watch { db: command.db, keys: args[1..].to_vec() }, None, expects);
             }
             CommandId::Quit => {
@@ -401,7 +402,7 @@ impl Gateway {
         let is_atomic = multi.is_atomic();
         let (queued, once) = multi.into_parts();
         self.stats.count_commands(if session.client.is_console { 0 } else { queued.len() });
-        let (mut commands, mut steps) = (Vec::new(), Vec::with_capacity(queued.len()));
+        let (mut commands, mut steps) = (Vec::with_capacity(queued.len()), Vec::with_capacity(queued.len()));
         for (position, (spec, args)) in (1..).zip(queued) {
             let atomic_position = NonZeroU32::new(position).filter(|_| is_atomic);
             let user = self.sessions.get(id).and_then(|session| restricted_user(session, spec));
@@ -428,13 +429,13 @@ impl Gateway {
                 && let Ok((_, Some(change))) = config::set(env, &self.settings, &self.auth, &args[2..])
             {
                 commands.push(change);
-                Step::Settings(command)
+                Step::Settings(command.into())
             } else if spec.id == CommandId::Select {
                 // A refusal is final: the database may exist when the block ends, but the commands have not used it.
                 let selected = database(&args[1], self.auth.databases()).inspect(|selected| db = *selected);
-                selected.map_or_else(Step::Refused, |_| Step::Here(command))
+                selected.map_or_else(Step::Refused, |_| Step::Here(command.into()))
             } else {
-                Step::Here(command)
+                Step::Here(command.into())
             });
         }
         // Behind other requests it waits for its turn, so that a PUBLISH in it does not overtake them.

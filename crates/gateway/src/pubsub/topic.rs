@@ -82,8 +82,8 @@ impl Topic {
     /// The channel of a PUBLISH or SPUBLISH, if the message is within the limits.
     pub(crate) fn to_publish(command: CommandId, name: &Bytes, payload: &[u8], limits: &Limits) -> OrError<Topic> {
         Topic::check_name(name, limits)?;
-        if payload.len() > limits.value_bytes_max {
-            return fail(format!("ERR the message is longer than {} bytes", limits.value_bytes_max));
+        if payload.len() > limits.message_bytes_max() {
+            return fail(format!("ERR the message is longer than {} bytes", limits.message_bytes_max()));
         }
         Ok(Topic { kind: TopicKind::of(command), name: name.clone() })
     }

@@ -12,6 +12,12 @@ use crate::reply::{OrError, WRONG_OUTCOME, database, fail};
 /// too, by the maximum request size.
 const MULTI_COMMANDS_MAX: usize = 1_000_000;
 
+/// Keys that one connection watches. A leader compares their versions in one turn of its loop.
+const WATCHED_KEYS_MAX: usize = 200_000;
+
+/// No key has this version, so an EXEC that expects it does nothing.
+const IMPOSSIBLE_VERSION: u64 = 0;
+
 /// A command of a MULTI, with its arguments.
 type QueuedCommand = (&'static CommandSpec, Vec<Bytes>);
 
@@ -21,7 +27,7 @@ pub(crate) enum Step {
     /// Runs on the range.
     Range,
     /// Runs on the gateway after the range has succeeded.
-    Here(Command),
+    Here(Box<Command>),
     /// A PUBLISH that runs on the range, with its reply.
     Published(Reply),
     /// Changes users on the range.
@@ -30,7 +36,7 @@ pub(crate) enum Step {
         what: String,
     },
     /// A CONFIG SET that stores settings on the range, and then changes those of this node.
-    Settings(Command),
+    Settings(Box<Command>),
     /// Does not run: the client has lost the right since it was queued, or its arguments are invalid.
     Refused(Reply),
 }
@@ -116,6 +122,8 @@ pub(crate) struct MultiState {
     pub(crate) watched: WatchedKeysByMulti,
     /// WATCH commands without a reply yet.
     watches_pending: usize,
+    /// The number of their keys.
+    keys_pending: usize,
 }
 
 impl MultiState {
@@ -205,12 +213,37 @@ impl MultiState {
 
     /// WATCH: returns the number of the transaction that it is for. The range returns the versions after everything that
     /// is logged. If one of those entries is lost, EXEC finds another version and does nothing.
-    pub(crate) fn begin_watch(&mut self) -> OrError<u64> {
+    pub(crate) fn begin_watch(&mut self, db: u8, keys: &[Bytes]) -> OrError<u64> {
         if self.is_open() {
             return fail("ERR WATCH inside MULTI is not allowed");
         }
+        let room = WATCHED_KEYS_MAX.checked_sub(self.keys_pending + keys.len());
+        if room.is_some_and(|room| self.watched.len() > room) {
+            self.drop_repeated_watches();
+        }
+        if room.is_none_or(|room| self.watched.len() > room) {
+            self.fail_watch(self.number, db, &keys[0]);
+            return fail(format!("ERR a connection may watch {WATCHED_KEYS_MAX} keys"));
+        }
         self.watches_pending += 1;
+        self.keys_pending += keys.len();
         Ok(self.number)
+    }
+
+    /// Keeps only the first WATCH of each key, which is the one that decides.
+    #[cold]
+    fn drop_repeated_watches(&mut self) {
+        fn identity((of, watched): &(u64, Watched)) -> (u64, u8, &Bytes) {
+            (*of, watched.db, &watched.key)
+        }
+        self.watched.sort_by(|a, b| identity(a).cmp(&identity(b)));
+        self.watched.dedup_by(|later, first| identity(later) == identity(first));
+    }
+
+    /// Makes the EXEC of transaction `number` do nothing, because a WATCH has failed. It may be in the same pipeline, and relies on it.
+    fn fail_watch(&mut self, number: u64, db: u8, key: &Bytes) {
+        self.watched.retain(|(of, _)| *of != number);
+        self.watched.push((number, Watched { db, key: key.clone(), version: IMPOSSIBLE_VERSION }));
     }
 
     /// Takes in the outcome of a WATCH, and returns its reply. `is_queued`: the EXEC of transaction `number` waits for it.
@@ -222,16 +255,22 @@ impl MultiState {
         outcome: Done,
     ) -> Reply {
         self.watches_pending -= 1;
-        match (work, outcome) {
-            (Work::Watch { db, keys }, Done::Versions(versions)) => {
-                let is_needed = number == self.number || is_queued();
-                let keys = keys.iter().cloned().zip(versions).filter(|_| is_needed);
+        let Work::Watch { db, keys } = work else { return Reply::error(WRONG_OUTCOME) };
+        self.keys_pending -= keys.len();
+        let is_needed = number == self.number || is_queued();
+        let error = match outcome {
+            Done::Versions(versions) => {
+                let keys = keys.iter().filter(|_| is_needed).cloned().zip(versions);
                 self.watched.extend(keys.map(|(key, version)| (number, Watched { db: *db, key, version })));
-                Reply::OK
+                return Reply::OK;
             }
-            (_, Done::Reply(error)) => error,
-            _ => Reply::error(WRONG_OUTCOME),
+            Done::Reply(error) => error,
+            Done::Block(_) | Done::Question(_) => Reply::error(WRONG_OUTCOME),
+        };
+        if is_needed {
+            self.fail_watch(number, *db, &keys[0]);
         }
+        error
     }
 
     /// Drops the keys watched for the next transaction. A transaction in progress keeps its own.

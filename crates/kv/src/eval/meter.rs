@@ -86,6 +86,7 @@ pub struct Meter<'a> {
     /// None if the owner reads the replies itself.
     protocol: Cell<Option<ProtocolVersion>>,
     is_unwatched: Cell<bool>,
+    has_exceeded_memory: Cell<bool>,
     shown_version: Cell<u64>,
     /// How often commands have written or removed a head record, and the length of the record that the last of them replaced.
     replaced_heads: Cell<(u32, u32)>,
@@ -119,6 +120,7 @@ impl<'a> Meter<'a> {
             caller: Cell::new(None),
             protocol: Cell::default(),
             is_unwatched: Cell::new(false),
+            has_exceeded_memory: Cell::new(false),
             shown_version: Cell::new(0),
             replaced_heads: Cell::new((0, 0)),
             miss_bytes: Cell::new(0),
@@ -182,6 +184,21 @@ impl<'a> Meter<'a> {
             Some(bytes_max) if bytes > bytes_max => Room::ExceedsMemory,
             Some(_) => Room::Enough,
         })
+    }
+
+    /// The changes of the current command grow to `bytes`.
+    ///
+    /// # Errors
+    /// [`ViewError::TooMuch`] if they must wait for memory, or if they [exceed it](Meter::has_exceeded_memory).
+    pub(crate) fn hold_changes(&self, bytes: usize) -> Result<(), ViewError> {
+        let Some(bytes_max) = self.overflow().and_then(Overflow::deferred_bytes_max) else { return Ok(()) };
+        self.has_exceeded_memory.set(bytes > bytes_max);
+        if bytes > bytes_max { Err(ViewError::TooMuch) } else { self.hold(bytes) }
+    }
+
+    /// Whether the work has ended because the changes of a command could not be kept in memory until they are deferred.
+    pub fn has_exceeded_memory(&self) -> bool {
+        self.has_exceeded_memory.get()
     }
 
     /// See [`Memory::new_spool`].

@@ -23,6 +23,7 @@ pub(crate) mod key_sample;
 pub(crate) mod key_use;
 pub(crate) mod keymiss;
 pub(crate) mod layer;
+mod level_20;
 pub(crate) mod meter;
 pub(crate) mod need;
 pub(crate) mod number;

@@ -50,11 +50,9 @@ own_errors! {
     ReplySize => "ERR reply exceeds maximum allowed size (reply-bytes-max)",
     /// The size of a pattern, or of the name of a channel.
     PatternSize => "ERR pattern exceeds maximum allowed size (pattern-bytes-max)",
-    /// The keys that KEYS or KV.RANGE visits.
-    WalkedKeys => "ERR too many keys to walk over at once (walk-keys-max), use SCAN",
     /// The size of the databases of SWAPDB.
-    SwapSize => "ERR SWAPDB rewrites both databases, which may have 50000 keys and 32 MiB together; let the clients \
-        SELECT the other database instead",
+    SwapSize => "ERR SWAPDB rewrites both databases, which may have 50000 keys and 32 MiB together until the upgrade is \
+        final; let the clients SELECT the other database instead",
     /// The number of prefixes that KV.WATCH follows.
     FeedCount => "ERR too many prefixes are watched",
     /// The number of users, or the size of a user's rules.

@@ -1,6 +1,7 @@
-//! [`PageWrites`]: bounds what the pages of hashes, sets and sorted sets add to the log entry of one command, MULTI or script.
+//! [`PageWrites`]: counts the pages that one command, MULTI or script has rewritten.
 //!
-//! The chunk of a hash counts as a page, and so do the records that replace it. The pages of sketches count too, against a limit of their own.
+//! Those of sketches always count. Those of hashes, sets and sorted sets count at feature level 20, against a limit of their own. The chunk of a
+//! hash then counts as a page, and so do the records that replace it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -11,7 +11,6 @@ use dstore_storage::layout::{key, tag};
 use crate::eval::copies::Copies;
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::Evaluation;
-use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::{Record, behind, head_key};
 use crate::eval::view::View;
@@ -53,13 +52,12 @@ pub(crate) fn walk(
     direction: Direction,
     visit: &mut dyn FnMut(Entry<'_>) -> Result<ControlFlow<()>, Stop>,
 ) -> Result<(), Stop> {
-    walk_view(evaluation.view, evaluation.context.limits.walk_keys_max, span, direction, visit)
+    walk_view(evaluation.view, span, direction, visit)
 }
 
-/// The same outside of a command. It fails after `keys_left` records.
+/// The same outside of a command.
 pub(crate) fn walk_view(
     view: &dyn View,
-    mut keys_left: u64,
     span: Range<&[u8]>,
     direction: Direction,
     visit: &mut dyn FnMut(Entry<'_>) -> Result<ControlFlow<()>, Stop>,
@@ -67,14 +65,13 @@ pub(crate) fn walk_view(
     let (mut start, mut end) = (span.start.to_vec(), span.end.to_vec());
     while start < end {
         let mut ended: Result<Leap, Stop> = Ok(Leap::End);
-        view.scan(&start..&end, direction, &mut |data_key, stored| {
-            let step = take_key(&mut keys_left).and_then(|()| visit_record(data_key, stored, direction, visit));
-            match step {
-                Ok(Leap::No) => ControlFlow::Continue(()),
-                other => {
-                    ended = other;
-                    ControlFlow::Break(())
-                }
+        view.scan(&start..&end, direction, &mut |data_key, stored| match visit_record(
+            data_key, stored, direction, visit,
+        ) {
+            Ok(Leap::No) => ControlFlow::Continue(()),
+            other => {
+                ended = other;
+                ControlFlow::Break(())
             }
         })?;
         match (ended?, direction) {
@@ -98,11 +95,6 @@ enum Leap {
     End,
     /// After the sub-records of this head.
     Over(Vec<u8>),
-}
-
-fn take_key(keys_left: &mut u64) -> Result<(), Stop> {
-    *keys_left = keys_left.checked_sub(1).ok_or_else(|| Stop::from(OwnError::WalkedKeys))?;
-    Ok(())
 }
 
 fn visit_record(

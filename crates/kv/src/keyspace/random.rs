@@ -80,7 +80,7 @@ fn walk_on(evaluation: &mut Evaluation<'_>, sample: &mut KeySample, keys: u64) -
     let is_later = sample.complete.as_ref().is_some_and(|old| old.len() > 0 && keys > FIRST_PORTION_KEYS);
     let (mut left, mut next) = (if is_later { LATER_PORTION_KEYS } else { FIRST_PORTION_KEYS }, None);
     let view = evaluation.view;
-    walk_view(view, u64::MAX, &from[..]..&span.end, Direction::Forward, &mut |entry| {
+    walk_view(view, &from[..]..&span.end, Direction::Forward, &mut |entry| {
         if left == 0 && names.len() > 0 {
             next = Some(Bytes::copy_from_slice(entry.data_key));
             return Ok(ControlFlow::Break(()));

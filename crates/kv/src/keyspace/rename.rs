@@ -14,6 +14,7 @@ use dstore_storage::layout::key;
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
+use crate::eval::meter::Room;
 use crate::eval::number::parse_int;
 use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
@@ -24,9 +25,10 @@ use crate::types::collection::records::Records;
 use crate::types::list;
 use crate::types::time_series::{self, Links};
 
-/// SWAPDB rewrites both databases in one write, which is built in memory. These limits are for both together.
-const SWAPPED_KEYS_MAX: u64 = 50_000;
-const SWAPPED_BYTES_MAX: usize = 32 << 20;
+/// SWAPDB rewrites both databases in one write, which is built in memory. At feature level 20 they may have this size together.
+const UNDEFERRED_SWAP_BYTES_MAX: usize = 32 << 20;
+/// The memory that it takes for a key, besides its records. That size allows 50,000 keys.
+const SWAPPED_KEY_BYTES: usize = UNDEFERRED_SWAP_BYTES_MAX / 50_000;
 
 /// `RENAME key newkey`
 pub(crate) fn rename(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -126,14 +128,17 @@ pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     if one == other {
         return Ok(Reply::OK);
     }
-    if evaluation.view.key_count(one)? + evaluation.view.key_count(other)? > SWAPPED_KEYS_MAX {
-        return Err(Stop::from(OwnError::SwapSize));
-    }
-    let mut bytes_left = SWAPPED_BYTES_MAX;
-    let mut take = |bytes: usize| -> Result<(), Stop> {
-        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| Stop::from(OwnError::SwapSize))?;
-        Ok(())
+    let keys = evaluation.view.key_count(one)? + evaluation.view.key_count(other)?;
+    let (meter, overhead, mut bytes) = (evaluation.context.meter, keys as usize * SWAPPED_KEY_BYTES, 0);
+    let mut take = |more: usize| -> Result<(), Stop> {
+        bytes += more;
+        match meter.room_for_changes(overhead.max(bytes), UNDEFERRED_SWAP_BYTES_MAX)? {
+            Room::Enough => Ok(meter.hold(overhead + bytes)?),
+            Room::ExceedsEntry => Err(Stop::from(OwnError::SwapSize)),
+            Room::ExceedsMemory => Err(Stop::own(OwnError::SwapSize, errors::CHANGES_EXCEED_MEMORY)),
+        }
     };
+    take(0)?;
     let mut names = BTreeSet::new();
     for span in [one, other].map(key::db_span) {
         walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {

@@ -92,12 +92,12 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     Ok(Reply::Array(vec![Reply::Bulk(Bytes::from(next.to_string())), found]))
 }
 
-/// How many keys one SCAN may visit without counting them. They stay well within the limits on walks and replies.
+/// How many keys one SCAN may visit without counting them. They stay well within the limit on replies.
 fn uncounted_max(evaluation: &Evaluation<'_>) -> u64 {
     let limits = evaluation.context.limits;
     // Scripts pass the keys on with `unpack`, which takes fewer than 8,000.
     let keys = if evaluation.context.meter.has_script() { limits.scan_count_max / 2 } else { limits.scan_count_max };
-    keys.min(limits.walk_keys_max / 4).min((limits.reply_bytes_max / (4 * UNCOUNTED_KEY_BYTES)) as u64)
+    keys.min((limits.reply_bytes_max / (4 * UNCOUNTED_KEY_BYTES)) as u64)
 }
 
 /// The cursor for a scan that continues at the key `next`. If the cursor can only encode a group of similar keys at the end

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_call::{Caller, Erasure, Limits, Message, ScriptOptions, Subscribed};
+use dstore_call::{Caller, Erasure, Message, ScriptOptions, Subscribed};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply, absent, answer_command, help};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
@@ -31,6 +31,9 @@ const FREE_COMPILING: u64 = 100_000;
 
 /// Compiling counts with this part of its work. It is done once, and a script that the loop cannot compile would never run there.
 const COMPILING_SHARE: u64 = 4;
+
+/// A script that has run out of memory runs again with so many times as much.
+const MEMORY_GROWTH_FACTOR: usize = 4;
 
 /// A command is slow if it takes this much longer than its work explains.
 const DELAY_NS_MIN: u64 = 20_000;
@@ -237,12 +240,13 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     /// The message is sent when the script's changes are committed. The reply counts those who listen now.
     fn publish(&mut self, kind: Subscribed, channel: &Bytes, payload: &Bytes) -> Result<Reply, Halt> {
         let (is_shard, meter) = (kind == Subscribed::Shard, self.evaluation.context.meter);
-        let Limits { pattern_bytes_max, value_bytes_max, .. } = *self.evaluation.context.limits;
+        let limits = self.evaluation.context.limits;
+        let (pattern_bytes_max, message_bytes_max) = (limits.pattern_bytes_max, limits.message_bytes_max());
         if channel.len() > pattern_bytes_max {
             let text = format!("ERR the name of a channel is longer than {pattern_bytes_max} bytes");
             return self.discard(OwnError::PatternSize, text.as_bytes());
-        } else if payload.len() > value_bytes_max {
-            let text = format!("ERR the message is longer than {value_bytes_max} bytes");
+        } else if payload.len() > message_bytes_max {
+            let text = format!("ERR the message is longer than {message_bytes_max} bytes");
             return self.discard(OwnError::ValueSize, text.as_bytes());
         }
         self.block.publish(Message { is_shard, channel: channel.clone(), payload: payload.clone() });
@@ -339,6 +343,13 @@ impl Host for ScriptHost<'_, '_> {
 
     fn random_seed(&mut self) -> u64 {
         self.evaluation.context.cursors.draw()
+    }
+
+    fn grow_memory(&mut self, bytes: usize) -> Result<usize, Halt> {
+        let Context { limits, meter, .. } = self.evaluation.context;
+        let grown = (MEMORY_GROWTH_FACTOR * bytes).min(limits.large_script_memory_bytes_max).max(bytes);
+        // What a script builds outside of the interpreter may take as much again.
+        meter.keep(2 * (grown - bytes)).map(|()| grown).or_else(|error| self.stop(Stop::View(error)))
     }
 
     fn run_out_of_memory(&mut self) -> Result<(), Halt> {

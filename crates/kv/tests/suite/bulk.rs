@@ -94,7 +94,7 @@ fn members_that_were_removed_in_bulk_stay_gone_and_may_return_before_the_sweep()
         }
         let mut has_detached = false;
         for step in 0..60 {
-            store.limits.rewritten_page_bytes_max = if step % 5 == 0 { 1_000 } else { usize::MAX };
+            store.limit_rewrites((step % 5 == 0).then_some(1_000));
             let (from, count, mut order) = (random.below(MEMBERS - 300), 1 + random.below(600), model.in_order());
             let mut gone = Vec::new();
             match random.below(10) {

@@ -32,7 +32,7 @@ fn compare(members: u64, seed: u64, requests: u64) {
         if (number / TURN).is_multiple_of(3) {
             remove_member_pages(&mut ours);
         }
-        ours.limits.rewritten_page_bytes_max = if number.is_multiple_of(4) { 0 } else { usize::MAX };
+        ours.limit_rewrites(number.is_multiple_of(4).then_some(0));
         let request = generator.request();
         let name = std::str::from_utf8(&request[0]).unwrap().to_owned();
         let theirs = redis.pipeline(&[&request]).remove(0);

@@ -122,7 +122,6 @@ impl Script {
             "value-bytes" => limits.value_bytes_max = bytes,
             "reply-bytes" => limits.reply_bytes_max = bytes,
             "pattern-bytes" => limits.pattern_bytes_max = bytes,
-            "walk-keys" => limits.walk_keys_max = to,
             "scan-count" => limits.scan_count_max = to,
             _ => panic!("unknown limit {name}"),
         }

@@ -77,14 +77,16 @@ fn the_sweep_converts_no_old_hash() {
 }
 
 #[test]
-fn a_write_to_very_many_pages_stays_small_and_later_writes_merge_it() {
+fn at_level_20_a_write_to_very_many_pages_stays_small_and_later_writes_merge_it() {
     let (mut limited, mut free) = (Store::new(1_000), Store::new(1_000));
-    limited.limits.rewritten_page_bytes_max = 2_000;
+    limited.limit_rewrites(Some(2_000));
+    free.limits.rewritten_page_bytes_max = 2_000;
     let mut changed_bytes = |line: &str| {
         let args = words(line);
         let outcome = limited.log(resolve(&args).unwrap(), &args);
         assert_eq!(outcome.reply, run(&mut free, line));
         assert_eq!(scanned(&mut limited, "hscan k"), scanned(&mut free, "hscan k"));
+        assert_eq!(records(&free, TOMBSTONES), 0, "at level 21");
         (outcome.changes.iter().map(|change| change.bytes_len()).sum::<usize>(), records(&limited, TOMBSTONES))
     };
     changed_bytes(&format!("hset k {}", listed("m# v#", 0..4_000)));

@@ -66,6 +66,18 @@ fn a_script_has_as_much_memory_as_the_node_gives_it() {
 }
 
 #[test]
+fn a_script_that_needs_more_memory_runs_again_with_more_and_takes_effect_once() {
+    let mut ours = Store::new(1_000_000);
+    let script = "redis.call('incr', 'runs') local all = {} for i = 1, 100000 do all[i] = {i} end return #all";
+    let request = ["eval", script, "0"].map(Bytes::from);
+    (ours.limits.script_memory_bytes_max, ours.limits.large_script_memory_bytes_max) = (1 << 20, 16 << 20);
+    assert_eq!(ours.run(&request), Reply::Integer(100_000));
+    ours.limits.large_script_memory_bytes_max = 5 << 20;
+    assert!(matches!(ours.run(&request), Reply::Error(text) if text.ends_with(b"not enough memory")));
+    assert_eq!(ours.run(&words("get runs")), Reply::Bulk("1".into()));
+}
+
+#[test]
 fn loading_the_same_library_again_changes_nothing() {
     let mut store = Store::new(1_000_000);
     let changes = [1, 1, 2].map(|number| {

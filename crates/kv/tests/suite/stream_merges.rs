@@ -207,7 +207,7 @@ fn only_removed_members_are_found_while_others_move_between_records() {
         let (mut store, mut random, mut members) = (Store::new(1_000), SplitMix64::new(seed), BTreeSet::new());
         if seed >= 4 {
             // Writes of several members then use tombstones.
-            store.limits.rewritten_page_bytes_max = 1;
+            store.limit_rewrites(Some(1));
         }
         run(&mut store, &add.replace('M', "1000"));
         for step in 0..700 {

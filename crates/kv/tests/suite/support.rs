@@ -226,6 +226,12 @@ impl Store {
         }
     }
 
+    /// With a limit on rewritten pages it is at feature level 20, and writes tombstones beyond that. Without one it is at the latest level.
+    pub(crate) fn limit_rewrites(&mut self, bytes_max: Option<usize>) {
+        self.state.level = bytes_max.map_or_else(Default::default, |_| dstore_kv::WritableForms::new(20).into());
+        self.limits.rewritten_page_bytes_max = bytes_max.unwrap_or(usize::MAX);
+    }
+
     /// Evaluates in this mode and changes nothing.
     pub(crate) fn evaluate(&mut self, spec: &'static CommandSpec, args: &[Bytes], mode: Mode) -> Outcome {
         let meter = Meter::new(u64::MAX);

@@ -64,7 +64,6 @@ use crate::output::{Caller, Outbox, Output};
 use crate::processor_use::ProcessorUse;
 use crate::ranges::{Ranges, Resources, metadata_replicas, reporting};
 use crate::sync_times::SyncTimes;
-use crate::uploads::Uploads;
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -122,7 +121,6 @@ pub struct Node<E> {
     backups: Backups,
     caches: CacheBudget,
     answers: Answers,
-    uploads: Uploads,
     round_waiters: RoundWaiters,
     operator_calls: OperatorCalls,
     pending_saves: Vec<archives::PendingSave>,
@@ -192,7 +190,6 @@ impl<E: Engine> Node<E> {
 
             caches: CacheBudget::new(limits.cache_bytes_max),
             answers: Answers::new(identity, &limits, replies),
-            uploads: Uploads::new(&limits),
             gateway,
             ranges,
 
@@ -554,7 +551,6 @@ impl<E: Engine> Node<E> {
             self.tick_invalidations(now);
             self.tick_outages(now);
             self.answers.expire(now.mono);
-            self.uploads.expire(now.mono);
         }
         self.drain_gateway(now);
         self.process.take_failure()

@@ -22,7 +22,6 @@ use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, 
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
 use dstore_wire::upgrade::FENCED;
-use dstore_wire::upload::UPLOAD;
 use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Routing};
 use prost::Message as _;
 
@@ -233,9 +232,6 @@ impl<E: Engine> Node<E> {
                 Ok(execute) => return self.execute_for(now, from, request, execute),
                 Err(status) => Err(status),
             },
-            number if number == UPLOAD.number && self.admits(from.node) => UPLOAD
-                .decode_request(body)
-                .map(|part| self.uploads.handle_part(now.mono, from, part).encode_to_vec().into()),
             number if number == FETCH.number => FETCH
                 .decode_request(body)
                 .map(|fetch| self.answers.fetch(now.mono, from.node, &fetch).encode_to_vec().into()),
@@ -287,7 +283,7 @@ impl<E: Engine> Node<E> {
         execute.users_version = level_20::users_version(execute.users_version, self.cluster.registry().get(from.node));
         let range = RangeId(execute.range);
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
-        let (replica_term, upload) = (execute.replica_term.map(Term), execute.upload);
+        let replica_term = execute.replica_term.map(Term);
         let fetches_above = fetches.then(|| execute.fetches_above.unwrap_or(u32::MAX));
         let is_congested = self.ranges.is_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
@@ -298,13 +294,6 @@ impl<E: Engine> Node<E> {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
             Refused::Unreadable
-        } else if let Some(upload) = upload.filter(|_| is_congested) {
-            self.uploads.renew(now.mono, from, upload);
-            Refused::Busy
-        } else if upload
-            .is_some_and(|it| self.uploads.take(from, it).and_then(|all| execute.put_strings(all)).is_none())
-        {
-            Refused::Unreadable
         } else if let Some(replica) = self.ranges.get_mut(range).filter(|replica| replica.generation() >= generation) {
             if let Some(batch) = execute.batch(now.mono, self.gateway.subscribers()) {
                 if stamp > 0 && batch.writes() {
@@ -313,9 +302,6 @@ impl<E: Engine> Node<E> {
                 }
                 let origin = Origin::from_numbers(from.node.0, incarnation, connection);
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches_above }, Arc::new(batch));
-                if upload.is_some() {
-                    self.uploads.count(&batch);
-                }
                 let routing = if is_for_home { Routing::ToHome } else { Routing::Direct };
                 let asked = Request { reply_to, origin, is_remembered: true, routing, batch };
                 replica.handle_remote_request(now, asked, (Term(term), epoch), replica_term, is_congested)?;

@@ -1,75 +1,78 @@
-//! Requests that are too large for one message between nodes, and heavy requests that lose their leaders.
+//! Requests that are too large to be sent to a leader, and heavy requests that lose their leaders.
 
 use dstore_node::{LEVEL_MIN, NodeLimits, SessionId, USER_RANGE};
-use dstore_wire::upload::UPLOAD;
+use dstore_wire::messages::EXECUTE;
 
 use crate::driver::cluster::Cluster;
 use crate::driver::limits;
 
-fn with_small_parts(limits: NodeLimits) -> Cluster {
-    Cluster::grown_to_three(NodeLimits { request_part_bytes: 1_000, ..limits })
+fn numbers(count: usize) -> String {
+    Vec::from_iter((0..count).map(|number| number.to_string())).join(" ")
 }
 
 #[test]
-fn a_large_command_and_a_large_multi_go_to_the_leader_in_parts() {
-    let (mut cluster, value) = (with_small_parts(limits()), "v".repeat(50_000));
-    let (client, before) = (cluster.connect(2), cluster.messages);
+fn large_requests_run_at_their_own_node_and_travel_to_no_leader() {
+    let mut cluster = Cluster::grown_to_three(NodeLimits { forwarded_bytes_max: 1_000, ..limits() });
+    cluster.ignored_calls = Some((1, EXECUTE.number));
+    let (client, value, members) = (cluster.connect(2), "v".repeat(50_000), numbers(2_000));
     assert_eq!(cluster.request(2, client, &format!("SET key {value}")), "+OK");
-    assert!(cluster.messages - before > 100);
-    let members = Vec::from_iter((0..2_000).map(|number| number.to_string())).join(" ");
     for line in [&format!("WATCH key {members}"), "MULTI", &format!("SADD set {members}"), "GET key"] {
         cluster.request(2, client, line);
     }
     assert_eq!(cluster.request(2, client, "EXEC"), format!("*2 :2000 $50000 {value}"));
+    assert_eq!(cluster.request(2, client, &format!("EXISTS set key {members}")), ":2");
+    assert_eq!(cluster.request(2, client, &format!("DEL set {}", numbers(60_000))), ":1");
 }
 
 #[test]
-fn nothing_is_uploaded_while_the_last_release_may_lead() {
-    let mut cluster = with_small_parts(NodeLimits { level_max: LEVEL_MIN, ..limits() });
-    cluster.ignored_calls = Some((1, UPLOAD.number));
+fn a_cluster_that_has_never_split_forwards_large_requests() {
+    let limits = NodeLimits { forwarded_bytes_max: 1_000, level_max: LEVEL_MIN, ..limits() };
+    let mut cluster = Cluster::grown_to_three(limits);
     let client = cluster.connect(2);
     assert_eq!(cluster.request(2, client, &format!("SET key {}", "v".repeat(50_000))), "+OK");
 }
 
 #[test]
-fn uploads_wait_for_the_memory_of_the_leader() {
-    let mut cluster = with_small_parts(NodeLimits { multi_bytes_max: 25_000, ..limits() });
-    for _ in 0..10 {
-        let client = cluster.connect(2);
-        cluster.send(2, client, &format!("APPEND key {}", "v".repeat(10_000)));
+fn a_member_that_no_entry_can_hold_is_refused_and_a_string_of_that_size_is_not() {
+    let mut cluster = Cluster::grown_to_three(NodeLimits { entry_bytes_max: 1 << 20, ..limits() });
+    let (client, value) = (cluster.connect(2), "v".repeat(2 << 20));
+    for command in ["HSET k field", "RPUSH k", "XADD k * field"] {
+        let reply = cluster.request(2, client, &format!("{command} {value}"));
+        assert!(reply.starts_with("-ERR the changes are too large for one log entry"), "{command}: {reply:.100}");
     }
-    cluster.settle();
-    assert_eq!(cluster.take_replies(2), [":10000", ":20000"]);
-    cluster.pass(50);
-    assert_eq!(cluster.take_replies(2), Vec::from_iter((3..=10).map(|count| format!(":{count}0000"))));
+    assert_eq!(cluster.request(2, client, &format!("APPEND k {value}")), format!(":{}", value.len()));
 }
 
 #[test]
-fn an_upload_follows_a_new_leader_and_is_executed_once() {
-    let mut cluster = with_small_parts(limits());
-    cluster.ignored_calls = Some((1, UPLOAD.number));
-    let clients = [2, 3].map(|node| (node, cluster.connect(node)));
-    for (node, client) in clients {
-        cluster.send(node, client, &format!("APPEND key{node} {}", "v".repeat(10_000)));
-    }
-    cluster.settle();
-    cluster.machine(1).away = true;
-    cluster.pass(300);
-    for (node, client) in clients {
-        cluster.break_calls(node);
-        cluster.pass(5);
-        assert_eq!(cluster.take_replies(node), [":10000"]);
-        assert_eq!(cluster.request(node, client, &format!("STRLEN key{node}")), ":10000");
-    }
+fn a_watch_of_too_many_keys_is_refused_and_its_exec_does_nothing() {
+    let mut cluster = Cluster::of_one();
+    let client = cluster.connect(1);
+    let mut transact = |watches: &[String]| {
+        let watched = Vec::from_iter(watches.iter().map(|keys| cluster.request(1, client, &format!("WATCH {keys}"))));
+        let replies = ["MULTI", "INCR n", "EXEC"].map(|line| cluster.request(1, client, line));
+        format!("{} {}", watched.last().unwrap(), replies[2])
+    };
+    assert_eq!(transact(&[numbers(200_001)]), "-ERR a connection may watch 200000 keys *-1");
+    assert_eq!(transact(&vec![numbers(45_000); 5]), "+OK *1 :1", "a key that is watched again counts once");
 }
 
 #[test]
-fn an_upload_that_never_ends_was_not_executed() {
-    let mut cluster = with_small_parts(limits());
-    cluster.ignored_calls = Some((1, UPLOAD.number));
+fn an_exec_does_nothing_if_its_watch_has_failed() {
+    let mut cluster = Cluster::grown_to_three(limits());
     let client = cluster.connect(2);
-    let reply = cluster.request(2, client, &format!("SET key {}", "v".repeat(10_000)));
-    assert!(reply.starts_with("-NOQUORUM not executed"), "{reply}");
+    cluster.ignored_calls = Some((1, EXECUTE.number));
+    assert!(cluster.request(2, client, "WATCH k").starts_with("-NOQUORUM"));
+    cluster.ignored_calls = None;
+    assert_eq!(["MULTI", "INCR k", "EXEC"].map(|line| cluster.request(2, client, line))[2], "*-1");
+}
+
+#[test]
+fn swapdb_exchanges_more_keys_than_one_entry_holds() {
+    let mut cluster = Cluster::of_one();
+    let client = cluster.connect(1);
+    assert_eq!(cluster.request(1, client, &format!("MSET {}", numbers(102_000))), "+OK");
+    let replies = ["SWAPDB 0 1", "DBSIZE", "SELECT 1", "DBSIZE"].map(|line| cluster.request(1, client, line));
+    assert_eq!(replies, ["+OK", ":0", "+OK", ":51000"]);
 }
 
 /// The node of the clients. It never leads.

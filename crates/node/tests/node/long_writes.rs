@@ -154,7 +154,10 @@ fn a_transaction_changes_more_documents_than_an_entry_could_hold() {
         for number in 0..if line.contains('#') { DOCUMENTS } else { 1 } {
             assert_eq!(driver.call(client, &numbered(line, number)), "+QUEUED");
         }
-        let reply = driver.run(client, "EXEC");
+        let mut reply = driver.run(client, "EXEC");
+        driver.pass(10);
+        driver.read_all();
+        reply += &driver.replies(client);
         assert!(reply.starts_with('*') && !reply.contains("ERR"), "{line:.30}: {reply:.100}");
         for number in 0..DOCUMENTS {
             assert_eq!(driver.run(client, &numbered(check, number)), expected, "{line:.30}");

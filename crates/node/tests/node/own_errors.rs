@@ -88,7 +88,6 @@ fn case_of(error: OwnError) -> Case {
             fails("LRANGE k 0 -1").after(&format!("RPUSH k{}", " a".repeat(1000))).with(small_replies)
         }
         OwnError::PatternSize => fails(&format!("KEYS {}", long(2000))),
-        OwnError::WalkedKeys => fails("KEYS *").with(|it| it.limits.commands.walk_keys_max = 0),
         OwnError::SwapSize => fails("SWAPDB 0 1").after(&format!("SET k {}", long(33 << 20))),
         OwnError::FeedCount => (1..=16)
             .fold(fails(&format!("KV.WATCH {}", long(17))), |case, len| case.after(&format!("KV.WATCH {}", long(len)))),

@@ -29,6 +29,10 @@ const SCRIPT_READ_LIMIT_FACTOR: u64 = 4;
 /// Limits a read-only script to about ten seconds. Running time is counted as if it were bytes read.
 const READ_ONLY_SCRIPT_BUDGET_BYTES: u64 = 10 << 30;
 
+/// A script's budget grows by so much for each byte of memory that it holds, such as its changes. So it ends no script that makes progress
+/// through much data; the node's memory does.
+const SCRIPT_BUDGET_PER_HELD_BYTE: u64 = 32;
+
 /// Cancels a [`BackgroundEvaluation`] when dropped. The evaluation checks for cancellation each time it has read another
 /// `portion_bytes_max` bytes.
 #[derive(Debug, Default)]
@@ -92,6 +96,12 @@ impl BackgroundEvaluation {
         SpillingMemoryBudget::new(self.claim.clone(), pool, limits, self.aggregation.as_ref())
     }
 
+    fn may_read(&self, bytes: u64) -> bool {
+        let has_script_budget = self.read_bytes_max >= WRITE_SCRIPT_BUDGET_BYTES;
+        let earned = || SCRIPT_BUDGET_PER_HELD_BYTE * self.claim.held_bytes() as u64;
+        bytes <= self.read_bytes_max || (has_script_budget && bytes - self.read_bytes_max <= earned())
+    }
+
     /// Calls `evaluate` with a meter that stops it at the read limit, when memory runs out, on cancellation, or once `should_continue`
     /// returns false.
     pub fn run_metered<T>(
@@ -101,9 +111,8 @@ impl BackgroundEvaluation {
         should_continue: impl Fn() -> bool,
         evaluate: impl FnOnce(&Meter<'_>) -> T,
     ) -> T {
-        let may_continue = |read_bytes| {
-            self.cancel_handle.strong_count() > 0 && read_bytes <= self.read_bytes_max && should_continue()
-        };
+        let may_continue =
+            |read_bytes| self.cancel_handle.strong_count() > 0 && self.may_read(read_bytes) && should_continue();
         let may_hold = |bytes| self.claim.hold(bytes);
         let meter = Meter::in_portions(limits.portion_bytes_max, &may_continue);
         evaluate(&match memory {

@@ -31,8 +31,8 @@ pub use self::long_work::{
 pub use self::overflow::SpillingMemoryBudget;
 pub use self::ownership::{Ownership, ReadBarrier, is_code_or_index_key, is_script_key};
 pub use self::read_set::{Granularity, ReadSet, RecordingView};
-use self::refusals::{CHANGES_EXCEED_MEMORY, REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
-pub use self::refusals::{CHANGES_TOO_LARGE, FETCH_SPILL_FAILED, rejection_reply};
+pub use self::refusals::{CHANGES_EXCEED_MEMORY, CHANGES_TOO_LARGE, FETCH_SPILL_FAILED, rejection_reply};
+use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
 pub use self::staged::StagedChanges;
 pub use self::view::{IoMode, OverlayView};
 use crate::pool::absent_keys::{AbsentKeyVersions, UNKNOWN_VERSION, is_absent};
@@ -278,7 +278,10 @@ impl<'a> Evaluator<'a> {
         let overflow_view = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
         let view = overflow_view.as_ref().map_or(view, |view| view as &dyn View);
         view.announce(if let Work::One(command) = work { Need::of(command.spec, &command.args) } else { Need::Heads });
-        let read_version = |db: u8, key: &[u8]| dstore_kv::version_of(view, db, key, at).map(drop);
+        let meter = self.meter;
+        let read_version = |db: u8, key: &[u8]| {
+            meter.count_record(0).and_then(|()| dstore_kv::version_of(view, db, key, at).map(drop))
+        };
         match work {
             Work::One(_) => self.evaluate_work(work, view, mode),
             Work::Watch { db, keys } => {

@@ -27,6 +27,9 @@ const LARGE_SECOND_BYTES: usize = 16 * LARGE_FIRST_BYTES;
 /// only when it is written.
 const LARGE_COPIED_BYTES_MAX: usize = 8 << 20;
 
+/// The same for the list of the arguments.
+const COPIED_ARGS_MAX: usize = LARGE_COPIED_BYTES_MAX / size_of::<Bytes>();
+
 /// Minimum size of an argument: `$0\r\n\r\n`.
 const ARG_BYTES_MIN: usize = 6;
 
@@ -265,7 +268,10 @@ impl Multibulk {
     fn push(&mut self, arg: Bytes, input_left: usize) {
         if self.args.len() == self.args.capacity() {
             // Grow by doubling, but never for more arguments than announced.
-            let room = self.args.len().max(input_left / ARG_BYTES_MIN + 1);
+            let room = match self.args.len() {
+                COPIED_ARGS_MAX.. => self.missing,
+                count => count.max(input_left / ARG_BYTES_MIN + 1),
+            };
             self.args.reserve_exact(room.min(self.missing));
         }
         self.missing -= 1;
@@ -277,7 +283,8 @@ impl Multibulk {
         let announced = self.args.len() + self.missing;
         let arg_bytes = self.cost - announced * ARG_OVERHEAD_BYTES;
         let (promised, held) = self.large.as_ref().map_or((0, 0), |large| (large.length, large.held_bytes()));
-        self.args.capacity() * ARG_OVERHEAD_BYTES + arg_bytes - promised + held
+        let slots = self.args.capacity().min(2 * self.args.len().max(COPIED_ARGS_MAX));
+        slots * ARG_OVERHEAD_BYTES + arg_bytes - promised + held
     }
 
     /// Moves the complete large argument to the others.

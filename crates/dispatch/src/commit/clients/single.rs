@@ -21,7 +21,7 @@ impl UnbatchedClient {
         match event {
             Event::Begun => {
                 if std::mem::take(&mut self.is_long) {
-                    transaction.expect_long_work(context);
+                    transaction.expect_long_work();
                 }
                 transaction.advance_locks(context)
             }

@@ -13,6 +13,7 @@
 
 mod deadline;
 mod frozen;
+pub(crate) mod named_keys;
 mod retry;
 mod status;
 
@@ -46,6 +47,8 @@ const IMMEDIATE_RETRIES_MAX: u32 = 8;
 #[derive(Debug)]
 enum Phase {
     Backoff,
+    /// Another thread collects the keys that very many arguments name.
+    CollectingKeys,
     Locking(LockWait),
     /// The transaction's commands are executing. `is_long` is true once they run on a background thread against a snapshot.
     Evaluating {
@@ -132,6 +135,8 @@ pub(super) struct Transaction {
     stuck_evaluations: u32,
     /// Whether the commands are known to be too long for the event loop.
     is_long: bool,
+    /// Whether the next attempt must first add the [keys in the arguments](named_keys) to its locks.
+    must_lock_named_keys: bool,
     /// Whether a leader has found that the changes exceed an entry, together with the records that it derives from them.
     must_defer: bool,
     quota_state: QuotaState,
@@ -167,6 +172,7 @@ impl Transaction {
             versions: BTreeMap::new(),
             stuck_evaluations: 0,
             is_long: false,
+            must_lock_named_keys: false,
             must_defer: false,
             quota_state: QuotaState::default(),
             conflicts: 0,
@@ -247,21 +253,13 @@ impl Transaction {
     /// Handles a split or merge of `range`. This may invalidate the attempt, since the leader drops all locks and wait queue entries.
     pub(super) fn handle_split_or_merge(&mut self, range: RangeId) {
         let is_void = match &self.phase {
-            Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
+            Phase::Backoff | Phase::CollectingKeys | Phase::Voting(_) | Phase::Ended => false,
             Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
             Phase::Locking(_) | Phase::Evaluating { .. } | Phase::Staging(_) | Phase::Idle => {
                 self.locking.involves_range(range)
             }
         };
         self.emit(Event::Reshaped { is_void });
-    }
-
-    /// Notes before the first attempt that the commands are too long for the event loop.
-    pub(super) fn expect_long_work(&mut self, context: &Context<'_>) {
-        self.is_long = true;
-        if self.work.writes() && self.work.waiting_command().is_none() {
-            self.locking.lock_named_keys(&self.work.items[0].work, &context.outbox);
-        }
     }
 
     /// Resets the conflict count, so that the next attempts do not back off.
@@ -277,6 +275,9 @@ impl Transaction {
 
     /// Requests the next lock, or emits `Event::Locked` once all are held.
     pub(super) fn advance_locks(&mut self, context: &mut Context<'_>) {
+        if std::mem::take(&mut self.must_lock_named_keys) {
+            return self.collect_named_keys(context);
+        }
         match self.locking.request_next_locks(&mut context.outbox) {
             Some(LockWait::Leader(range)) => self.emit(Event::Obstructed(StallCause::Range(range))),
             Some(awaits @ LockWait::Grant(range)) => {
@@ -341,6 +342,10 @@ impl Transaction {
                     && self.locking.lock_request_number() == 0
                     && !self.locking.wanted_locks().is_empty() =>
             {
+                self.begin_attempt(context)
+            }
+            EvaluationStatus::Frozen(_) if self.is_unlocked_long_write() => {
+                self.expect_long_work();
                 self.begin_attempt(context)
             }
             EvaluationStatus::Frozen(assumptions) => {
@@ -456,6 +461,8 @@ impl Transaction {
         let Some(range) = staging.current_chunk_range() else { return self.precheck_evaluation(evaluation, context) };
         if !staging.ensure_chunk_loaded(self.locking.transaction_name(), &mut context.outbox) {
             self.deadline = self.deadline.max(context.now + context.request_timeout);
+        } else if staging.current_chunk_bytes() > context.entry_bytes_max {
+            return self.fail_for_size();
         }
         staging.send_chunk_if_due(
             context.now,
@@ -500,7 +507,9 @@ impl Transaction {
             }
             Phase::Locking(_) | Phase::Staging(_) => self.locking.matches_answer(subject),
             Phase::Idle => return self.emit(Event::Answer(subject, verdict)),
-            Phase::Backoff | Phase::Evaluating { .. } | Phase::Voting(_) | Phase::Ended => false,
+            Phase::Backoff | Phase::CollectingKeys | Phase::Evaluating { .. } | Phase::Voting(_) | Phase::Ended => {
+                false
+            }
         };
         if is_expected {
             self.handle_verdict(subject.range, verdict, context);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dstore_range::eval::{CHANGES_TOO_LARGE, rejection_reply};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, RefusalReason};
 use dstore_wire::{Done, Work};
@@ -26,9 +27,7 @@ impl Transaction {
             Some(RefusalReason::TooLarge(())) if !std::mem::replace(&mut self.must_defer, true) => {
                 self.retry(Refusal::default(), context)
             }
-            Some(RefusalReason::TooLarge(())) => {
-                self.fail("ERR the changes are too large for one log entry; nothing was done")
-            }
+            Some(RefusalReason::TooLarge(())) => self.fail_for_size(),
             Some(RefusalReason::OverQuota(quota_state)) => {
                 self.quota_state = self.quota_state.join(&quota_state);
                 self.begin_attempt(context);
@@ -68,6 +67,11 @@ impl Transaction {
         }
     }
 
+    /// Fails a transaction with a change that no log entry can hold.
+    pub(super) fn fail_for_size(&mut self) {
+        self.emit(Event::Failed(Done::Reply(rejection_reply(CHANGES_TOO_LARGE))));
+    }
+
     /// Has the locks of all further attempts logged if the transaction writes, and has read a key that may expire before it can commit.
     /// Returns true if they were not logged so far.
     pub(super) fn log_locks_if_keys_expire(&mut self, context: &Context<'_>) -> bool {
@@ -105,7 +109,7 @@ impl Transaction {
 
     pub(in crate::commit) fn handle_timeout(&mut self, context: &mut Context<'_>) {
         self.timer = context.now + context.interval;
-        if self.awaits_evaluation() {
+        if self.awaits_evaluation() || matches!(self.phase, Phase::CollectingKeys) {
             self.extend_deadline(context);
         }
         self.extend_commit_deadline(context);
@@ -144,7 +148,7 @@ impl Transaction {
                 }
             }
             Phase::Evaluating { .. } => _ = self.locking.renew(&mut context.outbox),
-            Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
+            Phase::CollectingKeys | Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
         }
     }
 

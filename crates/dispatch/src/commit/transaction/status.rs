@@ -32,7 +32,7 @@ impl Transaction {
             Phase::Staging(staging) => at_leader(Cause::Peer, staging.current_chunk_range()?),
             Phase::Voting(id) if ranges.leader(commits.awaited_range(*id)?).is_none() => (Cause::Leader, None),
             Phase::Idle => (Cause::Lock, None),
-            Phase::Voting(_) | Phase::Evaluating { .. } | Phase::Ended => return None,
+            Phase::Voting(_) | Phase::CollectingKeys | Phase::Evaluating { .. } | Phase::Ended => return None,
         })
     }
 
@@ -43,7 +43,7 @@ impl Transaction {
             Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
             Phase::Locking(awaits) => matches!(awaits, LockWait::Grant(asked) if *asked == range),
             Phase::Staging(staging) => staging.current_chunk_range() == Some(range),
-            Phase::Backoff | Phase::Evaluating { .. } | Phase::Idle | Phase::Ended => false,
+            Phase::Backoff | Phase::CollectingKeys | Phase::Evaluating { .. } | Phase::Idle | Phase::Ended => false,
         }
     }
 
@@ -66,7 +66,7 @@ impl Transaction {
             (Phase::Backoff | Phase::Ended, _) => ("backoff", None),
             (Phase::Locking(LockWait::Leader(range) | LockWait::Grant(range)), _) => ("holding", Some(*range)),
             (Phase::Locking(LockWait::Replica(range)), _) => ("catching-up", Some(*range)),
-            (Phase::Evaluating { .. }, _) => ("drafting", None),
+            (Phase::CollectingKeys | Phase::Evaluating { .. }, _) => ("drafting", None),
             (Phase::Validating { pending, .. }, _) => {
                 ("validating", pending.first().map(|participant| participant.range))
             }

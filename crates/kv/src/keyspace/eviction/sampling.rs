@@ -219,7 +219,7 @@ fn visit_heads(
     for (first, last) in databases.iter().filter(is_first).zip(databases.iter().filter(is_last)) {
         let (start, end) = (key::db_span(first).start, key::db_span(last).end);
         let span = from.max(&start).max(&owner.span.start)..end.as_slice().min(&owner.span.end);
-        let walked = walk_view(view, u64::MAX, span, Direction::Forward, &mut |entry| {
+        let walked = walk_view(view, span, Direction::Forward, &mut |entry| {
             let flow = visit(entry.data_key, &entry.head);
             stopped_at = flow.is_break().then(|| Bytes::copy_from_slice(entry.data_key));
             Ok(flow)

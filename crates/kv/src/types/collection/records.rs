@@ -35,6 +35,9 @@ const FREE_NAME_BYTES: usize = 512;
 /// What the meter charges for each byte beyond that length.
 const NAME_BYTE_COST: usize = 8;
 
+/// Changed records of up to this size do not count against the memory for replies.
+const UNHELD_CHANGE_BYTES_MAX: usize = 16 << 20;
+
 /// The part of a collection that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -272,6 +275,15 @@ impl<'a> Records<'a> {
     /// Fails if the added records and so many other bytes take more memory than the meter allows.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), ViewError> {
         self.view.meter().map_or(Ok(()), |meter| meter.hold(self.added_bytes + bytes))
+    }
+
+    /// Fails if the added records are too many to be kept in memory until they are deferred.
+    #[inline]
+    pub(crate) fn hold_changes(&self) -> Result<(), ViewError> {
+        if self.added_bytes <= UNHELD_CHANGE_BYTES_MAX {
+            return Ok(());
+        }
+        self.view.meter().map_or(Ok(()), |meter| meter.hold_changes(self.added_bytes))
     }
 
     fn get_at(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {

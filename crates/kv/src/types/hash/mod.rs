@@ -457,9 +457,8 @@ impl<'a> Hash<'a> {
                 let numbers = [self.len, self.next_rank.unwrap_or(0)].map(u64::to_be_bytes);
                 let stored = if self.next_rank.is_some() { &numbers[..] } else { &numbers[..1] };
                 table.convert_some(evaluation, self.len)?;
-                if self.chunk_generation.is_some() {
-                    let context = &evaluation.context;
-                    table.records.maybe_spill_rewritten(context.meter, context.limits.rewritten_page_bytes_max)?;
+                if let Some(bytes_max) = self.chunk_generation.and(evaluation.context.rewritten_bytes_max()) {
+                    table.records.maybe_spill_rewritten(evaluation.context.meter, bytes_max)?;
                 }
                 table.store(evaluation, self.slot, head, outgrown, [stored.as_flattened(), &[]])
             }

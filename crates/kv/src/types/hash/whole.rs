@@ -3,7 +3,7 @@
 //! So the hash takes two records to write, read or delete, and EXPIRE writes only its head. A command that sets less than half of its
 //! bytes moves the fields to members, where further small changes log little.
 //!
-//! That move, and a rewrite of the chunk, log more than the changed fields. They count as [rewritten pages](crate::eval::page_writes).
+//! That move, and a rewrite of the chunk, log more than the changed fields. At feature level 20 they count as [rewritten pages](crate::eval::page_writes).
 //! Work that has reached that limit [spills](crate::eval::overflow) the records in a new generation, so they need no room in its log entry.
 
 use dstore_storage::join;
@@ -34,9 +34,10 @@ impl Hash<'_> {
 /// Stores the flags and the listpack of a hash in a chunk. `head` has the generation of its present chunk, if there is one.
 pub(super) fn store(evaluation: &mut Evaluation<'_>, slot: Slot, head: Head, value: [&[u8]; 2]) -> Result<(), Stop> {
     let record = join(&value);
-    let (meter, bytes_max) = (evaluation.context.meter, evaluation.context.limits.rewritten_page_bytes_max);
-    let overflow = match head.generation {
-        Some(generation) => meter.overflow_for_rewrite(generation, record.len(), bytes_max)?,
+    let overflow = match head.generation.zip(evaluation.context.rewritten_bytes_max()) {
+        Some((generation, bytes_max)) => {
+            evaluation.context.meter.overflow_for_rewrite(generation, record.len(), bytes_max)?
+        }
         None => None,
     };
     let generation = head.generation.filter(|_| overflow.is_none()).unwrap_or(head.version);

@@ -31,6 +31,9 @@ use crate::eval::value::Record;
 use crate::types::collection::records;
 use crate::types::collection::records::{Records, Table};
 
+/// What the meter charges for writing a pending entry, which has up to three records.
+const PENDING_ENTRY_COST: usize = 1 << 10;
+
 /// Set in the consumer's number of a pending entry that has a turn. Versions reach this bit in the year 2248.
 const HAS_TURN: u64 = 1 << 63;
 /// The consumer's number of a released entry.
@@ -509,7 +512,9 @@ impl Group {
             pending.turn = Some(order.insert(records, self.number, pending.rank(), id));
         }
         records.put(Table::Pending, &key(self.number, &id.to_bytes()), pending.encode());
-        Ok(())
+        // RESTORE and XREADGROUP read little for the records that they write.
+        records.count_unread(PENDING_ENTRY_COST)?;
+        Ok(records.hold_changes()?)
     }
 
     fn leave_order(&mut self, records: &mut Records<'_>, rank: Rank, id: StreamId) {

@@ -101,6 +101,7 @@ impl<'a> Restoring<'a> {
 
     /// Adds the next part. False if it does not fit the previous ones.
     pub(crate) fn take(&mut self, evaluation: &mut Evaluation<'a>, part: StreamPart<'_>) -> Result<bool, Stop> {
+        evaluation.context.meter.count_own_record(0)?;
         match part {
             StreamPart::Node(node) if !has_entries(node) => {}
             StreamPart::Node(node) => self.stream.add_node(evaluation, node)?,

@@ -107,7 +107,7 @@ fn a_scan_finds_all_keys_and_random_draws_come_to_an_end() {
 
 #[test]
 fn members_with_tombstones_are_gone_for_other_nodes_too() {
-    let mut limits = limits();
+    let mut limits = NodeLimits { level_max: dstore_node::LEVEL_MIN, ..limits() };
     limits.commands.rewritten_page_bytes_max = 1_000;
     let cluster = &mut cut_cluster_with(limits);
     assert_eq!(run(cluster, 1, &format!("SADD as {}; SREM as {}", many("m#", 500), many("m#", 497))), ":497");
@@ -117,7 +117,7 @@ fn members_with_tombstones_are_gone_for_other_nodes_too() {
 
 #[test]
 fn hashes_that_are_written_whole_are_changed_from_other_nodes() {
-    let mut limits = limits();
+    let mut limits = NodeLimits { level_max: dstore_node::LEVEL_MIN, ..limits() };
     limits.commands.rewritten_page_bytes_max = 1_000;
     let (cluster, text) = (&mut cut_cluster_with(limits), "x".repeat(3_000));
     for name in ["a", "b", "k", "y", "z"] {
@@ -189,7 +189,7 @@ fn scripts_end_that_loop_on_a_wrong_guess_or_name_keys_after_the_time() {
 #[test]
 fn a_long_read_is_of_one_moment_and_lets_writers_pass() {
     let (cluster, mut writes, mut waiting, mut waiting_max) = (&mut with_small_pages(), 0, 0, 0);
-    run(cluster, 1, &format!("MSET a! 1 {}", many("b# #", 1500)));
+    run(cluster, 1, &format!("MSET a! 1 {}", many("b# #", 7000)));
     let writer = cluster.connect(1);
     let (reply, _) = relay(cluster, "KEYS *!", |cluster, _| {
         cluster.send(1, writer, ["RENAME a! c!", "RENAME c! a!"][writes % 2]);

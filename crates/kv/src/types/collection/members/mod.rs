@@ -3,7 +3,7 @@
 //! A record for each member would make every walk, copy and draw costly. So short members share [pages](page).
 //! Long members, and all members of an older collection, are *single*: each has its own record.
 //!
-//! A few megabytes of members can touch more pages than a log entry holds. So work that has rewritten too many pages leaves the others
+//! At [feature level 20](level_20), work that has rewritten too many pages leaves the others
 //! alone: it stores members as single ones, and hides their old entries by *tombstones*. Later writes merge both into the pages.
 //!
 //! ```text
@@ -22,6 +22,7 @@
 mod build;
 mod draw;
 mod layout;
+mod level_20;
 mod loaded;
 mod offline;
 mod page;
@@ -92,7 +93,7 @@ pub(crate) struct MemberTable<'a> {
     last_page: Cell<Option<Page>>,
     loaded: Option<Box<Loaded>>,
     /// See [`Limits::rewritten_page_bytes_max`](dstore_call::Limits::rewritten_page_bytes_max).
-    rewritten_bytes_max: usize,
+    rewritten_bytes_max: Option<usize>,
 }
 
 /// The result of a lookup. It is valid until the table changes.
@@ -132,7 +133,7 @@ impl<'a> MemberTable<'a> {
     }
 
     fn with_layout(layout: Layout, records: Records<'a>) -> MemberTable<'a> {
-        MemberTable { records, layout, last_page: Cell::new(None), loaded: None, rewritten_bytes_max: usize::MAX }
+        MemberTable { records, layout, last_page: Cell::new(None), loaded: None, rewritten_bytes_max: None }
     }
 
     /// The table of the collection with this head, and the flags and fields of its type.
@@ -145,11 +146,6 @@ impl<'a> MemberTable<'a> {
         let (layout, flags, fields) =
             Layout::decode(generation, head.behind_head()).ok_or_else(|| records.corruption())?;
         Ok((MemberTable::with_layout(layout, records), flags, fields))
-    }
-
-    /// Applies the evaluation's limit on rewritten pages. The head must then be stored with any change.
-    pub(crate) fn limit_rewrites(&mut self, evaluation: &Evaluation<'_>) {
-        self.rewritten_bytes_max = evaluation.context.limits.rewritten_page_bytes_max;
     }
 
     /// False for a collection in the format before feature level 16.
@@ -272,19 +268,10 @@ impl<'a> MemberTable<'a> {
         }
     }
 
-    /// The member's page, if the work may rewrite it. If it may not, a later conversion will come back to the member.
+    /// The member's page, if the work may rewrite it.
     fn claim_page<'f>(&mut self, found: &'f Found<'_>) -> Option<&'f Page> {
         assert!(self.loaded.is_none(), "a loaded table is only read");
-        let page = found.page.as_ref()?;
-        let id = (self.records.generation(), page.prefix.start);
-        if let Some(meter) = self.records.meter()
-            && !self.records.has_changed(Table::MemberPages, &page.prefix.start.to_be_bytes())
-            && !meter.page_writes.try_rewrite(id, page.body.len(), self.rewritten_bytes_max)
-        {
-            self.layout.merged = self.layout.merged.min(found.hash.into());
-            return None;
-        }
-        Some(page)
+        found.page.as_ref().filter(|page| !self.spares_page(page, found))
     }
 
     /// Removes a member's entry from its page, or hides it.
@@ -292,10 +279,7 @@ impl<'a> MemberTable<'a> {
         if !found.in_page.is_empty() {
             match self.claim_page(found) {
                 Some(page) => self.replace_entry(found, page, &[])?,
-                None => {
-                    self.layout.has_tombstones = true;
-                    self.records.put_parts(Table::Tombstones, &place(found.hash, found.name), &[]);
-                }
+                None => self.put_tombstone(found),
             }
         }
         Ok(())
@@ -313,7 +297,8 @@ impl<'a> MemberTable<'a> {
         self.last_page.set(None);
         self.layout.paged = (self.layout.paged + u64::from(is_paged)).saturating_sub(was_paged.into());
         self.layout.depth = page.prefix.depth;
-        trie::replace(&mut self.records, page, &body)
+        trie::replace(&mut self.records, page, &body)?;
+        self.records.hold_changes()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Ends a write to a [`MemberTable`].
 //!
 //! An older collection gains its pages without a stall: each write moves a few more members there, in hash order. The same
-//! conversion merges the single members and tombstones that a very large write has left.
+//! conversion merges the single members and tombstones that a very large write at feature level 20 has left.
 
 use std::ops::ControlFlow;
 
@@ -33,7 +33,7 @@ impl<'a> MemberTable<'a> {
 
     pub(super) fn convert(&mut self, len: u64) -> Result<(), ViewError> {
         // `merged` may only pass members that have really moved.
-        self.rewritten_bytes_max = usize::MAX;
+        self.rewritten_bytes_max = None;
         if !self.has_pages() {
             self.layout.single = len;
         }

@@ -1,5 +1,7 @@
 //! [`KeySet`]: keys that were read, changed or locked; and [`KeyBag`]: many such sets, to be searched at once.
 
+mod summary;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
@@ -15,19 +17,23 @@ const KEYS_MAX: usize = 10_000;
 const KEY_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of single spans.
 const SPANS_MAX: usize = 100;
+/// Maximum number of spans that replace them. A widened summary has half as many, so that it covers others of similar sets.
+const SUMMARY_SPANS_MAX: usize = 32;
 
-/// Keys and spans. If there are too many, a span that covers them all replaces them. So a set is always small, and never misses a key.
+/// Keys and spans. If there are too many, a *summary* replaces them: one span for each group of keys with a common prefix. So a set is always
+/// small, never misses a key, and seldom has the keys of other applications.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeySet {
     keys: BTreeSet<Bytes>,
     key_bytes: usize,
     spans: Vec<Range<Bytes>>,
+    has_summary: bool,
 }
 
 impl KeySet {
     fn of_keys(keys: impl Iterator<Item = Bytes>) -> KeySet {
         let keys = BTreeSet::from_iter(keys);
-        KeySet { key_bytes: keys.iter().map(Bytes::len).sum(), keys, spans: Vec::new() }
+        KeySet { key_bytes: keys.iter().map(Bytes::len).sum(), keys, ..KeySet::default() }
     }
 
     /// All user keys, scripts and functions.
@@ -65,17 +71,6 @@ impl KeySet {
         set
     }
 
-    /// The keys with these databases and names. If they are too many, one span has them all: finding it takes only comparisons.
-    pub fn of_names<'a, I: Iterator<Item = (u8, &'a Bytes)>>(names: impl Fn() -> I) -> KeySet {
-        let mut set = KeySet::default();
-        if names().nth(KEYS_MAX).is_none() && names().map(|(_, name)| name.len()).sum::<usize>() <= KEY_BYTES_MAX / 2 {
-            names().for_each(|(db, name)| set.add(&key::encode_buf(db, name)));
-        } else if let Some(((first_db, first), (last_db, last))) = names().min().zip(names().max()) {
-            set.add_span(&key::encode_buf(first_db, first), &behind(&key::encode_buf(last_db, last)));
-        }
-        set
-    }
-
     /// The single keys, in order.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> + Clone {
         self.keys.iter()
@@ -100,14 +95,35 @@ impl KeySet {
 
     /// Adds exactly this record, whatever it belongs to.
     pub fn add_record(&mut self, data_key: &[u8]) {
+        if self.has_summary && self.spans.iter().any(|span| has_all_of(span, data_key)) {
+            return;
+        }
         if !self.keys.contains(data_key) {
             self.keys.insert(Bytes::copy_from_slice(data_key));
             self.key_bytes += data_key.len();
         }
-        if (self.keys.len() > KEYS_MAX || self.key_bytes > KEY_BYTES_MAX)
-            && let Some(span) = self.take_keys()
-        {
-            self.add_records(&span.start, &span.end);
+        if self.keys.len() > KEYS_MAX || self.key_bytes > KEY_BYTES_MAX {
+            self.summarize(SUMMARY_SPANS_MAX);
+        }
+    }
+
+    /// Replaces all keys and spans by at most `spans_max` spans.
+    #[cold]
+    fn summarize(&mut self, spans_max: usize) {
+        let keys = std::mem::take(&mut self.keys).into_iter().map(|key| key.clone()..behind(&key).into());
+        self.spans = summary::group_by_prefix(self.spans.drain(..).chain(keys).collect(), spans_max);
+        (self.key_bytes, self.has_summary) = (0, true);
+    }
+
+    /// If it has a summary, makes that cover all keys with its prefixes, as far as they are within `bounds`. The next evaluation of the same
+    /// work then stays within these locks, even if some keys have come or gone.
+    pub fn widen_summary(&mut self, bounds: &Range<Bytes>) {
+        if self.has_summary {
+            self.summarize(SUMMARY_SPANS_MAX / 2);
+            for span in &mut self.spans {
+                let wide = summary::span_of_common_prefix(span);
+                *span = hull(span.clone(), wide.start.max(bounds.start.clone())..wide.end.min(bounds.end.clone()));
+            }
         }
     }
 
@@ -132,8 +148,8 @@ impl KeySet {
         }
         self.spans.push(Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end));
         if self.spans.len() > SPANS_MAX {
-            let all = self.spans.drain(..).reduce(hull);
-            self.spans.extend(all);
+            self.spans = summary::group_by_prefix(std::mem::take(&mut self.spans), SUMMARY_SPANS_MAX);
+            self.has_summary = true;
         }
     }
 
@@ -171,6 +187,7 @@ impl KeySet {
         for Range { start, end } in &self.spans {
             part.add_records(start.max(&span.start), end.min(&span.end));
         }
+        part.has_summary = self.has_summary && !part.is_empty();
         part
     }
 
@@ -201,6 +218,7 @@ impl KeySet {
     pub fn join(&mut self, other: &KeySet) {
         other.keys.iter().for_each(|key| self.add(key));
         other.spans.iter().for_each(|span| self.add_span(&span.start, &span.end));
+        self.has_summary |= other.has_summary;
     }
 
     /// Whether the set contains the key that a record belongs to.
@@ -416,12 +434,30 @@ mod tests {
         assert!(bag.is_empty());
     }
 
+    fn numbered(prefix: &str, numbers: impl Iterator<Item = usize>) -> Vec<WriteOp> {
+        numbers.map(|number| put(key::encode(0, format!("{prefix}{}", number * 7919 % 100_003).as_bytes()))).collect()
+    }
+
     #[test]
-    fn many_keys_become_a_span_that_holds_them_all() {
-        let many: Vec<WriteOp> = (0..=KEYS_MAX).map(|n| put(key::encode(0, format!("k{n:06}").as_bytes()))).collect();
-        let set = of(&many);
-        assert!(set.keys.len() <= 1 && set.spans.len() == 1);
-        assert!(many.iter().all(|op| set.meets(&of(std::slice::from_ref(op)))));
-        assert!(!set.meets(&of(&[put(key::encode(0, b"l"))])));
+    fn many_keys_become_spans_that_hold_them_all_but_not_the_keys_between_their_prefixes() {
+        let function = put(library::key(Table::Functions, b"f"));
+        let many = [vec![function], numbered("cache:", 0..2 * KEYS_MAX), numbered("user:", 0..KEYS_MAX)].concat();
+        let mut set = of(&many);
+        for _ in 0..2 {
+            assert!(set.keys.len() <= KEYS_MAX && set.spans.len() <= SUMMARY_SPANS_MAX);
+            assert!(many.iter().all(|op| set.has(op.key().unwrap())));
+            assert!(["a", "job:1", "z"].iter().all(|name| !set.has(&key::encode(0, name.as_bytes()))));
+            set.widen_summary(&KeySet::everything().spans[0]);
+        }
+    }
+
+    #[test]
+    fn a_widened_summary_covers_the_next_attempt_and_stays_within_its_range() {
+        let bounds = Bytes::from(key::encode_prefix(0, b"cache:"))..Bytes::from(key::encode_prefix(0, b"cache:5"));
+        let attempt = |first| of(&numbered("cache:", first..first + 35_000)).within(&bounds);
+        let mut wanted = attempt(0);
+        assert!(!wanted.covers(&attempt(500)));
+        wanted.widen_summary(&bounds);
+        assert!(wanted.covers(&attempt(500)) && wanted.is_within(&bounds));
     }
 }
