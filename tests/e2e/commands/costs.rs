@@ -138,7 +138,7 @@ fn a_transaction_and_a_reply_have_their_limits() {
     let _alone = alone();
     let scratch = Scratch::new("limits");
     let flags = ["--value-bytes-max", "1MiB", "--request-bytes-max", "4MiB", "--log-segment-bytes", "10MiB"];
-    let server = start(&scratch, &flags);
+    let server = start(&scratch, &[&flags[..], &["--memory-bytes-max", "1GiB"]].concat());
     let mut client = client(&server);
     // The queue of a MULTI.
     let value = "x".repeat(1 << 20);

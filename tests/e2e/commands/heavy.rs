@@ -7,7 +7,7 @@ use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{PATIENCE, alone};
 
-/// The longest value that a node takes by default is little longer.
+/// The longest value that fits into one log entry is little longer.
 const VALUE_BYTES: usize = 60 << 20;
 
 /// Commands of others that are answered while an attack goes on.

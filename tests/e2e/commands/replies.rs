@@ -129,7 +129,7 @@ fn three_leaders_give_their_clients_the_largest_replies_of_each_other() {
     let _alone = process::alone();
     let memory_mib = number("REPLIES_MEMORY_MIB", 128);
     let (cluster, keys) = (&plan(memory_mib).cuts("h,p").start(), ["a", "k", "z"]);
-    let count = (memory_mib << 18).min(256 << 20) / 5_200;
+    let count = (memory_mib << 18).min(2 << 30) / 5_200;
     keys.iter().for_each(|key| fill(cluster.address(0), &format!("RPUSH {key} @"), count, 5_000));
     cluster.wait_balanced();
     std::thread::scope(|scope| {
@@ -151,7 +151,7 @@ fn the_largest_replies_of_each_type_stay_within_the_bound() {
     let element_bytes = number("REPLIES_ELEMENT_BYTES", 2_000);
     let cluster = start(memory_mib);
     let leader = cluster.leader();
-    let reply_bytes_max = (memory_mib << 18).min(256 << 20);
+    let reply_bytes_max = (memory_mib << 18).min(2 << 30);
     let count = reply_bytes_max / 100 * 99 / (element_bytes + 2 * ELEMENT_OVERHEAD_BYTES + 1);
     for command in ["RPUSH list @", "SADD set @", "HSET hash @ v", "ZADD zset 1 @", "XADD stream * f @"] {
         fill(cluster.address(leader), command, count, element_bytes);

@@ -44,7 +44,7 @@ const CHECKPOINT_STATE_ADDING_KEYS: &str = "adding";
 /// The applier sends its queued commands as one transaction once they reach this size. The limit keeps a transaction from blocking other
 /// clients for long.
 pub(crate) const TRANSACTION_TARGET_BYTES: usize = 512 << 10;
-/// The default of the nodes' `value_bytes_max`.
+/// The lowest default of the nodes' `value_bytes_max`.
 const DEFAULT_VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// Writes the source's commands to the target cluster in transactions, in order and exactly once. Commands that the cluster refuses go into

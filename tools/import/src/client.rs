@@ -11,8 +11,8 @@ use bytes::{Buf, BytesMut};
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits, encode_request};
 use dstore_transfer::command::parse_number;
 
-/// Maximum size of a reply. A DUMP of a large collection has hundreds of megabytes.
-const REPLY_BYTES_MAX: usize = 1 << 30;
+/// Maximum size of a reply. A node sends up to 2 GiB, and decoding adds to that.
+const REPLY_BYTES_MAX: usize = 3 << 30;
 const READ_CHUNK_BYTES: usize = 64 << 10;
 /// The error when the server ends a connection.
 pub(crate) const CONNECTION_CLOSED_ERROR: &str = "the connection was closed";

@@ -155,12 +155,13 @@ impl Config {
                 ByteSize(self.clients_bytes_max() as u64)
             );
         }
-        let segment_bytes_min = segment_bytes_for(self.node.value_bytes_max.min(USUAL_VALUE_BYTES_MAX));
+        let logged_value_bytes = self.node.value_bytes_max.min(USUAL_VALUE_BYTES_MAX);
+        let segment_bytes_min = segment_bytes_for(logged_value_bytes);
         if (self.node.log_segment_bytes as u64) < segment_bytes_min {
             bail!(
-                "log_segment_bytes is {}; with value_bytes_max {} it must be at least {}",
+                "log_segment_bytes is {}; with a value_bytes_max of {} or more it must be at least {}",
                 ByteSize(self.node.log_segment_bytes as u64),
-                ByteSize(self.node.value_bytes_max as u64),
+                ByteSize(logged_value_bytes as u64),
                 ByteSize(segment_bytes_min)
             );
         }
@@ -309,7 +310,10 @@ mod tests {
         assert_eq!(error, "log_segment_bytes is 5B; it must be between 1MiB and 2GiB");
         let error =
             parse("data_dir = 'x'\nvalue_bytes_max = '64MiB'\nlog_segment_bytes = '64MiB'").unwrap_err().to_string();
-        assert_eq!(error, "log_segment_bytes is 64MiB; with value_bytes_max 64MiB it must be at least 136MiB");
+        assert_eq!(
+            error,
+            "log_segment_bytes is 64MiB; with a value_bytes_max of 64MiB or more it must be at least 136MiB"
+        );
         let error = parse("data_dir = \"x\"\nvalue_bytes_max = \"64MiB\"\nrequest_bytes_max = \"32MiB\"")
             .unwrap_err()
             .to_string();

@@ -232,6 +232,7 @@ impl Dispatcher {
         !self.coordinator.has_output()
             && self.evaluations.is_idle()
             && self.unsent.is_empty()
+            && self.large_requests.iter().all(|batch| Arc::strong_count(batch) > 1)
             && !self.pacers.has_admitted_snapshot()
             && !self.pages.poll_timeout().is_zero()
     }

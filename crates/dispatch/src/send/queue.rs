@@ -24,6 +24,9 @@ use crate::search::indexes::searched_index;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
 
+/// A MULTI that watches more keys goes alone, since they may make it too large to be forwarded.
+const BATCH_WATCHED_KEYS_MAX: usize = 100;
+
 /// The keys that a session watches, each with the sequence number of the MULTI that checks it.
 pub type WatchedKeysByMulti = Vec<(u64, Watched)>;
 
@@ -255,7 +258,7 @@ impl Queue {
         }
         // The timeout of a blocking command starts once all earlier commands are answered.
         let wait = blocking_timeout(&first.work);
-        let (count, bytes) = self.measure_sub_batch(target, |at, work| match target {
+        let (count, bytes) = self.measure_sub_batch(target, watches.len(), |at, work| match target {
             Target::Coordinator => at >= joined,
             Target::Range(_) => evident.is_none() && router.target_of(work) != target,
         });
@@ -308,8 +311,14 @@ impl Queue {
     /// The number of the next commands that go to `target` together, and the bytes of their arguments. The first always goes. `is_apart` tells
     /// whether the command at a position goes elsewhere. A blocking command goes alone, unless it is a pop for a range: that mostly finds an element.
     #[inline]
-    fn measure_sub_batch(&self, target: Target, is_apart: impl Fn(usize, &Work) -> bool) -> (usize, usize) {
-        let (mut count, mut bytes, mut has_watch, mut has_lone) = (0, 0, false, false);
+    fn measure_sub_batch(
+        &self,
+        target: Target,
+        watched_keys: usize,
+        is_apart: impl Fn(usize, &Work) -> bool,
+    ) -> (usize, usize) {
+        let (mut count, mut bytes, mut has_lone) = (0, 0, false);
+        let mut has_watch = watched_keys > BATCH_WATCHED_KEYS_MAX;
         let pipelines_pops = target != Target::Coordinator;
         for (Item { work, .. }, transaction) in self.unsent.iter().take(BATCH_ITEMS_MAX) {
             let more = work.bytes();
@@ -328,6 +337,7 @@ impl Queue {
             }
             (count, bytes) = (count + 1, bytes + more);
             has_watch |= matches!(work, Work::Watch { .. });
+            has_lone |= matches!(work, Work::Block { watched, .. } if watched.len() > BATCH_WATCHED_KEYS_MAX);
         }
         (count, bytes)
     }

@@ -69,6 +69,8 @@ impl Router {
     /// Whether work whose arguments have so many bytes is too large to be sent to a range.
     #[inline]
     pub(super) fn is_too_large_to_forward(&self, work: &Work, bytes: usize) -> bool {
+        let watched = if let Work::Block { watched, .. } = work { &watched[..] } else { &[] };
+        let bytes = bytes + watched.iter().map(|it| it.key.len()).sum::<usize>();
         (bytes > self.forwarded_bytes_max || work.has_more_arguments_than(FORWARDED_ARGUMENTS_MAX))
             && self.ranges.has_coordinators()
     }
@@ -76,7 +78,10 @@ impl Router {
     /// How many leading items of a pipeline should run in a shared cross-range transaction, instead of range by range; may be 0.
     pub(super) fn cross_range_prefix_len<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
-        for place in joining(items).map(|item| self.owner_position(&item.work)) {
+        for place in joining(items)
+            .take_while(|item| !self.is_too_large_to_forward(&item.work, 0))
+            .map(|item| self.owner_position(&item.work))
+        {
             // Count a cross-range request as two runs: it needs a transaction anyway.
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);

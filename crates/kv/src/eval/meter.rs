@@ -215,6 +215,11 @@ impl<'a> Meter<'a> {
         self.hold(0)
     }
 
+    /// Takes back what [`Meter::keep`] has counted.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.kept_bytes.update(|kept| kept - bytes);
+    }
+
     /// The reply of the current command grows to `bytes`.
     #[inline]
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), ViewError> {

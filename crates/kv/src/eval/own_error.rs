@@ -100,7 +100,7 @@ own_errors! {
 /// The default of Redis's `proto-max-bulk-len`.
 const REDIS_VALUE_BYTES_MAX: u64 = 512 << 20;
 
-/// Whether Redis too would refuse a value of `bytes` that exceeds our limit. A limit below our default stands for the same setting in Redis.
+/// Whether Redis too would refuse a value of `bytes` that exceeds our limit. A limit below our lowest default stands for the same setting in Redis.
 pub(crate) fn redis_refuses_value(limits: &Limits, bytes: u64) -> bool {
     bytes > REDIS_VALUE_BYTES_MAX || limits.value_bytes_max < Limits::default().value_bytes_max
 }

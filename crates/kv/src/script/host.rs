@@ -55,6 +55,8 @@ pub(super) struct ScriptHost<'a, 'e> {
     pub(super) erased: Vec<Erasure>,
     /// The work of the compiler so far.
     compiled: u64,
+    /// What the meter has counted for an interpreter with more than the usual memory.
+    pub(super) grown_bytes: usize,
     /// Why the script was stopped.
     pub(super) stopped_by: Option<Stop>,
 }
@@ -82,6 +84,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             caller: None,
             erased: Vec::new(),
             compiled: 0,
+            grown_bytes: 0,
             stopped_by: None,
         }
     }
@@ -349,6 +352,7 @@ impl Host for ScriptHost<'_, '_> {
         let Context { limits, meter, .. } = self.evaluation.context;
         let grown = (MEMORY_GROWTH_FACTOR * bytes).min(limits.large_script_memory_bytes_max).max(bytes);
         // What a script builds outside of the interpreter may take as much again.
+        self.grown_bytes += 2 * (grown - bytes);
         meter.keep(2 * (grown - bytes)).map(|()| grown).or_else(|error| self.stop(Stop::View(error)))
     }
 

@@ -70,12 +70,13 @@ fn run(
     flags: Flags,
     run: impl FnOnce(&mut Interpreter, &mut ScriptHost<'_, '_>) -> Result<Reply, dstore_script::Halt>,
 ) -> Result<Reply, Stop> {
-    let limits = evaluation.context.limits;
-    let caller = evaluation.context.meter.begin_script();
+    let (limits, meter) = (evaluation.context.limits, evaluation.context.meter);
+    let caller = meter.begin_script();
     let mut host = ScriptHost::new(evaluation, flags);
     host.caller = caller;
     let ended = with_interpreter(limits, |interpreter| run(interpreter, &mut host));
-    let ScriptHost { block, stopped_by, erased, .. } = host;
+    let ScriptHost { block, stopped_by, erased, grown_bytes, .. } = host;
+    meter.release(grown_bytes);
     match (ended, stopped_by) {
         (Err(_), Some(why)) => Err(why),
         (Err(_), None) => Err(Stop::NeedsTime),

@@ -25,6 +25,17 @@ fn large_requests_run_at_their_own_node_and_travel_to_no_leader() {
 }
 
 #[test]
+fn the_watched_keys_of_a_pipelined_multi_count_towards_its_size() {
+    let mut cluster = Cluster::grown_to_three(NodeLimits { forwarded_bytes_max: 1_000, ..limits() });
+    let client = cluster.connect(2);
+    assert_eq!(cluster.request(2, client, &format!("WATCH {}", numbers(2_000))), "+OK");
+    cluster.ignored_calls = Some((1, EXECUTE.number));
+    ["MULTI", "INCR n", "EXEC", "GET n"].into_iter().for_each(|line| cluster.send(2, client, line));
+    cluster.pass(20);
+    assert_eq!(cluster.take_replies(2), ["+OK", "+QUEUED", "*1 :1"]);
+}
+
+#[test]
 fn a_cluster_that_has_never_split_forwards_large_requests() {
     let limits = NodeLimits { forwarded_bytes_max: 1_000, level_max: LEVEL_MIN, ..limits() };
     let mut cluster = Cluster::grown_to_three(limits);

@@ -130,7 +130,7 @@ fn values_of_other_types_are_named_and_skipped() {
 
 #[test]
 fn hostile_lengths_are_refused_before_their_bytes_come() {
-    let pair = Pair::new("hostile", &[], &[]);
+    let pair = Pair::new("hostile", &[], &["--value-bytes-max", "64MiB"]);
     for (start, error) in [
         (&b"REDIS0011\0\x01k\x80\x1F\0\0\0"[..], "--value-bytes-max"),
         (b"REDIS0011\0\x01k\xC3\x10\x80\x1F\0\0\0", "--value-bytes-max"),

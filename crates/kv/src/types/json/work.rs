@@ -14,8 +14,9 @@ use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 
-/// A command may do this much work for each byte of memory that it may take: by default, about ten seconds in all.
+/// A command may do this much work for each byte of memory that it may take, but at most about ten seconds in all.
 const WORK_PER_BYTE: usize = 32;
+const WORK_MAX: usize = 8 << 30;
 
 /// See the [module](self).
 pub(crate) struct Work<'a> {
@@ -36,7 +37,7 @@ impl<'a> Work<'a> {
             view: evaluation.view,
             meter: evaluation.context.meter,
             spent: Cell::new(0),
-            spent_max: Cell::new(bytes_max.saturating_mul(WORK_PER_BYTE)),
+            spent_max: Cell::new(bytes_max.saturating_mul(WORK_PER_BYTE).min(WORK_MAX)),
             held_bytes: Cell::new(0),
             held_bytes_max: Cell::new(bytes_max),
             reason: Cell::new(None),

@@ -287,6 +287,8 @@ impl Delivery<'_, '_> {
             return Ok(());
         };
         self.stream.each(from, MAX, false, &mut |entry| {
+            // Each entry will be written, so work that is too long for the loop ends early.
+            self.stream.records()?.count_unread(0)?;
             found.push((entry.id, reply_of(entry, room)?));
             Ok(if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
