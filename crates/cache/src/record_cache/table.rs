@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn records_in_use_outlast_those_that_are_read_once() {
-        let (mut table, spans) = (Table::new(256 << 10), Invalidations::new());
+        let (mut table, spans) = (Table::new(256 << 10, 0), Invalidations::new());
         let mut is_missed = |number: u32| {
             let is_missed = table.get(hash(number), &number.to_be_bytes(), &spans).is_none();
             let _ = table.put(hash(number), Record::new(&number.to_be_bytes(), Some(&[7; 100])), true, &spans);
