@@ -328,11 +328,12 @@ impl Leader {
     }
 
     /// Whether the leader has left work for the next event loop iteration. This is the case if blocked clients remain to be woken after
-    /// this iteration's wakeup budget ran out, or if a split or merge can take another step.
+    /// this iteration's wakeup budget ran out, or if a split, a merge or a Finish can take another step.
     pub(crate) fn has_deferred_work(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let wakes = self.concurrency.blocked_clients().has_ready_keys()
             && executor.node_resources().turn.is_wakeup_budget_spent();
         (wakes && self.is_serving(replica))
+            || self.moves.awaits_turn()
             || (self.reshaper.is_splitting_or_merging() && self.reshaper.has_more_work())
     }
 

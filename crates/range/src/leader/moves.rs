@@ -10,6 +10,7 @@
 //! 2. The part stays prepared, and its keys stay locked, until the last entry. Readers that ignore locks must not see these keys, which may
 //!    be half written: see [`Ownership::torn_keys`](crate::eval::Ownership::torn_keys).
 //! 3. A part has at most one entry in flight, and another thread reads its next portion meanwhile.
+//! 4. A turn of the loop logs one such entry for all ranges of its node, however many a transaction has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +40,8 @@ use crate::replica::Replica;
 #[derive(Default)]
 pub(super) struct Moves {
     all: BTreeMap<Id, Finish>,
+    /// Whether an entry is due, and waits only for the next turn of the loop.
+    awaits_turn: bool,
 }
 
 #[derive(Default)]
@@ -98,6 +101,11 @@ impl Moves {
         self.all.is_empty()
     }
 
+    #[inline]
+    pub(super) fn awaits_turn(&self) -> bool {
+        self.awaits_turn
+    }
+
     pub(super) fn contains(&self, id: Id) -> bool {
         self.all.contains_key(&id)
     }
@@ -137,6 +145,7 @@ impl Leader {
     /// Logs the next entry of each Finish whose last one is applied. Call it at the end of an event loop iteration.
     #[inline(never)]
     pub(super) fn advance_moves(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
+        self.moves.awaits_turn = false;
         if !self.is_serving(context.replica) {
             return Ok(());
         }
@@ -145,6 +154,10 @@ impl Leader {
         for (&id, finish) in &mut moves.all {
             let part = &participant.get(id).expect("it stays prepared until its last entry").part;
             if finish.logged <= applied && matches!(finish.portion, Portion::Loaded(_)) {
+                if !context.executor.node_resources().turn.try_move() {
+                    moves.awaits_turn = true;
+                    continue;
+                }
                 proposals.set_change_author(finish.sender.map(|(_, subject)| author_of(subject)));
                 finish.log_next_entry((id, part), proposals, concurrency, context)?;
                 proposals.set_change_author(None);

@@ -9,8 +9,8 @@ pub(crate) mod removals;
 pub(crate) mod spools;
 
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dstore_kv::{ClusterReceipts, SegmentCache, StaleSeries, UseTable, WritableForms};
@@ -141,6 +141,7 @@ impl NodeResources {
     pub fn reset_turn_budget(&self) {
         self.turn.read_bytes.store(0, Relaxed);
         self.turn.waking_bytes.store(0, Relaxed);
+        self.turn.has_moved.store(false, Relaxed);
     }
 }
 
@@ -155,6 +156,8 @@ pub struct TurnBudget {
     /// The part of `read_bytes` that was spent on waking blocked clients. Waking has a separate budget, so that high load does not change
     /// the order in which these clients are served.
     waking_bytes: AtomicU64,
+    /// Whether a range has moved deferred changes into place. That has a budget of its own too, so that no load keeps their keys locked.
+    has_moved: AtomicBool,
 }
 
 impl TurnBudget {
@@ -179,6 +182,11 @@ impl TurnBudget {
     /// reads.
     pub(crate) fn charge_client_wakeups(&self, read_bytes_before: u64) {
         self.waking_bytes.fetch_add(self.read_bytes() - read_bytes_before, Relaxed);
+    }
+
+    /// Claims this turn's one move of deferred changes. False if another has it.
+    pub(crate) fn try_move(&self) -> bool {
+        !self.has_moved.swap(true, Relaxed)
     }
 
     pub(crate) fn is_wakeup_budget_spent(&self) -> bool {
