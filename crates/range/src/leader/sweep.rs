@@ -203,7 +203,18 @@ impl Sweeper {
                 return Ok(Some(sweep.more));
             }
         }
-        // A record written under higher size limits is now too large to delete in one log entry. The next leader retries the deletion.
+        self.pass_over_oversized(beyond, proposals, context);
+        Ok(None)
+    }
+
+    /// Goes on at `beyond`, past a record that was written under higher size limits and is now too large to delete in one log
+    /// entry. The next leader retries the deletion.
+    fn pass_over_oversized(
+        &mut self,
+        beyond: SweepPosition,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) {
         tracing::warn!(
             "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
              raise value_bytes_max to what it was",
@@ -213,7 +224,6 @@ impl Sweeper {
         self.prefetches.reset_attempts();
         *self.behind_locks.as_mut().unwrap_or(&mut self.from) = beyond;
         self.has_backlog = false;
-        Ok(None)
     }
 
     /// Deletes old change feed records, if it is time. True if there may be more.
