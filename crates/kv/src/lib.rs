@@ -66,6 +66,7 @@ pub use eval::cursors::{CursorTable, Cursors};
 pub use eval::databases::{DatabaseSet, PerDatabase};
 pub use eval::discard::{DISCARDED_TRANSACTION, describe_failure, discarded_transaction, first_error};
 pub use eval::error::{CorruptReason, ViewError};
+pub use eval::errors::CHANGES_EXCEED_MEMORY;
 pub use eval::events::{Events, KeyspaceEvent};
 pub use eval::growth::Growth;
 pub use eval::key_sample::KeySample;

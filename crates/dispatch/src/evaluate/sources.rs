@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
-use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
+use dstore_kv::{CHANGES_EXCEED_MEMORY, Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
-    CHANGES_EXCEED_MEMORY, CHANGES_TOO_LARGE, Evaluator, Settings, StagedChanges, encode_large_item_replies,
-    finalize_script_calls, limit_exceeded_message, rejection_reply, to_item_result,
+    CHANGES_TOO_LARGE, Evaluator, Settings, StagedChanges, encode_large_item_replies, finalize_script_calls,
+    limit_exceeded_message, rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
-use dstore_resp::{DatabaseCount, Group};
+use dstore_resp::{DatabaseCount, Group, Reply};
 use dstore_storage::layout::{Stamp, key, receipt};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::ForwardedRequest;
@@ -376,17 +376,17 @@ impl EvaluationInputs {
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<(Outcome, StagedChanges), ViewError> {
-        let why = match &outcome {
-            Err(ViewError::TooMuch) if meter.has_exceeded_memory() => CHANGES_EXCEED_MEMORY,
-            Err(ViewError::TooMuch) if is_last_try() => limit_exceeded_message(work),
+        let reply = match &outcome {
+            Err(ViewError::TooMuch) if meter.has_exceeded_memory() => Reply::error(CHANGES_EXCEED_MEMORY),
+            Err(ViewError::TooMuch) if is_last_try() => rejection_reply(limit_exceeded_message(work)),
             Ok((outcome, _))
                 if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>
             {
-                CHANGES_TOO_LARGE
+                rejection_reply(CHANGES_TOO_LARGE)
             }
             _ => return outcome,
         };
-        Ok((Outcome::unchanged(rejection_reply(why)), StagedChanges::default()))
+        Ok((Outcome::unchanged(reply), StagedChanges::default()))
     }
 
     /// The position in `all` of the range that owns an encoded key.

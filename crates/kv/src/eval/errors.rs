@@ -6,7 +6,8 @@ use dstore_resp::Reply;
 /// The error for work that would change too much of a sketch, where its changes must fit into one log entry.
 pub(crate) const TOO_MANY_PAGES: &str = "ERR too many items: until the upgrade is final, one command, MULTI or script may change 20 MiB \
     of a sketch's pages. Send fewer at a time";
-pub(crate) const CHANGES_EXCEED_MEMORY: &str =
+/// The error for work whose changes exceed the node's memory for clients.
+pub const CHANGES_EXCEED_MEMORY: &str =
     "ERR the changes are too large for this node's memory (memory_bytes_max); nothing was done";
 pub(crate) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub(crate) const BAD_FORMAT: &str = "ERR Bad data format";

@@ -31,7 +31,7 @@ pub use self::long_work::{
 pub use self::overflow::SpillingMemoryBudget;
 pub use self::ownership::{Ownership, ReadBarrier, is_code_or_index_key, is_script_key};
 pub use self::read_set::{Granularity, ReadSet, RecordingView};
-pub use self::refusals::{CHANGES_EXCEED_MEMORY, CHANGES_TOO_LARGE, FETCH_SPILL_FAILED, rejection_reply};
+pub use self::refusals::{CHANGES_TOO_LARGE, FETCH_SPILL_FAILED, rejection_reply};
 use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
 pub use self::staged::StagedChanges;
 pub use self::view::{IoMode, OverlayView};
@@ -260,7 +260,7 @@ impl<'a> Evaluator<'a> {
             match self.meter.room_for_changes(block.bytes_len(), self.settings.limits.entry_bytes_max)? {
                 Room::Enough => {}
                 Room::ExceedsEntry => return Ok(Outcome::unchanged(changes_too_large())),
-                Room::ExceedsMemory => return Ok(Outcome::unchanged(rejection_reply(CHANGES_EXCEED_MEMORY))),
+                Room::ExceedsMemory => return Ok(Outcome::unchanged(Reply::error(dstore_kv::CHANGES_EXCEED_MEMORY))),
             }
         }
         Ok(block.into_outcome(Reply::Array(replies)))

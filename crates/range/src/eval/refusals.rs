@@ -28,9 +28,6 @@ pub(crate) const READ_KEYS_EXPIRE_TOO_FAST: &str = "keys that it reads expire fa
 /// The error for a command or transaction whose writes to one range exceed the maximum size of a log entry.
 pub const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
 
-/// The error for work whose changes exceed the node's memory for clients.
-pub const CHANGES_EXCEED_MEMORY: &str = "the changes are too large for this node's memory (memory_bytes_max)";
-
 /// Builds the error reply for writes that do not fit into one log entry.
 pub(crate) fn changes_too_large() -> Reply {
     rejection_reply(CHANGES_TOO_LARGE)
