@@ -49,7 +49,7 @@ struct Shared<E> {
     writing: Mutex<()>,
     state: StateLock,
     counters: Arc<Counters>,
-    /// Each frozen view has a reference. Without any, no keys are noted.
+    /// Each frozen view shares this table. While there is no such view, write-backs do not fill it.
     written_keys: Arc<WrittenKeys>,
 }
 

@@ -9,8 +9,9 @@ pub struct Limits {
     pub value_bytes_max: usize,
     /// What a node can send to another in one piece. It limits Pub/Sub messages too.
     pub payload_bytes_max: usize,
-    /// Only at feature level 20: work that has rewritten so much of the pages of hashes, sets and sorted sets gives further members records of their own, which
-    /// take less of its log entry. The chunks of hashes count too: further ones are replaced by new values, which need not fit into it.
+    /// How many bytes of the pages of hashes, sets and sorted sets one request may rewrite at feature level 20. Further members get records
+    /// of their own, which take less of its log entry. The chunks of hashes count too: further ones are replaced by new values, which need
+    /// not fit into it.
     pub rewritten_page_bytes_max: usize,
     /// Maximum size of a reply, which must fit into memory. KEYS on a huge database reaches it.
     pub reply_bytes_max: usize,

@@ -32,9 +32,9 @@ pub(super) struct Table {
     /// Memory of the records, without the slots.
     record_bytes: usize,
     bytes_max: usize,
-    /// With more records, it doubles its slots if it has the memory.
+    /// Once the table has more records than this, it doubles its slots, if its memory allows that.
     grows_above: usize,
-    /// By so many 256ths of its slots it grows before it is crowded.
+    /// How much earlier than at three quarters full the table grows, in 256ths of its slots.
     headroom: usize,
     hand: usize,
     /// The number of records of earlier epochs. The purge ends by this count, since records move between its steps.
@@ -61,9 +61,17 @@ pub(super) enum Evicted {
 impl Table {
     /// The tables of a cache fill at the same rate. Each `number` grows at another time, or one turn of the loop would rebuild them all.
     pub(super) fn new(bytes_max: usize, number: usize) -> Table {
-        let (slots, len, record_bytes, grows_above, hand, unchecked, purge_at) = Default::default();
-        let headroom = number % HEADROOMS;
-        let mut table = Table { slots, len, record_bytes, bytes_max, grows_above, headroom, hand, unchecked, purge_at };
+        let mut table = Table {
+            slots: Vec::new(),
+            len: 0,
+            record_bytes: 0,
+            bytes_max,
+            grows_above: 0,
+            headroom: number % HEADROOMS,
+            hand: 0,
+            unchecked: 0,
+            purge_at: 0,
+        };
         table.rebuild(SLOTS_MIN);
         table
     }

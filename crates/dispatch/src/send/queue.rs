@@ -318,6 +318,7 @@ impl Queue {
         is_apart: impl Fn(usize, &Work) -> bool,
     ) -> (usize, usize) {
         let (mut count, mut bytes, mut has_lone) = (0, 0, false);
+        // Many watched keys hold a MULTI back as a WATCH does, so that it begins a sub-batch of its own.
         let mut has_watch = watched_keys > BATCH_WATCHED_KEYS_MAX;
         let pipelines_pops = target != Target::Coordinator;
         for (Item { work, .. }, transaction) in self.unsent.iter().take(BATCH_ITEMS_MAX) {

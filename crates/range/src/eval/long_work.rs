@@ -29,8 +29,8 @@ const SCRIPT_READ_LIMIT_FACTOR: u64 = 4;
 /// Limits a read-only script to about ten seconds. Running time is counted as if it were bytes read.
 const READ_ONLY_SCRIPT_BUDGET_BYTES: u64 = 10 << 30;
 
-/// A script's budget grows by so much for each byte of memory that it holds, such as its changes. So it ends no script that makes progress
-/// through much data; the node's memory does.
+/// A script's budget grows by so much for each byte of memory that it holds, such as its changes. So a script that writes much data is
+/// limited by the node's memory, not by its budget.
 const SCRIPT_BUDGET_PER_HELD_BYTE: u64 = 32;
 
 /// Cancels a [`BackgroundEvaluation`] when dropped. The evaluation checks for cancellation each time it has read another

@@ -27,7 +27,7 @@ const LARGE_SECOND_BYTES: usize = 16 * LARGE_FIRST_BYTES;
 /// only when it is written.
 const LARGE_COPIED_BYTES_MAX: usize = 8 << 20;
 
-/// The same for the list of the arguments.
+/// Once so many arguments have arrived, their list gets room for all announced ones, since a further copy would stall the caller.
 const COPIED_ARGS_MAX: usize = LARGE_COPIED_BYTES_MAX / size_of::<Bytes>();
 
 /// Minimum size of an argument: `$0\r\n\r\n`.

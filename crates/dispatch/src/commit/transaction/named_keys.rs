@@ -58,7 +58,8 @@ impl Transaction {
         }
     }
 
-    /// Begins to lock the named keys. If they are those of an earlier request with the same name, that costs one attempt.
+    /// Begins to lock the named keys. A late result for an earlier request can bring the wrong keys. That is safe: the evaluation finds
+    /// that its locks do not cover it, and tries again.
     pub(in crate::commit) fn handle_named_keys(&mut self, keys: &KeySet, context: &mut Context<'_>) {
         if matches!(self.phase, Phase::CollectingKeys) {
             self.locking.want(keys, self.work.writes(), &context.outbox);

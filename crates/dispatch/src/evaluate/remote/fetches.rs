@@ -279,7 +279,7 @@ impl Fetches {
             fetching.is_waiting = false;
             self.ended.push_back((name, if fits { FetchRoundOutcome::Done } else { FetchRoundOutcome::TooMuch }));
         } else {
-            // A long evaluation's pages have half the size of all its earlier ones.
+            // A long evaluation asks for half as much as it has fetched so far, divided among its ranges.
             let earned = if fetching.is_long { fetching.cost / (2 * page_bytes) } else { 0 };
             let busy = fetching.ranges.values().filter(|fetcher| fetcher.is_busy()).count() as u32;
             let factor = earned.min(PAGE_FACTOR_MAX.into()) as u32 / busy;
