@@ -158,3 +158,17 @@ fn a_long_write_burdens_no_leader_and_outlives_several() {
     assert!(matches!(&replies[..], [reply] if reply.starts_with("*100 :2 :3")), "{replies:?}");
     assert_eq!(cluster.request(GATEWAY, client, "GET a"), "$3 101");
 }
+
+#[test]
+fn a_request_that_is_too_large_to_forward_outlives_its_leader_and_is_executed_once() {
+    let mut cluster = with_gateway(NodeLimits { forwarded_bytes_max: 1_000, ..limits() });
+    cluster.machine(GATEWAY).reads_stand_still = true;
+    let client = begin(&mut cluster, &format!("APPEND a {}", "v".repeat(10_000)));
+    cluster.pass(100);
+    lose_leader(&mut cluster);
+    assert_eq!(cluster.take_replies(GATEWAY), [""; 0]);
+    cluster.read(GATEWAY);
+    cluster.pass(300);
+    assert_eq!(cluster.take_replies(GATEWAY), [":10001"]);
+    assert_eq!(cluster.request(GATEWAY, client, "STRLEN a"), ":10001");
+}
