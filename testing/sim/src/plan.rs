@@ -244,7 +244,7 @@ impl Draw<'_> {
             // On slow links, a list of 4 KB in twenty parts would take longer than clients wait.
             let least = if temper.quality.jitter_mean > 5 * MILLI { 1000 } else { 200 };
             limits.answer_part_bytes = if has_long_values { 32 << 10 } else { least };
-            limits.forwarded_bytes_max = limits.answer_part_bytes.max(1000);
+            limits.forwarded_bytes_max = limits.answer_part_bytes;
             (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
         }
         if self.has(Feature::Upgrade) {
