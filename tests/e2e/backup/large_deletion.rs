@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{STEADY, run, run_to_end, until};
+use dstore_testkit::process::{PATIENCE, STEADY, run, run_to_end, until};
 use dstore_testkit::requests::Random;
 use dstore_testkit::seed::seed;
 
@@ -44,6 +44,8 @@ fn delete(
 ) -> (bool, String) {
     let witness = cluster.address(kill.map_or(0, |(node, _)| (node + 1) % 3));
     let (mut connection, is_over) = (connect(cluster.address(coordinator)), AtomicBool::new(false));
+    // A DEL that its client has given up on could commit later, while the keys are being counted.
+    connection.set_read_timeout(Some(10 * PATIENCE)).unwrap();
     let sample = Vec::from_iter(keys.iter().step_by(101).cloned());
     thread::scope(|scope| {
         let _closing = Closing(&is_over);
@@ -64,7 +66,7 @@ fn delete(
         println!("through node {coordinator}, with a kill of {kill:?}: {reply:?}");
         match &reply {
             Ok(deleted) => assert_eq!(*deleted, keys.len()),
-            Err(error) => assert_ne!(error.code(), Some("ERR")),
+            Err(error) => assert!(error.code() != Some("ERR") && !error.is_timeout(), "{error}"),
         }
         // The outcome is certain once the keys can be locked again.
         until("the keys are free", || redis::cmd("PERSIST").arg(&keys[0]).exec(&mut connect(witness)).ok());
