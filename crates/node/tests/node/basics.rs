@@ -514,6 +514,29 @@ fn a_watched_key_that_was_found_expired_stays_gone() {
 }
 
 #[test]
+fn a_watch_takes_no_key_for_expired_that_a_later_read_finds() {
+    let too_large_to_forward = format!("WATCH k {}", "x".repeat(200));
+    for lines in [&["SETNX other 1", "WATCH k"][..], &[&too_large_to_forward]] {
+        let mut driver = Driver::with_limits(dstore_node::NodeLimits { forwarded_bytes_max: 100, ..limits() });
+        let client = driver.connect();
+        driver.settle(client, "SET other 1");
+        driver.settle(client, "SET k 1 PX 50");
+        driver.now.wall_us += 100_000;
+        lines.iter().for_each(|line| driver.request(client, line));
+        driver.end_turn();
+        driver.read_all();
+        driver.sync_all();
+        let replies = driver.replies(client);
+        assert!(replies.ends_with("+OK"), "{replies}");
+        driver.now.wall_us -= 90_000;
+        let before = driver.settle(client, "GET k");
+        driver.now.wall_us += 90_000;
+        let exec = &["MULTI", "INCR k", "EXEC"].map(|line| driver.run(client, line))[2];
+        assert!(exec == "*-1" || (before == "$-1" && exec == "*1 :1"), "{lines:?}: {before}, then {exec}");
+    }
+}
+
+#[test]
 fn what_is_due_is_done_however_much_happens_meanwhile() {
     let mut driver = Driver::new();
     let client = driver.connect();

@@ -390,6 +390,12 @@ pub(crate) struct KeyVersions<'a> {
 }
 
 impl KeyVersions<'_> {
+    /// Checks expiry against the timestamp of an applied entry, as WATCH must. If it took a key for expired by a time that is not in the
+    /// log, a later read could still find the key, and EXEC would miss that it has expired since.
+    pub(crate) fn expiring_at(self, applied: Stamp) -> Self {
+        KeyVersions { at: applied, ..self }
+    }
+
     pub(crate) fn current_version(&self, db: u8, name: &[u8]) -> Result<u64, ViewError> {
         self.meter.count_record(0)?;
         Ok(match dstore_kv::version_of(self.view, db, name, self.at)? {

@@ -311,7 +311,7 @@ impl Leader {
                     &mut self.proposals,
                     &self.concurrency,
                     replica,
-                    |versions| versions.watch(*db, keys),
+                    |versions| versions.expiring_at(replica.state().applied().stamp).watch(*db, keys),
                 )?,
                 false,
             )),

@@ -147,6 +147,7 @@ pub(super) fn check_watched_keys(
                     // Use the key's version from when the transaction ran: the key has not changed since, and the reply does not wait for
                     // unapplied entries.
                     None => crate::eval::KeyVersions { seen: Stamp::from_u64(part.since), ..all }
+                        .expiring_at(replica.state().applied().stamp)
                         .current_version(*db as u8, name),
                 }
             },
