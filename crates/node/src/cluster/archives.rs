@@ -1,7 +1,7 @@
 //! [`Archives`]: keeps the records of archives and their leases, on the leader of the system range.
 //!
-//! A record stores only who holds a lease. Renewals are in the leader's memory, by its monotonic clock, and a new leader counts every lease as
-//! just renewed. So a renewal costs no write, and no date decides who runs the backups. Two nodes may both believe that they do, which
+//! A record stores only who holds a lease. Renewals are in the leader's memory, by its monotonic clock. A node counts only the time in
+//! which it leads, over all its terms. So a renewal costs no write, and no date decides who runs the backups. Two nodes may both believe that they do, which
 //! archives tolerate.
 
 use std::collections::BTreeMap;
@@ -40,8 +40,10 @@ const DRAIN_WAIT_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Archives {
     /// The term in which this node serves the system range, and since when.
     serving: Option<(Term, Time)>,
-    /// The last renewal of each slot's lease in that term.
-    renewals: BTreeMap<u64, Time>,
+    /// When this node was last seen to serve that range.
+    served_at: Time,
+    /// The holder of each slot's lease and its last renewal, postponed by the time in which this node has not served since.
+    renewals: BTreeMap<u64, (u64, Time)>,
     drains: BTreeMap<NodeId, DrainWait>,
 }
 
@@ -84,7 +86,7 @@ impl Archives {
             let slot = known.map_or_else(|| free_slot(&records, request.is_configured), Ok)?;
             let is_holder = request.is_configured && lease.is_some_and(|lease| lease.holder == from.0);
             if is_holder && matches!(action, ArchiveAction::Lease(())) {
-                self.renewals.insert(slot, now.mono);
+                self.renewals.insert(slot, (from.0, now.mono));
             }
             if wanted != logged {
                 store(now, slot, wanted.as_ref(), ranges);
@@ -105,7 +107,10 @@ impl Archives {
         for (slot, mut record) in records {
             let is_replaced = is_any_held && record.lease.is_some() && record.holder().is_none();
             let silence_ms_max = if is_replaced { REPLACED_AFTER_MS } else { FORGOTTEN_AFTER_MS };
-            let (target, renewed) = (&record.target, self.renewals.get(&slot).copied().unwrap_or(since));
+            let (target, holder) = (&record.target, record.lease.unwrap_or_default().holder);
+            let renewal = self.renewals.get(&slot).filter(|(known, _)| *known == holder);
+            let renewed = renewal.map_or(now.mono, |(_, at)| *at);
+            self.renewals.insert(slot, (holder, renewed));
             let is_abandoned = now.wall_ms().saturating_sub(record.renewed_ms) > silence_ms_max;
             if is_abandoned && now.mono.since(since) > RENEWAL {
                 tracing::warn!("nothing archives into {target} any more: the nodes no longer keep their logs for it");
@@ -121,11 +126,19 @@ impl Archives {
         Ok(())
     }
 
-    /// Forgets what was noted in another term. Returns since when this node serves the system range, if it does.
+    /// Notes the beginning or the end of a term. Returns since when this node serves the system range, if it does.
     fn follow_term(&mut self, now: Time, ranges: &impl Store) -> Option<Time> {
         let term = ranges.status(SYSTEM_RANGE).and_then(|system| system.serving);
         if term != self.serving.map(|(term, _)| term) {
-            *self = Archives { serving: term.map(|term| (term, now)), ..Archives::default() };
+            self.serving = term.map(|term| (term, now));
+            self.drains.clear();
+            if term.is_some() {
+                let absence = now.since(self.served_at);
+                self.renewals.values_mut().for_each(|(_, at)| *at = *at + absence);
+            }
+        }
+        if term.is_some() {
+            self.served_at = now;
         }
         self.serving.map(|(_, since)| since)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_node::{
-    Administer, BackupStatus, Move, NodeLimits, Policy, RAFT_METHOD, Remove, SYSTEM_RANGE, Space, USER_RANGE,
+    Administer, BackupStatus, HandOver, Move, NodeLimits, Policy, RAFT_METHOD, Remove, SYSTEM_RANGE, Space, USER_RANGE,
 };
 use dstore_storage::{Log, RangeId};
 use dstore_wire::RaftBody;
@@ -108,6 +108,19 @@ fn one_node_holds_the_lease_until_it_releases_it_or_falls_silent() {
     assert_eq!(lease(cluster, other), "*3 $1 0 $1 3 $1 0", "a new leader honours the lease");
     cluster.pass(1000);
     assert_eq!(lease(cluster, other), format!("*3 $1 1 $1 {other} $1 0"));
+}
+
+#[test]
+fn the_lease_of_a_silent_node_ends_although_leaders_change_more_often_than_it_lasts() {
+    let cluster = &mut start(limits(), &[]);
+    assert_eq!(ask(cluster, 3, "KV.BACKUP LEASE /b"), "*3 $1 1 $1 3 $1 0");
+    for to in [1, 2].repeat(4) {
+        let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
+        cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &hand_over);
+        cluster.pass(600);
+        assert_eq!(cluster.leader(SYSTEM_RANGE), Some(to));
+    }
+    assert_eq!(ask(cluster, 2, "KV.BACKUP LEASE /b"), "*3 $1 1 $1 2 $1 0");
 }
 
 #[test]
