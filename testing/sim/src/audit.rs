@@ -10,6 +10,8 @@
 //!   an orphan whose generation is named in the expiry index;
 //! - the expiry index names each collection in which a bulk removal has left garbage.
 //!
+//! The rules on sub-records do not hold for *torn* keys, whose deferred changes are only partly in place. They are locked meanwhile.
+//!
 //! Clients notice such errors much later or never: a wrong count, space that is never freed, a chunk of a live value
 //! that the sweep will delete.
 
@@ -22,6 +24,9 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::receipt::IndexRecord;
 use dstore_storage::layout::{Generation, chunk, collection, key, local};
+use dstore_transaction::KeySet;
+use dstore_transaction::messages::Record;
+use prost::Message as _;
 
 use crate::replica::Replica;
 
@@ -43,11 +48,12 @@ struct Books<'a> {
     /// Those of keys with an expiry, if the range has counted them.
     expiring: Option<PerDatabase>,
     may_be_stale: bool,
+    torn: KeySet,
 }
 
 /// Returns the first inconsistency in a replica of a range with user data. `may_be_stale` allows stale records in the expiry index.
 pub fn audit(replica: &Replica, range: RangeId, may_be_stale: bool) -> Result<(), String> {
-    let mut books = Books { may_be_stale, ..Books::default() };
+    let mut books = Books { may_be_stale, torn: torn_keys(replica, range), ..Books::default() };
     for (key, value) in &replica.records {
         if let (Some(LocalDescriptor { span, phase, .. }), Some((_, data_key))) =
             (&replica.shape, local::decode_expiry(key))
@@ -64,6 +70,19 @@ pub fn audit(replica: &Replica, range: RangeId, may_be_stale: bool) -> Result<()
     }
     books.balance()?;
     if replica.shape.is_some() { audit_sizes(replica) } else { Ok(()) }
+}
+
+/// The keys of the transactions whose deferred changes are being moved into place.
+fn torn_keys(replica: &Replica, range: RangeId) -> KeySet {
+    let mut torn = KeySet::default();
+    for id in replica.records.iter().filter_map(|(key, _)| local::decode_progress(key)) {
+        let key = local::transaction_key(range, id);
+        let stored = replica.records.iter().find(|(found, _)| *found == key);
+        if let Some(record) = stored.and_then(|(_, value)| Record::decode(value.clone()).ok()) {
+            torn.join(&(&record.part.held_locks().writes).into());
+        }
+    }
+    torn
 }
 
 fn audit_sizes(replica: &Replica) -> Result<(), String> {
@@ -177,13 +196,13 @@ impl<'a> Books<'a> {
 
     fn balance_sub_records(&self) -> Result<(), String> {
         let living = |data_key: &[u8]| self.heads.get(data_key)?.sub_records();
-        for (data_key, generation) in &self.orphans {
+        for (data_key, generation) in self.orphans.iter().filter(|(key, _)| !self.torn.has(key)) {
             if living(data_key) == Some(*generation) {
                 let (data_key, number) = (printed(data_key), generation.number);
                 return Err(format!("{data_key} lives in generation {number}, which is to be swept"));
             }
         }
-        for (data_key, sub, bytes) in &self.sub_records {
+        for (data_key, sub, bytes) in self.sub_records.iter().filter(|(key, ..)| !self.torn.has(key)) {
             let belongs = Generation::decode(sub).is_some_and(|(generation, _)| {
                 let is_orphan = self.orphans.contains(&(*data_key, generation));
                 let is_of_label_index = generation.number == collection::LABEL_INDEX_GENERATION
