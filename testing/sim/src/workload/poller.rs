@@ -133,6 +133,8 @@ impl Errand for Poll {
         match (reply, self.role) {
             (Reply::Array(counters), _) => return self.check(counters, polls),
             (Reply::Error(text), _) if refusal(text).is_some() || text.starts_with(b"EXECABORT") => {}
+            // A login that no quorum confirms in time gets this instead of NOQUORUM.
+            (Reply::Error(text), Role::Guest) if text.starts_with(b"LOADING ") && !self.is_guest => {}
             (Reply::Error(text), _) if text.starts_with(b"NOPERM") && self.may_read(polls) != Some(true) => {}
             (Reply::Status(_), _) if self.is_selecting => self.has_selected = true,
             (Reply::Status(_), Role::Writer) => {}

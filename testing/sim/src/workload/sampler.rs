@@ -51,6 +51,7 @@ pub struct Sample {
     /// Number of replies that are still due.
     owed: usize,
     asked: Asked,
+    asked_at: Moment,
     has_series: bool,
     /// The latest time that it has given a sample.
     time_ms: u64,
@@ -134,16 +135,17 @@ fn check(asked: Asked, replies: &[Reply]) -> Result<(), &'static str> {
 }
 
 impl Errand for Sample {
-    fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
+    fn ask(&mut self, now: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
         let (asked, requests) = self.draw(random);
-        (self.asked, self.owed) = (asked, 1 + requests.len());
+        (self.asked, self.asked_at, self.owed) = (asked, now, 1 + requests.len());
         ([select(DB), requests.concat()].concat(), 0)
     }
 
-    fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+    fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
         let checked = match reply {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
+            Reply::Error(text) if recorder.dates.explain(text, self.asked_at, now) => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
             Reply::Array(_) if self.asked == Asked::Creation => Ok(()),
             Reply::Array(replies) => check(self.asked, replies),

@@ -39,6 +39,17 @@ pub(crate) struct Dates {
     pub(crate) refusals: u64,
 }
 
+impl Dates {
+    /// Whether this error refuses a deadline, and may do so: between `asked` and `now`, the cluster's time may have been wrong.
+    pub(super) fn explain(&self, error: &[u8], asked: Moment, now: Moment) -> bool {
+        error.starts_with(TIME_AHEAD) && self.may_be_wrong(asked, now)
+    }
+
+    fn may_be_wrong(&self, from: Moment, to: Moment) -> bool {
+        has_come(self.jumped_at, to) && !has_come(self.reset_at, from)
+    }
+}
+
 fn has_come(moment: Option<Moment>, now: Moment) -> bool {
     moment.is_some_and(|moment| moment <= now)
 }
@@ -79,7 +90,7 @@ impl Expire {
     }
 
     fn refused(&mut self, now: Moment, dates: &mut Dates) -> Result<(), String> {
-        if !has_come(dates.jumped_at, now) || has_come(dates.reset_at, self.asked) {
+        if !dates.may_be_wrong(self.asked, now) {
             return Err("a deadline is refused although the cluster's time is right".to_owned());
         }
         dates.refusals += 1;
