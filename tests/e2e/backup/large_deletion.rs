@@ -30,7 +30,7 @@ fn count(address: SocketAddr, keys: &[String]) -> Option<usize> {
 
 /// Whether the keys exist. Fails if only some do.
 fn are_there(address: SocketAddr, keys: &[String]) -> bool {
-    let found: usize = keys.chunks(10_000).map(|some| until("the keys are counted", || count(address, some))).sum();
+    let found = until("the keys are counted", || count(address, keys));
     assert!([0, keys.len()].contains(&found), "{found} of {} keys", keys.len());
     found > 0
 }
