@@ -147,14 +147,16 @@ impl Fences {
         };
         let me = sender.origin(session.id().first_lane()).node;
         let is_one_path = sender.ranges().leaders().all(|(_, leader)| leader == me) && !pubsub.has_deferred();
-        if is_one_path || planted!(self, SkipFences) {
+        if planted!(self, SkipFences) {
             None
         } else if by_leader {
-            paths.published.then(|| vec![me])
+            (paths.published && !is_one_path).then(|| vec![me])
         } else {
             let had_events = (paths.wrote && events(env).is_any()) || (paths.read && has_misses);
             ((by_gateway || awaits_own) && (paths.published_by_leader || had_events))
-                .then(|| sender.pending_publisher_nodes(session.id()))
+                .then(|| sender.pending_publisher_nodes(env.now.mono, session.id()))
+                // The connection's last messages may have left from a node that has handed its ranges over since.
+                .filter(|nodes| !is_one_path || nodes.iter().any(|node| *node != me))
         }
     }
 }

@@ -3,7 +3,7 @@
 //! If a session publishes through node A and then through node B, B's message could reach a subscriber first. So commands that may publish
 //! wait at a barrier (a *fence*) before they go to B. Node A lifts the fence once its peers have acknowledged its earlier messages.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use dstore_kv::Events;
@@ -19,8 +19,8 @@ use super::router::Target;
 /// delivered.
 #[derive(Debug, Default)]
 pub(super) struct LastPublisher {
-    /// The last node to execute a command of this connection that may have published a Pub/Sub message.
-    node: Option<NodeId>,
+    /// The last node to execute a command of this connection that may have published a Pub/Sub message, and when it did.
+    node: Option<(NodeId, Time)>,
     /// Set when the connection's next commands wait for its earlier Pub/Sub messages to be delivered. It holds the id and the deadline of
     /// that wait.
     fence: Option<(u64, Time)>,
@@ -36,6 +36,8 @@ pub(super) struct PubSubFences {
     last_number: u64,
     /// Pending requests for this node to confirm that it has delivered its own earlier Pub/Sub messages.
     local: VecDeque<Fence>,
+    /// The peers that this node has a connection to.
+    linked: BTreeSet<NodeId>,
 }
 
 impl PubSubFences {
@@ -55,32 +57,43 @@ impl Sender {
         self.fences.events = events.unwrap_or_default();
     }
 
+    /// Notes that the connection to a peer is up or down.
+    pub fn set_linked(&mut self, peer: NodeId, is_up: bool) {
+        _ = if is_up { self.fences.linked.insert(peer) } else { self.fences.linked.remove(&peer) };
+    }
+
+    /// Records that this node has sent a session's PUBLISH. Whichever node leads by then, the session's next script must not overtake it.
+    pub fn record_own_publication(&mut self, now: Time, id: SessionId) {
+        if self.fences.are_needed {
+            self.queues.own.get_or_default(id).last_publisher =
+                LastPublisher { node: Some((self.node, now)), fence: None };
+        }
+    }
+
     /// Records which node executed a client's latest commands, if they may have published Pub/Sub messages. The client's later messages
     /// must not overtake those messages.
-    pub(super) fn record_publisher_node(&mut self, id: SessionLane) {
+    pub(super) fn record_publisher_node(&mut self, now: Time, id: SessionLane) {
         let Some(sub_batch) = self.sub_batch(id).filter(|sub_batch| self.fences.may_publish(sub_batch)) else { return };
         let node = match sub_batch.place {
             SubBatchLocation::Sent { leader, .. } => leader,
             SubBatchLocation::Kept(answer) => NodeId(answer.node),
             SubBatchLocation::Here | SubBatchLocation::Held => self.node,
         };
-        self.queues.get_or_default(id).last_publisher = LastPublisher { node: Some(node), fence: None };
+        self.queues.get_or_default(id).last_publisher = LastPublisher { node: Some((node, now)), fence: None };
     }
 
-    /// The node that may still have undelivered Pub/Sub messages of this connection. A node that leads no range any
-    /// more may be down, and is ignored.
-    fn last_publisher_node(&self, id: SessionLane) -> Option<NodeId> {
-        self.queues
-            .get(id)?
-            .last_publisher
-            .node
-            .filter(|node| *node == self.node || self.ranges().leaders().any(|(_, leader)| leader == *node))
+    /// The node that may still have undelivered Pub/Sub messages of this connection. A node that leads no range any more may be down. So it
+    /// counts only while it is connected, and for [`ACK_TIMEOUT`] after its answer.
+    fn last_publisher_node(&self, now: Time, id: SessionLane) -> Option<NodeId> {
+        let (node, at) = self.queues.get(id)?.last_publisher.node?;
+        let is_recent = now < at + ACK_TIMEOUT && self.fences.linked.contains(&node);
+        (node == self.node || is_recent || self.ranges().leaders().any(|(_, leader)| leader == node)).then_some(node)
     }
 
     /// Returns the nodes that may still have undelivered Pub/Sub messages from this session. Those messages must arrive before this node
     /// publishes the session's next message.
-    pub fn pending_publisher_nodes(&self, id: SessionId) -> Vec<NodeId> {
-        let last = || vec![self.last_publisher_node(id.first_lane()).unwrap_or(self.node)];
+    pub fn pending_publisher_nodes(&self, now: Time, id: SessionId) -> Vec<NodeId> {
+        let last = || vec![self.last_publisher_node(now, id.first_lane()).unwrap_or(self.node)];
         self.ranges().common_publishers().unwrap_or_else(last)
     }
 
@@ -94,7 +107,7 @@ impl Sender {
             Target::Range(range) => self.ranges().leader(range),
             Target::Coordinator => Some(self.node),
         });
-        let Some(last) = self.last_publisher_node(id).filter(|last| next.is_some_and(|next| next != *last)) else {
+        let Some(last) = self.last_publisher_node(now, id).filter(|last| next.is_some_and(|next| next != *last)) else {
             return false;
         };
         let delay = match self.queues.get_or_default(id).last_publisher.fence {

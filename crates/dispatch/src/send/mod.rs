@@ -299,7 +299,7 @@ impl Sender {
         mut outcomes: Vec<Done>,
     ) -> Option<FinishedSubBatch> {
         if self.fences.are_needed {
-            self.record_publisher_node(id);
+            self.record_publisher_node(now, id);
         }
         let batch = self.update_queue(id, |queue| queue.complete_sub_batch(now, first, &mut outcomes))?;
         Some(FinishedSubBatch { lane: id, batch, outcomes, is_uncertain: false })

@@ -175,7 +175,7 @@ impl Gateway {
                 session.transaction.end();
                 Reply::OK
             }
-            CommandId::Publish | CommandId::SPublish => self.publish(id, command)?,
+            CommandId::Publish | CommandId::SPublish => self.publish(env.now.mono, id, command)?,
             CommandId::Subscribe | CommandId::PSubscribe => {
                 self.pubsub.subscribe(id, spec.id, &args[1..], &settings.limits().commands)?;
                 joined(&self.pubsub.confirm(id), session.client.resp)
@@ -275,9 +275,10 @@ impl Gateway {
         })
     }
 
-    fn publish(&mut self, id: SessionId, Command { spec, args, .. }: &Command) -> OrError {
+    fn publish(&mut self, now: Time, id: SessionId, Command { spec, args, .. }: &Command) -> OrError {
         if let Some(session) = self.sessions.get_mut(id) {
             session.paths.note_publish();
+            self.dispatcher.sender.record_own_publication(now, id);
         }
         let channel = Topic::to_publish(spec.id, &args[1], &args[2], &self.settings.limits().commands)?;
         let receivers = self.pubsub.publish(channel, args[2].clone(), &self.sessions, &mut self.out);

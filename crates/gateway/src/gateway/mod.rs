@@ -402,6 +402,7 @@ impl Gateway {
             let redirecting = self.tracking.lose_node(peer, &self.sessions, &self.pubsub, &mut self.out);
             self.abort(redirecting);
         }
+        self.dispatcher.sender.set_linked(peer, is_up);
         self.primary.handle_link(peer, is_up, &mut self.out);
         self.auth.handle_link(now.mono, peer, is_up, &mut self.out);
         self.pubsub.handle_link(now.mono, peer, is_up, &mut self.out);

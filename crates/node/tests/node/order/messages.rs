@@ -1,6 +1,10 @@
 //! The messages of a connection keep their order, and tracking clients hear of all ranges.
 
+use dstore_node::{Administer, HandOver};
+use dstore_storage::RangeId;
+
 use super::{Client, apart, cluster, words};
+use crate::driver::cluster::Cluster;
 
 #[test]
 fn no_message_overtakes_one_from_another_node() {
@@ -32,6 +36,39 @@ fn no_message_overtakes_one_from_another_node() {
         cluster.end_delay();
         cluster.pass(6);
         let heard = cluster.take_replies(third);
+        assert!(
+            heard.iter().map(|message| &message[message.len() - 2..]).eq(["#1", "#2"]),
+            "{first}; {second}: {heard:?}"
+        );
+    }
+}
+
+#[test]
+fn no_message_overtakes_one_from_before_a_change_of_leader() {
+    fn lead_at(cluster: &mut Cluster, to: u64) {
+        let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
+        (1..=3).filter(|node| *node != to).for_each(|node| _ = cluster.administer(node, &hand_over));
+        cluster.pass(10);
+    }
+    let (plain, script) = ("PUBLISH c #", "EVAL redis.call('publish','c',ARGV[1]) 1 k:a #");
+    // The publisher is at node 1. The node that leads at first sends the first message.
+    for (first, second, old, new) in [(script, plain, 2, 1), (script, script, 2, 1), (plain, script, 1, 2)] {
+        let cluster = &mut cluster();
+        lead_at(cluster, old);
+        let (publisher, subscriber) = (Client::at(1, cluster), Client::at(3, cluster));
+        publisher.call(cluster, script);
+        subscriber.call(cluster, "SUBSCRIBE c");
+        cluster.delay(old, 3);
+        assert_eq!(publisher.call(cluster, &first.replace('#', "#1")), ":1");
+        let hand_over = HandOver { to: new, names: Vec::new() };
+        cluster.administer(old, &Administer { hand_over: Some(hand_over), ..Administer::default() });
+        cluster.pass(10);
+        assert_eq!(cluster.leader(RangeId(1)), Some(new));
+        publisher.send(cluster, &second.replace('#', "#2"));
+        cluster.pass(4);
+        cluster.end_delay();
+        cluster.pass(6);
+        let heard = cluster.take_replies(3);
         assert!(
             heard.iter().map(|message| &message[message.len() - 2..]).eq(["#1", "#2"]),
             "{first}; {second}: {heard:?}"
