@@ -87,7 +87,7 @@ pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
 pub use eval::size::{SizeChange, has_size, size_of_record};
 pub use eval::stale_series::StaleSeries;
 pub use eval::sweep_room::SweepLimits;
-pub use eval::value::version_of;
+pub use eval::value::{live_head_of, version_of};
 pub use eval::view::{View, Visitor};
 pub use eval::writable_forms::WritableForms;
 pub use evaluate::{evaluate, evaluates};

@@ -22,6 +22,7 @@ mod sources;
 mod staging;
 mod waiters;
 mod wakeup_keys;
+mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -18,7 +18,7 @@ use dstore_resp::{DatabaseCount, Group, Reply};
 use dstore_storage::layout::{Stamp, key, receipt};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::ForwardedRequest;
-use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
+use dstore_transaction::messages::{Assumptions, Part, QuotaState};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
 use dstore_wire::{Batch, Command, Done, Item, NodeLimits, Now, Work};
 use prost::Message as _;
@@ -280,7 +280,7 @@ impl EvaluationInputs {
             shares[home].1.forwarded_requests.extend(forwarded_request_record(member, &evaluation.done));
         }
         if checks_watch {
-            self.add_watched_keys(&first.work, &mut shares).expect(MISSING_SOURCE_MESSAGE);
+            self.add_watched_keys(&first.work, all_data, &mut evaluation.done[0], &mut shares)?;
         }
         self.ensure_nonempty_read_set(first.work.commands().iter(), &mut shares);
         evaluation.staged = assumptions
@@ -445,23 +445,6 @@ impl EvaluationInputs {
         {
             of_users[self.owner_position(&key).expect(MISSING_SOURCE_MESSAGE)].0.reads.add_record(&key);
         }
-    }
-
-    /// Assigns each WATCH key to its range's entry in `shares`. None if no range owns one of the keys.
-    fn add_watched_keys(&self, work: &Work, shares: &mut [(Locks, Part)]) -> Option<()> {
-        let watched: Vec<_> = match work {
-            Work::One(_) => Vec::new(),
-            Work::Watch { db, keys } => keys.iter().map(|name| (*db, name, None)).collect(),
-            Work::Block { watched, .. } => watched.iter().map(|key| (key.db, &key.key, Some(key.version))).collect(),
-        };
-        for (db, name, version) in watched {
-            shares[self.owner_position(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
-                db: db.into(),
-                name: name.clone(),
-                version,
-            });
-        }
-        Some(())
     }
 }
 

@@ -21,7 +21,8 @@ use dstore_raft::Time;
 use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane};
 
-use super::queue::{Queue, SubBatchLocation, WatchedKeysByMulti};
+use super::queue::{Queue, SubBatchLocation};
+use super::watched::WatchedKeysByMulti;
 use super::{FinishedSubBatch, Sender};
 
 /// The maximum number of queues through which one session sends commands to different ranges in parallel. Further ranges share these
@@ -252,7 +253,7 @@ mod tests {
             sender.submit(id, item("DEL a"), None, item("DEL a").work.bytes());
             let queue = &mut sender.queues.lanes.get_or_default(id).all.entry(number).or_default().queue;
             sender.queues.own.get_or_default(id).move_next_item_to_lane(queue);
-            assert!(queue.form_sub_batch(&sender.router, sender.timeout, 0, &mut WatchedKeysByMulti::new()));
+            assert!(queue.form_sub_batch(&sender.router, sender.timeout, 0, &mut WatchedKeysByMulti::default()));
             queue.sub_batch_mut().unwrap().place = place;
         }
         let finished =

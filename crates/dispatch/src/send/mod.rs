@@ -28,6 +28,7 @@ mod readmission;
 mod retries;
 mod router;
 mod waits;
+mod watched;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,12 +55,12 @@ use self::large_answers::LargeAnswers;
 pub use self::output::ClientNotice;
 use self::output::Outputs;
 pub(crate) use self::output::SenderOutput;
-pub use self::queue::WatchedKeysByMulti;
 use self::queue::{Queue, SubBatch, SubBatchLocation};
 use self::retries::Retries;
 pub use self::router::FORWARDED_ARGUMENTS_MAX;
 use self::router::Router;
 pub(crate) use self::router::Target;
+pub use self::watched::WatchedKeysByMulti;
 use crate::cache::{RangeCache, Route};
 
 /// The timeout of an RPC that carries commands to a leader, after which this node resends them. It is separate from the commands' own
@@ -539,7 +540,7 @@ mod tests {
         sender.submit(session, item.clone(), None, item.work.bytes());
         let id = session.first_lane();
         assert!(
-            sender.form_sub_batch(session, &mut WatchedKeysByMulti::new()) == Some(id)
+            sender.form_sub_batch(session, &mut WatchedKeysByMulti::default()) == Some(id)
                 && sender.route_sub_batch(NOW, id).is_none()
         );
         (sender, id)

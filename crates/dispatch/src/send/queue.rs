@@ -12,11 +12,12 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::waits::Stopwatch;
-use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of, is_blocking_pop, joining};
+use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Work, array_of, is_blocking_pop, joining};
 
 use super::fences::LastPublisher;
 use super::lost_leaders::LostLeaders;
 use super::router::{Router, Target};
+use super::watched::WatchedKeysByMulti;
 use crate::search::indexes::searched_index;
 
 /// Limits on the commands that are sent together: the bytes of their arguments, and their number. A single command may exceed the byte
@@ -26,9 +27,6 @@ const BATCH_ITEMS_MAX: usize = 1024;
 
 /// A MULTI that watches more keys goes alone, since they may make it too large to be forwarded.
 const BATCH_WATCHED_KEYS_MAX: usize = 100;
-
-/// The keys that a session watches, each with the sequence number of the MULTI that checks it.
-pub type WatchedKeysByMulti = Vec<(u64, Watched)>;
 
 /// Consecutive commands of one session that are sent together to one range, or to the transaction coordinator.
 #[derive(Debug)]
@@ -258,7 +256,7 @@ impl Queue {
         }
         // The timeout of a blocking command starts once all earlier commands are answered.
         let wait = blocking_timeout(&first.work);
-        let (count, bytes) = self.measure_sub_batch(target, watches.len(), |at, work| match target {
+        let (count, bytes) = self.measure_sub_batch(target, watches.key_count(), |at, work| match target {
             Target::Coordinator => at >= joined,
             Target::Range(_) => evident.is_none() && router.target_of(work) != target,
         });
@@ -353,10 +351,7 @@ impl Queue {
         {
             return 0;
         }
-        let unwatched = self
-            .unsent
-            .iter()
-            .take_while(|(_, of)| of.is_none_or(|number| watches.iter().all(|(of, _)| *of != number)));
+        let unwatched = self.unsent.iter().take_while(|(_, of)| of.is_none_or(|number| !watches.has(number)));
         let items = unwatched.map(|(item, _)| item);
         if self.joins_next { joining(items).count() } else { router.cross_range_prefix_len(items) }
     }
@@ -506,7 +501,7 @@ fn first_route(router: &Router, target: Target, batch: &Batch, bytes: usize) -> 
 #[inline]
 fn attach_watched_keys(item: &mut Item, transaction: Option<u64>, watches: &mut WatchedKeysByMulti) -> bool {
     let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) else { return false };
-    *watched = watches.extract_if(.., |(of, _)| *of == number).map(|(_, key)| key).collect();
+    *watched = watches.take(number);
     true
 }
 

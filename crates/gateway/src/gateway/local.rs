@@ -71,8 +71,9 @@ impl Gateway {
         match name {
             CommandId::Exec => return self.exec(env, id),
             CommandId::Watch => {
-                let expects =
-                    Expects::Versions { transaction: session.transaction.begin_watch(command.db, &args[1..])? };
+                let bytes_max = self.settings.limits().multi_bytes_max;
+                let transaction = session.transaction.begin_watch(command.db, &args[1..], bytes_max)?;
+                let expects = Expects::Versions { transaction };
                 self.submit(env, id, Work::Watch { db: command.db, keys: args[1..].to_vec() }, None, expects);
             }
             CommandId::Quit => {

@@ -12,9 +12,6 @@ use crate::reply::{OrError, WRONG_OUTCOME, database, fail};
 /// too, by the maximum request size.
 const MULTI_COMMANDS_MAX: usize = 1_000_000;
 
-/// Keys that one connection watches. A leader compares their versions in one turn of its loop.
-const WATCHED_KEYS_MAX: usize = 200_000;
-
 /// No key has this version, so an EXEC that expects it does nothing.
 const IMPOSSIBLE_VERSION: u64 = 0;
 
@@ -118,12 +115,9 @@ pub(crate) struct MultiState {
     multi: Option<Multi>,
     /// Incremented by each transaction and UNWATCH, so that keys watched earlier do not affect later transactions.
     number: u64,
-    /// Watched keys, each with the number of its transaction.
     pub(crate) watched: WatchedKeysByMulti,
     /// WATCH commands without a reply yet.
     watches_pending: usize,
-    /// The number of their keys.
-    keys_pending: usize,
 }
 
 impl MultiState {
@@ -142,7 +136,7 @@ impl MultiState {
 
     /// The keys that are watched, and the WATCH commands without a reply yet.
     pub(crate) fn watched_len(&self) -> usize {
-        self.watched.len() + self.watches_pending
+        self.watched.key_count() + self.watches_pending
     }
 
     /// MULTI
@@ -202,7 +196,7 @@ impl MultiState {
         }
         let number = self.number;
         self.number += 1;
-        Ok((multi, number, self.watches_pending > 0 || self.watched.iter().any(|(of, _)| *of == number)))
+        Ok((multi, number, self.watches_pending > 0 || self.watched.has(number)))
     }
 
     /// Drops the queued commands and watched keys.
@@ -213,37 +207,23 @@ impl MultiState {
 
     /// WATCH: returns the number of the transaction that it is for. The range returns the versions after everything that
     /// is logged. If one of those entries is lost, EXEC finds another version and does nothing.
-    pub(crate) fn begin_watch(&mut self, db: u8, keys: &[Bytes]) -> OrError<u64> {
+    pub(crate) fn begin_watch(&mut self, db: u8, keys: &[Bytes], bytes_max: usize) -> OrError<u64> {
         if self.is_open() {
             return fail("ERR WATCH inside MULTI is not allowed");
         }
-        let room = WATCHED_KEYS_MAX.checked_sub(self.keys_pending + keys.len());
-        if room.is_some_and(|room| self.watched.len() > room) {
-            self.drop_repeated_watches();
-        }
-        if room.is_none_or(|room| self.watched.len() > room) {
+        // Pending requests are bounded like all others.
+        if self.watched.memory_bytes() > bytes_max {
             self.fail_watch(self.number, db, &keys[0]);
-            return fail(format!("ERR a connection may watch {WATCHED_KEYS_MAX} keys"));
+            return fail(format!("ERR the watched keys take more than {bytes_max} bytes (request_bytes_max)"));
         }
         self.watches_pending += 1;
-        self.keys_pending += keys.len();
         Ok(self.number)
-    }
-
-    /// Keeps only the first WATCH of each key, which is the one that decides.
-    #[cold]
-    fn drop_repeated_watches(&mut self) {
-        fn identity((of, watched): &(u64, Watched)) -> (u64, u8, &Bytes) {
-            (*of, watched.db, &watched.key)
-        }
-        self.watched.sort_by(|a, b| identity(a).cmp(&identity(b)));
-        self.watched.dedup_by(|later, first| identity(later) == identity(first));
     }
 
     /// Makes the EXEC of transaction `number` do nothing, because a WATCH has failed. It may be in the same pipeline, and relies on it.
     fn fail_watch(&mut self, number: u64, db: u8, key: &Bytes) {
-        self.watched.retain(|(of, _)| *of != number);
-        self.watched.push((number, Watched { db, key: key.clone(), version: IMPOSSIBLE_VERSION }));
+        self.watched.take(number);
+        self.watched.add(number, std::iter::once(Watched { db, key: key.clone(), version: IMPOSSIBLE_VERSION }));
     }
 
     /// Takes in the outcome of a WATCH, and returns its reply. `is_queued`: the EXEC of transaction `number` waits for it.
@@ -256,12 +236,13 @@ impl MultiState {
     ) -> Reply {
         self.watches_pending -= 1;
         let Work::Watch { db, keys } = work else { return Reply::error(WRONG_OUTCOME) };
-        self.keys_pending -= keys.len();
         let is_needed = number == self.number || is_queued();
         let error = match outcome {
             Done::Versions(versions) => {
-                let keys = keys.iter().filter(|_| is_needed).cloned().zip(versions);
-                self.watched.extend(keys.map(|(key, version)| (number, Watched { db: *db, key, version })));
+                if is_needed {
+                    let keys = keys.iter().cloned().zip(versions);
+                    self.watched.add(number, keys.map(|(key, version)| Watched { db: *db, key, version }));
+                }
                 return Reply::OK;
             }
             Done::Reply(error) => error,
@@ -275,7 +256,7 @@ impl MultiState {
 
     /// Drops the keys watched for the next transaction. A transaction in progress keeps its own.
     pub(crate) fn unwatch(&mut self) {
-        self.watched.retain(|(of, _)| *of != self.number);
+        self.watched.take(self.number);
         self.number += 1;
     }
 
@@ -283,7 +264,6 @@ impl MultiState {
         let queued = self.multi.as_ref().map_or(0, |multi| {
             multi.bytes + multi.args * ARG_OVERHEAD_BYTES + multi.commands.len() * WAITING_OVERHEAD_BYTES
         });
-        let watched: usize = self.watched.iter().map(|(_, watched)| watched.key.len() + size_of::<Watched>()).sum();
-        queued + watched
+        queued + self.watched.memory_bytes()
     }
 }

@@ -139,9 +139,14 @@ impl Record {
 /// # Errors
 /// If the view fails.
 pub fn version_of(view: &dyn View, db: u8, user_key: &[u8], at: Stamp) -> Result<u64, ViewError> {
-    let data_key = key::encode_buf(db, user_key);
-    let record = Record::get(view, &data_key)?;
-    Ok(record.filter(|record| !record.head.expired_at(at.ms())).map_or(0, |record| record.head.version))
+    Ok(live_head_of(view, db, user_key, at)?.map_or(0, |head| head.version))
+}
+
+/// The head of a key, unless it is absent or has expired at this time.
+#[inline]
+pub fn live_head_of(view: &dyn View, db: u8, user_key: &[u8], at: Stamp) -> Result<Option<Head>, ViewError> {
+    let record = Record::get(view, &key::encode_buf(db, user_key))?;
+    Ok(record.map(|record| record.head).filter(|head| !head.expired_at(at.ms())))
 }
 
 /// The location of a value's chunks.

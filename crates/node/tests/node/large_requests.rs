@@ -55,16 +55,52 @@ fn a_member_that_no_entry_can_hold_is_refused_and_a_string_of_that_size_is_not()
 }
 
 #[test]
-fn a_watch_of_too_many_keys_is_refused_and_its_exec_does_nothing() {
-    let mut cluster = Cluster::of_one();
-    let client = cluster.connect(1);
-    let mut transact = |watches: &[String]| {
+fn a_connection_watches_any_number_of_keys_that_its_memory_holds() {
+    let transact = |limits, watches: &[String]| {
+        let mut cluster = Cluster::with_limits(limits, &[], &[(1, "one:1")]);
+        cluster.pass(100);
+        let client = cluster.connect(1);
         let watched = Vec::from_iter(watches.iter().map(|keys| cluster.request(1, client, &format!("WATCH {keys}"))));
         let replies = ["MULTI", "INCR n", "EXEC"].map(|line| cluster.request(1, client, line));
         format!("{} {}", watched.last().unwrap(), replies[2])
     };
-    assert_eq!(transact(&[numbers(200_001)]), "-ERR a connection may watch 200000 keys *-1");
-    assert_eq!(transact(&vec![numbers(45_000); 5]), "+OK *1 :1", "a key that is watched again counts once");
+    // These keys would not fit into one entry.
+    assert_eq!(transact(NodeLimits { entry_bytes_max: 1 << 20, ..limits() }, &[numbers(250_000)]), "+OK *1 :1");
+    let small = || NodeLimits { multi_bytes_max: 200_000, ..limits() };
+    assert_eq!(transact(small(), &vec![numbers(1_000); 9]), "+OK *1 :1", "a key that is watched again counts once");
+    let refused = "-ERR the watched keys take more than 200000 bytes (request_bytes_max) *-1";
+    assert_eq!(transact(small(), &[numbers(5_000), "k".into()]), refused);
+}
+
+#[test]
+fn one_of_many_watched_keys_decides_the_exec() {
+    let limits = NodeLimits { forwarded_bytes_max: 1_000, ..limits() };
+    let cases: [(&[&str], u64, &str); 9] = [
+        (&[], 0, "*1 :1"),
+        (&["SET beside v", "DEL beside", "GET 10"], 0, "*1 :1"),
+        (&["SET 10 other"], 0, "*-1"),
+        (&["SET 998 other"], 0, "*-1"),
+        (&["DEL 998"], 0, "*-1"),
+        (&["SET 1501 new"], 0, "*-1"),
+        (&["SET 1501 new", "DEL 1501"], 0, "*-1"),
+        (&["SET 999 new", "DEL 999"], 0, "*-1"),
+        (&[], 600, "*-1"),
+    ];
+    for (meanwhile, steps, expected) in cases {
+        let mut cluster = Cluster::with_limits(limits.clone(), &["5"], &[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
+        (1..=3).for_each(|node| cluster.back(node));
+        cluster.pass(400);
+        let (client, other) = (cluster.connect(2), cluster.connect(3));
+        // The even keys below 1,000 exist.
+        for line in [&format!("MSET {}", numbers(1_000)), "EXPIRE 20 900", "EXPIRE 22 5", "EXPIRE 24 900"] {
+            cluster.request(3, other, line);
+        }
+        assert_eq!(cluster.request(2, client, &format!("WATCH {}", numbers(2_000))), "+OK");
+        meanwhile.iter().for_each(|line| _ = cluster.request(3, other, line));
+        cluster.pass(steps);
+        let replies = ["MULTI", "INCR n", "EXEC"].map(|line| cluster.request(2, client, line));
+        assert_eq!(replies[2], expected, "{meanwhile:?} in {steps} steps");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! exports it.
 
 pub(crate) mod decided;
+mod deciding_watches;
 pub(crate) mod long_work;
 mod once;
 pub(crate) mod overflow;
@@ -25,6 +26,7 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
 pub use self::decided::DecidedTransactions;
+pub use self::deciding_watches::{DecidingWatches, version_to_watch};
 pub use self::long_work::{
     BackgroundEvaluation, CancelOnDrop, event_loop_read_meter, limit_exceeded_message, take_snapshot_for,
 };

@@ -36,6 +36,11 @@ pub(crate) fn is_absent(version: u64) -> bool {
     version & ABSENT_VERSION_BIT != 0
 }
 
+/// The version of a key that is absent at the timestamp `seen`, if the key space is split.
+pub(crate) fn version_of_absent_key(seen: Stamp) -> u64 {
+    ABSENT_VERSION_BIT | seen.as_u64()
+}
+
 /// Counts the key creations and deletions of all leaders on a node.
 #[derive(Debug, Default)]
 pub(crate) struct KeyChurn {
@@ -139,7 +144,7 @@ impl AbsentKeyVersions {
     /// Returns the version that WATCH uses for an absent key, as of the log entry with the timestamp `seen`.
     pub(crate) fn version(&self, data_key: &[u8], seen: Stamp) -> u64 {
         if self.creations.is_some() {
-            return ABSENT_VERSION_BIT | seen.as_u64();
+            return version_of_absent_key(seen);
         }
         let last = self.turnover.last.slot(data_key).load(Relaxed);
         let before = self.logged.iter().find(|(stamp, _)| *stamp > seen).map_or(last, |(_, count)| *count);

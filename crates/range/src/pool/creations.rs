@@ -37,6 +37,12 @@ impl CreationTimes {
     }
 
     fn slot(&self, data_key: &[u8]) -> &AtomicU64 {
+        &self.slots[Self::slot_of(data_key)]
+    }
+
+    /// The number of a key's slot. Keys with the same number have the same creation time.
+    #[inline]
+    pub(crate) fn slot_of(data_key: &[u8]) -> usize {
         // Followers hash each written key, and a checksum takes several times as long. Chosen collisions only make a WATCH fail.
         let mix = |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let hash = data_key.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).fold(0, mix);
@@ -44,7 +50,7 @@ impl CreationTimes {
             || data_key.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte)),
             |word| u64::from_le_bytes(*word),
         );
-        &self.slots[(mix(mix(hash, last), 0) >> (u64::BITS - CREATION_TIME_TABLE_SLOTS.ilog2())) as usize]
+        (mix(mix(hash, last), 0) >> (u64::BITS - CREATION_TIME_TABLE_SLOTS.ilog2())) as usize
     }
 
     pub(crate) fn record_creation(&self, data_key: &[u8], stamp: u64) {

@@ -1,6 +1,7 @@
 //! [`UnbatchedClient`]: one request that runs alone, and tries again until it succeeds or times out.
 
 use dstore_raft::Time;
+use dstore_resp::Reply;
 use dstore_wire::{Done, Refused, Request, Told, Work};
 
 use crate::commit::context::Context;
@@ -56,8 +57,10 @@ impl UnbatchedClient {
     fn finish_and_reply(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {
         let mut evaluation =
             transaction.finish_and_take_evaluation(has_written, std::iter::once(&*self.request.batch), context);
-        if let Work::Watch { keys, .. } = &self.request.batch.items[0].work {
-            // If a leader omitted a key, use version 0. No key has that version, so the later EXEC fails.
+        if let Work::Watch { keys, .. } = &self.request.batch.items[0].work
+            && matches!(evaluation.done[..], [Done::Reply(Reply::Null)])
+        {
+            // The evaluation has left the versions to the leaders. If one omitted a key, use version 0. No key has that version, so the later EXEC fails.
             evaluation.done =
                 vec![Done::Versions(keys.iter().map(|name| transaction.watched_version(name).unwrap_or(0)).collect())];
         }
