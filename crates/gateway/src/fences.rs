@@ -147,16 +147,19 @@ impl Fences {
         };
         let me = sender.origin(session.id().first_lane()).node;
         let is_one_path = sender.ranges().leaders().all(|(_, leader)| leader == me) && !pubsub.has_deferred();
+        let had_events = (paths.wrote && events(env).is_any()) || (paths.read && has_misses);
+        let leaders_have_sent = paths.published_by_leader || had_events;
+        let senders = || sender.pending_publisher_nodes(env.now.mono, session.id());
         if planted!(self, SkipFences) {
             None
         } else if by_leader {
-            (paths.published && !is_one_path).then(|| vec![me])
+            // A fence makes the connection forget all earlier paths.
+            let others = || senders().into_iter().filter(|node| leaders_have_sent && *node != me);
+            (paths.published && !is_one_path).then(|| others().chain([me]).collect())
         } else {
-            let had_events = (paths.wrote && events(env).is_any()) || (paths.read && has_misses);
-            ((by_gateway || awaits_own) && (paths.published_by_leader || had_events))
-                .then(|| sender.pending_publisher_nodes(env.now.mono, session.id()))
-                // The connection's last messages may have left from a node that has handed its ranges over since.
-                .filter(|nodes| !is_one_path || nodes.iter().any(|node| *node != me))
+            // The connection's last messages may have left from a node that has handed its ranges over since.
+            let senders = ((by_gateway || awaits_own) && leaders_have_sent).then(senders);
+            senders.filter(|nodes| !is_one_path || nodes.iter().any(|node| *node != me))
         }
     }
 }
