@@ -1,7 +1,7 @@
 //! [`Archives`]: keeps the records of archives and their leases, on the leader of the system range.
 //!
 //! A record stores only who holds a lease. Renewals are in the leader's memory, by its monotonic clock. A node counts only the time in
-//! which it leads, over all its terms. So a renewal costs no write, and no date decides who runs the backups. Two nodes may both believe that they do, which
+//! which it leads, over its recent terms. So a renewal costs no write, and no date decides who runs the backups. Two nodes may both believe that they do, which
 //! archives tolerate.
 
 use std::collections::BTreeMap;
@@ -21,6 +21,8 @@ use crate::{NodeError, metadata};
 
 /// A lease ends so long after its last renewal.
 const LEASE: Duration = Duration::from_secs(10);
+/// A node that has not led for so long counts every lease as just renewed: its holder has likely renewed it elsewhere.
+const SILENCE_REMEMBERED: Duration = Duration::from_secs(60);
 /// The record of an archive is deleted, with its position, when no archiver was heard for so long.
 const FORGOTTEN_AFTER_MS: u64 = 24 * 3600 * 1000;
 /// The same for a former `backup_to`, while a node runs the backups of another.
@@ -134,6 +136,7 @@ impl Archives {
             self.drains.clear();
             if term.is_some() {
                 let absence = now.since(self.served_at);
+                self.renewals.retain(|_, _| absence < SILENCE_REMEMBERED);
                 self.renewals.values_mut().for_each(|(_, at)| *at = *at + absence);
             }
         }
