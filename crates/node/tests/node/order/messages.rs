@@ -50,7 +50,7 @@ fn no_message_overtakes_one_from_before_a_change_of_leader() {
         (1..=3).filter(|node| *node != to).for_each(|node| _ = cluster.administer(node, &hand_over));
         cluster.pass(10);
     }
-    let (plain, script) = ("PUBLISH c #", "EVAL redis.call('publish','c',ARGV[1]) 1 k:a #");
+    let (plain, script) = ("PUBLISH c #", "EVAL return(redis.call('publish','c',ARGV[1])) 1 k:a #");
     // The publisher is at node 1. The node that leads at first sends the first message.
     for (first, second, old, new) in [(script, plain, 2, 1), (script, script, 2, 1), (plain, script, 1, 2)] {
         let cluster = &mut cluster();
