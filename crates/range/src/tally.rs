@@ -1,12 +1,10 @@
 //! [`KeyStats`]: key counts and sizes per database; and [`KeyStatsDelta`], the change that a command makes to them.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{DatabaseSet, PerDatabase, View, ViewError, has_size, size_of_record};
-use dstore_storage::layout::head::Head;
+use dstore_kv::{DatabaseSet, PerDatabase, SizedKey, View, ViewError};
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
 
@@ -22,18 +20,16 @@ pub(crate) struct DatabaseKeyStats {
 }
 
 impl DatabaseKeyStats {
-    /// What one stored record adds to its database's key counts and size. The record must be one that [counts towards the size](has_size).
-    fn of_record(data_key: &[u8], stored: &[u8]) -> DatabaseKeyStats {
-        let is_head = key::is_head(data_key) == Ok(true);
-        let expires = is_head && Head::decode(stored).is_ok_and(|head| head.expires_at_ms.is_some());
-        DatabaseKeyStats { keys: is_head.into(), expiring: expires.into(), bytes: size_of_record(data_key, stored) }
+    /// What one stored record adds to its database's key counts and size.
+    fn of_record(key: SizedKey, stored: &[u8]) -> DatabaseKeyStats {
+        let (bytes, expires) = key.measure(stored);
+        DatabaseKeyStats { keys: key.is_head.into(), expiring: expires.into(), bytes }
     }
 
     /// How a database's key counts and size change when a record is replaced, created or deleted.
-    fn of_change(data_key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> DatabaseKeyStats {
-        let [old, new] =
-            [old, new].map(|stored| stored.map(|it| DatabaseKeyStats::of_record(data_key, it)).unwrap_or_default());
-        new.zip_with(old, u64::wrapping_sub)
+    fn of_change(key: SizedKey, old: Option<&Bytes>, new: Option<&Bytes>) -> DatabaseKeyStats {
+        let of = |stored: Option<&Bytes>| stored.map(|it| DatabaseKeyStats::of_record(key, it)).unwrap_or_default();
+        of(new).zip_with(of(old), u64::wrapping_sub)
     }
 
     fn zip_with(self, other: DatabaseKeyStats, by: fn(u64, u64) -> u64) -> DatabaseKeyStats {
@@ -44,11 +40,6 @@ impl DatabaseKeyStats {
     fn add(&mut self, more: DatabaseKeyStats) {
         *self = self.zip_with(more, u64::wrapping_add);
     }
-}
-
-/// The database of a record; none if the record does not count towards sizes.
-fn database_of(data_key: &[u8]) -> Option<u8> {
-    data_key.get(1).copied().filter(|_| has_size(data_key))
 }
 
 /// The key counts and the size of each database.
@@ -74,8 +65,8 @@ impl KeyStats {
                 if is_wanted.strong_count() == 0 {
                     return Ok(None);
                 }
-                if let Some(db) = database_of(key) {
-                    tally.add_to(db, DatabaseKeyStats::of_record(key, stored));
+                if let Some(sized) = SizedKey::of(key) {
+                    tally.add_to(sized.db, DatabaseKeyStats::of_record(sized, stored));
                 }
                 cursor.advance()?;
             }
@@ -92,8 +83,8 @@ impl KeyStats {
     ) -> Result<KeyStats, EngineError> {
         let mut tally = KeyStats::default();
         for (key, new) in records {
-            if let Some(db) = database_of(key) {
-                tally.add_to(db, DatabaseKeyStats::of_change(key, data.get(key)?.as_ref(), new));
+            if let Some(sized) = SizedKey::of(key) {
+                tally.add_to(sized.db, DatabaseKeyStats::of_change(sized, data.get(key)?.as_ref(), new));
             }
         }
         Ok(tally)
@@ -156,24 +147,26 @@ impl KeyStatsDelta {
         view: &dyn View,
         followed: impl Fn(&[u8]) -> Option<&'p Bytes>,
     ) -> Result<KeyStatsDelta, ViewError> {
-        let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), KeyStatsDelta::default());
+        let (mut writes, mut delta) = (Vec::with_capacity(effects.len()), KeyStatsDelta::default());
         for op in effects {
             match op {
-                WriteOp::Put { key, value } if key::is_users(key) => _ = newest.insert(key, Some(value)),
-                WriteOp::Delete { key } if key::is_users(key) => _ = newest.insert(key, None),
+                WriteOp::Put { key, value } if key::is_users(key) => writes.push((key, Some(value))),
+                WriteOp::Delete { key } if key::is_users(key) => writes.push((key, None)),
                 WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
                 // A `DeleteRange` removes all the keys that this replica has in a database, or none.
                 WriteOp::DeleteRange { start, end } => {
-                    newest.retain(|key, _| !(start..end).contains(key));
+                    writes.retain(|(key, _)| !(start..end).contains(key));
                     let emptied = key::databases_in(start, end).into_iter().flatten();
                     delta.emptied = delta.emptied | emptied.map(DatabaseSet::of).collect();
                 }
             }
         }
-        for (key, new) in newest {
-            if let Some(db) = database_of(key) {
+        // The sort is stable, so the last write of a key stays its last.
+        writes.sort_by_key(|(key, _)| *key);
+        for &(key, new) in writes.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last) {
+            if let Some(sized @ SizedKey { db, .. }) = SizedKey::of(key) {
                 let old = if delta.emptied.has(db) { None } else { view.get(key)? };
-                let change = DatabaseKeyStats::of_change(key, old.as_ref(), new);
+                let change = DatabaseKeyStats::of_change(sized, old.as_ref(), new);
                 delta.add(db, change);
                 match (followed(key), delta.generations.last_mut()) {
                     (Some(prefix), Some((last, grown))) if prefix == last => *grown += change.bytes.cast_signed(),

@@ -9,9 +9,44 @@ use crate::eval::meter::Meter;
 /// A generous estimate of a record's overhead besides key and value: lengths, blocks of the engine.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
 
-/// Whether the record with this key has a size. The chunks of a string have none, since its head tells their length.
+/// What the key of a record tells about its size.
+#[derive(Clone, Copy, Debug)]
+pub struct SizedKey {
+    /// Its database.
+    pub db: u8,
+    /// Whether the record is a head.
+    pub is_head: bool,
+    len: usize,
+}
+
+impl SizedKey {
+    /// None if the record has no size. The chunks of a string have none, since its head tells their length.
+    #[inline]
+    pub fn of(data_key: &[u8]) -> Option<SizedKey> {
+        let sub = &data_key[key::head(data_key).ok()?.len()..];
+        let sized = SizedKey { db: data_key[1], is_head: sub.is_empty(), len: data_key.len() };
+        (sized.is_head || chunk::decode(sub).is_none()).then_some(sized)
+    }
+
+    /// The size of the record with this value in bytes, and whether it is the head of a key that expires.
+    #[inline]
+    pub fn measure(self, stored: &[u8]) -> (u64, bool) {
+        let bytes = (self.len + stored.len() + RECORD_OVERHEAD_BYTES) as u64;
+        match self.is_head.then(|| Head::decode(stored)) {
+            Some(Ok(head)) => (bytes + head.chunked.map_or(0, |chunked| chunked.len), head.expires_at_ms.is_some()),
+            _ => (bytes, false),
+        }
+    }
+}
+
+/// The size of a record in bytes; 0 if it [has none](SizedKey::of).
+pub fn size_of_record(data_key: &[u8], stored: &[u8]) -> u64 {
+    SizedKey::of(data_key).map_or(0, |key| key.measure(stored).0)
+}
+
+/// Whether the record with this key [has a size](SizedKey::of).
 pub fn has_size(data_key: &[u8]) -> bool {
-    key::is_users(data_key) && key::head(data_key).is_ok_and(|head| chunk::decode(&data_key[head.len()..]).is_none())
+    SizedKey::of(data_key).is_some()
 }
 
 /// How much a command has made a database grow.
@@ -38,11 +73,4 @@ impl SizeChange {
         let before = if was.is_some() { size(replaced_len) } else { 0 };
         Some(SizeChange { db: *key.get(1)?, bytes: record.as_ref().map_or(0, |record| size(record.len())) - before })
     }
-}
-
-/// The size of a record that [has one](has_size), in bytes.
-pub fn size_of_record(data_key: &[u8], stored: &[u8]) -> u64 {
-    let head = matches!(key::is_head(data_key), Ok(true)).then(|| Head::decode(stored).ok()).flatten();
-    let chunk_bytes = head.and_then(|head| head.chunked).map_or(0, |chunked| chunked.len);
-    (data_key.len() + stored.len() + RECORD_OVERHEAD_BYTES) as u64 + chunk_bytes
 }

@@ -9,7 +9,7 @@ use dstore_storage::layout::{Generation, collection, key, local};
 use super::sweep::walk_index;
 use crate::eval::change::Owner;
 use crate::eval::error::{CorruptReason, ViewError};
-use crate::eval::size::{has_size, size_of_record};
+use crate::eval::size::size_of_record;
 use crate::eval::view::View;
 use crate::types::garbage;
 
@@ -48,7 +48,7 @@ pub fn garbage_bytes(view: &dyn View, named: &[u8], is_wanted: &dyn Fn() -> bool
     let orphans = Generation::decode_whole(sub).ok_or_else(|| ViewError::corrupt(named, CorruptReason::ExpiryIndex))?;
     let (span, mut bytes) = (orphans.span(head), 0);
     view.scan(&span.start..&span.end, Direction::Forward, &mut |key, record| {
-        bytes += if has_size(key) { size_of_record(key, record) } else { 0 };
+        bytes += size_of_record(key, record);
         if is_wanted() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     Ok(bytes)

@@ -6,7 +6,7 @@
 //! Each difference is one function here. To delete the file, replace each call by what the function returns once the cluster has split.
 
 use bytes::Bytes;
-use dstore_kv::{has_size, size_of_record};
+use dstore_kv::size_of_record;
 use dstore_range::{LocalDescriptor, METADATA_RANGE, Range, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::layout::{key, tag};
 use dstore_storage::{Direction, Engine, EngineError, EngineStats, RangeId};
@@ -171,7 +171,7 @@ pub(crate) fn estimate_bytes(engine: &impl Engine) -> Result<u64, EngineError> {
     let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
     for _ in 0..MEASURED_RECORDS_MAX {
         let Some((key, stored)) = cursor.entry() else { return Ok(bytes) };
-        bytes += if has_size(key) { size_of_record(key, stored) } else { 0 };
+        bytes += size_of_record(key, stored);
         if bytes > MEASURED_BYTES_MAX {
             break;
         }
