@@ -48,6 +48,14 @@ fn ask(cluster: &mut Cluster, node: u64, line: &str) -> String {
     panic!("{line} stays pending");
 }
 
+/// Hands the system range to a node, and lets so many steps pass.
+fn lead_for(cluster: &mut Cluster, to: u64, steps: u64) {
+    let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
+    cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &hand_over);
+    cluster.pass(steps);
+    assert_eq!(cluster.leader(SYSTEM_RANGE), Some(to));
+}
+
 fn write(cluster: &mut Cluster, key: &str, count: usize) {
     (0..count).for_each(|_| assert!(ask(cluster, 2, &format!("INCR {key}")).starts_with(':')));
 }
@@ -114,13 +122,25 @@ fn one_node_holds_the_lease_until_it_releases_it_or_falls_silent() {
 fn the_lease_of_a_silent_node_ends_although_leaders_change_more_often_than_it_lasts() {
     let cluster = &mut start(limits(), &[]);
     assert_eq!(ask(cluster, 3, "KV.BACKUP LEASE /b"), "*3 $1 1 $1 3 $1 0");
-    for to in [1, 2].repeat(4) {
-        let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
-        cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &hand_over);
-        cluster.pass(600);
-        assert_eq!(cluster.leader(SYSTEM_RANGE), Some(to));
-    }
+    [1, 2].repeat(4).into_iter().for_each(|node| lead_for(cluster, node, 600));
     assert_eq!(ask(cluster, 2, "KV.BACKUP LEASE /b"), "*3 $1 1 $1 2 $1 0");
+}
+
+#[test]
+fn a_silence_of_long_ago_ends_no_lease() {
+    let cluster = &mut start(limits(), &[]);
+    let renew = |cluster: &mut Cluster| assert_eq!(ask(cluster, 3, "KV.BACKUP LEASE /b"), "*3 $1 1 $1 3 $1 0");
+    lead_for(cluster, 1, 100);
+    renew(cluster);
+    cluster.pass(800);
+    lead_for(cluster, 2, 100);
+    for _ in 0..13 {
+        renew(cluster);
+        cluster.pass(500);
+    }
+    renew(cluster);
+    lead_for(cluster, 1, 500);
+    assert_eq!(ask(cluster, 2, "KV.BACKUP LEASE /b"), "*3 $1 0 $1 3 $1 0");
 }
 
 #[test]
