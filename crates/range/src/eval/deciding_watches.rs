@@ -23,7 +23,7 @@ pub fn version_to_watch(view: &dyn View, db: u8, name: &[u8], applied: Stamp) ->
     Ok(live_head_of(view, db, name, applied)?.map_or(version_of_absent_key(applied), |head| head.version))
 }
 
-/// See the [module](self). It takes the keys of one range, and keeps at least one.
+/// Takes the watched keys of one range, and keeps those that decide their EXEC. That is at least one.
 #[derive(Debug, Default)]
 pub struct DecidingWatches<'a> {
     changed: Option<&'a Watched>,
