@@ -163,21 +163,27 @@ fn a_running_archiver_needs_no_backup_at_the_conversion() {
 
 #[test]
 fn an_older_copy_of_the_disk_takes_no_backup_that_the_old_log_would_follow() {
-    let mut site = Site::unsplit("unsplit-older");
-    let [data, image] = ["node", "image"].map(|name| site.scratch.path().join(name));
-    site.node = None;
-    run(Command::new("cp").arg("-a").arg(&data).arg(&image), b"");
-    site.restart();
-    let following = site.follow();
-    for _ in 0..50 {
-        site.call(&["INCR", "a"]);
+    // With writes, the older log ends before the first archived entry.
+    for writes_before_backup in [0, 50] {
+        let mut site = Site::unsplit("unsplit-older");
+        let [data, image] = ["node", "image"].map(|name| site.scratch.path().join(name));
+        site.node = None;
+        run(Command::new("cp").arg("-a").arg(&data).arg(&image), b"");
+        site.restart();
+        for _ in 0..writes_before_backup {
+            site.call(&["INCR", "a"]);
+        }
+        let following = site.follow();
+        for _ in 0..50 {
+            site.call(&["INCR", "a"]);
+        }
+        following.stop();
+        site.node = None;
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(image, data).unwrap();
+        site.restart();
+        refused(&run_to_end(&mut site.command("backup PLACE NODE"), b""), "use a new place");
     }
-    following.stop();
-    site.node = None;
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(image, data).unwrap();
-    site.restart();
-    refused(&run_to_end(&mut site.command("backup PLACE NODE"), b""), "use a new place");
 }
 
 #[test]

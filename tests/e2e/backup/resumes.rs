@@ -260,6 +260,25 @@ fn a_restored_cluster_and_an_older_copy_of_the_disk_begin_with_a_backup() {
 }
 
 #[test]
+fn an_older_copy_of_the_disk_takes_no_backup_while_its_log_ends_before_the_previous_one() {
+    for mut cluster in plans("resume-behind").into_iter().map(Plan::start) {
+        cluster.stop(0);
+        run(Command::new("cp").arg("-a").arg(cluster.data(0)).arg(path(&cluster, "image")), b"");
+        cluster.restart(0);
+        for _ in 0..100 {
+            query::<()>(cluster.address(0), &["INCR", "a"]);
+        }
+        start_archive(&cluster).stop();
+        cluster.kill(0);
+        fs::remove_dir_all(cluster.data(0)).unwrap();
+        fs::rename(path(&cluster, "image"), cluster.data(0)).unwrap();
+        cluster.restart(0);
+        let mut backup = dstore(&["backup", &path(&cluster, "backups"), "--connect", &cluster.address(0).to_string()]);
+        refused(&run_to_end(&mut backup, b""), "use a new place");
+    }
+}
+
+#[test]
 fn the_archive_does_not_resume_across_a_recovery() {
     for plan in [Plan::new("resume-recovered"), Plan::new("resume-recovered").cuts("m")] {
         let mut cluster = plan.flags(&FILES).flags(&PATIENT).start();

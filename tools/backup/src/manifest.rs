@@ -222,6 +222,13 @@ impl Manifest {
         }
     }
 
+    /// Whether this backup has a later log position than `other` for one of their common ranges. A recovery begins logs of its own.
+    pub(crate) fn is_ahead_of(&self, other: &Manifest) -> bool {
+        let others = other.restore_point().indexes;
+        self.cluster == other.cluster
+            && self.ranges.iter().any(|own| others.get(&own.range).is_some_and(|index| own.index > *index))
+    }
+
     /// Whether the backup is of a cluster with several ranges, whose logs are replayed up to a [`RestorePoint`].
     pub fn uses_restore_points(&self) -> bool {
         self.format == FORMAT_MULTI_RANGE

@@ -240,9 +240,16 @@ fn check_archive_not_diverged(
     backup: &Manifest,
     connect: impl Fn() -> anyhow::Result<Client>,
 ) -> anyhow::Result<()> {
-    let (end, stamps) = match &backup.ranges[..] {
-        [range] => (None, store.last_index_and_timestamp((backup, range)).ok().map(|(_, stamp)| (range.stamp, stamp))),
-        _ => (store.archive_end(backup).ok().flatten(), None),
+    // A log that ends before the previous backup does not reach that one's archive yet, but would later.
+    let previous = store.backups_of_cluster(backup.cluster_id()).ok().and_then(|mut all| all.next_back()?.ok());
+    let ahead = previous.map(|(_, previous)| previous).filter(|previous| previous.is_ahead_of(backup));
+    let furthest = ahead.as_ref().unwrap_or(backup);
+    let (end, stamps) = match &furthest.ranges[..] {
+        [range] => {
+            let archived = store.last_index_and_timestamp((furthest, range)).ok();
+            (None, archived.map(|(_, stamp)| (backup.last_stamp(), stamp)))
+        }
+        _ => (store.archive_end(furthest).ok().flatten().or_else(|| ahead.as_ref().map(Manifest::restore_point)), None),
     };
     let stamps = stamps.filter(|(own, archived)| own != archived);
     if end.is_none() && stamps.is_none() {
