@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_node::{
-    Administer, BackupStatus, HandOver, Move, NodeLimits, Policy, RAFT_METHOD, Remove, SYSTEM_RANGE, Space, USER_RANGE,
+    Administer, BackupStatus, Move, NodeLimits, Policy, RAFT_METHOD, Remove, SYSTEM_RANGE, Space, USER_RANGE,
 };
 use dstore_storage::{Log, RangeId};
 use dstore_wire::RaftBody;
@@ -50,8 +50,7 @@ fn ask(cluster: &mut Cluster, node: u64, line: &str) -> String {
 
 /// Hands the system range to a node, and lets so many steps pass.
 fn lead_for(cluster: &mut Cluster, to: u64, steps: u64) {
-    let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
-    cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &hand_over);
+    cluster.hand_over(cluster.leader(SYSTEM_RANGE).unwrap(), to);
     cluster.pass(steps);
     assert_eq!(cluster.leader(SYSTEM_RANGE), Some(to));
 }

@@ -1,6 +1,6 @@
 //! Writes that are in flight when their leader is replaced, or when the members change. Each takes effect once.
 
-use dstore_node::{Administer, HandOver, Part, USER_RANGE};
+use dstore_node::{Administer, Part, USER_RANGE};
 
 use crate::driver::cluster::Cluster;
 
@@ -56,8 +56,7 @@ fn a_deposed_leader_forgets_the_writes_that_only_it_had_logged() {
     cluster.back(1);
     cluster.pass(50);
     assert_eq!(cluster.take_replies(1), [":2"]);
-    let hand_over = Some(HandOver { to: 1, names: Vec::new() });
-    cluster.administer(leader, &Administer { hand_over, ..Administer::default() });
+    cluster.hand_over(leader, 1);
     cluster.until("node 1 leads again", |cluster| cluster.leader(USER_RANGE) == Some(1));
     assert_eq!(ask(&mut cluster, 1, "APPEND a z"), ":3");
     assert_eq!(ask(&mut cluster, 1, "GET a"), "$3 yxz");

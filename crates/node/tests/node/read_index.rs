@@ -1,7 +1,7 @@
 //! Reads that rely on no clock: what confirms a leader, what does not, and how many messages that takes.
 
 use bytes::Bytes;
-use dstore_node::{Administer, HandOver, NodeLimits, Output, Part, RAFT_METHOD, RoundTicket, SessionId, USER_RANGE};
+use dstore_node::{NodeLimits, Output, Part, RAFT_METHOD, RoundTicket, SessionId, USER_RANGE};
 use dstore_raft::{Body, Message};
 use dstore_rpc::{ClusterId, Identity, Incarnation, NodeId};
 use dstore_storage::{LogIndex, RangeId, Term};
@@ -29,8 +29,7 @@ fn start(limits: NodeLimits, cuts: &[&str], voters: usize) -> Cluster {
     let mut cluster = Cluster::with_limits(NodeLimits { voters_max: voters, ..limits }, cuts, &NODES[..voters]);
     (1..=voters as u64).for_each(|node| cluster.back(node));
     cluster.pass(400);
-    let hand_over = Administer { hand_over: Some(HandOver { to: 1, names: Vec::new() }), ..Administer::default() };
-    (2..=voters as u64).for_each(|node| drop(cluster.administer(node, &hand_over)));
+    (2..=voters as u64).for_each(|node| cluster.hand_over(node, 1));
     cluster.pass(10);
     assert_eq!(cluster.leader(USER_RANGE), Some(1));
     let client = cluster.connect(1);

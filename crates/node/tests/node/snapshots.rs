@@ -1,6 +1,6 @@
 //! A snapshot that replaces the data of a follower.
 
-use dstore_node::{Administer, HandOver, LOG_RETENTION_FLUSHES_MAX, Output, USER_RANGE};
+use dstore_node::{LOG_RETENTION_FLUSHES_MAX, Output, USER_RANGE};
 
 use crate::driver::cluster::Cluster;
 
@@ -77,8 +77,7 @@ fn a_replica_serves_the_data_of_its_snapshot_and_nothing_from_before() {
     assert_eq!(applied(&cluster, 3), applied(&cluster, 1));
     assert_eq!(cluster.differing(USER_RANGE), [].into());
 
-    let hand_over = Some(HandOver { to: 3, names: Vec::new() });
-    cluster.administer(1, &Administer { hand_over, ..Administer::default() });
+    cluster.hand_over(1, 3);
     cluster.until("it leads", |cluster| cluster.leader(USER_RANGE) == Some(3));
     assert_eq!(ask(&mut cluster, 3, "MGET changed deleted added unflushed"), "*4 $3 new $-1 $3 new $1 1");
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{
-    ADMINISTER, Administer, Administered, ClientAddress, LEVEL_MIN, Member, Node, NodeLimits, NodeParts, Now, Output,
-    Part, Reading, ServerInfo, SessionId, USER_RANGE,
+    ADMINISTER, Administer, Administered, ClientAddress, HandOver, LEVEL_MIN, Member, Node, NodeLimits, NodeParts, Now,
+    Output, Part, Reading, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
 use dstore_rpc::{
@@ -578,6 +578,12 @@ impl Cluster {
     pub(crate) fn highest_term(&self) -> u64 {
         let ranges = self.machines.values().flat_map(|machine| machine.node.status().unwrap().ranges);
         ranges.map(|range| range.term).max().unwrap_or(0)
+    }
+
+    /// Asks node `from` to hand all ranges that it leads to node `to`.
+    pub(crate) fn hand_over(&mut self, from: u64, to: u64) {
+        let hand_over = Some(HandOver { to, names: Vec::new() });
+        self.administer(from, &Administer { hand_over, ..Administer::default() });
     }
 
     /// What a node answers an operator at once.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_node::{Administer, HandOver, NodeLimits};
+use dstore_node::NodeLimits;
 use dstore_storage::RangeId;
 
 use super::Client;
@@ -20,9 +20,8 @@ fn many_ranges_with(limits: NodeLimits) -> Cluster {
     let mut cluster = Cluster::with_limits(limits, &cuts, &[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
     (1..=3).for_each(|node| cluster.back(node));
     cluster.pass(400);
-    let hand_over = Administer { hand_over: Some(HandOver { to: 1, names: Vec::new() }), ..Administer::default() };
     for node in [2, 3] {
-        cluster.administer(node, &hand_over);
+        cluster.hand_over(node, 1);
     }
     cluster.until("node 1 leads", |cluster| (1..=41).all(|range| cluster.leader(RangeId(range)) == Some(1)));
     cluster

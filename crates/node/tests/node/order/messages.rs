@@ -1,6 +1,5 @@
 //! The messages of a connection keep their order, and tracking clients hear of all ranges.
 
-use dstore_node::{Administer, HandOver};
 use dstore_storage::RangeId;
 
 use super::{Client, apart, cluster, words};
@@ -46,8 +45,7 @@ fn no_message_overtakes_one_from_another_node() {
 #[test]
 fn no_message_overtakes_one_from_before_a_change_of_leader() {
     fn lead_at(cluster: &mut Cluster, to: u64) {
-        let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
-        (1..=3).filter(|node| *node != to).for_each(|node| _ = cluster.administer(node, &hand_over));
+        (1..=3).filter(|node| *node != to).for_each(|node| cluster.hand_over(node, to));
         cluster.pass(10);
     }
     let (plain, script) = ("PUBLISH c #", "EVAL return(redis.call('publish','c',ARGV[1])) 1 k:a #");
@@ -60,8 +58,7 @@ fn no_message_overtakes_one_from_before_a_change_of_leader() {
         subscriber.call(cluster, "SUBSCRIBE c");
         cluster.delay(old, 3);
         assert_eq!(publisher.call(cluster, &first.replace('#', "#1")), ":1");
-        let hand_over = HandOver { to: new, names: Vec::new() };
-        cluster.administer(old, &Administer { hand_over: Some(hand_over), ..Administer::default() });
+        cluster.hand_over(old, new);
         cluster.pass(10);
         assert_eq!(cluster.leader(RangeId(1)), Some(new));
         publisher.send(cluster, &second.replace('#', "#2"));

@@ -60,8 +60,7 @@ fn stored(cluster: &Cluster, node: u64) -> Vec<Bytes> {
 }
 
 fn hand_over(cluster: &mut Cluster, from: u64, to: u64) {
-    let hand_over = Some(HandOver { to, names: Vec::new() });
-    cluster.administer(from, &Administer { hand_over, ..Administer::default() });
+    cluster.hand_over(from, to);
     cluster.until("it leads", |cluster| cluster.leader(USER_RANGE) == Some(to));
 }
 

@@ -189,8 +189,7 @@ fn a_leader_that_hears_neither_the_library_nor_half_of_the_nodes_admits_nobody()
 
 /// Asks for the leadership of all ranges that have a leader.
 fn hand_over(cluster: &mut Cluster, from: u64, to: u64) {
-    cluster
-        .administer(from, &Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() });
+    cluster.hand_over(from, to);
     cluster.until("it leads", |cluster| cluster.leader(RangeId(1)) == Some(to));
 }
 

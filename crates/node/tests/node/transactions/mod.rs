@@ -33,7 +33,7 @@ mod stale_replicas;
 mod stale_series;
 mod tracking;
 
-use dstore_node::{Administer, HandOver, METADATA_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
+use dstore_node::{METADATA_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, RangeId, Reader};
 use dstore_transaction::messages::{Action, Envelope, Step};
@@ -62,9 +62,8 @@ fn cut_cluster_with(limits: NodeLimits) -> Cluster {
 }
 
 fn lead_at(cluster: &mut Cluster, to: u64) {
-    let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
     for node in (1..=3).filter(|node| *node != to) {
-        cluster.administer(node, &hand_over);
+        cluster.hand_over(node, to);
     }
     cluster.pass(10);
     assert_eq!(RANGES.map(|range| cluster.leader(range)), [Some(to); 4]);

@@ -26,10 +26,7 @@ fn exec_fails_only_if_a_watched_absent_key_has_existed_meanwhile() {
         run(&mut cluster, 2, between);
         merge(&mut cluster, "h");
         merge(&mut cluster, "l");
-        cluster.administer(
-            1,
-            &Administer { hand_over: Some(HandOver { to: 2, names: Vec::new() }), ..Administer::default() },
-        );
+        cluster.hand_over(1, 2);
         cluster.pass(10);
         cluster.request(3, client, "MULTI");
         cluster.request(3, client, "INCR n");

@@ -1,6 +1,6 @@
 //! Splits and merges while clients work.
 
-use dstore_node::{Remove, ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_descriptor};
+use dstore_node::{Administer, Remove, ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_descriptor};
 use dstore_storage::Log;
 use dstore_storage::layout::key;
 
@@ -214,8 +214,7 @@ fn ask_to_remove(cluster: &mut Cluster, node: u64) {
 #[test]
 fn a_new_leader_of_a_sealed_range_takes_no_write() {
     let mut cluster = merge_undecided();
-    let hand_over = Some(HandOver { to: 1, names: Vec::new() });
-    cluster.administer(3, &Administer { hand_over, ..Administer::default() });
+    cluster.hand_over(3, 1);
     cluster.pass(10);
     assert_eq!(status(&cluster, 1, RangeId(4)).leader, Some(1));
     begin(&mut cluster, 1, "INCR z");

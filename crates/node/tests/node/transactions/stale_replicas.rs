@@ -34,8 +34,7 @@ fn with_stale_replica(policy: &str, withholds: fn(u64, u64, u32, &[u8]) -> bool,
         cluster.back(2);
     }
     cluster.pass(5 * ELECTION_TIMEOUT);
-    let hand_over = Some(HandOver { to: 2, names: Vec::new() });
-    cluster.administer(1, &Administer { hand_over, ..Administer::default() });
+    cluster.hand_over(1, 2);
     cluster.until("it leads", |cluster| cluster.leader(RangeId(1)) == Some(2));
     cluster
 }
