@@ -33,8 +33,8 @@ const BYTES_HERE_MAX: usize = 8 * REPORT_BYTES_MAX;
 
 impl Gateway {
     /// Runs a command that no range evaluates, outside of a transaction.
-    pub(super) fn run_local(&mut self, env: Env<'_>, id: SessionId, command: &Command) {
-        let spec = command.spec;
+    pub(super) fn run_local(&mut self, env: Env<'_>, id: SessionId, mut command: Command) {
+        let (spec, command) = (command.spec, &mut command);
         // Monitors see EXEC after its commands. RESET is shown only to the remaining monitors.
         let is_shown_last = matches!(spec.id, CommandId::Exec | CommandId::Reset);
         if !is_shown_last {
@@ -62,7 +62,8 @@ impl Gateway {
     }
 
     /// The commands that may block their session or need a range. `None`: there is no reply, or it follows.
-    fn run_alone(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError<Option<Reply>> {
+    /// WATCH takes the arguments with it, since copying a million keys would stall the event loop.
+    fn run_alone(&mut self, env: Env<'_>, id: SessionId, command: &mut Command) -> OrError<Option<Reply>> {
         if command.spec.id == CommandId::PSubscribe && self.subscribes_to_sentinel(id, &command.args) {
             return Ok(Some(self.pubsub.subscribe_to_sentinel(id)));
         }
@@ -73,8 +74,9 @@ impl Gateway {
             CommandId::Watch => {
                 let bytes_max = self.settings.limits().multi_bytes_max;
                 let transaction = session.transaction.begin_watch(command.db, &args[1..], bytes_max)?;
-                let expects = Expects::Versions { transaction };
-                self.submit(env, id, Work::Watch { db: command.db, keys: args[1..].to_vec() }, None, expects);
+                let mut keys = std::mem::take(&mut command.args);
+                keys.remove(0);
+                self.submit(env, id, Work::Watch { db: command.db, keys }, None, Expects::Versions { transaction });
             }
             CommandId::Quit => {
                 session.drop_backlog();

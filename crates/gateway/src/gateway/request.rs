@@ -124,7 +124,7 @@ impl Gateway {
             ) {
                 self.collect_from_threads();
             }
-            return self.run_local(env, id, &command);
+            return self.run_local(env, id, command);
         }
         let mut expects = Expects::Reply;
         if command.may_wait() {
