@@ -84,7 +84,7 @@ pub use eval::settings::replaced_passwords::ReplacedPasswords;
 pub use eval::settings::shared::Shared;
 pub use eval::settings::time_series::TimeSeriesDefaults;
 pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
-pub use eval::size::{SizeChange, SizedKey, has_size, size_of_record};
+pub use eval::size::{RecordSize, SizeChange, SizedKey, size_of_record};
 pub use eval::stale_series::StaleSeries;
 pub use eval::sweep_room::SweepLimits;
 pub use eval::value::{live_head_of, version_of};

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{DatabaseSet, PerDatabase, SizedKey, View, ViewError};
+use dstore_kv::{DatabaseSet, PerDatabase, RecordSize, SizeChange, SizedKey, View, ViewError};
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
 
@@ -22,7 +22,7 @@ pub(crate) struct DatabaseKeyStats {
 impl DatabaseKeyStats {
     /// What one stored record adds to its database's key counts and size.
     fn of_record(key: SizedKey, stored: &[u8]) -> DatabaseKeyStats {
-        let (bytes, expires) = key.measure(stored);
+        let RecordSize { bytes, expires } = key.measure(stored);
         DatabaseKeyStats { keys: key.is_head.into(), expiring: expires.into(), bytes }
     }
 
@@ -176,6 +176,12 @@ impl KeyStatsDelta {
             }
         }
         Ok(delta)
+    }
+
+    /// The change in size, if it is that of a single database, which is not emptied.
+    pub(crate) fn growth_of_one_database(&self) -> Option<SizeChange> {
+        let [(db, grown)] = self.changes[..] else { return None };
+        self.emptied.is_empty().then_some(SizeChange { db, bytes: grown.bytes.cast_signed() })
     }
 
     fn add(&mut self, db: u8, more: DatabaseKeyStats) {

@@ -90,8 +90,8 @@ fn audit_sizes(replica: &Replica) -> Result<(), String> {
     for (key, value) in &replica.records {
         if let Some(&[db]) = local::size_suffix(key) {
             stored.insert(db, local::decode_count(value).ok_or_else(|| format!("{} is no size", printed(key)))?);
-        } else if dstore_kv::has_size(key) {
-            *found.entry(key[1]).or_default() += dstore_kv::size_of_record(key, value);
+        } else if let Some(sized) = dstore_kv::SizedKey::of(key) {
+            *found.entry(sized.db).or_default() += sized.measure(value).bytes;
         }
     }
     if stored != found {

@@ -19,6 +19,15 @@ pub struct SizedKey {
     len: usize,
 }
 
+/// What one record adds to its database.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordSize {
+    /// Its size.
+    pub bytes: u64,
+    /// Whether it is the head of a key that expires.
+    pub expires: bool,
+}
+
 impl SizedKey {
     /// None if the record has no size. The chunks of a string have none, since its head tells their length.
     #[inline]
@@ -28,25 +37,23 @@ impl SizedKey {
         (sized.is_head || chunk::decode(sub).is_none()).then_some(sized)
     }
 
-    /// The size of the record with this value in bytes, and whether it is the head of a key that expires.
+    /// Measures the record with this value.
     #[inline]
-    pub fn measure(self, stored: &[u8]) -> (u64, bool) {
+    pub fn measure(self, stored: &[u8]) -> RecordSize {
         let bytes = (self.len + stored.len() + RECORD_OVERHEAD_BYTES) as u64;
         match self.is_head.then(|| Head::decode(stored)) {
-            Some(Ok(head)) => (bytes + head.chunked.map_or(0, |chunked| chunked.len), head.expires_at_ms.is_some()),
-            _ => (bytes, false),
+            Some(Ok(head)) => RecordSize {
+                bytes: bytes + head.chunked.map_or(0, |chunked| chunked.len),
+                expires: head.expires_at_ms.is_some(),
+            },
+            _ => RecordSize { bytes, expires: false },
         }
     }
 }
 
 /// The size of a record in bytes; 0 if it [has none](SizedKey::of).
 pub fn size_of_record(data_key: &[u8], stored: &[u8]) -> u64 {
-    SizedKey::of(data_key).map_or(0, |key| key.measure(stored).0)
-}
-
-/// Whether the record with this key [has a size](SizedKey::of).
-pub fn has_size(data_key: &[u8]) -> bool {
-    SizedKey::of(data_key).is_some()
+    SizedKey::of(data_key).map_or(0, |key| key.measure(stored).bytes)
 }
 
 /// How much a command has made a database grow.

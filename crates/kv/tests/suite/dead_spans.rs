@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dstore_kv::{
-    Meter, Mode, SweepLimits, SweepPosition, WritableForms, garbage_bytes, garbage_records, has_size, size_of_record,
-    sweep,
+    Meter, Mode, SweepLimits, SweepPosition, WritableForms, garbage_bytes, garbage_records, size_of_record, sweep,
 };
 use dstore_resp::{Reply, resolve};
 use dstore_storage::layout::{collection, key, local};
@@ -30,7 +29,7 @@ fn tables(store: &Store) -> BTreeMap<u8, usize> {
 }
 
 fn size(store: &Store) -> u64 {
-    store.data.0.iter().filter(|(key, _)| has_size(key)).map(|(key, record)| size_of_record(key, record)).sum()
+    store.data.0.iter().map(|(key, record)| size_of_record(key, record)).sum()
 }
 
 /// Returns whether there is more to sweep.

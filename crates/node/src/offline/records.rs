@@ -6,9 +6,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{PerDatabase, has_size, size_of_record};
+use dstore_kv::{PerDatabase, SizedKey};
 use dstore_range::{LEVEL_MIN, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, level_write_op};
-use dstore_storage::layout::{Stamp, key, local, system};
+use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::Assignment;
@@ -48,9 +48,10 @@ impl NewRange {
     pub fn begin_restored(&self, data: &dyn Reader, last: Stamp, level: u32) -> Result<Vec<WriteOp>, EngineError> {
         let mut sums = PerDatabase::<(u64, u64)>::default();
         metadata::scan(data, self.shape.span.clone(), usize::MAX, |key, stored| {
-            let (keys, bytes) = sums.get_mut(*key.get(1).filter(|_| has_size(key))?);
-            *keys += u64::from(key::is_head(key) == Ok(true));
-            *bytes += size_of_record(key, stored);
+            let sized = SizedKey::of(key)?;
+            let (keys, bytes) = sums.get_mut(sized.db);
+            *keys += u64::from(sized.is_head);
+            *bytes += sized.measure(stored).bytes;
             Some(())
         })?;
         // With version 0, it would run commands before its node has the metadata.

@@ -46,7 +46,7 @@ impl Scene {
         machine.node.write_back_all().unwrap();
         let mut cursor = machine.engine.scan(&span.start..&span.end, Direction::Forward).unwrap();
         while let Some((key, stored)) = cursor.entry() {
-            bytes += if dstore_kv::has_size(key) { dstore_kv::size_of_record(key, stored) } else { 0 };
+            bytes += dstore_kv::size_of_record(key, stored);
             cursor.advance().unwrap();
         }
         assert_eq!(bytes, told);

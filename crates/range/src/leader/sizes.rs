@@ -172,24 +172,20 @@ impl DatabaseSizes {
         self.stored.as_deref_mut().filter(|_| self.size_counter.is_none())
     }
 
-    /// Returns how the writes in `effects` change the key counts and sizes of `view`. If the range stores its database sizes, this also
-    /// appends the writes that update those sizes to `effects`.
-    pub(super) fn compute_delta_and_size_ops(
-        &self,
-        effects: &mut Vec<WriteOp>,
-        range: RangeId,
-        view: &dyn View,
-    ) -> Result<KeyStatsDelta, ViewError> {
-        let delta = KeyStatsDelta::from_write_ops(effects, view, |key| self.garbage()?.prefix_of(key))?;
-        if let Some(stored) = &self.stored {
-            for db in delta.emptied.iter().filter(|db| delta.changes.iter().all(|(changed, _)| changed != db)) {
-                effects.extend(stored.size_update_op(range, db, true, 0));
-            }
-            for (db, grown) in &delta.changes {
-                effects.extend(stored.size_update_op(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
-            }
+    /// Returns how the writes in `effects` change the key counts and sizes of `view`.
+    pub(super) fn compute_delta(&self, effects: &[WriteOp], view: &dyn View) -> Result<KeyStatsDelta, ViewError> {
+        KeyStatsDelta::from_write_ops(effects, view, |key| self.garbage()?.prefix_of(key))
+    }
+
+    /// Appends the writes that bring the stored sizes in line with `delta`, if the range stores its sizes.
+    pub(super) fn push_size_ops(&self, delta: &KeyStatsDelta, range: RangeId, effects: &mut Vec<WriteOp>) {
+        let Some(stored) = &self.stored else { return };
+        for db in delta.emptied.iter().filter(|db| delta.changes.iter().all(|(changed, _)| changed != db)) {
+            effects.extend(stored.size_update_op(range, db, true, 0));
         }
-        Ok(delta)
+        for (db, grown) in &delta.changes {
+            effects.extend(stored.size_update_op(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
+        }
     }
 
     /// Updates the sizes that are counted in memory, for writes just added to the log entry at `stamp`.

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{has_size, size_of_record};
+use dstore_kv::SizedKey;
 use dstore_raft::Time;
 use dstore_storage::layout::key;
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError};
@@ -102,8 +102,8 @@ fn split_key_by_bytes(
     is_wanted: &Weak<()>,
 ) -> Result<Bytes, EngineError> {
     while let Some((data_key, stored)) = cursor.entry().filter(|_| is_wanted.strong_count() > 0) {
-        if has_size(data_key)
-            && key::head(data_key).is_ok_and(|head| !choice.push(head, size_of_record(data_key, stored)))
+        if let Some(sized) = SizedKey::of(data_key)
+            && key::head(data_key).is_ok_and(|head| !choice.push(head, sized.measure(stored).bytes))
         {
             break;
         }

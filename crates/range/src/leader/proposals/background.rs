@@ -54,7 +54,8 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         let mut delta = None;
-        self.compute_size_delta(&mut effects, &mut delta, replica)?;
+        self.compute_size_delta(&effects, &mut delta, replica)?;
+        delta.iter().for_each(|delta| self.sizes.push_size_ops(delta, replica.id(), &mut effects));
         let (versions, bytes) = self.add_feed_and_index_records(&mut effects, 0, replica, concurrency);
         let fits = bytes <= self.entry_bytes_max;
         if fits {

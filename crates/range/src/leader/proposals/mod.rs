@@ -280,12 +280,7 @@ impl Proposals {
         }
         let orphans = self.delete_new_orphans(&mut effects);
         let mut delta = None;
-        let growth = growth.filter(|_| self.sizes.only_stored().is_some());
-        match growth {
-            Some(SizeChange { bytes: 0, .. }) => {}
-            Some(growth) => effects.extend(self.first_size_op(growth, replica)),
-            None => self.compute_size_delta(&mut effects, &mut delta, replica)?,
-        }
+        let growth = self.measure_growth(growth, &mut effects, &mut delta, replica)?;
         // These deletions count only for sizes: they replace longer operations, and no feed or index needs them.
         let orphans = orphans.map(|(positions, deletions)| (positions, Vec::from_iter(effects.drain(deletions))));
         let (versions, bytes) =
@@ -300,7 +295,7 @@ impl Proposals {
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
         self.update_sizes_and_indexer(delta.as_ref(), false);
-        if let Some(growth) = growth.filter(|growth| growth.bytes != 0) {
+        if let Some(growth) = growth {
             self.add_growth(growth, replica);
         }
         concurrency.record_logged_writes(stamp, &effects);
@@ -355,22 +350,43 @@ impl Proposals {
     }
 
     /// Computes how `effects` change the key counts and sizes, if the range tracks them. The result goes into the out parameter `delta`,
-    /// because it is large. If the range stores its size, the write of the new size is appended to `effects`.
+    /// because it is large.
     #[inline]
     fn compute_size_delta(
         &self,
-        effects: &mut Vec<WriteOp>,
+        effects: &[WriteOp],
         delta: &mut Option<KeyStatsDelta>,
         replica: &Replica<impl Engine>,
     ) -> Result<(), ViewError> {
         if self.sizes.are_tracked() && !planted!(replica, ForgetSizes) {
-            *delta = Some(self.sizes.compute_delta_and_size_ops(
-                effects,
-                replica.id(),
-                &self.view(IoMode::Blocking, replica),
-            )?);
+            *delta = Some(self.sizes.compute_delta(effects, &self.view(IoMode::Blocking, replica))?);
         }
         Ok(())
+    }
+
+    /// Appends the writes of the new sizes to a command's `effects`, and computes its `delta` unless its growth is `known`. If it changes
+    /// the size of just one database, the entry's commands share one such write, and the result is for [`Self::add_growth`].
+    #[inline]
+    fn measure_growth(
+        &mut self,
+        known: Option<SizeChange>,
+        effects: &mut Vec<WriteOp>,
+        delta: &mut Option<KeyStatsDelta>,
+        replica: &Replica<impl Engine>,
+    ) -> Result<Option<SizeChange>, ViewError> {
+        let is_only_stored = self.sizes.only_stored().is_some();
+        if known.is_none() || !is_only_stored {
+            self.compute_size_delta(effects, delta, replica)?;
+        }
+        let Some(growth) = known.or_else(|| delta.as_ref()?.growth_of_one_database()).filter(|_| is_only_stored) else {
+            delta.iter().for_each(|delta| self.sizes.push_size_ops(delta, replica.id(), effects));
+            return Ok(None);
+        };
+        if growth.bytes == 0 {
+            return Ok(None);
+        }
+        effects.extend(self.first_size_op(growth, replica));
+        Ok(Some(growth))
     }
 
     /// The operation that stores the size after `growth`, unless the open entry has a place for that size already.
