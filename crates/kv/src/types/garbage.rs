@@ -99,9 +99,12 @@ pub(crate) fn bytes(
     }
     let records = Records::open(view, data_key, generation, FLAG_DEAD_SPANS)?;
     let (overhead, mut bytes) = (records.prefix_len() + RECORD_OVERHEAD_BYTES, 0);
-    for span in records.dead_spans() {
+    let Some(spans) = records.dead() else { return Ok(0) };
+    for span in spans.all() {
         each_dead(&records, span, |dead| {
-            bytes += dead.iter().map(|(key, value_bytes)| (overhead + key.len() + value_bytes) as u64).sum::<u64>();
+            // A record that dies with another may lie in a span of its own, and counts there.
+            let here = dead.iter().filter(|(key, _)| spans.at(key).is_none_or(|found| found == span));
+            bytes += here.map(|(key, value_bytes)| (overhead + key.len() + value_bytes) as u64).sum::<u64>();
             is_wanted()
         })?;
     }

@@ -1,6 +1,6 @@
 //! Removal in bulk from lists and streams. The model is a store at feature level 20, which deletes each record at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dstore_kv::{
@@ -38,6 +38,17 @@ fn sweep_once(store: &mut Store, records_max: usize) -> bool {
     assert!(removed_in(store, &swept.effects).is_empty(), "an undo would take the sweep for a client");
     store.data.apply(&swept.effects);
     swept.more
+}
+
+/// The measured size of all garbage, and what the sweep frees in a copy of the store. That includes the lists of dead spans, which are
+/// no garbage.
+fn measure_and_sweep(store: &Store) -> (u64, u64) {
+    let index_keys = garbage_records(&store.data, &owner(), store.now_ms + 1_000, &|| true).unwrap();
+    let names = BTreeSet::from_iter(index_keys.iter().map(|key| local::decode_expiry(key).unwrap().1));
+    let measured = names.iter().map(|named| garbage_bytes(&store.data, named, &|| true).unwrap()).sum();
+    let mut swept = Store { data: store.data.clone(), last_used: store.last_used, ..Store::new(store.now_ms + 200) };
+    while sweep_once(&mut swept, 500) {}
+    (measured, size(store) - size(&swept))
 }
 
 struct Pair {
@@ -153,6 +164,8 @@ fn a_stream_hides_its_dead_records_from_all_commands_and_from_an_undo() {
         for read in ["xinfo stream k full count 0", "xrevrange k + -", "xpending k g0", "xpending k g1 - + 1000"] {
             pair.read(read);
         }
+        let (measured, freed) = measure_and_sweep(&pair.ours);
+        assert!(measured <= freed, "{line:.80}: {measured} of {freed}");
         dead_rounds += usize::from(tables(&pair.ours).contains_key(&collection::DETACHED_TABLE));
     }
     assert!(dead_rounds > 100, "{dead_rounds}");
@@ -193,16 +206,33 @@ fn a_removal_logs_little_and_its_garbage_is_measured() {
         let args = words(line);
         let changes = store.log(resolve(&args).unwrap(), &args).changes.len();
         assert!((1..=changes_max).contains(&changes), "{line}: {changes}");
-        let [index_key] = &garbage_records(&store.data, &owner(), 2_000, &|| true).unwrap()[..] else {
-            panic!("{line}")
-        };
-        let measured = garbage_bytes(&store.data, local::decode_expiry(index_key).unwrap().1, &|| true).unwrap();
-        let before = size(&store);
-        store.now_ms += 200;
-        while sweep_once(&mut store, 500) {}
-        // The list of dead spans is no garbage.
-        let freed = before - size(&store);
-        assert!(measured.abs_diff(freed) <= 300 + freed * error_percent / 100, "{line}: {measured} of {freed}");
+        let (measured, freed) = measure_and_sweep(&store);
+        assert!(
+            freed > 0 && measured.abs_diff(freed) <= 300 + freed * error_percent / 100,
+            "{line}: {measured} of {freed}"
+        );
+    }
+}
+
+#[test]
+fn the_garbage_of_overlapping_removals_counts_once() {
+    let full = backlog();
+    for (lines, error_percent) in [
+        ("xgroup delconsumer s g c; xgroup destroy s g", 0),
+        ("xreadgroup group g d count 9000 claim 0 streams s >; xgroup delconsumer s g c; xgroup destroy s g", 0),
+        ("xgroup delconsumer s g c; xtrim s maxlen 5 delref; xgroup destroy s g", 0),
+        ("xtrim s maxlen 9000; xtrim s maxlen 5; xgroup destroy s g", 0),
+        ("ltrim l 5000 -1; ltrim l 5000 9000", 0),
+        ("xgroup delconsumer s g c; ltrim l 0 9; del s l", 0),
+        ("zremrangebyrank z 5000 9000; zremrangebyrank z 100 -1", 15),
+    ] {
+        let mut store = Store { data: full.data.clone(), last_used: full.last_used, ..Store::new(1_000) };
+        lines.split("; ").for_each(|line| _ = run(&mut store, line));
+        let (measured, freed) = measure_and_sweep(&store);
+        assert!(
+            freed > 0 && measured.abs_diff(freed) <= 600 + freed * error_percent / 100,
+            "{lines}: {measured} of {freed}"
+        );
     }
 }
 
