@@ -9,7 +9,7 @@ use dstore_search::{Documents, Error, IndexDefinition};
 use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::StoredDocuments;
-use super::reader::{kind_of, refusal};
+use super::reader::{TOO_MUCH_MEMORY, kind_of, refusal};
 use super::rights::Rights;
 use crate::eval::catalog::{self, INDEXED_DB};
 use crate::eval::error::ViewError;
@@ -18,6 +18,9 @@ use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::need::Need;
 use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
+
+const TOO_MANY_DOCUMENTS: &str =
+    "ERR the keys of these documents need more memory than a reply may have; delete some documents first";
 
 /// The work to decode a byte of a definition.
 const DECODING_WORK: usize = 30;
@@ -199,7 +202,11 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     }
     if deletes {
         let keys =
-            StoredDocuments::run(evaluation, command, &index, |all| dstore_search::indexed_versions(&index, all))?;
+            StoredDocuments::run(evaluation, command, &index, |all| dstore_search::indexed_versions(&index, all))
+                .map_err(|stop| match stop {
+                    Stop::Own(error, text) if text == TOO_MUCH_MEMORY => Stop::own(error, TOO_MANY_DOCUMENTS),
+                    stop => stop,
+                })?;
         if may_list && keys.len() > ATOMIC_DROP_KEYS_MAX {
             return listing(evaluation, &index, keys);
         }

@@ -24,7 +24,8 @@ use crate::eval::value::Record;
 use crate::eval::walk::walk;
 use crate::types::json;
 
-const TOO_MUCH_MEMORY: &str = "ERR the search needs more memory than a reply may have; ask for fewer rows or fields";
+pub(super) const TOO_MUCH_MEMORY: &str =
+    "ERR the search needs more memory than a reply may have; ask for fewer rows or fields";
 
 /// A search may do this much work, about five seconds, and a multiple of what it costs to read its documents.
 const WORK_MAX: u64 = 5_000_000_000;

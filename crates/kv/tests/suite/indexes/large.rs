@@ -100,6 +100,15 @@ fn only_the_named_paths_of_a_json_document_are_read() {
 }
 
 #[test]
+fn a_drop_whose_keys_exceed_the_memory_deletes_nothing_and_says_why() {
+    let world = &mut world_with(&["FT.CREATE i SCHEMA g TAG"]);
+    (0..200).for_each(|number| _ = world.write(&format!("HSET {number:0200} g red")));
+    world.set_reply_bytes_max(20_000);
+    assert!(flat(&world.write("FT.DROPINDEX i DD")).ends_with("delete some documents first"));
+    assert_eq!(world.write("DBSIZE"), Reply::Integer(200));
+}
+
+#[test]
 fn only_the_named_fields_of_a_hash_are_read() {
     let many_fields = String::from_iter((0..5_000).map(|at| format!(" f{at} {at:0200}")));
     let schema = String::from_iter((0..12).map(|at| format!(" t{at} TEXT")));
