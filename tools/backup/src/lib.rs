@@ -65,6 +65,7 @@ mod connection;
 mod continuous;
 mod deferred;
 mod directory;
+mod divergence;
 mod download;
 mod encryption;
 mod era;

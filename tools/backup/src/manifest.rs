@@ -3,6 +3,7 @@
 //!
 //! It is stored as JSON followed by a line with its SHA-256, so truncation and corruption are detected.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -222,11 +223,12 @@ impl Manifest {
         }
     }
 
-    /// Whether this backup has a later log position than `other` for one of their common ranges. A recovery begins logs of its own.
-    pub(crate) fn is_ahead_of(&self, other: &Manifest) -> bool {
-        let others = other.restore_point().indexes;
-        self.cluster == other.cluster
-            && self.ranges.iter().any(|own| others.get(&own.range).is_some_and(|index| own.index > *index))
+    /// Whether this backup has a later log position than `newer` for one of their common ranges, although no recovery lies between them.
+    pub(crate) fn is_ahead_of(&self, newer: &Manifest) -> bool {
+        let by_id = BTreeMap::from_iter(newer.ranges.iter().map(|range| (range.range, range)));
+        let common = || self.ranges.iter().filter_map(|own| Some((own, by_id.get(&own.range)?)));
+        common().any(|(own, newer)| own.index > newer.index)
+            && common().all(|(own, newer)| newer.term.saturating_sub(own.term) < TERMS_SKIPPED_ON_RECOVERY / 2)
     }
 
     /// Whether the backup is of a cluster with several ranges, whose logs are replayed up to a [`RestorePoint`].
@@ -328,6 +330,18 @@ mod tests {
             is_by_node: true,
             is_at_first_split: true,
             has_end_records: true,
+        }
+    }
+
+    #[test]
+    fn a_shorter_log_is_behind_a_backup_unless_a_recovery_has_shortened_it() {
+        let stored = manifest();
+        for (index, term, is_behind) in
+            [(6, 2, true), (6, 3, true), (7, 2, false), (6, 2 + TERMS_SKIPPED_ON_RECOVERY, false)]
+        {
+            let newer =
+                Manifest { ranges: vec![RangeBackup { index, term, ..stored.ranges[0].clone() }], ..manifest() };
+            assert_eq!(stored.is_ahead_of(&newer), is_behind, "{index}@{term}");
         }
     }
 

@@ -21,11 +21,12 @@ use crate::archive_reporter::{ArchiveReporter, BackupTask};
 use crate::connection::{
     Cancelled, RETRY_INTERVAL, dial, is_permanent_error, node_time_ms, parse_u64_array_reply, parse_u64_reply,
 };
+use crate::divergence::check_archive_not_diverged;
 use crate::download::BackupDownload;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::gaps::Gap;
-use crate::log_source::{ArchivedLogEnd, fetch_commit_position, is_error_reply};
+use crate::log_source::is_error_reply;
 use crate::manifest::{FORMAT_MULTI_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
 use crate::point::RestorePoint;
@@ -38,8 +39,6 @@ pub(crate) const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
 const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// The number of consecutive checks that must find the cluster's log diverged from the archived log before the backup fails.
-const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;
 /// The default of [`SourceCluster::upload_backlog_bytes_max`].
 const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
@@ -231,47 +230,6 @@ pub(crate) fn take_backup(
         session.count_if_node_failed(&node, manifest)
     })?;
     Ok(CompletedBackup { manifest, written_bytes: session.written_bytes })
-}
-
-/// Checks that the cluster's history has not diverged from the log archive, as it can after a disk rollback. Fails if the cluster lacks
-/// archived entries that are newer than `backup`. An unreadable archive passes the check.
-fn check_archive_not_diverged(
-    store: &Store,
-    backup: &Manifest,
-    connect: impl Fn() -> anyhow::Result<Client>,
-) -> anyhow::Result<()> {
-    // A log that ends before the previous backup does not reach that one's archive yet, but would later.
-    let previous = store.backups_of_cluster(backup.cluster_id()).ok().and_then(|mut all| all.next_back()?.ok());
-    let ahead = previous.map(|(_, previous)| previous).filter(|previous| previous.is_ahead_of(backup));
-    let furthest = ahead.as_ref().unwrap_or(backup);
-    let (end, stamps) = match &furthest.ranges[..] {
-        [range] => {
-            let archived = store.last_index_and_timestamp((furthest, range)).ok();
-            (None, archived.map(|(_, stamp)| (backup.last_stamp(), stamp)))
-        }
-        _ => (store.archive_end(furthest).ok().flatten().or_else(|| ahead.as_ref().map(Manifest::restore_point)), None),
-    };
-    let stamps = stamps.filter(|(own, archived)| own != archived);
-    if end.is_none() && stamps.is_none() {
-        return Ok(());
-    }
-    let client = &mut connect()?;
-    // Check repeatedly: a running archiver may store an entry before the leader applies it, which looks like divergence.
-    for _ in 0..DIVERGENCE_CHECK_ATTEMPTS {
-        let mut agrees = true;
-        if let Some((own, archived)) = stamps {
-            agrees = own < archived && archived <= client.call_text(&["KV.STAMP"])?.parse::<u64>()?;
-        }
-        for (&range, &index) in end.iter().flat_map(|end| &end.indexes) {
-            let tip = fetch_commit_position(client, ArchivedLogEnd { range, index, term: 0 })?;
-            agrees &= !tip.has_leader || tip.index >= index;
-        }
-        if agrees {
-            return Ok(());
-        }
-        std::thread::sleep(RETRY_INTERVAL);
-    }
-    Err(StoreError::OtherHistory { path: store.backend().display_path("") }.into())
 }
 
 /// Asks the cluster for a complete restore point: one log position for every range, which together form a consistent state. Also returns a
