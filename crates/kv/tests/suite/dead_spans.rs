@@ -217,7 +217,10 @@ fn a_removal_logs_little_and_its_garbage_is_measured() {
 #[test]
 fn the_garbage_of_overlapping_removals_counts_once() {
     let full = backlog();
+    let members = String::from_iter((0..10_000).map(|number| format!(" 1 again{number:040}")));
+    let again = vec![format!("zadd z{members}; zremrangebyscore z 1 1"); 4].join("; ");
     for (lines, error_percent) in [
+        (&again[..], 15),
         ("xgroup delconsumer s g c; xgroup destroy s g", 0),
         ("xreadgroup group g d count 9000 claim 0 streams s >; xgroup delconsumer s g c; xgroup destroy s g", 0),
         ("xgroup delconsumer s g c; xtrim s maxlen 5 delref; xgroup destroy s g", 0),
@@ -231,7 +234,7 @@ fn the_garbage_of_overlapping_removals_counts_once() {
         let (measured, freed) = measure_and_sweep(&store);
         assert!(
             freed > 0 && measured.abs_diff(freed) <= 600 + freed * error_percent / 100,
-            "{lines}: {measured} of {freed}"
+            "{lines:.80}: {measured} of {freed}"
         );
     }
 }

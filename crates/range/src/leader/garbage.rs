@@ -37,16 +37,32 @@ const SEARCHED_TIMEOUTS: u32 = 3;
 struct Heap {
     /// Its records in the expiry index: whether each names the whole generation, and when it is due.
     names: BTreeSet<(bool, u64)>,
-    /// Whether all records of the generation are garbage. Otherwise the collection lives, and only the sweep changes its garbage.
+    /// Whether all records of the generation are garbage. Otherwise the collection lives, and only the sweep's changes are followed.
     is_whole: bool,
     /// The last count plus all later changes. Before the first count, the sweep makes it negative.
     bytes: i64,
+    /// How much its records have grown since it has lost its last name. It may be a value now, whose growth is no garbage.
+    grown_unnamed: i64,
     /// The changes that a snapshot may still lack, with the stamps of their entries.
     unapplied: VecDeque<(Stamp, i64)>,
-    /// When the leader first saw it.
+    /// When a round first began to count it.
     since: Option<Time>,
     /// Once it has no name: until when it still counts as garbage.
     until: Option<Time>,
+}
+
+impl Heap {
+    /// Takes in a change of its records. Returns the change of its garbage.
+    fn grow(&mut self, mut grown: i64, stamp: Stamp) -> i64 {
+        if self.names.is_empty() {
+            let before = self.grown_unnamed;
+            self.grown_unnamed += grown;
+            grown = self.grown_unnamed.min(0) - before.min(0);
+        }
+        self.bytes += grown;
+        self.unapplied.push_back((stamp, grown));
+        grown
+    }
 }
 
 /// What a round or the time until the next one keeps out of the live size.
@@ -133,9 +149,7 @@ impl Garbage {
         }
         for (prefix, grown) in &delta.generations {
             if let Some(heap) = self.heaps.get_mut(prefix).filter(|heap| heap.is_whole || is_sweep) {
-                heap.bytes += grown;
-                heap.unapplied.push_back((stamp, *grown));
-                *self.bytes.get_mut(prefix[1]) += grown;
+                *self.bytes.get_mut(prefix[1]) += heap.grow(*grown, stamp);
             }
         }
     }
@@ -165,8 +179,9 @@ impl Garbage {
             return has_changed;
         };
         heap.until = None;
+        let has_grown = std::mem::take(&mut heap.grown_unnamed) > 0;
         // A collection that lives is named whenever a removal adds to its garbage.
-        if std::mem::replace(&mut heap.is_whole, is_whole) != is_whole || (exists && !is_whole) {
+        if std::mem::replace(&mut heap.is_whole, is_whole) != is_whole || (exists && !is_whole) || has_grown {
             self.next.databases = self.next.databases | DatabaseSet::of(prefix[1]);
             self.next.prefixes.insert(prefix);
         }
@@ -314,7 +329,8 @@ impl Garbage {
         let is_own = |round: &mut Round| round.job.as_ref().is_some_and(|(job, _)| job.token == token);
         let Some(Round { job: Some((_, sizes)), .. }) = self.round.take_if(is_own) else { return };
         for ((prefix, assumed), counted) in sizes.into_iter().zip(counts) {
-            if let Some(heap) = self.heaps.get_mut(&prefix) {
+            // The counted heap may have been swept meanwhile, and a new one may have its prefix.
+            if let Some(heap) = self.heaps.get_mut(&prefix).filter(|heap| heap.since.is_some()) {
                 let (db, more) = (prefix[1], counted.cast_signed() - assumed);
                 heap.bytes += more;
                 *self.bytes.get_mut(db) += more;
@@ -350,4 +366,20 @@ fn spawn(
         Ok(read(&OverlayView::of_snapshot(range, &*data), &|| is_wanted.strong_count() > 0)?)
     });
     Job { token, _wanted: wanted }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_staged_value_that_has_lost_its_name_is_garbage_only_up_to_its_first_size() {
+        let mut heap = Heap { names: [(true, 1)].into(), is_whole: true, ..Heap::default() };
+        assert_eq!(heap.grow(1_000, Stamp::default()), 1_000);
+        heap.names.clear();
+        for (grown, garbage) in [(500, 1_000), (-700, 800), (100, 900), (5_000, 1_000)] {
+            heap.grow(grown, Stamp::default());
+            assert_eq!(heap.bytes, garbage);
+        }
+    }
 }

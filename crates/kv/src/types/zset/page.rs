@@ -9,6 +9,7 @@
 //! the set is. Scores in a page are in their order-preserving form: see [`ordered`](super::place::ordered).
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -449,8 +450,12 @@ impl<'a> Large<'a> {
     /// See [`detached_bytes`](super::detached_bytes).
     pub(super) fn detached_bytes(mut self, is_wanted: &dyn Fn() -> bool) -> Result<u64, Stop> {
         let (overhead, mut bytes) = (self.table.records.prefix_len() + 1 + RECORD_OVERHEAD_BYTES, 0);
+        // A place is queued again if a new page has taken it, and was removed too.
+        let mut counted = BTreeSet::new();
         while let Some(at) = self.detached.front(&self.table.records)?.filter(|_| is_wanted()) {
-            if let Some(page) = self.detached_page(&at)? {
+            if counted.insert(at.to_vec())
+                && let Some(page) = self.detached_page(&at)?
+            {
                 let members = entries(&page).map(|it| self.table.member_bytes(it.member.len() + SCORE_BYTES, overhead));
                 bytes += (overhead + 2 * at.len() + page.len() + members.sum::<usize>()) as u64;
             }
