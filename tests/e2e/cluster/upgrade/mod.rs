@@ -521,6 +521,8 @@ fn a_node_of_the_release_keeps_the_upgrade_open_and_cannot_join_after_it() {
     for old in [0, 2] {
         let mut cluster = Plan::new("upgrade-mixed").flags(&SMALL).program(&old_program()).start();
         cluster.wait_members(3);
+        // The release founds a cluster at a lower level, and raises it a moment later.
+        wait_for_level(&cluster, "20");
         for node in cluster.others(old) {
             cluster.kill(node);
             cluster.use_program(node, &dstore_program());
