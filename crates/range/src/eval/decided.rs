@@ -103,6 +103,32 @@ impl DecidedTransactions {
     }
 }
 
+impl DecidedView<'_> {
+    /// Scans the view below, and seeks past the torn keys. It must not end at one: a fetch reads ahead, so its transaction may use the
+    /// later records without having read the locked key.
+    fn scan_past_torn_keys(
+        &self,
+        span: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let mut rest = Bytes::copy_from_slice(span.start)..Bytes::copy_from_slice(span.end);
+        while !rest.is_empty() {
+            let mut skipped = None;
+            self.below.scan(&rest.start[..]..&rest.end[..], direction, &mut |key, value| {
+                skipped = self.decided.torn.iter().find_map(|torn| torn.keys.span_around(key));
+                if skipped.is_some() { ControlFlow::Break(()) } else { visit(key, value) }
+            })?;
+            match (skipped, direction) {
+                (None, _) => break,
+                (Some(skipped), Direction::Forward) => rest.start = skipped.end,
+                (Some(skipped), Direction::Backward) => rest.end = skipped.start,
+            }
+        }
+        Ok(())
+    }
+}
+
 impl View for DecidedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if self.decided.is_torn(key) {
@@ -127,10 +153,7 @@ impl View for DecidedView<'_> {
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         scan_through(self.decided, span.clone(), direction, visit, |visit| match self.decided.torn[..] {
             [] => self.below.scan(span, direction, visit),
-            // The reader has read a locked key from there on, so the rest does not matter.
-            _ => self.below.scan(span, direction, &mut |key, value| {
-                if self.decided.is_torn(key) { ControlFlow::Break(()) } else { visit(key, value) }
-            }),
+            _ => self.scan_past_torn_keys(span, direction, visit),
         })
     }
 
@@ -183,5 +206,38 @@ impl ReadBarrier for UndecidedLocks<'_> {
                 .prepared_transactions()
                 .iter()
                 .any(|(id, part)| !is_decided(id) && part.keys.overlaps_span(start, end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::layout::key;
+    use dstore_storage::{Engine, MemoryEngine, RangeId, WriteOp};
+    use dstore_transaction::KeySet;
+
+    use super::*;
+    use crate::eval::view::OverlayView;
+
+    #[test]
+    fn a_scan_finds_the_keys_beyond_torn_ones() {
+        let (engine, head) = (MemoryEngine::new(), |name: &str| key::encode(0, name.as_bytes()));
+        for name in ["a", "b", "c", "d1", "d2", "e"] {
+            let records = [head(name), [&head(name)[..], b"member"].concat().into()];
+            engine.write(&records.map(|key| WriteOp::Put { key, value: name.into() })).unwrap();
+        }
+        let mut keys = KeySet::from(head("d")..head("d9"));
+        keys.add(&head("b"));
+        let torn = vec![Arc::new(PreparedWrites { keys, changes: None })];
+        let (decided, below) =
+            (DecidedTransactions { transactions: Vec::new(), torn }, OverlayView::of_snapshot(RangeId(1), &engine));
+        for (direction, expected) in [(Direction::Forward, "aaccee"), (Direction::Backward, "eeccaa")] {
+            let (span, mut found) = (key::db_span(0), Vec::new());
+            let visit = &mut |_: &[u8], value: &[u8]| {
+                found.extend_from_slice(value);
+                ControlFlow::Continue(())
+            };
+            decided.overlay_on(&below).scan(&span.start[..]..&span.end[..], direction, visit).unwrap();
+            assert_eq!(found, expected.as_bytes());
+        }
     }
 }

@@ -227,6 +227,16 @@ impl KeySet {
         self.keys.contains(head) || self.spans.iter().any(|span| has_part_of(span, head))
     }
 
+    /// If the set [has](KeySet::has) a record: a span around it that has only keys of the set, and all records of its own key.
+    pub fn span_around(&self, data_key: &[u8]) -> Option<Range<Bytes>> {
+        let head = name_of(data_key)?;
+        let own = || Bytes::copy_from_slice(head)..behind(head).into();
+        match self.spans.iter().find(|span| has_part_of(span, head)) {
+            Some(span) => Some(hull(own(), span.clone())),
+            None => self.keys.contains(head).then(own),
+        }
+    }
+
     /// Whether it has a key with records in this span.
     pub fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let from = name_of(start).unwrap_or(start);
