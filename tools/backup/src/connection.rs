@@ -12,6 +12,8 @@ use crate::error::StoreError;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before a failed or pending request is repeated.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to wait for a node to catch up with the leader's log.
+pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of work that its owner has cancelled.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@
 use dstore_import::Client;
 use dstore_storage::layout::Stamp;
 
-use crate::connection::{RETRY_INTERVAL, has_error_code};
+use crate::connection::{NODE_CATCH_UP_TIMEOUT, RETRY_INTERVAL, has_error_code};
 use crate::error::StoreError;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, NotYetApplied, check_log_not_rewritten, fetch_commit_position,
@@ -12,7 +12,6 @@ use crate::log_source::{
 };
 use crate::manifest::Manifest;
 use crate::store::Store;
-use crate::take::NODE_CATCH_UP_TIMEOUT;
 
 /// The number of consecutive checks that must find the cluster's log diverged from the archived log before the backup fails.
 const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;

@@ -10,13 +10,15 @@ use dstore_import::Client;
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
-use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_array_reply, parse_u64_reply};
+use crate::connection::{
+    NODE_CATCH_UP_TIMEOUT, RETRY_INTERVAL, has_error_code, parse_u64_array_reply, parse_u64_reply,
+};
 use crate::download::BackupDownload;
 use crate::log_source::{ArchivedLogEnd, call_backup_subcommand};
 use crate::manifest::{FORMAT_SINGLE_RANGE, RangeBackup};
 use crate::point::RestorePoint;
 use crate::spool::LastSpooledPositions;
-use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT};
+use crate::take::BackupSession;
 
 /// The error code with which a cluster of several ranges rejects the `KV.BACKUP` subcommands meant for an unsplit cluster.
 pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";

@@ -35,8 +35,6 @@ use crate::store::Store;
 
 /// Time without any progress after which the backup fails.
 pub(crate) const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a node to catch up with the leader's log.
-pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
 const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The default of [`SourceCluster::upload_backlog_bytes_max`].

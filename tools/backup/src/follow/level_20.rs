@@ -13,7 +13,7 @@ use dstore_storage::snapshot::Records;
 use super::points::MultiRangeArchiverState;
 use super::{ArchiverControl, ArchiverOutcome, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
-use crate::connection::{has_error_code, node_time_ms};
+use crate::connection::{NODE_CATCH_UP_TIMEOUT, has_error_code, node_time_ms};
 use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::level_20::{SHARDED_ERROR_CODE, check_no_recovery_since_term};
@@ -24,7 +24,7 @@ use crate::log_source::{
 use crate::manifest::{FORMAT_MULTI_RANGE, Manifest, RangeBackup, without_recovery_epoch};
 use crate::point::{INITIAL_LOG_INDEX, RestorePoint, range_created_by};
 use crate::store::Store;
-use crate::take::{BackupSession, NODE_CATCH_UP_TIMEOUT};
+use crate::take::BackupSession;
 
 /// The log entry that splits the metadata range off a cluster's only range.
 #[derive(Clone, Debug, PartialEq, Eq)]

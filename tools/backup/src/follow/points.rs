@@ -11,7 +11,7 @@ use dstore_import::Client;
 
 use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, WrongCluster};
 use crate::archive::ArchiveWriter;
-use crate::connection::{is_permanent_error, node_time_ms};
+use crate::connection::{NODE_CATCH_UP_TIMEOUT, is_permanent_error, node_time_ms};
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NodeLogSource, NotYetApplied,
@@ -19,7 +19,7 @@ use crate::log_source::{
 };
 use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
-use crate::take::{BackupProgress, BackupSession, NODE_CATCH_UP_TIMEOUT, request_restore_point};
+use crate::take::{BackupProgress, BackupSession, request_restore_point};
 
 /// Asking the cluster for a restore point may block writers. To limit that cost, the archiver then pauses for this multiple of the
 /// request's duration, up to `RESTORE_POINT_INTERVAL_MAX`.
