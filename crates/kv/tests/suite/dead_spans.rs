@@ -206,6 +206,7 @@ fn a_removal_logs_little_and_its_garbage_is_measured() {
         let args = words(line);
         let changes = store.log(resolve(&args).unwrap(), &args).changes.len();
         assert!((1..=changes_max).contains(&changes), "{line}: {changes}");
+        assert_eq!(garbage_records(&store.data, &owner(), 2_000, &|| true).unwrap().len(), 1, "{line}");
         let (measured, freed) = measure_and_sweep(&store);
         assert!(
             freed > 0 && measured.abs_diff(freed) <= 300 + freed * error_percent / 100,
