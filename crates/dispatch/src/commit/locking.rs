@@ -353,6 +353,10 @@ impl TransactionLocks {
     /// Records a stall: the lock request in `range` is queued, refused or unanswered. After enough stalls, the transaction releases its
     /// locks in all other ranges, so that it blocks nobody while it waits.
     pub(super) fn handle_lock_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
+        if self.stalled_on == Some(range) {
+            // The first message may be lost, or have come before the leader accepted the request.
+            return self.send_if_lock_requested(range, Action::StandBack(()), outbox);
+        }
         // Leaders report even short waits of parallel lock requests. Ignore these reports until the first lock renewal.
         let is_early = self.is_parallel && !self.is_slow;
         if self.awaited_range() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
@@ -364,6 +368,7 @@ impl TransactionLocks {
             for (_, (participant, _)) in self.asked.extract_if(.., |other, _| *other != range) {
                 outbox.send(participant, (self.id, self.name), Action::Release(()));
             }
+            self.send_if_lock_requested(range, Action::StandBack(()), outbox);
         }
     }
 

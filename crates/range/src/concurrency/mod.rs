@@ -358,15 +358,26 @@ impl ConcurrencyManager {
 
     /// Dequeues the unreplicated locks that no longer conflict. Grants those of background writes, and returns those of
     /// transactions for the caller to grant.
-    pub(crate) fn dequeue_grantable_locks(&mut self) -> Vec<(Subject, Locks)> {
+    ///
+    /// A transaction that [stands back](ConcurrencyManager::stand_back) comes without locks, and its request has ended.
+    pub(crate) fn dequeue_grantable_locks(&mut self) -> Vec<(Subject, Option<Locks>)> {
         let mut ready = Vec::new();
         for (holder, locks) in self.unreplicated.dequeue_grantable(&self.locks) {
             match holder {
                 LockHolder::LongWrite(token) => self.grant_to_background_write(token, locks),
-                LockHolder::Transaction(id) => ready.push((self.unreplicated.subject_of(id), locks)),
+                LockHolder::Transaction(id) => {
+                    let subject = self.unreplicated.subject_of(id);
+                    ready.push((subject, (!self.unreplicated.end_if_standing_back(id)).then_some(locks)));
+                }
             }
         }
         ready
+    }
+
+    /// Notes that transaction `id` only wants to hear when its turn has come. If each such transaction held the keys until its coordinator
+    /// had released them, their queue would make all newcomers stand back too, and none would ever get all of its locks.
+    pub(crate) fn stand_back(&mut self, id: Id) {
+        self.unreplicated.stand_back(id);
     }
 
     pub(crate) fn lock_status(&self, holder: LockHolder) -> LockStatus {

@@ -71,6 +71,8 @@ struct UnreplicatedLock {
     /// The long-running lock owner that this request waits for. While it is set, other requests may overtake this one.
     parked_behind: Option<LockOwner>,
     parkings: u32,
+    /// Whether the transaction would release this queued lock as soon as it got it.
+    stands_back: bool,
 }
 
 /// The unreplicated locks of one leader.
@@ -167,6 +169,15 @@ impl UnreplicatedLocks {
         self.all.values().any(|lock| lock.portions.deferred > 0)
     }
 
+    pub(super) fn stand_back(&mut self, id: Id) {
+        self.all.entry(id.into()).and_modify(|lock| lock.stands_back = matches!(lock.state, LockState::Queued(_)));
+    }
+
+    /// Ends a request that has just left the queue, if it stands back. Returns whether it does.
+    pub(super) fn end_if_standing_back(&mut self, id: Id) -> bool {
+        self.all[&id.into()].stands_back && self.all.remove(&id.into()).is_some()
+    }
+
     pub(super) fn set_logged(&mut self, id: Id) {
         self.all.entry(id.into()).and_modify(|lock| lock.is_logged = true);
     }
@@ -255,17 +266,20 @@ impl UnreplicatedLocks {
     }
 
     /// Removes and returns the queued lock requests that can be granted now: they conflict with no granted lock and no earlier request.
-    /// Requests that are set aside until a particular lock is released (`parked_behind`) are ignored. The caller must grant all that are
-    /// returned.
+    /// Requests that are set aside until a particular lock is released (`parked_behind`) are ignored. The caller must grant or
+    /// [end](UnreplicatedLocks::end_if_standing_back) all that are returned.
     pub(super) fn dequeue_grantable(&mut self, table: &LockTable) -> Vec<(LockHolder, Locks)> {
         self.unpark_unblocked_requests(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
         self.queue.retain(|id| {
-            let UnreplicatedLock { state: LockState::Queued(locks), parked_behind: None, .. } = &self.all[id] else {
+            let lock = &self.all[id];
+            let UnreplicatedLock { state: LockState::Queued(locks), parked_behind: None, .. } = lock else {
                 return true;
             };
             let waits = ahead.conflicts_with(locks) || table.conflicts_with(locks);
-            ahead.add(locks);
+            if waits || !lock.stands_back {
+                ahead.add(locks);
+            }
             if !waits {
                 self.queued.remove(locks);
                 ready.push((*id, locks.clone()));

@@ -85,9 +85,11 @@ impl Leader {
     /// Grants the queued unreplicated locks that no longer conflict. Call it after locks were released.
     pub(crate) fn grant_locks(&mut self, context: &mut Context<'_, impl Engine>) {
         for (subject, locks) in self.concurrency.dequeue_grantable_locks() {
-            let granted =
-                Verdict::Granted(grant_lock(subject, locks, &mut self.proposals, &mut self.concurrency, context));
-            context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, granted));
+            let grant = match locks {
+                Some(locks) => grant_lock(subject, locks, &mut self.proposals, &mut self.concurrency, context),
+                None => Grant { changed_at: 0, date_ms: date_for_grant(context) },
+            };
+            context.scheduler.push_output(answer_to_coordinator(subject.id.node, subject, Verdict::Granted(grant)));
         }
     }
 }

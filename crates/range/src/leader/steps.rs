@@ -129,6 +129,10 @@ impl Leader {
             Action::Lock(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
                 Response::Now(locking::renew_lock(id, participant, concurrency, context))
             }
+            Action::StandBack(()) => {
+                concurrency.stand_back(id);
+                Response::Nothing
+            }
             Action::Release(()) => {
                 concurrency.unlock(id);
                 Response::Nothing

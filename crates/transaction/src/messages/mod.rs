@@ -70,7 +70,7 @@ pub struct Step {
     #[prost(uint64, optional, tag = "7")]
     pub replica_term: Option<u64>,
     /// What to do; none if this version does not know it.
-    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 35, 36, 37")]
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 35, 36, 37, 38")]
     pub action: Option<Action>,
 }
 
@@ -128,6 +128,9 @@ pub enum Action {
     /// From recovery: log that the part can no longer be revoked. Answer: Confirmed or No.
     #[prost(message, tag = "37")]
     Confirm(()),
+    /// The transaction will begin again when its queued lock is granted, so that grant need lock nothing. No answer.
+    #[prost(message, tag = "38")]
+    StandBack(()),
 }
 
 /// The answer to a step.

@@ -45,7 +45,12 @@ fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction() {
             assert_eq!(kinds(cluster, 1, "MSET k 1 z 1"), "+OK", "{work}");
         }
         assert_eq!(cluster.take_replies(2), [""; 0], "{work}");
+        // Its turn locks nothing either, however long its coordinator takes to answer.
+        cluster.delay(2, 1);
         deliver(cluster, 1, &[step(Action::Release(()))]);
+        cluster.pass(2);
+        assert_eq!(kinds(cluster, 1, "SET y 2"), "+OK", "{work}");
+        cluster.end_delay();
         assert!(!replies(cluster, 2, 1)[0].starts_with('-'), "{work}");
     }
 }
