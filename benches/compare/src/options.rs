@@ -2,8 +2,10 @@
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use dstore_testkit::delays::Delays;
 
 /// The usual number of rounds. It is odd, so that one is in the middle.
 pub const ROUNDS: usize = 7;
@@ -45,6 +47,31 @@ fn choose<T: Copy>(table: &[T], name: impl Fn(&T) -> &str, words: &[String]) -> 
     }
     let is_wanted = |row: &T| words.is_empty() || words.iter().any(|word| name(row).starts_with(word));
     Ok(table.iter().copied().filter(is_wanted).collect())
+}
+
+/// `SYNC_MS` and `ROUND_TRIP_MS`: a slower disk and network.
+///
+/// # Errors
+///
+/// One of them is no time.
+pub fn delays() -> anyhow::Result<Delays> {
+    let read = |name| {
+        let Some(text) = text(name) else { return Ok(Duration::ZERO) };
+        let time = text.parse::<f64>().ok().and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok());
+        time.with_context(|| format!("{name} must be a number of milliseconds, not `{text}`"))
+    };
+    Ok(Delays { sync: read("SYNC_MS")?, round_trip: read("ROUND_TRIP_MS")? })
+}
+
+/// The words of `BESIDE`, which must be among `known`. Without that variable, `usual`.
+///
+/// # Errors
+///
+/// A word is not known.
+pub fn beside(known: &[&str], usual: &[&str]) -> anyhow::Result<Vec<String>> {
+    let chosen = words("BESIDE");
+    ensure!(chosen.iter().all(|word| known.contains(&word.as_str())), "BESIDE takes {}", known.join(" "));
+    Ok(if chosen.is_empty() { usual.iter().map(|word| (*word).to_owned()).collect() } else { chosen })
 }
 
 /// `BASE`: another build of dstore to compare with.

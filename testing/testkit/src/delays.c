@@ -8,18 +8,16 @@
 #include <time.h>
 #include <unistd.h>
 
-// Syncs, and returns no sooner than SYNC_NS after the call.
+// Syncs, and returns SYNC_NS later.
 int fdatasync(int file) {
-    struct timespec until;
-    clock_gettime(CLOCK_MONOTONIC, &until);
-    long long ns = (long long)until.tv_nsec + SYNC_NS;
-    until.tv_sec += ns / 1000000000;
-    until.tv_nsec = ns % 1000000000;
-    prctl(PR_SET_TIMERSLACK, 1UL);
-    int result = (int)syscall(SYS_fdatasync, file);
-    while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &until, NULL) == EINTR) {
+    if (syscall(SYS_fdatasync, file) != 0) {
+        return -1;
     }
-    return result;
+    prctl(PR_SET_TIMERSLACK, 1UL);
+    struct timespec left = {SYNC_NS / 1000000000, SYNC_NS % 1000000000};
+    while (SYNC_NS > 0 && nanosleep(&left, &left) != 0 && errno == EINTR) {
+    }
+    return 0;
 }
 
 // Connects to the site's relay, on 127.0.0.2 or above, instead of the peer on 127.0.0.1.

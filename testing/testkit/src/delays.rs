@@ -15,13 +15,14 @@ use std::{fs, thread};
 
 use crate::cluster::Cluster;
 use crate::process::run;
+use crate::scratch::Scratch;
 
 const WRAPPER: &str = "#!/bin/sh\nLD_PRELOAD=\"$0.so\" exec \"$0.program\" \"$@\"\n";
 
 /// See the [module](self).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delays {
-    /// The least time that a sync takes.
+    /// The time added to each sync.
     pub sync: Duration,
     /// The time added to a round trip between two nodes.
     pub round_trip: Duration,
@@ -42,7 +43,7 @@ impl Delays {
         if self.write_min().is_none() {
             return Ok(());
         }
-        let wrapper = self.wrap(cluster, program, 0)?;
+        let wrapper = self.wrap(cluster.scratch(), program, 0)?;
         for node in cluster.nodes() {
             cluster.use_program(node, &wrapper);
             relay(0, cluster.peer(node), self.round_trip / 2)?;
@@ -57,7 +58,7 @@ impl Delays {
     /// If a file cannot be written, or the address of a relay is in use.
     pub fn impose_between(self, cluster: &mut Cluster, program: &Path, sites: &[u8]) -> io::Result<()> {
         for site in BTreeSet::from_iter(sites.iter().copied()) {
-            let wrapper = self.wrap(cluster, program, site)?;
+            let wrapper = self.wrap(cluster.scratch(), program, site)?;
             for (node, its_site) in sites.iter().enumerate() {
                 if *its_site == site {
                     cluster.use_program(node, &wrapper);
@@ -68,9 +69,32 @@ impl Delays {
         Ok(())
     }
 
+    /// A program that runs `program` on the slow disk, and with the network as it is. There can be one in `scratch`.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
+    pub fn on_slow_disk(self, scratch: &Scratch, program: &Path) -> io::Result<PathBuf> {
+        if self.sync.is_zero() {
+            return Ok(program.to_owned());
+        }
+        Delays { round_trip: Duration::ZERO, ..self }.wrap(scratch, program, 0)
+    }
+
+    /// The same for a program in Go, whose system calls no library sees. `strace` delays them, and takes some time itself.
+    pub fn go_on_slow_disk(self, program: &str) -> Command {
+        if self.sync.is_zero() {
+            return Command::new(program);
+        }
+        let mut command = Command::new("strace");
+        command.args(["-Dfqq", "--seccomp-bpf", "--output=/dev/null", "--signal=none", "--trace=fdatasync"]);
+        command.arg(format!("--inject=fdatasync:delay_exit={}", self.sync.as_micros())).arg(program);
+        command
+    }
+
     /// Writes a script that runs `program` with the library, which leads its connections to the relays of `site`.
-    fn wrap(self, cluster: &Cluster, program: &Path, site: u8) -> io::Result<PathBuf> {
-        let wrapper = cluster.scratch().path().join(format!("slow{site}"));
+    fn wrap(self, scratch: &Scratch, program: &Path, site: u8) -> io::Result<PathBuf> {
+        let wrapper = scratch.path().join(format!("slow{site}"));
         let mut compiler = Command::new("cc");
         compiler.args(["-O2", "-fPIC", "-shared", "-xc", "-", "-o"]).arg(wrapper.with_extension("so"));
         compiler.arg(format!("-DSYNC_NS={}", self.sync.as_nanos())).arg(format!("-DSITE={site}"));

@@ -1,4 +1,4 @@
-//! [`Contender`]: a server that syncs each write before it answers, in one setting.
+//! [`Contender`]: a server that syncs each write before it answers, in one setting. `SYNC_MS` slows its disk down.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dstore_bench::servers::{call, connect, info, start_dstore};
-use dstore_bench::usage;
+use dstore_bench::{options, usage};
 use dstore_testkit::client::Client;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::ports::free_ports;
@@ -16,6 +16,9 @@ use dstore_testkit::scratch::Scratch;
 
 /// What a process without privileges gets, whoever runs the benchmark.
 pub(crate) const UNPRIVILEGED: [&str; 2] = ["--realtime-writer", "false"];
+
+/// With these flags, Redis and Valkey sync each write before they answer.
+pub(crate) const DURABLE_AOF: [&str; 6] = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""];
 
 /// A server rests if it uses at most a tenth of this time. Nobody waits for more than so many looks.
 const LOOK: Duration = Duration::from_millis(100);
@@ -67,9 +70,11 @@ impl Contender {
         flags: &[&str],
     ) -> anyhow::Result<Contender> {
         let tls_port = (setup == Setup::Tls).then(|| free_ports(1)[0]);
+        let (program, delays) = (program.map_or_else(dstore_program, Path::to_path_buf), options::delays()?);
         let processes = if setup == Setup::ThreeNodes {
-            let program = program.map_or_else(dstore_program, Path::to_path_buf);
-            let cluster = Plan::new("bench-single").program(&program).flags(flags).start();
+            let mut cluster = Plan::new("bench-single").program(&program).flags(flags).prepare();
+            delays.impose(&mut cluster, &program)?;
+            cluster.start_all();
             cluster.leader();
             Processes::Three(Box::new(cluster))
         } else {
@@ -84,7 +89,8 @@ impl Contender {
                 more.extend(["--memory-bytes-max", "4GiB"].map(String::from));
             }
             let flags = Vec::from_iter(flags.iter().copied().chain(more.iter().map(String::as_str)));
-            Processes::One { server: start_dstore(&scratch, program, &flags)?, _scratch: scratch }
+            let program = delays.on_slow_disk(&scratch, &program)?;
+            Processes::One { server: start_dstore(&scratch, Some(&program), &flags)?, _scratch: scratch }
         };
         Ok(Contender { name, setting: String::new(), processes, entry_node: 0, tls_port, spins: false })
     }
@@ -103,35 +109,41 @@ impl Contender {
         Ok(())
     }
 
-    pub(crate) fn redis(setup: Setup, io_threads: usize) -> Contender {
+    pub(crate) fn redis(setup: Setup, io_threads: usize) -> anyhow::Result<Contender> {
         Contender::with_aof("redis", &redis8_server(&requirements()), setup, io_threads)
     }
 
-    pub(crate) fn valkey(setup: Setup, io_threads: usize) -> Contender {
+    pub(crate) fn valkey(setup: Setup, io_threads: usize) -> anyhow::Result<Contender> {
         Contender::with_aof("valkey", &valkey_server(&requirements()), setup, io_threads)
     }
 
-    pub(crate) fn kvrocks(setup: Setup, workers: usize) -> Contender {
+    pub(crate) fn kvrocks(setup: Setup, workers: usize) -> anyhow::Result<Contender> {
         let flags = ["--log-dir", "stdout", "--rocksdb.write_options.sync", "yes"];
         Contender::peer("kvrocks", &kvrocks(&requirements()), setup, &flags, format!("--workers {workers}"))
     }
 
-    fn with_aof(name: &'static str, program: &Path, setup: Setup, io_threads: usize) -> Contender {
-        let flags = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""];
-        let peer = Contender::peer(name, program, setup, &flags, format!("--io-threads {io_threads}"));
-        Contender { spins: io_threads > 1, ..peer }
+    fn with_aof(name: &'static str, program: &Path, setup: Setup, io_threads: usize) -> anyhow::Result<Contender> {
+        let peer = Contender::peer(name, program, setup, &DURABLE_AOF, format!("--io-threads {io_threads}"))?;
+        Ok(Contender { spins: io_threads > 1, ..peer })
     }
 
-    fn peer(name: &'static str, program: &Path, setup: Setup, flags: &[&str], setting: String) -> Contender {
+    fn peer(
+        name: &'static str,
+        program: &Path,
+        setup: Setup,
+        flags: &[&str],
+        setting: String,
+    ) -> anyhow::Result<Contender> {
         let (scratch, tls_port) = (Scratch::new("bench-single"), (setup == Setup::Tls).then(|| free_ports(1)[0]));
         let mut more = Vec::from_iter(setting.split(' ').map(String::from));
         if let Some(port) = tls_port {
             more.extend(tls_flags(&scratch).into_iter().chain(["--tls-port".to_owned(), port.to_string()]));
         }
         let flags = Vec::from_iter(flags.iter().copied().chain(more.iter().map(String::as_str)));
-        let server = start_redis_like(program, &scratch, &scratch.directory("data"), &flags);
+        let program = options::delays()?.on_slow_disk(&scratch, program)?;
+        let server = start_redis_like(&program, &scratch, &scratch.directory("data"), &flags);
         let processes = Processes::One { server, _scratch: scratch };
-        Contender { name, setting, processes, entry_node: 0, tls_port, spins: false }
+        Ok(Contender { name, setting, processes, entry_node: 0, tls_port, spins: false })
     }
 
     pub(crate) fn name(&self) -> &'static str {

@@ -60,7 +60,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     for row @ Row { name, setup, .. } in rows {
         let own = IO_THREADS.iter().map(|threads| Node::dstore(*threads, setup));
         // Valkey counts its main thread among its I/O threads.
-        let valkey = Node::filled(Contender::valkey(setup, COMPARED_THREADS + 1));
+        let valkey = Node::filled(Contender::valkey(setup, COMPARED_THREADS + 1)?);
         let nodes = own.chain([valkey]).collect::<anyhow::Result<Vec<_>>>()?;
         let mut rounds = vec![Vec::new(); nodes.len()];
         for at in turns(round_count, nodes.len()) {

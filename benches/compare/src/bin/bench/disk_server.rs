@@ -1,4 +1,4 @@
-//! A server with more data than memory. Its compactions count as the cost of a load, and `CAP_MIB` limits the kernel's cache for it.
+//! A server with more data than memory. Its compactions count as the cost of a load, and a control group may limit the kernel's cache for it.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,15 @@ use dstore_testkit::scratch::Scratch;
 const IDLE_LOOK: Duration = Duration::from_millis(500);
 const IDLE_LOOKS_MAX: usize = 600;
 
+/// The memory that a server may take together with the kernel's cache of its files: `CAP_MIB`, which may be `none`, or else `usual`.
+pub(crate) fn cap_mib(usual: Option<usize>) -> anyhow::Result<Option<usize>> {
+    match options::text("CAP_MIB").as_deref() {
+        None => Ok(usual),
+        Some("none") => Ok(None),
+        Some(_) => options::number("CAP_MIB", 0).map(Some),
+    }
+}
+
 /// A server with its files. The fields are dropped in this order.
 pub(crate) struct DiskServer {
     pub(crate) server: Server,
@@ -23,10 +32,14 @@ pub(crate) struct DiskServer {
 }
 
 impl DiskServer {
-    pub(crate) fn start(start: impl FnOnce(&Scratch) -> anyhow::Result<Server>) -> anyhow::Result<DiskServer> {
-        let (scratch, cap_mib) = (Scratch::new("bench-large"), options::number("CAP_MIB", 0)?);
+    /// Starts a server within the memory of [`cap_mib`].
+    pub(crate) fn start(
+        cap_mib: Option<usize>,
+        start: impl FnOnce(&Scratch) -> anyhow::Result<Server>,
+    ) -> anyhow::Result<DiskServer> {
+        let scratch = Scratch::new("bench-large");
         let server = start(&scratch)?;
-        let cap = (cap_mib > 0).then(|| Cap::of_memory(server.pid(), cap_mib << 20)).transpose()?;
+        let cap = cap_mib.map(|mib| Cap::of_memory(server.pid(), mib << 20)).transpose()?;
         Ok(DiskServer { server, cap, scratch })
     }
 

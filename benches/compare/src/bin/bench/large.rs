@@ -10,12 +10,14 @@ use dstore_testkit::process::{Server, start_redis_like};
 use dstore_testkit::python::{kvrocks, requirements};
 use dstore_testkit::scratch::Scratch;
 
-use crate::disk_server::DiskServer;
+use crate::disk_server::{DiskServer, cap_mib};
 
 /// The number of keys. One in four is a hash, and the others are strings.
 const KEYS: usize = 1_100_000;
 const DATA_PER_MEMORY: usize = 8;
 const MEMORY_MIB_MIN: usize = 64;
+/// A machine has twice the memory of its server, and this much for the program itself.
+const CAP_BASE_MIB: usize = 128;
 
 const ROUNDS: usize = 3;
 const ROW_SECONDS: usize = 3;
@@ -35,13 +37,16 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let during = Duration::from_secs(options::number("ROW_SECONDS", ROW_SECONDS)? as u64);
     let rounds = options::number("ROUNDS", ROUNDS)?;
     let memory_mib = ((keys * TEXT_BYTES / DATA_PER_MEMORY) >> 20).max(MEMORY_MIB_MIN);
-    println!("{keys} keys with {TEXT_BYTES} bytes of text each, and {memory_mib} MiB of memory\n");
+    let cap = cap_mib(Some(2 * memory_mib + CAP_BASE_MIB))?;
+    let kernel =
+        cap.map_or("the kernel caches all files".to_owned(), |mib| format!("{mib} MiB with the kernel's cache"));
+    println!("{keys} keys with {TEXT_BYTES} bytes of text each, and {memory_mib} MiB of memory; {kernel}\n");
 
     let flags = ["--memory-bytes-max", &format!("{memory_mib}MiB")];
-    let ours = DiskServer::start(|scratch| start_dstore(scratch, None, &flags))?;
+    let ours = DiskServer::start(cap, |scratch| start_dstore(scratch, None, &flags))?;
     let (peer, theirs) = match options::base() {
-        Some(base) => ("base", DiskServer::start(|scratch| start_dstore(scratch, Some(&base), &flags))?),
-        None => ("kvrocks", DiskServer::start(|scratch| start_kvrocks(scratch, memory_mib))?),
+        Some(base) => ("base", DiskServer::start(cap, |scratch| start_dstore(scratch, Some(&base), &flags))?),
+        None => ("kvrocks", DiskServer::start(cap, |scratch| start_kvrocks(scratch, memory_mib))?),
     };
     let (mut report, mut seed) = (Report::new([""; 0]), 0);
     let mut compare = |name, verb, pipeline, during| {

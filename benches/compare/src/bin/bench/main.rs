@@ -67,6 +67,15 @@ fn main() -> anyhow::Result<()> {
     }
 }
 
+/// Says by how much the options slow down the disk and the network, if at all.
+fn print_delays() -> anyhow::Result<()> {
+    let delays = dstore_bench::options::delays()?;
+    if delays.write_min().is_some() {
+        println!("added to each sync: {:?}; to each round trip between nodes: {:?}", delays.sync, delays.round_trip);
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

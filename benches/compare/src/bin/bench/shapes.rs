@@ -62,6 +62,11 @@ pub(crate) fn all() -> Vec<Shape> {
             hot_key: Some("stat:processed"),
             ..Shape::of("pipe-hot", "SET cache:%k %v;HSET job:%k state done;INCR stat:processed;DEL user:%k")
         },
+        Shape::of("pipe-mixed", "SET cache:%k %v;GET cache:%k;HSET job:%k state done;HGET job:%k state;DEL user:%k"),
+        Shape {
+            hot_key: Some("stat:processed"),
+            ..Shape::of("pipe-mixed-hot", "SET cache:%k %v;GET cache:%k;INCR stat:processed;HSET job:%k state done")
+        },
         plain("queue", vec![words("LPUSH queue:wait %k"), vec!["EVAL", TAKE_JOB, "2", "queue:wait", "queue:work"]]),
         paying("pay-hot", vec![pay("account:%h", "wallet:%h")]),
         plain("pay-cold", vec![pay("account:%k", "wallet:%k")]),

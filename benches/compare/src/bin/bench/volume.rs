@@ -9,7 +9,7 @@ use dstore_bench::servers::{call, connect, start_dstore};
 use dstore_bench::{Run, options, usage};
 use dstore_testkit::client::Reply;
 
-use crate::disk_server::DiskServer;
+use crate::disk_server::{DiskServer, cap_mib};
 
 const KEYS: usize = 20_000_000;
 const STEPS: usize = 10;
@@ -18,7 +18,7 @@ const READING: Duration = Duration::from_secs(10);
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let step_keys = (options::number("KEYS", KEYS)? / STEPS).max(1);
-    let mut node = DiskServer::start(|scratch| start_dstore(scratch, None, &FLAGS))?;
+    let mut node = DiskServer::start(cap_mib(None)?, |scratch| start_dstore(scratch, None, &FLAGS))?;
     let (mut fills, mut reads) = (Vec::new(), Vec::new());
     println!("          GB     req/s    p99 ms    CPU us  files MiB   peak MiB");
     for step in 0..STEPS {

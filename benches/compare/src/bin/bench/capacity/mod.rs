@@ -22,6 +22,8 @@ const SHAPES: [&str; 8] = ["get", "set", "set-ex", "mset", "mget", "pipe-get", "
 const ROUNDS: usize = 5;
 /// Keys have six digits.
 const KEYS_MAX: usize = 1_000_000;
+/// With few keys, writes across ranges meet more conflicts.
+const KEY_COUNTS: [usize; 2] = [60_000, KEYS_MAX];
 /// Routes and caches settle during this time, which does not count.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -103,8 +105,15 @@ fn print_rounds(name: &str, (nodes, ranges): (usize, usize), rounds: &[Figures],
 }
 
 pub(crate) fn run() -> anyhow::Result<()> {
+    let ratios = one_or_all("KEYS", &KEY_COUNTS)?.into_iter().map(compare).collect::<anyhow::Result<Vec<_>>>()?;
+    print_ratios(&ratios.concat());
+    Ok(())
+}
+
+/// Prints all rows for fresh clusters with so many keys, and returns their ratios.
+fn compare(keys: usize) -> anyhow::Result<Vec<(String, f64)>> {
     let shapes = shapes::chosen(|shape| SHAPES.contains(&shape.name))?;
-    let (keys, ranges_per_node) = (options::number("KEYS", KEYS_MAX)?, options::number("RANGES", 2)?);
+    let ranges_per_node = options::number("RANGES", 2)?;
     ensure!(keys <= KEYS_MAX, "KEYS must be at most {KEYS_MAX}");
     let during = Duration::from_secs(options::number("ROW_SECONDS", 2)? as u64);
     let (round_count, connections) =
@@ -119,7 +128,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     };
     let clusters = layouts.iter().map(start).collect::<anyhow::Result<Vec<_>>>()?;
     println!(
-        "a pipeline is one request; `busy` is the part of their time that the nodes have used, and `least` that of the least busy"
+        "{keys} keys; a pipeline is one request; `busy` is the part of their time that the nodes have used, and `least` that of the least busy"
     );
     println!("{:<21} nodes ranges    req/s   p99 ms  times   busy  least", "");
     let mut ratios = Vec::new();
@@ -137,10 +146,9 @@ pub(crate) fn run() -> anyhow::Result<()> {
             let name = format!("{}-c{connections_per_node}", shape.name);
             for (&(nodes, ranges), own) in layouts.iter().zip(&rounds) {
                 let times = print_rounds(&name, (nodes, ranges), own, &rounds[0]);
-                ratios.extend((ranges > 1).then(|| (format!("capacity-{name}-n{nodes}"), times)));
+                ratios.extend((ranges > 1).then(|| (format!("capacity-{name}-k{keys}-n{nodes}"), times)));
             }
         }
     }
-    print_ratios(&ratios);
-    Ok(())
+    Ok(ratios)
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use dstore_testkit::delays::Delays;
 use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{PATIENCE, Server, Starting, run};
 use dstore_testkit::scratch::Scratch;
@@ -59,23 +60,23 @@ pub(crate) struct Nodes {
     _scratch: Scratch, // last, so that it goes when nobody writes there any more
 }
 
-/// Its version as Debian packaged it.
-pub(crate) fn version() -> String {
-    let printed = run(Command::new("etcd").arg("--version"), b"");
-    printed.lines().find_map(|line| line.strip_prefix("etcd Version: ")).unwrap_or("of an unknown version").to_owned()
-}
-
 impl System for Nodes {
     type Client = Connection;
 
-    fn start() -> anyhow::Result<Nodes> {
+    fn title() -> String {
+        let printed = run(Command::new("etcd").arg("--version"), b"");
+        let version = printed.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+        format!("etcd {}", version.unwrap_or("of an unknown version"))
+    }
+
+    fn start(delays: Delays) -> anyhow::Result<Nodes> {
         let scratch = Scratch::new("bench-etcd");
         let ports = free_ports(6);
         let client = |node: usize| SocketAddr::from(([127, 0, 0, 1], ports[node]));
         let peer = |node: usize| format!("http://127.0.0.1:{}", ports[3 + node]);
         let founders: Vec<String> = (0..3).map(|node| format!("n{node}={}", peer(node))).collect();
         let spawn = |node: usize| {
-            let mut command = Command::new("etcd");
+            let mut command = delays.go_on_slow_disk("etcd");
             let (listen, peer) = (format!("http://{}", client(node)), peer(node));
             command.arg("--data-dir").arg(scratch.directory(&format!("n{node}")));
             command.args(["--name", &format!("n{node}")]);

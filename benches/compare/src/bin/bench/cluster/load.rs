@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use dstore_bench::load::Figures;
 use dstore_bench::{Run, usage};
+use dstore_testkit::delays::Delays;
 use dstore_testkit::powerloss::{Choose, Seeded};
 use tokio::task::LocalSet;
 
@@ -36,8 +37,11 @@ pub(crate) trait System: Sized {
     /// A connection to one node.
     type Client: Client + 'static;
 
+    /// Its name in the table.
+    fn title() -> String;
+
     /// Starts three nodes on fresh directories; ready when it returns.
-    fn start() -> anyhow::Result<Self>;
+    fn start(delays: Delays) -> anyhow::Result<Self>;
 
     /// Their processes.
     fn pids(&self) -> Vec<u32>;
@@ -58,7 +62,7 @@ pub(crate) trait Client {
     async fn get(&mut self, key: &[u8]) -> anyhow::Result<usize>;
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verb {
     Set,
     Get,
@@ -79,38 +83,34 @@ pub(crate) struct Load {
     pub(crate) name: &'static str,
     /// In the table.
     pub(crate) title: &'static str,
+    /// The requests that count.
     verb: Verb,
-    connections: usize,
+    writers: usize,
+    readers: usize,
     place: Place,
+}
+
+const fn load(name: &'static str, title: &'static str, verb: Verb, connections: usize, place: Place) -> Load {
+    let (writers, readers) = if matches!(verb, Verb::Set) { (connections, 0) } else { (0, connections) };
+    Load { name, title, verb, writers, readers, place }
+}
+
+/// Readers beside writers. The processor time is that of both.
+const fn mixed(name: &'static str, title: &'static str, verb: Verb) -> Load {
+    Load { name, title, verb, writers: MANY / 5, readers: MANY - MANY / 5, place: Place::Spread }
 }
 
 /// All loads, in the order in which they are run.
 pub(crate) const LOADS: &[Load] = &[
-    Load { name: "set-c50", title: "SET, 50 connections", verb: Verb::Set, connections: MANY, place: Place::Spread },
-    Load {
-        name: "set-c800",
-        title: "SET, 800 connections",
-        verb: Verb::Set,
-        connections: VERY_MANY,
-        place: Place::Spread,
-    },
-    Load { name: "get-c50", title: "GET, 50 connections", verb: Verb::Get, connections: MANY, place: Place::Spread },
-    Load { name: "set-c1", title: "SET, one to the leader", verb: Verb::Set, connections: 1, place: Place::Leader },
-    Load { name: "get-c1", title: "GET, one to the leader", verb: Verb::Get, connections: 1, place: Place::Leader },
-    Load {
-        name: "set-c1-follower",
-        title: "SET, one to a follower",
-        verb: Verb::Set,
-        connections: 1,
-        place: Place::Follower,
-    },
-    Load {
-        name: "get-c1-follower",
-        title: "GET, one to a follower",
-        verb: Verb::Get,
-        connections: 1,
-        place: Place::Follower,
-    },
+    load("set-c50", "SET, 50 connections", Verb::Set, MANY, Place::Spread),
+    load("set-c800", "SET, 800 connections", Verb::Set, VERY_MANY, Place::Spread),
+    load("get-c50", "GET, 50 connections", Verb::Get, MANY, Place::Spread),
+    mixed("mixed-10-writers", "10 writers beside 40 readers", Verb::Set),
+    mixed("mixed-40-readers", "40 readers beside 10 writers", Verb::Get),
+    load("set-c1", "SET, one to the leader", Verb::Set, 1, Place::Leader),
+    load("get-c1", "GET, one to the leader", Verb::Get, 1, Place::Leader),
+    load("set-c1-follower", "SET, one to a follower", Verb::Set, 1, Place::Follower),
+    load("get-c1-follower", "GET, one to a follower", Verb::Get, 1, Place::Follower),
 ];
 
 fn key(number: usize) -> Vec<u8> {
@@ -167,7 +167,7 @@ impl Load {
     pub(crate) async fn run<S: System>(&self, system: &S, times: Times) -> anyhow::Result<Run> {
         let mut clients = Vec::new();
         let leader = system.leader();
-        for connection in 0..self.connections {
+        for connection in 0..self.writers + self.readers {
             let node = match self.place {
                 Place::Spread => connection % 3,
                 Place::Leader => leader,
@@ -190,15 +190,16 @@ impl Load {
         Ok(Run::of(figures, cpu))
     }
 
-    /// All clients at once, each with one request after the other, for a while. Gives them back with all latencies.
+    /// All clients at once, each with one request after the other, for a while. Gives them back with the latencies that count.
     async fn drive<C: Client + 'static>(
         &self,
         clients: Vec<C>,
         during: Duration,
     ) -> anyhow::Result<(Vec<C>, Vec<Duration>)> {
-        let (verb, until) = (self.verb, Instant::now() + during);
+        let (counted, until) = (self.verb, Instant::now() + during);
         let local = LocalSet::new();
         let drive = |(number, mut client): (usize, C)| {
+            let verb = if number < self.writers { Verb::Set } else { Verb::Get };
             local.spawn_local(async move {
                 let (mut random, value) = (Seeded::new(number as u64), value());
                 let mut latencies = Vec::new();
@@ -212,7 +213,7 @@ impl Load {
                         Verb::Set => client.set(&key, &value).await?,
                         Verb::Get => ensure!(client.get(&key).await? == VALUE_BYTES, "another value was read"),
                     }
-                    latencies.push(begun.elapsed());
+                    latencies.extend((verb == counted).then(|| begun.elapsed()));
                 }
             })
         };

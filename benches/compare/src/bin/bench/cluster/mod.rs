@@ -1,8 +1,8 @@
-//! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, with `BASE`,
-//! beside three of another build of dstore. `SYNC_MS` and `ROUND_TRIP_MS` then [slow down](Delays) both.
+//! Three dstore nodes beside three of Debian's etcd, and beside a Redis with two replicas, on one machine, over loopback; or, with `BASE`,
+//! beside three of another build of dstore. `SYNC_MS` [slows down](Delays) every disk, and `ROUND_TRIP_MS` the network of both builds.
 //!
-//! The same program drives both: dstore through the Redis protocol, etcd through its gRPC API. Both keep a write on the
-//! disks of two nodes before they acknowledge it, and both serve linearizable reads (etcd's default). They take turns,
+//! The same program drives all: dstore and Redis through the Redis protocol, etcd through its gRPC API. All keep a write on the
+//! disks of two nodes before they acknowledge it. dstore and etcd serve linearizable reads (etcd's default). They take turns,
 //! round by round, each on fresh directories with nobody else running; who begins changes with every round. Each round
 //! gives one ratio, and what is told is the median of them.
 //!
@@ -15,9 +15,10 @@
 mod dstore;
 mod etcd;
 mod load;
+mod redis;
+mod resp;
 
 use std::path::Path;
-use std::time::Duration;
 
 use dstore_bench::base::{self, Build};
 use dstore_bench::disk::Probe;
@@ -38,7 +39,10 @@ const PROBES: u32 = 100;
 const WRITES: usize = 100_000;
 const LOOKS: usize = 10;
 
-/// The row of that comparison.
+/// The words of `BESIDE`.
+const PEERS: [&str; 2] = ["etcd", "redis"];
+
+/// The row that compares memory with etcd's after the same writes.
 const MEMORY: &str = "memory";
 
 /// What one system did in one round.
@@ -50,22 +54,24 @@ struct Round {
 }
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    let delays = delays_from_environment()?;
+    let delays = options::delays()?;
     let names = Vec::from_iter(LOADS.iter().map(|load| load.name).chain([MEMORY]));
     let rows = options::rows(&names, |name| name)?;
     let loads = Vec::from_iter(LOADS.iter().copied().filter(|load| rows.contains(&load.name)));
     if let Some(program) = options::base() {
         return beside_base(&program, &loads, options::number("ROUNDS", base::ROUNDS)?, delays);
     }
-    anyhow::ensure!(
-        delays.write_min().is_none(),
-        "SYNC_MS and ROUND_TRIP_MS need BASE=PROGRAM: they cannot slow down etcd"
-    );
-    if !loads.is_empty() {
-        beside_etcd(&loads, options::number("ROUNDS", options::ROUNDS)?)?;
-    }
-    if rows.contains(&MEMORY) {
-        println!("ratio cluster-memory-same-load {:.2}", same_load()?);
+    anyhow::ensure!(delays.round_trip.is_zero(), "ROUND_TRIP_MS needs BASE=PROGRAM: it cannot slow down the peers");
+    let rounds = options::number("ROUNDS", options::ROUNDS)?;
+    for peer in options::beside(&PEERS, &PEERS)? {
+        if peer == "etcd" {
+            beside::<etcd::Nodes>(&peer, &loads, rounds, delays)?;
+            if rows.contains(&MEMORY) {
+                println!("ratio cluster-memory-same-load {:.2}", same_load()?);
+            }
+        } else {
+            beside::<redis::Nodes>(&peer, &loads, rounds, delays)?;
+        }
     }
     Ok(())
 }
@@ -89,19 +95,21 @@ fn beside_base(program: &Path, loads: &[Load], rounds: usize, delays: Delays) ->
         Ok(nodes)
     };
     println!("three dstore nodes on one machine; 100-byte values, {} keys", load::KEYS);
-    if let Some(write_min) = delays.write_min() {
-        println!("{delays:?}: no write can take less than {write_min:?}");
-    }
+    crate::print_delays()?;
     base::compare(&rows, rounds, start, |nodes, at, _| runtime.block_on(loads[at].run(nodes, load::SHORT)))
 }
 
-fn beside_etcd(loads: &[Load], rounds: usize) -> anyhow::Result<()> {
+fn beside<S: System>(peer: &str, loads: &[Load], rounds: usize, delays: Delays) -> anyhow::Result<()> {
+    if loads.is_empty() {
+        return Ok(());
+    }
     let mut report = Report::new(loads.iter().map(|load| load.title));
     let (mut our_memory, mut their_memory) = (Vec::new(), Vec::new());
     let scratch = Scratch::new("bench-cluster");
     let (mut probe, mut syncs) = (Probe::new(scratch.path())?, Histogram::default());
     for round in 0..rounds {
-        let (ours, theirs) = in_turn(round, || measure::<dstore::Nodes>(loads), || measure::<etcd::Nodes>(loads))?;
+        let (ours, theirs) =
+            in_turn(round, || measure::<dstore::Nodes>(loads, delays), || measure::<S>(loads, delays))?;
         our_memory.push(ours.memory_mib);
         their_memory.push(theirs.memory_mib);
         ours.runs.into_iter().zip(theirs.runs).enumerate().for_each(|(at, pair)| report.add(at, pair));
@@ -116,16 +124,17 @@ fn beside_etcd(loads: &[Load], rounds: usize) -> anyhow::Result<()> {
         syncs.quantile_ms(0.5),
         syncs.quantile_ms(0.99)
     );
-    report.print("dstore", &format!("etcd {}", etcd::version()));
+    crate::print_delays()?;
+    report.print(&dstore::Nodes::title(), &S::title());
     let (our_memory, their_memory) = (middle(&our_memory), middle(&their_memory));
-    println!("{:<28}{our_memory:>38.0} MiB{their_memory:>38.0} MiB", "resident memory of a node");
+    println!("{:<30}{our_memory:>38.0} MiB{their_memory:>38.0} MiB", "resident memory of a node");
     println!();
     for (at, load) in loads.iter().enumerate() {
-        let (rate, cpu) = ratio_names(load.name);
+        let (rate, cpu) = ratio_names(&format!("{}-{peer}", load.name));
         println!("ratio {rate} {:.2}", middle(&report.rates(at)));
         println!("ratio {cpu} {:.2}", middle(&report.cpus(at)));
     }
-    println!("ratio cluster-memory {:.2}", their_memory / our_memory);
+    println!("ratio cluster-memory-{peer} {:.2}", their_memory / our_memory);
     Ok(())
 }
 
@@ -139,7 +148,7 @@ fn same_load() -> anyhow::Result<f64> {
 }
 
 fn memory_by_writes<S: System>() -> anyhow::Result<Vec<f64>> {
-    let system = S::start()?;
+    let system = S::start(Delays::default())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let look = |_| {
         runtime.block_on(load::write_many(&system, WRITES))?;
@@ -155,8 +164,8 @@ fn memory_mib<S: System>(system: &S) -> f64 {
 }
 
 /// One round of one system, from fresh directories to its end.
-fn measure<S: System>(loads: &[Load]) -> anyhow::Result<Round> {
-    let system = S::start()?;
+fn measure<S: System>(loads: &[Load], delays: Delays) -> anyhow::Result<Round> {
+    let system = S::start(delays)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(load::fill(&system))?;
     // New nodes still prepare files for their logs. The first run does not count.
@@ -167,14 +176,4 @@ fn measure<S: System>(loads: &[Load]) -> anyhow::Result<Round> {
         runs.push(runtime.block_on(load.run(&system, load::LONG))?);
     }
     Ok(Round { runs, memory_mib: memory_mib(&system) })
-}
-
-/// The delays in the variables `SYNC_MS` and `ROUND_TRIP_MS`.
-fn delays_from_environment() -> anyhow::Result<Delays> {
-    let read = |name| {
-        let Ok(text) = std::env::var(name) else { return Ok(Duration::ZERO) };
-        let time = text.parse::<f64>().ok().and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok());
-        time.ok_or_else(|| anyhow::anyhow!("{name} must be a number of milliseconds, not {text:?}"))
-    };
-    Ok(Delays { sync: read("SYNC_MS")?, round_trip: read("ROUND_TRIP_MS")? })
 }

@@ -49,7 +49,7 @@ impl Host {
 
     pub(super) fn redis(dataset: &Dataset) -> anyhow::Result<Host> {
         if !dataset.needs_oracle {
-            let redis = Contender::redis(Setup::Plain, 1);
+            let redis = Contender::redis(Setup::Plain, 1)?;
             call(&mut redis.connect()?, NO_REWRITES)?;
             return Ok(Host::Tcp(redis));
         }

@@ -153,7 +153,7 @@ impl Servers {
             let address = Address::Unix(shared.path().join("redis/data/socket"));
             (address, server.pid(), Processes::Oracle { _server: server, _scratch: scratch, _shared: shared })
         } else {
-            let redis = Contender::redis(Setup::Plain, 1);
+            let redis = Contender::redis(Setup::Plain, 1)?;
             (Address::Tcp(redis.addresses()[0]), redis.entry_pid(), Processes::Redis { _server: redis })
         };
         let servers = Servers { processes, addresses: vec![address], pids: vec![pid], patience: settings.patience };

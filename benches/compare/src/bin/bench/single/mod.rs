@@ -6,6 +6,7 @@
 //! Processor time is that of all rounds together, so it includes the work that a server does after its turn.
 
 mod bulk;
+mod others;
 mod publish;
 mod rows;
 mod work;
@@ -95,18 +96,21 @@ fn start(row: &Row, beside: &[String]) -> anyhow::Result<Vec<Vec<Contender>>> {
         all.push(vec![Contender::dstore("plain", None, Setup::Plain, &UNPRIVILEGED)?]);
     }
     let (is_beside, io_threads) = (|peer: &str| beside.iter().any(|word| word == peer), [1, (cores / 2).clamp(2, 8)]);
+    let in_settings = |start: fn(Setup, usize) -> anyhow::Result<Contender>, threads: [usize; 2]| {
+        threads.into_iter().map(|threads| start(setup, threads)).collect::<anyhow::Result<Vec<_>>>()
+    };
     if is_beside("tuned") {
         all.push(vec![Contender::dstore("tuned", None, setup, &["--realtime-writer", "true"])?]);
     }
     if is_beside("redis") {
-        all.push(io_threads.map(|threads| Contender::redis(setup, threads)).into());
+        all.push(in_settings(Contender::redis, io_threads)?);
     }
     if is_beside("valkey") {
-        all.push(io_threads.map(|threads| Contender::valkey(setup, threads)).into());
+        all.push(in_settings(Contender::valkey, io_threads)?);
     }
     // Kvrocks is built without TLS, and its DBSIZE does not follow deletions. Its workers wait for their syncs, so writes need many.
     if is_beside("kvrocks") && setup == Setup::Plain && !matches!(row.work, Work::Remove(_)) {
-        all.push([cores, 50].map(|workers| Contender::kvrocks(setup, workers)).into());
+        all.push(in_settings(Contender::kvrocks, [cores, 50])?);
     }
     Ok(all)
 }
@@ -139,11 +143,7 @@ fn measure(row: &Row, beside: &[String], rounds: usize) -> anyhow::Result<Vec<(&
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let (rows, rounds) = (options::rows(ROWS, |row| row.name)?, options::number("ROUNDS", options::ROUNDS)?);
-    let mut beside = options::words("BESIDE");
-    ensure!(beside.iter().all(|word| PEERS.contains(&word.as_str())), "BESIDE takes {}", PEERS.join(" "));
-    if beside.is_empty() {
-        beside = PEERS_USUAL.map(String::from).into();
-    }
+    let beside = options::beside(&PEERS, &PEERS_USUAL)?;
     let scratch = Scratch::new("bench-single");
     let (mut probe, mut syncs, mut report) = (Probe::new(scratch.path())?, Histogram::default(), Report::default());
     println!("the faster setting of each peer, and resident memory:");
@@ -163,6 +163,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
         syncs.quantile_ms(0.5),
         syncs.quantile_ms(0.99)
     );
+    crate::print_delays()?;
     report.print("dstore", "the peer in the row's name");
     println!();
     for (at, name) in report.names().iter().enumerate() {

@@ -1,6 +1,7 @@
 //! [`ROWS`]: every load that one node and its peers get. `c50` means 50 connections, and `p16` also 16 pipelined requests on each.
 
 use super::bulk::{MEMBERS, Removal};
+use super::others::Others;
 use super::work::{Data, Work};
 use crate::contender::Setup;
 
@@ -46,6 +47,9 @@ pub(super) const ROWS: &[Row] = &[
     stock("get-c1", SHORT, "-c 1 -t get"),
     stock("get-c50", SHORT, "-t get"),
     stock("get-p16", SHORT, "-P 16 -t get"),
+    stock("set-c10", SHORT, "-c 10 -t set"),
+    row("mixed-10-writers", SHORT, Work::Beside("-c 10 -t set", Others::Readers(40))),
+    row("mixed-40-readers", SHORT, Work::Beside("-c 40 -t get", Others::Writers(10))),
     row("mget-100", SHORT, Work::Mget(100)),
     stock("set-10k", LONG, "-t set"),
     stock("get-10k", LONG, "-t get"),

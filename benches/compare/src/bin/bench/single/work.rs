@@ -6,6 +6,7 @@ use dstore_bench::servers::call;
 use dstore_testkit::client::Reply;
 
 use super::bulk::Removal;
+use super::others::Others;
 use super::publish;
 use crate::contender::Contender;
 use crate::stock::benchmark;
@@ -66,6 +67,8 @@ pub(super) enum Work {
     Pop(&'static str),
     /// The same, right after the keys were written anew.
     AfterFill(&'static str),
+    /// The same, beside other clients. Their requests do not count, but their processor time does.
+    Beside(&'static str, Others),
     /// MGET of so many random keys.
     Mget(usize),
     /// EVALSHA of [`LIMITER`], for one of 10,000 users.
@@ -88,7 +91,7 @@ impl Work {
     pub(super) fn prepare(self, contender: &Contender, data: Data, requests: u64) -> anyhow::Result<()> {
         let flush = || call(&mut contender.connect()?, "flushall").and_then(|_| contender.rest());
         match self {
-            Work::Stock(_) | Work::Mget(_) | Work::Limiter | Work::Publish => Ok(()),
+            Work::Stock(_) | Work::Beside(..) | Work::Mget(_) | Work::Limiter | Work::Publish => Ok(()),
             Work::Pop(_) => push(contender, requests as usize).and_then(|()| contender.rest()),
             Work::AfterFill(_) => flush().and_then(|()| data.fill(contender)),
             Work::Fill => flush(),
@@ -103,6 +106,9 @@ impl Work {
             |arguments: &str| benchmark(contender, requests, &format!("-r {keys} -d {value_bytes} {arguments}"));
         match self {
             Work::Stock(arguments) | Work::Pop(arguments) | Work::AfterFill(arguments) => stock(arguments),
+            Work::Beside(arguments, others) => {
+                others.during(contender.addresses()[0], data.shape(), || stock(arguments))
+            }
             Work::Mget(many) => stock(&format!("mget{}", " key:__rand_int__".repeat(many))),
             Work::Limiter => match contender.connect()?.call(&[b"SCRIPT", b"LOAD", LIMITER.as_bytes()])? {
                 Reply::Bulk(sha) => {
