@@ -5,6 +5,9 @@
 //! answered mostly write again at once, so one half is served while the other is synced. Each of the two waits ends after the maximum delay;
 //! a slow disk or network thus has several entries in flight. Large entries never wait, nor does a node's only writer.
 //!
+//! A slow disk syncs one entry at a time, so with two halves each write would take two syncs. There, the first wait lasts a sync longer, and
+//! the second is for all writers, if they [come back](GroupCommitDelay) in less time than a sync takes.
+//!
 //! With several ranges, a node's entries compete with those of other leaders. If commits queue, more entries would only lengthen the queues.
 //! So the maximum delay grows by the time that recent commits have queued.
 //!
@@ -17,7 +20,7 @@
 use std::time::Duration;
 
 use dstore_raft::Time;
-use dstore_range::UncommittedWriteCounts;
+use dstore_range::{GroupCommitDelay, UncommittedWriteCounts};
 
 /// Larger entries gain little from more commands.
 const GROUP_BYTES_MAX: usize = 256 << 10;
@@ -28,8 +31,11 @@ const GROUP_SLACK: usize = 3;
 /// A node serves about so many writers within the maximum delay. More take longer to come back, so the delay grows in proportion.
 const WRITERS_PER_DELAY: usize = 128;
 
-/// Queueing adds at most so many times the maximum delay.
-const QUEUEING_DELAYS_MAX: u32 = 10;
+/// Queueing and a slow disk each add at most so many times the maximum delay.
+const ADDED_DELAYS_MAX: u32 = 10;
+
+/// With quicker syncs, serving one half of the writers while the other is synced gains more than saving a sync.
+const SLOW_SYNC: Duration = Duration::from_micros(500);
 
 /// An entry that nobody needs waits so many times the maximum delay.
 const PATIENT_DELAYS: u32 = 5;
@@ -51,6 +57,11 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 pub(crate) struct GroupCommit {
     delay_max: Duration,
     queueing: Duration,
+    /// The time of a sync, if the disk is slow. Otherwise zero.
+    slow_sync: Duration,
+    /// The wait for all writers on a slow disk, and its end while open entries wait for that.
+    regrouping: GroupCommitDelay,
+    regroups_until: Option<Time>,
     /// The most writers that recently waited for a commit at the same time.
     writers: usize,
     is_committing: bool,
@@ -70,7 +81,12 @@ impl GroupCommit {
 
     /// Recent commits have taken so much longer than they can.
     pub(crate) fn set_queueing(&mut self, queueing: Duration) {
-        self.queueing = queueing.min(self.delay_max * QUEUEING_DELAYS_MAX);
+        self.queueing = queueing.min(self.delay_max * ADDED_DELAYS_MAX);
+    }
+
+    /// This node's syncs have recently taken at least so long.
+    pub(crate) fn set_sync_time(&mut self, time: Duration) {
+        self.slow_sync = if time < SLOW_SYNC { Duration::ZERO } else { time.min(self.delay_max * ADDED_DELAYS_MAX) };
     }
 
     /// Whether to seal the open entries now. `load` is the sum over all ranges. Ask in every turn, and at the [deadline](Self::deadline).
@@ -78,7 +94,9 @@ impl GroupCommit {
         self.writers = self.writers.max(load.open_writers + load.sealed_writers);
         if self.is_committing && load.sealed_entries == 0 {
             (self.is_committing, self.delay_from, self.waits_since) = (false, now, None);
+            self.regrouping.record_batch_end(now, load.open_writers, usize::MAX, self.slow_sync * 3 / 4);
         }
+        self.regroups_until = None;
         let waits_since = self.waits_since.take().unwrap_or(now);
         let patient_until = self.patient_until.take();
         if load.open_entries == 0 {
@@ -87,7 +105,7 @@ impl GroupCommit {
         if load.unawaited_entries == load.open_entries && load.open_bytes < GROUP_BYTES_MAX {
             let until = patient_until.unwrap_or(now + self.delay_max * PATIENT_DELAYS);
             self.patient_until = Some(until).filter(|until| now < *until);
-            return self.patient_until.is_none() && self.seal(now);
+            return self.patient_until.is_none() && self.seal(now, load);
         }
         let lacks_writers = load.open_writers < self.group() && self.backoff_until <= now + BACKOFF_MIN;
         if (self.is_committing || lacks_writers) && load.open_bytes < GROUP_BYTES_MAX {
@@ -100,10 +118,13 @@ impl GroupCommit {
                 (self.writers, self.backoff_until) = (0, self.backoff_until.max(now) + lost * BACKOFF_FACTOR);
             }
         }
-        self.seal(now)
+        self.regroups_until =
+            self.regrouping.delayed_until(now, load.open_writers).filter(|_| load.open_bytes < GROUP_BYTES_MAX);
+        self.regroups_until.is_none() && self.seal(now, load)
     }
 
-    fn seal(&mut self, now: Time) -> bool {
+    fn seal(&mut self, now: Time, load: UncommittedWriteCounts) -> bool {
+        self.regrouping.record_batch_start(now, load.open_writers);
         self.writers -= self.writers.div_ceil(DECAY_ONE_IN);
         (self.is_committing, self.delay_from) = (true, now);
         true
@@ -111,11 +132,12 @@ impl GroupCommit {
 
     /// When the open entries stop waiting, if they wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.waits_since.map(|_| self.delay_from + self.delay()).or(self.patient_until)
+        self.waits_since.map(|_| self.delay_from + self.delay()).or(self.patient_until).or(self.regroups_until)
     }
 
     fn delay(&self) -> Duration {
-        self.delay_max * self.writers.max(WRITERS_PER_DELAY) as u32 / WRITERS_PER_DELAY as u32 + self.queueing
+        let sync = if self.is_committing { self.slow_sync } else { Duration::ZERO };
+        self.delay_max * self.writers.max(WRITERS_PER_DELAY) as u32 / WRITERS_PER_DELAY as u32 + self.queueing + sync
     }
 
     fn group(&self) -> usize {
@@ -125,6 +147,10 @@ impl GroupCommit {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use dstore_numbers::SplitMix64;
+
     use super::*;
 
     const DELAY: Duration = Duration::from_millis(2);
@@ -195,6 +221,51 @@ mod tests {
             assert!(policy.should_seal(now, load(writers, 0)));
             commit(&mut policy, now, writers);
             assert_eq!((1..writers).find(|open| policy.should_seal(now, load(*open, 0))), Some(group));
+        }
+    }
+
+    /// The mean latency of a write, in syncs. The disk syncs all sealed entries together. `comes_at` says when a writer writes next, from
+    /// its number and the time of its answer. Times are in microseconds.
+    fn latency(sync_us: u64, is_told: bool, writers: u64, mut comes_at: impl FnMut(u64, u64) -> u64) -> f64 {
+        let mut policy = GroupCommit::new(DELAY);
+        policy.set_sync_time(Duration::from_micros(if is_told { sync_us } else { 0 }));
+        let mut coming = BTreeSet::from_iter((0..writers).map(|it| (comes_at(it, 0) + 2 * sync_us * it / writers, it)));
+        let (mut open, mut sealed, mut syncing) = (Vec::new(), Vec::new(), Vec::<(u64, u64)>::new());
+        let (mut synced_at, mut waited, mut writes) = (0, 0, 0);
+        for us in (0..2_000 * sync_us).step_by(10) {
+            for (came, writer) in syncing.extract_if(.., |_| us >= synced_at) {
+                (waited, writes) = (waited + us - came, writes + 1);
+                coming.insert((comes_at(writer, us), writer));
+            }
+            open.extend(coming.extract_if(..(us, 0), |_| true));
+            if policy.should_seal(Time::from_nanos(1000 * us), load(open.len(), sealed.len() + syncing.len())) {
+                sealed.append(&mut open);
+            }
+            if syncing.is_empty() && !sealed.is_empty() {
+                (syncing, synced_at) = (std::mem::take(&mut sealed), us + sync_us);
+            }
+        }
+        waited as f64 / (writes * sync_us) as f64
+    }
+
+    #[test]
+    fn on_a_slow_disk_writers_that_come_back_at_once_share_each_sync() {
+        for (sync_us, writers) in [(1_000, 2), (1_000, 10), (1_000, 50), (5_000, 10), (5_000, 200)] {
+            let syncs = |is_told| latency(sync_us, is_told, writers, |writer, us| us + 50 + 10 * writer);
+            let (before, after) = (syncs(false), syncs(true));
+            assert!(before > 1.6 && after < 1.3, "{writers} writers, {sync_us} us: {before:.2} and {after:.2} syncs");
+        }
+    }
+
+    #[test]
+    fn on_a_slow_disk_writers_that_come_at_random_times_lose_little() {
+        for writers in [10, 50, 200, 2_000] {
+            let syncs = |is_told| {
+                let mut random = SplitMix64::new(1);
+                latency(1_000, is_told, writers, |_, us| us + random.up_to(200_000))
+            };
+            let (before, after) = (syncs(false), syncs(true));
+            assert!(after < 1.1 * before, "{writers} writers: {before:.2} and {after:.2} syncs");
         }
     }
 

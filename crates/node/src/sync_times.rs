@@ -56,6 +56,11 @@ impl SyncTimes {
         }
     }
 
+    /// The disk's part of a sync, in the best recent second.
+    pub(crate) fn least(&self) -> Option<Duration> {
+        self.seconds.iter().map(|(_, sync)| Duration::from_micros(sync.us - sync.run_delay_us)).min()
+    }
+
     /// The usual duration of a sync; none if there were too few lately.
     pub(crate) fn median(&self) -> Option<SyncTime> {
         let median = |part: fn(&SyncTime) -> u64| {

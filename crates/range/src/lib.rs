@@ -41,6 +41,7 @@ mod error;
 pub mod eval;
 mod executor;
 mod format;
+mod group_commit_delay;
 mod job;
 mod leader;
 #[cfg(feature = "marks")]
@@ -69,6 +70,7 @@ pub use format::spans::{
     GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE, SYSTEM_RANGE, backup_spans_of, is_receipt_span, metadata_span, spans_of,
 };
 pub use format::transaction_record::{id_of as transaction_of, is_prepared, key as transaction_key};
+pub use group_commit_delay::GroupCommitDelay;
 pub use job::{FinishedJob, Job, JobPurpose, RangeJob};
 pub use leader::check::{ConsistencyCheckStatus, IndexVerdict};
 pub use leader::eviction::{QUOTA_HEADROOM_DIVISOR, THROTTLE_WAIT_MAX as EVICTION_WAIT_MAX, may_grow_databases};

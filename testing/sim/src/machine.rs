@@ -1,7 +1,9 @@
 //! A simulated machine: a persistent disk, clocks, and the process that runs on it, if any.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,7 +17,7 @@ use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
 use dstore_storage::layout::{key, local, receipt};
-use dstore_storage::{Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader};
+use dstore_storage::{Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, PowerHistogram, RangeId, Reader};
 
 use crate::asker::Asker;
 use crate::lossy::LossyPost;
@@ -23,7 +25,7 @@ use crate::network::Machine as MachineId;
 use crate::non_member::NonMember;
 use crate::peers::{Peers, node_of};
 use crate::platform::SimPlatform;
-use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
+use crate::process::{Comfort, Core, Input, Process, SimulatedHost, Surroundings};
 use crate::random::Random;
 use crate::replica::Replica;
 use crate::time::{Clock, Moment};
@@ -170,6 +172,8 @@ pub struct Machine {
     pub turn_at: Option<Moment>,
     /// Whether a sync is in progress.
     pub syncing: bool,
+    /// The durations of its syncs so far.
+    pub sync_us: Rc<Cell<PowerHistogram>>,
     /// Whether another thread of the process has work.
     pub working: bool,
     /// No sync completes before this time.
@@ -225,6 +229,7 @@ impl Machine {
             pause_within_turn: false,
             turn_at: None,
             syncing: false,
+            sync_us: Rc::default(),
             working: false,
             stalled_until: 0,
             jobs_wait_until: 0,
@@ -427,7 +432,7 @@ impl Machine {
                 client_address: format!("n{}:2", self.id + 1),
                 ..ServerInfo::default()
             },
-            host: Box::new(NoHost),
+            host: Box::new(SimulatedHost { sync_us: self.sync_us.clone() }),
             seed: self.random.number(),
             cache_seed: 1,
         };

@@ -3,7 +3,9 @@
 //! Received data waits in the sockets until the loop's next turn. The clock does not advance during a turn. Output
 //! written to sockets enters the network after the turn; if the process is paused within a turn, only when it resumes.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +20,7 @@ use dstore_node::{Host, LogUse, Node, Now, Space, Usage};
 use dstore_rpc::driver::Host as _;
 use dstore_rpc::{CallOptions, TraceId};
 use dstore_storage::scratch::{MemoryScratch, ScratchStorage};
-use dstore_storage::{LogIndex, MemoryEngine, RangeId};
+use dstore_storage::{LogIndex, MemoryEngine, PowerHistogram, RangeId};
 
 use crate::io_threads::IoThreads;
 use crate::network::{Arrival, End, Machine, Network, StreamId};
@@ -36,15 +38,18 @@ pub type Core = Node<Arc<MemoryEngine>>;
 
 /// Reports no resource usage, since there is no real process.
 #[derive(Debug)]
-pub struct NoHost;
+pub struct SimulatedHost {
+    /// The durations of its machine's syncs.
+    pub sync_us: Rc<Cell<PowerHistogram>>,
+}
 
-impl Host for NoHost {
+impl Host for SimulatedHost {
     fn usage(&self) -> Usage {
         Usage::default()
     }
 
     fn log(&self) -> LogUse {
-        LogUse::default()
+        LogUse { sync_us: self.sync_us.get(), ..LogUse::default() }
     }
 
     fn scratch(&self) -> Arc<dyn ScratchStorage> {

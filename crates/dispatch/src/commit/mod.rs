@@ -14,7 +14,6 @@ mod commits;
 mod conflicts;
 mod context;
 mod cross_range_counts;
-mod group_commit_delay;
 mod locking;
 mod outbox;
 mod overlap;

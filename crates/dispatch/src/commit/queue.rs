@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
+use dstore_range::GroupCommitDelay;
 use dstore_storage::RangeId;
 use dstore_transaction::Locks;
 use dstore_transaction::messages::TransactionName;
@@ -13,10 +14,15 @@ use dstore_wire::waits::Cause;
 
 use super::batch_size::BatchSizeLimit;
 use super::clients::BatchMember;
-use super::group_commit_delay::{GROUP_COMMIT_WRITERS_MAX, GroupCommitDelay};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 use super::overlap::RunningBatches;
+
+/// With more clients than this, batches fill without a group commit delay.
+const GROUP_COMMIT_WRITERS_MAX: usize = 8;
+
+/// The longest time that a batch waits for more writers to share its commit.
+const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// Identifies a request queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +98,8 @@ impl BatchQueue {
     /// Records that a batch has succeeded, and decides whether the next batch should wait for more writers.
     pub(super) fn record_batch_success(&mut self, now: Time) {
         self.has_conflicted = false;
-        self.group_commit_delay.record_batch_end(now, count_nonblocking_requests(&self.waiting));
+        let waiting = count_nonblocking_requests(&self.waiting);
+        self.group_commit_delay.record_batch_end(now, waiting, GROUP_COMMIT_WRITERS_MAX, GROUP_COMMIT_DELAY_MAX);
     }
 
     /// Remembers which ranges the last batch has accessed, and counts how many batches in a row have needed only one.
@@ -183,8 +190,8 @@ impl BatchQueue {
     }
 }
 
-/// Counts the requests that are not blocking pops. It stops once the count exceeds `GROUP_COMMIT_WRITERS_MAX`, because [`GroupCommitDelay`]
-/// never delays more writers than that.
+/// Counts the requests that are not blocking pops. It stops once the count exceeds `GROUP_COMMIT_WRITERS_MAX`, because more writers
+/// are never delayed.
 fn count_nonblocking_requests<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
     members
         .into_iter()

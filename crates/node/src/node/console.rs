@@ -29,6 +29,7 @@ impl<E: Engine> Node<E> {
         let peers = self.cluster.registry().peers();
         self.history.tick(now, sample, observed, &peers, &mut self.outputs);
         self.sync_times.tick(now.mono, &self.process.host().log());
+        self.ranges.set_sync_time(self.sync_times.least().unwrap_or_default());
         self.processor_use.tick(now.mono, self.process.host().usage());
         Ok(())
     }

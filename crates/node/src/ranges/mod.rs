@@ -450,6 +450,11 @@ impl<E: Engine> Ranges<E> {
         Ok(visited)
     }
 
+    /// Tells group commit how long this node's syncs take at least.
+    pub(crate) fn set_sync_time(&mut self, time: Duration) {
+        self.group_commit.set_sync_time(time);
+    }
+
     /// Whether all open entries are sealed in this turn. If so, their ranges are visited.
     fn decide_to_seal(&mut self, now: Time) -> bool {
         self.writing.extend(&self.touched);

@@ -143,6 +143,10 @@ impl World {
     fn sync_later(&mut self, number: MachineId) {
         let duration = self.disk_time(number);
         self.machines[number].syncing = true;
+        self.machines[number].sync_us.update(|mut all| {
+            all.record(duration / MICRO);
+            all
+        });
         self.push(self.now + duration, Event::Sync(number));
     }
 
