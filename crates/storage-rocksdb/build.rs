@@ -3,7 +3,7 @@
 // These only pin features: see `Cargo.toml`.
 use {either as _, regex as _, syn as _};
 
-const SOURCES: [&str; 4] = ["src/files.cc", "src/guard.cc", "src/samples.cc", "src/trash.cc"];
+const SOURCES: [&str; 5] = ["src/files.cc", "src/guard.cc", "src/nonblocking.cc", "src/samples.cc", "src/trash.cc"];
 
 fn main() {
     let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys tells where its sources are");

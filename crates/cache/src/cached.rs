@@ -169,13 +169,6 @@ impl<E: Engine> Cached<E> {
         &self.shared.engine
     }
 
-    /// Freezes the engine alone. Unlike [`Engine::freeze`], this does not make the next write copy the write buffer.
-    pub fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
-        // Taken first: a batch that is written back in between then makes the view count as outdated.
-        let writes = self.state().engine_writes;
-        (self.shared.engine.freeze(Caching::Keep), writes)
-    }
-
     /// Whether a view of [`Cached::freeze_inner`] certainly shows these keys and spans as a read would find them now.
     pub fn is_current<'a>(
         &self,
@@ -356,7 +349,7 @@ impl<E: Engine> Cached<E> {
         if is_cacheable(key, value.as_ref()) {
             let mut state = self.state_mut();
             if state.engine_writes == read_at {
-                state.records.insert(Record::new(key, value.as_deref()));
+                state.records.offer(Record::new(key, value.as_deref()));
             }
         }
         Ok(value)

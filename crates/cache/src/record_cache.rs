@@ -180,6 +180,14 @@ impl RecordCache {
         }
     }
 
+    /// Caches a record that was missed, if there is room, or if it was missed a short time ago too.
+    pub(crate) fn offer(&mut self, record: Record) {
+        let (table, hash) = self.locate(record.key());
+        if !bypasses_cache(record.key()) && self.tables[table].admits(hash, record.memory_bytes()) {
+            self.put(record, true);
+        }
+    }
+
     /// Notes a record that was written or deleted. In a span that it has only in part, the cache adds no key.
     #[inline]
     pub(crate) fn update(&mut self, record: Record) {
@@ -315,6 +323,23 @@ mod tests {
         let mut records = RecordCache::new(64 << 10, 1);
         (0..10_000).for_each(|number: u32| records.insert(Record::new(&number.to_be_bytes(), Some(&[7; 100]))));
         assert!((100..400).contains(&len(&records)), "{}", len(&records));
+    }
+
+    #[test]
+    fn a_full_cache_takes_a_record_at_its_second_miss() {
+        let mut records = RecordCache::new(256 << 10, 1);
+        let offer = |records: &mut RecordCache, number: u32| {
+            records.offer(Record::new(&number.to_be_bytes(), Some(&[7; 1000])))
+        };
+        (0..100).for_each(|number| offer(&mut records, number));
+        assert_eq!(len(&records), 100, "there is room");
+        (100..10_000).for_each(|number| offer(&mut records, number));
+        let kept = (0..100_u32).filter(|number| records.get(&number.to_be_bytes()).is_some()).count();
+        assert_eq!(kept, 100, "records that are read once displace none");
+        for (number, is_cached) in [(20_000, false), (20_001, false), (20_000, true), (1_000, false)] {
+            offer(&mut records, number);
+            assert_eq!(records.get(&number.to_be_bytes()).is_some(), is_cached, "{number}");
+        }
     }
 
     #[test]

@@ -26,8 +26,8 @@ pub mod tls;
 pub mod token;
 
 pub use self::config::{
-    AuthClients, BackupConfig, ByteSize, CertificateUser, ClusterConfig, Config, LogLevel, NodeConfig, PeerAddress,
-    Period, PodConfig, Reads, RedisConf, Settings, TlsFiles,
+    AuthClients, BackupConfig, ByteSize, CertificateUser, ClusterConfig, Compression, Config, LogLevel, NodeConfig,
+    PeerAddress, Period, PodConfig, Reads, RedisConf, Settings, TlsFiles,
 };
 
 /// By how much threads for searches, browsing, snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.

@@ -29,7 +29,7 @@ use dstore_rpc::driver::Rpc;
 use dstore_storage::log::disk::Directory;
 use dstore_storage::scratch::DiskScratch;
 use dstore_storage::{Log, LogError, SegmentLog, SegmentOptions};
-use dstore_storage_rocksdb::{Checked, RocksOptions};
+use dstore_storage_rocksdb::{Checked, Compression, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -485,7 +485,12 @@ fn check_engine(config: &Config, tables_max: usize, dir: &DataDir) -> anyhow::Re
     let (total, _) = space::measure(&dir.engine_dir()).context("cannot tell how much room there is")?;
     let (memory_bytes, reserve_bytes) = (engine_bytes(config), config.space.reserve_of(total));
     let background_threads = crate::workers::engine_threads(config.node.memory_bytes_max);
-    let options = RocksOptions { memory_bytes, background_threads, open_files_max: tables_max, reserve_bytes };
+    let compression = config.compression.map(|chosen| match chosen {
+        dstore_config::Compression::Lz4 => Compression::Lz4,
+        dstore_config::Compression::Zstd => Compression::Zstd,
+    });
+    let options =
+        RocksOptions { memory_bytes, background_threads, open_files_max: tables_max, reserve_bytes, compression };
     Ok(Checked::new(&dir.engine_dir(), &options)?)
 }
 

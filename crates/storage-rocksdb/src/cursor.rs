@@ -1,13 +1,11 @@
 //! [`RocksCursor`]: a scan of the database, for the engine and every view of it.
 
 use std::ops::Range;
-use std::time::{Duration, Instant};
 
 use dstore_storage::{Cursor, Direction, EngineError};
 use rocksdb::{DBRawIterator, ReadOptions};
 
 use crate::error::classify_read;
-use crate::pace::Pace;
 
 /// Limits a scan to `range`.
 pub(crate) fn scan_options(mut options: ReadOptions, range: &Range<&[u8]>) -> ReadOptions {
@@ -68,36 +66,5 @@ impl Cursor for RocksCursor<'_> {
             }
         }
         self.check()
-    }
-}
-
-/// A cursor of a thread that must not block. Its time is measured.
-pub(crate) struct TimedCursor<'a> {
-    cursor: Box<dyn Cursor + 'a>,
-    pace: &'a Pace,
-    begun: Instant,
-}
-
-impl<'a> TimedCursor<'a> {
-    /// `begun` is from [`Pace::begin`].
-    pub(crate) fn new(cursor: Box<dyn Cursor + 'a>, pace: &'a Pace, begun: Instant) -> TimedCursor<'a> {
-        TimedCursor { cursor, pace, begun }
-    }
-}
-
-impl Cursor for TimedCursor<'_> {
-    fn entry(&self) -> Option<(&[u8], &[u8])> {
-        self.cursor.entry()
-    }
-
-    fn advance(&mut self) -> Result<(), EngineError> {
-        self.cursor.advance()
-    }
-}
-
-impl Drop for TimedCursor<'_> {
-    fn drop(&mut self) {
-        // A scan can take long because it is large, so its duration alone does not count as slow.
-        self.pace.end(self.begun, Duration::MAX);
     }
 }

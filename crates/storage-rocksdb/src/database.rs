@@ -10,6 +10,7 @@ use dstore_storage::EngineError;
 use rocksdb::properties;
 use rocksdb::{Cache, ColumnFamily, DB, DBPinnableSlice, FlushOptions, Options, ReadOptions, ReadTier, WriteOptions};
 
+use crate::compression::Compression;
 use crate::error::classify;
 use crate::guard::Guard;
 use crate::options::{RocksOptions, rocksdb_options};
@@ -17,7 +18,7 @@ use crate::orphans::OldBlobFiles;
 use crate::pace::Pace;
 use crate::removals::Removals;
 use crate::trash::Trash;
-use crate::{files, manifest, place, staging};
+use crate::{files, manifest, nonblocking, place, staging};
 
 /// The column family that holds all data.
 pub(crate) const DATA: &str = "data";
@@ -40,9 +41,11 @@ pub(crate) struct Database {
     pub(crate) options: Options,
     pub(crate) writes: WriteOptions,
     pub(crate) persisted_reads: ReadOptions,
-    /// Options for reads that must not leave memory.
+    /// Options for reads that use only RocksDB's own memory.
     pub(crate) cached_reads: ReadOptions,
-    /// Decides whether a thread that must not block may read from files.
+    /// Options for reads that also use the kernel's cache of the files.
+    pub(crate) nonblocking_reads: ReadOptions,
+    /// Decides between the two for the loop.
     pub(crate) pace: Pace,
     /// The first failure. Set once; every later write and flush fails with it.
     pub(crate) failed: OnceLock<String>,
@@ -81,7 +84,9 @@ impl Database {
                 open_db(&db_options, making).map(drop)
             })?;
         }
-        let (mut db_options, cache) = rocksdb_options(options)?;
+        let compression = options.compression.unwrap_or_else(|| Compression::of_directory(path));
+        let (mut db_options, cache) =
+            rocksdb_options(&RocksOptions { compression: Some(compression), ..options.clone() })?;
         // SAFETY: the guard is dropped after `db`, the trash and the options, here and in the struct. Table writers keep the struct alive.
         #[allow(unsafe_code)]
         let guard = unsafe { Guard::attach(&mut db_options) };
@@ -108,7 +113,7 @@ impl Database {
         persisted_reads.set_read_tier(ReadTier::Persisted);
         let mut cached_reads = ReadOptions::default();
         cached_reads.set_read_tier(ReadTier::BlockCache);
-        tracing::info!(path = %path.display(), memory_bytes = options.memory_bytes, "data opened");
+        tracing::info!(path = %path.display(), memory_bytes = options.memory_bytes, ?compression, "data opened");
         Ok(Database {
             db,
             cache,
@@ -119,6 +124,7 @@ impl Database {
             writes,
             persisted_reads,
             cached_reads,
+            nonblocking_reads: nonblocking::options(),
             pace: Pace::new(),
             failed: OnceLock::new(),
             busy_total: AtomicU64::new(0),

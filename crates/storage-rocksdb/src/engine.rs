@@ -10,18 +10,15 @@ use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStat
 use rocksdb::properties;
 use rocksdb::{DB, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch};
 
-use crate::cursor::{EmptyCursor, RocksCursor, TimedCursor, scan_options};
+use crate::cursor::{EmptyCursor, RocksCursor, scan_options};
 use crate::database::{Database, data, found};
 use crate::error::{classify, classify_read};
-use crate::owned::OwnedSnapshot;
+use crate::frozen::RocksFrozen;
 use crate::stage::RocksStage;
-use crate::throttle;
+use crate::{nonblocking, throttle};
 
 /// What RocksDB's batches add to each operation at most: a tag, and the lengths of key and value.
 const OP_OVERHEAD_BYTES: usize = 11;
-
-/// Read-ahead of a frozen view that does not fill the cache, so that an export reads a chunk at a time instead of a block.
-const READAHEAD_BYTES: usize = 1 << 20;
 
 /// An [`Engine`] on RocksDB. See the [crate](crate) for its invariants.
 pub struct RocksEngine {
@@ -76,25 +73,21 @@ impl Reader for RocksEngine {
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if let Some(found) = self.database.pace.read(|| self.get(key)) {
-            return found;
-        }
-        let options = &self.database.cached_reads;
-        let value = self.database.db.get_pinned_cf_opt(self.database.data(), key, options);
-        value.map(found).map_err(|error| classify_read(&error))
+        let Database { db, pace, nonblocking_reads, cached_reads, .. } = &*self.database;
+        let get =
+            |options| db.get_pinned_cf_opt(data(db), key, options).map(found).map_err(|error| classify_read(&error));
+        pace.read(|| get(nonblocking_reads)).unwrap_or_else(|| get(cached_reads))
     }
 
     fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
         if range.start >= range.end {
             return Ok(Box::new(EmptyCursor));
         }
-        let mut options = ReadOptions::default();
-        let Some(begun) = self.database.pace.begin() else {
+        let mut options = nonblocking::options();
+        if self.database.pace.is_resting() {
             options.set_read_tier(ReadTier::BlockCache);
-            return self.cursor(options, &range, direction);
-        };
-        let (pace, cursor) = (&self.database.pace, self.cursor(options, &range, direction)?);
-        Ok(Box::new(TimedCursor::new(cursor, pace, begun)))
+        }
+        self.cursor(options, &range, direction)
     }
 }
 
@@ -142,8 +135,7 @@ impl Engine for RocksEngine {
     }
 
     fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync> {
-        self.database.pace.begin_handover();
-        Box::new(RocksFrozen { snapshot: OwnedSnapshot::new(Arc::clone(&self.database)), caching })
+        Box::new(RocksFrozen::new(Arc::clone(&self.database), caching))
     }
 
     fn stage(&self, spans: &Spans) -> Result<Box<dyn Stage>, EngineError> {
@@ -220,38 +212,6 @@ impl Reader for RocksSnapshot<'_> {
     }
 }
 
-/// A view that is independent of the engine's lifetime.
-struct RocksFrozen {
-    snapshot: OwnedSnapshot,
-    caching: Caching,
-}
-
-impl Drop for RocksFrozen {
-    fn drop(&mut self) {
-        self.snapshot.database().pace.end_handover();
-    }
-}
-
-impl Reader for RocksFrozen {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.snapshot.snapshot().get_pinned_cf(self.snapshot.database().data(), key);
-        value.map(found).map_err(|error| classify(&error))
-    }
-
-    fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
-        if range.start >= range.end {
-            return Ok(Box::new(EmptyCursor));
-        }
-        let mut options = scan_options(ReadOptions::default(), &range);
-        if self.caching == Caching::Pass {
-            options.fill_cache(false);
-            options.set_readahead_size(READAHEAD_BYTES);
-        }
-        let iterator = self.snapshot.snapshot().raw_iterator_cf_opt(self.snapshot.database().data(), options);
-        RocksCursor::start(iterator, direction)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rustix::process::Resource::Nofile;
@@ -265,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_read_that_waited_what_is_not_in_memory_is_refused_until_another_thread_has_read_it() {
+    fn during_a_rest_what_is_not_in_memory_is_refused_until_another_thread_has_read_it() {
         let scratch = tempfile::tempdir().expect("a directory");
         let path = scratch.path().join("data");
         {
@@ -275,7 +235,7 @@ mod tests {
         }
         let engine = Arc::new(RocksEngine::open(&path, &RocksOptions::default()).expect("the same again"));
         let (key, absent) = (&b"key:001000"[..], &b"key:001000x"[..]);
-        engine.database.pace.rest_long(1 << 40);
+        engine.database.pace.rest_until(u64::MAX);
         assert!(matches!(engine.try_get(key), Err(EngineError::WouldBlock)));
         let begun = engine.try_scan(key..&b"key:001100"[..], Direction::Forward);
         assert!(matches!(begun.map(drop), Err(EngineError::WouldBlock)));

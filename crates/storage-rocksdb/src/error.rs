@@ -24,9 +24,13 @@ pub(crate) fn is_full(text: &str) -> bool {
     text.contains("No space left on device") || text.contains("Disk quota exceeded")
 }
 
-/// As `classify`, for reads. RocksDB returns "incomplete" for a read that would need the disk but must not.
+/// As `classify`, for reads. A read that must not use files is "incomplete", and one that must not wait for the disk "timed out".
 pub(crate) fn classify_read(error: &rocksdb::Error) -> EngineError {
-    if error.kind() == ErrorKind::Incomplete { EngineError::WouldBlock } else { classify(error) }
+    if matches!(error.kind(), ErrorKind::Incomplete | ErrorKind::TimedOut) {
+        EngineError::WouldBlock
+    } else {
+        classify(error)
+    }
 }
 
 /// Maps an error of the system. `action` says what was done with `path`.

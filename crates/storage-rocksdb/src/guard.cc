@@ -19,6 +19,9 @@ struct rocksdb_options_t {
   Options rep;
 };
 
+// In `nonblocking.cc`.
+std::shared_ptr<FileSystem> NewNonblockingFileSystem();
+
 // `Shared` in `guard.rs`, which explains the fields.
 struct dstore_guard_shared_t {
   std::atomic<uint64_t> reserve_bytes;
@@ -163,7 +166,7 @@ class Prefix : public FSSequentialFileOwnerWrapper {
 class GuardedFileSystem : public FileSystemWrapper {
  public:
   GuardedFileSystem(dstore_guard_shared_t& shared, dstore_sync_reporter_t reporter)
-      : FileSystemWrapper(FileSystem::Default()), shared_(shared), reporter_(reporter) {}
+      : FileSystemWrapper(NewNonblockingFileSystem()), shared_(shared), reporter_(reporter) {}
 
   const char* Name() const override { return "DstoreGuard"; }
 

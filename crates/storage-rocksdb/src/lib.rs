@@ -26,20 +26,23 @@
 //!
 //! # Limitations
 //!
-//! Reads may block on the disk. Reads that must not block (`try_get`, `try_scan`) also read from files, as long as the kernel has
-//! the pages in memory; see `pace`. Scans over many range removals are slow until they are compacted. The memory budget covers
+//! Reads may block on the disk. Reads that must not block (`try_get`, `try_scan`) also read from files, if the kernel has
+//! the pages in memory; see `nonblocking` and `pace`. Scans over many range removals are slow until they are compacted. The memory budget covers
 //! the block cache and memtables, but not the table readers' own small structures, nor the blocks pinned by cursors.
 
 mod checked;
+mod compression;
 mod cursor;
 mod database;
 mod deletions;
 mod engine;
 mod error;
 mod files;
+mod frozen;
 mod garbage;
 mod guard;
 mod manifest;
+mod nonblocking;
 mod options;
 mod orphans;
 mod owned;
@@ -57,6 +60,7 @@ mod trash;
 mod view;
 
 pub use checked::Checked;
+pub use compression::Compression;
 pub use engine::RocksEngine;
 pub use options::RocksOptions;
 pub use reclaim::{Limits, Reclaimed};

@@ -8,6 +8,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager,
 };
 
+use crate::compression::Compression;
 use crate::error::classify;
 use crate::samples;
 use crate::throttle::{LEVEL_0_TABLES_MAX, PENDING_BYTES_MAX};
@@ -25,11 +26,19 @@ pub struct RocksOptions {
     /// compactions are held until [`RocksEngine::limit_compactions`](crate::RocksEngine::limit_compactions) allows them. With 0, a
     /// full disk is an error.
     pub reserve_bytes: u64,
+    /// The codec of the bottom level. With none, a database keeps its codec, and a new one gets LZ4.
+    pub compression: Option<Compression>,
 }
 
 impl Default for RocksOptions {
     fn default() -> RocksOptions {
-        RocksOptions { memory_bytes: 256 << 20, background_threads: 2, open_files_max: 512, reserve_bytes: 0 }
+        RocksOptions {
+            memory_bytes: 256 << 20,
+            background_threads: 2,
+            open_files_max: 512,
+            reserve_bytes: 0,
+            compression: None,
+        }
     }
 }
 
@@ -67,11 +76,6 @@ impl RocksOptions {
 
 /// While level 0 is compacted into the first level, both are on disk twice. This limits the space for that.
 const FIRST_LEVEL_BYTES_MAX: usize = 192 << 20;
-
-/// The fastest level that still codes single bytes by their frequency. Compactions must keep up with writes on one thread.
-const ZSTD_LEVEL: i32 = 1;
-/// RocksDB's default.
-const ZSTD_WINDOW_BITS: i32 = -14;
 
 /// Values from this size on are in blob files: a compaction moves a reference instead of copying the value. With values of
 /// 1 KB, this saved nothing.
@@ -119,10 +123,8 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     db.set_soft_pending_compaction_bytes_limit(PENDING_BYTES_MAX as usize);
     db.set_hard_pending_compaction_bytes_limit(PENDING_BYTES_MAX as usize);
     // Level 0 is compressed too, so that more writes fit into it before it is compacted.
-    // The bottom level holds nine tenths of the data and is read much more than written, so better compression pays off.
     db.set_compression_type(DBCompressionType::Lz4);
-    db.set_bottommost_compression_type(DBCompressionType::Zstd);
-    db.set_bottommost_compression_options(ZSTD_WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
+    options.compression.unwrap_or(Compression::Lz4).apply_to(&mut db);
 
     db.set_enable_blob_files(true);
     db.set_min_blob_size(BLOB_BYTES_MIN);
@@ -172,11 +174,9 @@ fn table_options(cache: &Cache) -> BlockBasedOptions {
     table
 }
 
-/// The options for the tables of a snapshot. The bottom level's compression would bound the rate of a move. Later compactions apply it.
+/// The options for the tables of a snapshot. zstd would bound the rate of a move. If it is chosen, later compactions apply it.
 pub(crate) fn for_table_writers(options: &Options) -> Options {
     let mut options = options.clone();
-    options.set_bottommost_compression_type(DBCompressionType::Lz4);
-    // Disabled: with zstd's level, RocksDB would choose LZ4HC, which is several times slower.
-    options.set_bottommost_compression_options(ZSTD_WINDOW_BITS, ZSTD_LEVEL, 0, 0, false);
+    Compression::Lz4.apply_to(&mut options);
     options
 }

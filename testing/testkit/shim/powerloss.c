@@ -452,6 +452,18 @@ ssize_t pread64(int fd, void *to, size_t bytes, off64_t offset) {
 }
 ssize_t pread(int fd, void *to, size_t bytes, off_t offset) { return pread64(fd, to, bytes, offset); }
 
+/* While reads are slow, the kernel's cache seems to have no page. */
+ssize_t preadv64v2(int fd, const struct iovec *pieces, int count, off64_t offset, int flags) {
+    if (flags & RWF_NOWAIT && header && atomic_load(&header->read_stall_ms) && watched_entry(fd) & FD_FAULTY) {
+        errno = EAGAIN;
+        return -1;
+    }
+    return syscall(SYS_preadv2, fd, pieces, (long)count, offset, offset >> 63, flags);
+}
+ssize_t preadv2(int fd, const struct iovec *pieces, int count, off_t offset, int flags) {
+    return preadv64v2(fd, pieces, count, offset, flags);
+}
+
 static int bad_offset(void) {
     errno = EINVAL;
     return -1;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use dstore_storage::{Direction, Engine, Reader};
+use dstore_storage::{Caching, Direction, Engine, Reader};
 use smallvec::SmallVec;
 
 use super::{Begun, Cached, EngineWrites, Found, Shared, State, WrittenKeys, is_cacheable, lock};
@@ -64,14 +64,22 @@ impl State {
 impl<E: Engine> Cached<E> {
     /// Freezes what is below the write buffer.
     pub(super) fn frozen(&self) -> Frozen<E> {
-        let (view, frozen_at) = self.freeze_inner();
+        // Taken first: a batch that is written back in between then makes the view count as outdated.
+        let frozen_at = self.state().engine_writes;
         Frozen {
-            view,
+            view: self.shared.engine.freeze(Caching::Keep),
             frozen_at,
             shared: self.shared.clone(),
             written_keys: self.shared.written_keys.clone(),
             misses: None,
         }
+    }
+
+    /// Freezes the data without the write buffer. Unlike [`Engine::freeze`], this does not make the next write copy that buffer.
+    pub fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
+        let frozen = self.frozen();
+        let frozen_at = frozen.frozen_at;
+        (Box::new(frozen), frozen_at)
     }
 
     /// As [`Engine::freeze`], for a reader whose records should go to [`Cached::cache_misses`] afterwards.
@@ -136,6 +144,10 @@ impl<E> Frozen<E> {
 impl<E: Engine> Reader for Frozen<E> {
     fn get(&self, key: &[u8]) -> Found {
         self.unchanged(key).map_or_else(|| self.read_engine(key), Ok)
+    }
+
+    fn preload(&self, keys: &[&[u8]]) {
+        self.view.preload(&Vec::from_iter(keys.iter().copied().filter(|key| self.unchanged(key).is_none())));
     }
 
     fn visit_cached(&self, keys: &[&[u8]], visit: &mut dyn FnMut(usize, &[u8])) {

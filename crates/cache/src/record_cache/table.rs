@@ -5,6 +5,7 @@
 //!
 //! Eviction is by CLOCK with a small counter: a hand passes all slots, takes one use from each record, and evicts a record that
 //! has none left. A new record has none, so records that are read once leave first. Stale records leave before those.
+//! A full table [admits](Table::admits) a missed record only at its second miss: most records of a large data set are not read again soon.
 //!
 //! Invariants: at least a quarter of the slots is free. No free slot lies between a record and its home, the slot that its hash names.
 
@@ -21,6 +22,9 @@ const HEADROOMS: usize = 32;
 /// While there may be stale records, an eviction passes over so many others to find them.
 const SPARED_MAX: usize = 256;
 
+/// A table remembers one miss for so many slots. That memory is a few hundredths of its own at most, and is not counted.
+const SLOTS_PER_MISS: usize = 2;
+
 /// The hand's step. It is odd, so a round visits every slot. With a step of one, the slots ahead of the hand would be crowded.
 const HAND_STEP: usize = 0x9e37_79b9;
 
@@ -29,6 +33,8 @@ pub(super) struct Table {
     /// Their number is a power of two.
     slots: Vec<Option<Slot>>,
     len: usize,
+    /// The hashes of recent misses that were not admitted, each at the place that it names. Empty until the table is full.
+    missed: Vec<u32>,
     /// Memory of the records, without the slots.
     record_bytes: usize,
     bytes_max: usize,
@@ -64,6 +70,7 @@ impl Table {
         let mut table = Table {
             slots: Vec::new(),
             len: 0,
+            missed: Vec::new(),
             record_bytes: 0,
             bytes_max,
             grows_above: 0,
@@ -128,6 +135,17 @@ impl Table {
         }
         slot.record.count_use();
         Some(&slot.record)
+    }
+
+    /// Whether to add a missed record of so many bytes. If not, the miss is remembered for about as long as the record would stay.
+    pub(super) fn admits(&mut self, hash: u32, bytes: usize) -> bool {
+        let growth = if self.len < self.slots.len() / 4 * 3 { 0 } else { size_of_val(&self.slots[..]) };
+        if self.bytes() + growth + bytes <= self.bytes_max {
+            return true;
+        }
+        self.missed.resize(self.slots.len() / SLOTS_PER_MISS, 0);
+        let at = hash as usize % self.missed.len();
+        std::mem::replace(&mut self.missed[at], hash) == hash
     }
 
     /// Replaces a record. If the table lacks it, adds it only if `adds`.

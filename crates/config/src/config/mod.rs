@@ -40,7 +40,7 @@ pub use self::peer::PeerAddress;
 pub use self::period::Period;
 pub use self::pod::PodConfig;
 pub use self::redis_conf::RedisConf;
-pub use self::settings::{AuthClients, CertificateUser, NodeConfig, Reads, Settings};
+pub use self::settings::{AuthClients, CertificateUser, Compression, NodeConfig, Reads, Settings};
 pub use self::size::ByteSize;
 pub(crate) use self::socket::SocketConfig;
 pub(crate) use self::tls::TlsConfig;
@@ -66,6 +66,8 @@ pub struct Config {
     pub space: SpaceConfig,
     /// Threads that serve the sockets of clients; 0 if the loop does.
     pub io_threads: usize,
+    /// The codec of most data files, if one is chosen.
+    pub compression: Option<Compression>,
     /// The cluster settings.
     pub cluster: ClusterConfig,
     /// The backups that the nodes take; none without `backup_to`.
@@ -119,6 +121,7 @@ impl Settings {
                 floor: self.free_bytes_floor.map(|size| size.0),
                 ballast: self.ballast_bytes.map(|size| size.0),
             },
+            compression: self.compression,
             io_threads: io_threads::resolve(self.io_threads)?,
             cluster,
             backups,

@@ -115,6 +115,10 @@ settings! {
     #[arg(long, value_name = "BOOL", env = "DSTORE_LOG_ZERO_FILL")]
     log_zero_fill: bool => bool, default true;
 
+    /// Codec of most data files: lz4 reads faster, zstd takes less space. [default: what the data directory had; lz4 for a new one]
+    #[arg(long, value_name = "CODEC", ignore_case = true)]
+    compression: Compression;
+
     /// Size at which the data is flushed and the log is cut; bounds the replay at a restart. [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     log_bytes_max: ByteSize => usize, default mib(256), within mib(4)..=tib(64),
@@ -450,6 +454,16 @@ pub enum Reads {
     Lease,
     /// By hearing from a quorum after the read has arrived. Does not rely on clocks.
     ReadIndex,
+}
+
+/// How most data files are compressed.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Compression {
+    /// Reads of uncached data and compactions take less processor time.
+    Lz4,
+    /// The files are smaller.
+    Zstd,
 }
 
 /// Whether clients need certificates.

@@ -131,6 +131,10 @@ impl View for RecordingView<'_> {
         Ok(found)
     }
 
+    fn preload(&self, keys: &[&[u8]]) {
+        self.view.preload(keys);
+    }
+
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         // Counts the whole span as read, since a write to any key in it may change the search index.
         if let Granularity::Key(_) = self.granularity {

@@ -13,6 +13,7 @@ mod load;
 pub(crate) mod long_reads;
 pub(crate) mod prefetch;
 pub(crate) mod preload;
+mod read_ahead;
 pub(crate) mod searches;
 pub(crate) mod uses;
 

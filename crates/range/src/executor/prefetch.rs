@@ -11,19 +11,24 @@
 //! is harmless when the aim is only to warm the caches. (TigerBeetle also separates prefetch from execution.) If the data is still missing
 //! after several prefetches, because it was evicted again or has changed, the event loop reads it from disk itself.
 //!
+//! The keys that a batch names are [read ahead](super::read_ahead), so that their disk reads overlap.
+//!
 //! Two shortcuts avoid doing the work twice:
 //!
 //! - The prefetch of a batch can return the records that it has read, which then enter the record cache.
 //! - The prefetch of a single read command returns the reply. The event loop sends it if the records that were read are still current,
 //!   which linearizes the read at the time it was suspended. Its records enter the record cache only if they are read again.
 
+use std::sync::Arc;
+
 use dstore_cache::EngineWrites;
 use dstore_kv::{Mode, View, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Reader};
-use dstore_wire::{Item, Now, Work};
+use dstore_wire::{Batch, Item, Now, Work};
 
 use super::Executor;
+use super::read_ahead::ReadAhead;
 use crate::eval::read_set::{Granularity, RecordingView};
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{Evaluator, event_loop_read_meter};
@@ -51,7 +56,7 @@ impl PrefetchState {
         let token = scheduler.next_token();
         *self = PrefetchState { count: self.count.saturating_add(1), running: Some(token) };
         let (data, _) = replica.state().engine().freeze_inner();
-        spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
+        spawn_prefetch_job(token, data, None, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
     }
 
     /// Marks the running prefetch as finished, if `token` identifies it. Returns whether it does.
@@ -86,17 +91,17 @@ pub(crate) fn prefetch_and_park(
     task.prefetches += 1;
     let is_single_read = resume == ResumeAction::Read
         && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
-    let engine = replica.state().engine();
+    let (engine, batch) = (replica.state().engine(), Some(task.request.batch.clone()));
     if is_single_read {
         let (read, (data, frozen_at)) =
             (single_read_prefetch_job(now, &task, replica, executor), engine.freeze_inner());
         let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
-        return spawn_prefetch_job(token, data, replica, scheduler, move |view| read(view, frozen_at));
+        return spawn_prefetch_job(token, data, batch, replica, scheduler, move |view| read(view, frozen_at));
     }
     let read = batch_dry_run(now, &task, replica, executor);
     let (data, misses) = engine.freeze_inner_with_misses();
     let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
-    spawn_prefetch_job(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Records(misses)));
+    spawn_prefetch_job(token, data, batch, replica, scheduler, |view| read(view).map(|()| JobOutput::Records(misses)));
 }
 
 /// Returns a closure that prefetches the records for a batch of client commands, by running the commands and discarding their results.
@@ -162,10 +167,11 @@ fn single_read_prefetch_job<E: Engine>(
     }
 }
 
-/// Runs `read` on another thread, over an engine snapshot that excludes the write buffer.
+/// Runs `read` on another thread, over an engine snapshot that excludes the write buffer. The keys of `batch` are read ahead.
 fn spawn_prefetch_job(
     token: Token,
     data: Box<dyn Reader + Send + Sync>,
+    batch: Option<Arc<Batch>>,
     replica: &mut Replica<impl Engine>,
     scheduler: &mut Scheduler,
     read: impl FnOnce(&dyn View) -> Result<JobOutput, ViewError> + Send + 'static,
@@ -174,7 +180,8 @@ fn spawn_prefetch_job(
     let range = replica.id();
     let ownership = replica.state().ownership().cloned();
     scheduler.spawn_job(range, token, move || {
-        match read(&OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref())) {
+        let data = ReadAhead::new(&*data, batch.iter().flat_map(|batch| batch.data_keys()));
+        match read(&OverlayView::of_snapshot(range, &data).restricted_to(ownership.as_deref())) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(JobOutput::Nothing),
             // May be a false alarm: after a split, the snapshot can lack key counts that are not yet flushed. The event loop detects real
             // corruption.

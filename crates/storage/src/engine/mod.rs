@@ -77,7 +77,8 @@ pub trait Reader {
     /// The errors of [`Reader::get`].
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError>;
 
-    /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
+    /// Says that these keys are about to be read, so that their records can be loaded together: into the processor's caches, or
+    /// by a frozen view from the disk. Only a hint.
     fn preload(&self, _keys: &[&[u8]]) {}
 
     /// Lends `visit` the values of those keys that are cached, each with the position of its key. The caller gets the others with

@@ -72,7 +72,7 @@ pub enum Fault {
     SyncsLie,
     /// Each sync takes this many milliseconds longer.
     SyncsStallMs(u64),
-    /// Each read at an offset (`pread`, which table files use) takes this many milliseconds longer.
+    /// Each read at an offset (`pread`, which table files use) takes this many milliseconds longer. One that must not wait fails.
     ReadsStallMs(u64),
     /// The `nth` sync from here on (1 is the next) fails with this `errno`.
     SyncFails {
