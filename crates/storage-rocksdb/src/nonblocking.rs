@@ -1,14 +1,15 @@
-//! Reads that use the kernel's cache of the files, but never wait for the disk.
+//! Reads that use the kernel's cache of the files, but do not wait for a page from the disk.
 //!
 //! RocksDB passes a read's timeout on to its file system. Ours (`nonblocking.cc`) takes any timeout to mean "do not wait": it reads with
 //! `RWF_NOWAIT`. If a page is missing, it asks the kernel to load it, and fails at once. So one thread can have many disk reads under way,
 //! and a read that is repeated on another thread waits only for the rest of that time.
 //!
-//! A file system without `RWF_NOWAIT`, such as ZFS, refuses all such reads. So does a table that is not open.
+//! A file system without `RWF_NOWAIT`, such as ZFS, refuses all such reads. So does a table that is not open. A read can still wait
+//! while it opens a blob file, or while another thread opens its file: see [`crate::pace`].
 
 use rocksdb::ReadOptions;
 
-/// Each round starts one more level of blocks: the filter, the index, the data, and a blob.
+/// Each round starts one more level of blocks: filter and index, the data, and a blob. One round is spare.
 const ROUNDS_MAX: usize = 4;
 
 /// The options of a read that does not wait for the disk.

@@ -144,8 +144,8 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     // This is RocksDB's default; it is set here because correctness depends on it.
     db.set_paranoid_checks(true);
 
-    // RocksDB's own text log is only used to analyse failures; keep it small.
-    db.set_log_level(LogLevel::Warn);
+    // RocksDB's own text log is only used to analyse failures; keep it small. It would warn of each blob file that the loop finds cold.
+    db.set_log_level(LogLevel::Error);
     db.set_max_log_file_size(4 << 20);
     db.set_keep_log_file_num(4);
     db.set_stats_dump_period_sec(0);

@@ -5,13 +5,19 @@
 //! it reads only RocksDB's own memory, and other reads are refused ([`WouldBlock`](dstore_storage::EngineError::WouldBlock)). Other threads
 //! then read in parallel.
 //!
-//! A lone client would only pay for the handovers, so a rest ends early unless two requests are handed over at the same time.
+//! A lone client would only pay for the handovers, so such a rest ends early unless two requests are handed over at the same time.
+//!
+//! The loop also rests after a lookup that has waited although it should not, as for a file that was being opened on a slow disk.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// In a longer read, the thread has waited for a processor. Most reads are far faster.
 const QUICK: Duration = Duration::from_micros(200);
+
+/// After a lookup that takes so long, the loop rests for a while. Waits for a processor are mostly shorter.
+const SLOW: Duration = Duration::from_millis(20);
+const SLOW_REST_MS: u64 = 1_000;
 
 /// The thread is busy with reads if those that use a file take so much of a window. It then rests for many windows.
 const WINDOW_MS: u64 = 10;
@@ -55,9 +61,13 @@ impl Pace {
             return None;
         }
         let result = read();
+        let took = begun.elapsed();
+        if took > SLOW {
+            self.rest_until(self.ms(begun + took) + SLOW_REST_MS);
+        }
         // Filters in memory answer for absent keys, so a rest would not save that time.
         if self.has_several_cores && !matches!(result, Ok(None)) {
-            self.note_work(self.ms(begun), begun.elapsed());
+            self.note_work(self.ms(begun), took);
         }
         Some(result)
     }
@@ -107,6 +117,17 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_read_that_waited_is_the_last_for_a_while() {
+        let pace = Pace::new();
+        let waiting = || {
+            std::thread::sleep(2 * SLOW);
+            Ok::<_, ()>(Some(1))
+        };
+        assert_eq!(pace.read(waiting), Some(Ok(Some(1))));
+        assert!(pace.rests_until_ms.load(Ordering::Relaxed) > SLOW_REST_MS);
+    }
 
     #[test]
     fn a_thread_rests_only_if_reads_take_half_of_its_time() {

@@ -36,7 +36,7 @@ const TURN_WRITES_MAX: u32 = 5_000;
 /// The core as used in the simulation.
 pub type Core = Node<Arc<MemoryEngine>>;
 
-/// Reports no resource usage, since there is no real process.
+/// Reports the syncs of a machine, and no other use of resources, since there is no real process.
 #[derive(Debug)]
 pub struct SimulatedHost {
     /// The durations of its machine's syncs.

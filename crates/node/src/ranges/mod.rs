@@ -450,9 +450,10 @@ impl<E: Engine> Ranges<E> {
         Ok(visited)
     }
 
-    /// Tells group commit how long this node's syncs take at least.
+    /// Tells group commit how long this node's syncs take at least. With several ranges, that is of no use: other leaders' entries
+    /// keep the disk busy anyway, and one client's votes would count as several writers.
     pub(crate) fn set_sync_time(&mut self, time: Duration) {
-        self.group_commit.set_sync_time(time);
+        self.group_commit.set_sync_time(if self.has_cuts() { Duration::ZERO } else { time });
     }
 
     /// Whether all open entries are sealed in this turn. If so, their ranges are visited.
