@@ -125,6 +125,12 @@ fn grant_lock(
     Grant { changed_at: needs.as_u64(), date_ms: date_for_grant(context) }
 }
 
+/// Notes that the turn of transaction `id` need lock nothing.
+pub(super) fn stand_back(id: Id, concurrency: &mut ConcurrencyManager) -> Response {
+    concurrency.stand_back(id);
+    Response::Nothing
+}
+
 /// Keeps the in-memory lock of transaction `id` from expiring. Returns the answer for its coordinator: granted, still waiting or refused.
 pub(super) fn renew_lock(
     id: Id,

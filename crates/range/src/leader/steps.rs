@@ -129,21 +129,23 @@ impl Leader {
             Action::Lock(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
                 Response::Now(locking::renew_lock(id, participant, concurrency, context))
             }
-            Action::StandBack(()) => {
-                concurrency.stand_back(id);
-                Response::Nothing
-            }
+            Action::StandBack(()) => locking::stand_back(id, concurrency),
             Action::Release(()) => {
                 concurrency.unlock(id);
                 Response::Nothing
             }
         };
         self.respond((from, subject), replica_term.map(Term), send, context);
+        self.acknowledge_ready_finishes(context);
+        Ok(())
+    }
+
+    /// Answers each Finish whose woken clients have had their turn.
+    fn acknowledge_ready_finishes(&mut self, context: &mut Context<'_, impl Engine>) {
         for sender in self.deferred_finishes.take_ready(context.now.mono, &self.concurrency) {
             let finished = Response::AfterCommit(Verdict::Finished(()));
             self.participant.respond(sender, finished, &mut self.proposals, context);
         }
-        Ok(())
     }
 
     /// Prepares a part, and names its transaction as the author of what that logs.
