@@ -71,7 +71,7 @@ impl State {
     /// The newest value of a key; `None` if only the engine can tell.
     #[inline]
     fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.records.get(key).or_else(|| self.buffer.get(key).cloned())
+        self.records.get(key).or_else(|| self.buffer.get(key).map(|buffered| buffered.value()))
     }
 
     /// Counts a write to the engine that may have changed any key.
@@ -129,9 +129,10 @@ impl<E> Clone for Cached<E> {
 impl<E: Engine> Cached<E> {
     /// Wraps `engine` with a record cache of at most `bytes_max` bytes and a write buffer. Clients must not know `seed`.
     pub fn new(engine: E, bytes_max: usize, buffer_limits: WriteBufferLimits, seed: u64) -> Cached<E> {
+        let records = RecordCache::new(bytes_max, seed);
         let state = State {
-            records: RecordCache::new(bytes_max, seed),
-            buffer: WriteBuffer::new(buffer_limits),
+            buffer: WriteBuffer::new(buffer_limits, records.hasher().clone()),
+            records,
             is_writing_back: false,
             is_installing: false,
             engine_writes: EngineWrites::default(),
@@ -239,10 +240,10 @@ impl<E: Engine> Cached<E> {
     }
 
     /// Adds operations that there is room for. They become visible at once. Range deletes are not allowed.
-    pub fn buffer(&self, ops: impl Iterator<Item = WriteOp>) {
+    pub fn buffer<'a>(&self, ops: impl IntoIterator<Item = &'a WriteOp>) {
         let State { records, buffer, .. } = &mut *self.state_mut();
         let mut written = 0;
-        buffer.add(ops.inspect(|_| written += 1), records);
+        buffer.add(ops.into_iter().inspect(|_| written += 1), records);
         self.shared.counters.count_writes(written);
     }
 

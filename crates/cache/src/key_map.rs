@@ -8,6 +8,8 @@ mod hashed;
 mod sorting;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::hint::black_box;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -17,30 +19,48 @@ use dstore_storage::layout::{local, tag};
 
 use self::hashed::Hashed;
 use self::sorting::in_order;
+use crate::key_hasher::KeyHasher;
+
+/// A table with room for fewer keys is mostly in the processor's caches anyway.
+const PRELOADED_KEYS_MIN: usize = 2048;
 
 /// Bounds of a span of keys. The lower is not above the upper.
 pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// A map by encoded key, with the point lookups of a hash table, and ordered scans.
-#[derive(Clone, Debug)]
-pub struct KeyMap<V> {
-    /// User data, receipts and request records.
-    hashed: Hashed<V>,
-    /// The records of the expiry index. They have a table of their own, so that a sweep sorts no user data.
-    expiry: Hashed<V>,
-    others: BTreeMap<Bytes, V>,
+/// An entry of a [`KeyMap`]. Its key never changes.
+pub trait Keyed {
+    /// Its encoded key.
+    fn key(&self) -> &[u8];
+
+    /// The same, without a copy of its bytes.
+    fn shared_key(&self) -> Bytes;
 }
 
-impl<V> Default for KeyMap<V> {
+/// Entries by encoded key, with the point lookups of a hash table, and ordered scans.
+#[derive(Clone, Debug)]
+pub struct KeyMap<E> {
+    /// User data, receipts and request records.
+    hashed: Hashed<E>,
+    /// The records of the expiry index. They have a table of their own, so that a sweep sorts no user data.
+    expiry: Hashed<E>,
+    others: BTreeMap<Bytes, E>,
+}
+
+impl<E: Keyed> Default for KeyMap<E> {
     fn default() -> Self {
-        KeyMap { hashed: Hashed::default(), expiry: Hashed::default(), others: BTreeMap::new() }
+        KeyMap::new(&KeyHasher::random())
     }
 }
 
-impl<V> KeyMap<V> {
+impl<E: Keyed> KeyMap<E> {
+    pub(crate) fn new(hasher: &KeyHasher) -> KeyMap<E> {
+        let [hashed, expiry] = [0; 2].map(|keys| Hashed::with_capacity(keys, hasher));
+        KeyMap { hashed, expiry, others: BTreeMap::new() }
+    }
+
     /// Creates an empty map with capacity for as many keys as this one has.
-    pub(crate) fn empty_of_same_size(&self) -> KeyMap<V> {
-        let [hashed, expiry] = [&self.hashed, &self.expiry].map(|table| Hashed::with_capacity(table.len()));
+    pub(crate) fn empty_of_same_size(&self) -> KeyMap<E> {
+        let [hashed, expiry] = [&self.hashed, &self.expiry].map(|it| Hashed::with_capacity(it.len(), it.hasher()));
         KeyMap { hashed, expiry, others: BTreeMap::new() }
     }
 
@@ -56,8 +76,15 @@ impl<V> KeyMap<V> {
         self.hashed.len() + self.expiry.len() + self.others.len()
     }
 
-    /// The value of `key`.
-    pub fn get(&self, key: &[u8]) -> Option<&V> {
+    /// The number of keys that it has room for.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.hashed.capacity() + self.expiry.capacity() + self.others.len()
+    }
+
+    /// The entry of `key`.
+    #[inline]
+    pub fn get(&self, key: &[u8]) -> Option<&E> {
         match Place::of(key) {
             Place::Hashed => self.hashed.get(key),
             Place::Expiry => self.expiry.get(key),
@@ -65,53 +92,41 @@ impl<V> KeyMap<V> {
         }
     }
 
-    /// Makes the processor load the entries of these keys, many at once.
-    pub fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
-        self.hashed.preload(keys.clone().filter(|key| key.first() != Some(&tag::RANGE_LOCAL)));
-        self.expiry.preload(keys.filter(|key| key.first() == Some(&tag::RANGE_LOCAL)));
+    /// Makes the processor load the entries of these keys, many at once. Each key comes with its hash.
+    #[inline]
+    pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = (&'a [u8], u64)>) {
+        if self.capacity() >= PRELOADED_KEYS_MIN {
+            let table = |key: &[u8]| if key.first() == Some(&tag::RANGE_LOCAL) { &self.expiry } else { &self.hashed };
+            let found = keys.filter_map(|(key, hash)| table(key).guess(hash));
+            black_box(found.fold(0, |all, entry| all ^ entry.key().last().copied().unwrap_or(0)));
+        }
     }
 
-    /// The value of `key`; inserts `new` if it is absent.
-    pub fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
-        let table = match Place::of(key) {
-            Place::Hashed => &mut self.hashed,
-            Place::Expiry => &mut self.expiry,
-            Place::Others => return self.others.entry(key.clone()).or_insert(new),
-        };
-        table.get_or_insert(key, new)
+    /// Adds an entry. Returns it, and the entry with the same key that it has replaced.
+    #[inline]
+    pub fn replace(&mut self, new: E) -> (&mut E, Option<E>) {
+        self.replace_hashed(self.hashed.hasher().hash(new.key()), new)
     }
 
-    /// Sets the value of `key` and returns the old one. A key may share its memory with its value: that is not kept beyond the value.
-    pub(crate) fn replace(&mut self, key: Bytes, value: V) -> Option<V> {
-        let table = match Place::of(&key) {
+    /// The same, with the hash of its key by the map's hasher.
+    #[inline]
+    pub(crate) fn replace_hashed(&mut self, hash: u64, new: E) -> (&mut E, Option<E>) {
+        let table = match Place::of(new.key()) {
             Place::Hashed => &mut self.hashed,
             Place::Expiry => &mut self.expiry,
-            Place::Others => {
-                return match self.others.get_mut(&key) {
-                    Some(old) => Some(std::mem::replace(old, value)),
-                    None => self.others.insert(Bytes::copy_from_slice(&key), value),
-                };
-            }
+            Place::Others => return replace_in_tree(&mut self.others, new),
         };
-        table.replace(key, value)
+        table.replace(hash, new)
     }
 
-    /// Removes `key` if `goes` is true for its value.
-    pub fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
-        let table = match Place::of(key) {
-            Place::Hashed => &mut self.hashed,
-            Place::Expiry => &mut self.expiry,
-            Place::Others => {
-                // Most entries go, so one search is enough.
-                let (key, value) = self.others.remove_entry(key)?;
-                if goes(&value) {
-                    return Some(value);
-                }
-                self.others.insert(key, value);
-                return None;
-            }
-        };
-        table.remove_if(key, goes)
+    /// Removes `key` if `goes` is true for its entry.
+    pub fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&E) -> bool) -> Option<E> {
+        match Place::of(key) {
+            Place::Hashed => self.hashed.remove_if(key, goes),
+            Place::Expiry => self.expiry.remove_if(key, goes),
+            Place::Others if self.others.get(key).is_some_and(goes) => self.others.remove(key),
+            Place::Others => None,
+        }
     }
 
     /// Gives up room if there is far more than so many keys need.
@@ -120,26 +135,26 @@ impl<V> KeyMap<V> {
         self.expiry.shrink_for(keys);
     }
 
-    /// Keeps only the keys for which `keeps` is true.
-    pub fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
+    /// Keeps only the entries for which `keeps` is true.
+    pub fn retain(&mut self, keeps: impl Fn(&E) -> bool) {
         self.hashed.retain(&keeps);
         self.expiry.retain(&keeps);
-        self.others.retain(|key, _| keeps(key));
+        self.others.retain(|_, entry| keeps(entry));
     }
 
     /// The entries of user data, in no order.
-    pub fn users(&self) -> impl Iterator<Item = (&Bytes, &V)> {
-        self.hashed.iter().filter(|(key, _)| is_users(key))
+    pub fn users(&self) -> impl Iterator<Item = &E> {
+        self.hashed.iter().filter(|entry| is_users(entry.key()))
     }
 
-    /// All values, in no order.
-    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.hashed.values_mut().chain(self.expiry.values_mut()).chain(self.others.values_mut())
+    /// All entries, in no order.
+    pub fn entries_mut(&mut self) -> impl Iterator<Item = &mut E> {
+        self.hashed.iter_mut().chain(self.expiry.iter_mut()).chain(self.others.values_mut())
     }
 
     /// The first entry within the bounds, or the last for a backward scan.
-    pub fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &V)> {
-        let mut nearest = pick(self.others.range::<[u8], _>(bounds), direction);
+    pub fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<&E> {
+        let mut nearest = pick(self.others.range::<[u8], _>(bounds), direction).map(|(_, entry)| entry);
         if self.hashed.len() > 0 && may_have_hashed(bounds) {
             nearest = nearer(nearest, self.hashed.nearest(bounds, 0, direction), direction);
         }
@@ -152,13 +167,27 @@ impl<V> KeyMap<V> {
     }
 
     /// All entries, sorted by key.
-    pub(crate) fn sorted(&self) -> Vec<(&Bytes, &V)> {
+    pub(crate) fn sorted(&self) -> Vec<&E> {
         // User keys are sorted by themselves: they have a longer common prefix.
-        let (users, rest): (Vec<_>, Vec<_>) = self.hashed.iter().partition(|(key, _)| is_users(key));
-        let mut all: Vec<_> = in_order(rest.into_iter().chain(self.expiry.iter()).chain(&self.others)).collect();
-        let at = all.partition_point(|(key, _)| key[..] < [tag::USER][..]);
+        let (users, rest): (Vec<_>, Vec<_>) = self.hashed.iter().partition(|entry| is_users(entry.key()));
+        let rest = rest.into_iter().chain(self.expiry.iter()).chain(self.others.values());
+        let mut all: Vec<_> = in_order(rest).collect();
+        let at = all.partition_point(|entry| entry.key() < &[tag::USER][..]);
         all.splice(at..at, in_order(users.into_iter()));
         all
+    }
+}
+
+#[inline(never)]
+fn replace_in_tree<E: Keyed>(tree: &mut BTreeMap<Bytes, E>, new: E) -> (&mut E, Option<E>) {
+    // The tree's key is a copy, since it outlives the entry and would keep the memory of its value.
+    match tree.entry(Bytes::copy_from_slice(new.key())) {
+        Entry::Occupied(occupied) => {
+            let entry = occupied.into_mut();
+            let old = std::mem::replace(entry, new);
+            (entry, Some(old))
+        }
+        Entry::Vacant(vacant) => (vacant.insert(new), None),
     }
 }
 
@@ -205,14 +234,10 @@ fn latest_deadline_within(bounds: Bounds<'_>) -> Option<u64> {
 }
 
 /// The entry that a scan reaches first.
-fn nearer<'a, V>(
-    one: Option<(&'a Bytes, &'a V)>,
-    other: Option<(&'a Bytes, &'a V)>,
-    direction: Direction,
-) -> Option<(&'a Bytes, &'a V)> {
+fn nearer<'a, E: Keyed>(one: Option<&'a E>, other: Option<&'a E>, direction: Direction) -> Option<&'a E> {
     match (one, other) {
         (Some(one), Some(other)) => {
-            Some(if (one.0 < other.0) == (direction == Direction::Forward) { one } else { other })
+            Some(if (one.key() < other.key()) == (direction == Direction::Forward) { one } else { other })
         }
         _ => one.or(other),
     }
@@ -231,6 +256,16 @@ mod tests {
 
     use super::*;
     use crate::tests::random;
+
+    impl Keyed for (Bytes, u64) {
+        fn key(&self) -> &[u8] {
+            &self.0
+        }
+
+        fn shared_key(&self) -> Bytes {
+            self.0.clone()
+        }
+    }
 
     fn random_key(state: &mut u64) -> Bytes {
         let range = RangeId(random(state) % 2);
@@ -253,15 +288,16 @@ mod tests {
     fn it_holds_what_an_ordered_tree_would() {
         for seed in 0..50 {
             let mut state = seed;
-            let (mut map, mut tree) = (KeyMap::default(), BTreeMap::new());
+            let (mut map, mut tree) = (KeyMap::<(Bytes, u64)>::default(), BTreeMap::<Bytes, (Bytes, u64)>::new());
             for step in 0..2000 {
                 let key = random_key(&mut state);
                 match random(&mut state) % 100 {
                     0 => {
-                        map.retain(|known| known < &key[..]);
+                        map.retain(|(known, _)| known < &key);
                         tree.retain(|known, _| known < &key);
                     }
-                    1..20 => assert_eq!(map.remove_if(&key, |_| true), tree.remove(&key), "seed {seed}"),
+                    1..5 => assert_eq!(map.remove_if(&key, |_| false), None, "seed {seed}"),
+                    5..20 => assert_eq!(map.remove_if(&key, |_| true), tree.remove(&key), "seed {seed}"),
                     20..40 => {
                         let (mut start, mut end) = (key, random_key(&mut state));
                         if start > end {
@@ -273,20 +309,19 @@ mod tests {
                             (Bound::Excluded(&start[..]), Bound::Unbounded)
                         };
                         for direction in [Direction::Forward, Direction::Backward] {
-                            let expected = pick(tree.range::<[u8], _>(bounds), direction);
+                            let expected = pick(tree.range::<[u8], _>(bounds), direction).map(|(_, entry)| entry);
                             assert_eq!(map.nearest(bounds, direction), expected, "seed {seed}");
                         }
                     }
-                    40..70 => assert_eq!(map.replace(key.clone(), step), tree.insert(key, step), "seed {seed}"),
                     _ => {
-                        *map.get_or_insert(&key, 0) = step;
-                        tree.insert(key.clone(), step);
-                        assert_eq!(map.get(&key), Some(&step), "seed {seed}");
+                        let entry = (key.clone(), step);
+                        assert_eq!(map.replace(entry.clone()).1, tree.insert(key.clone(), entry), "seed {seed}");
+                        assert_eq!(map.get(&key), tree.get(&key), "seed {seed}");
                     }
                 }
                 assert_eq!((map.len(), map.is_empty()), (tree.len(), tree.is_empty()), "seed {seed}");
                 if random(&mut state).is_multiple_of(20) {
-                    assert_eq!(map.sorted(), tree.iter().collect::<Vec<_>>(), "seed {seed}");
+                    assert_eq!(map.sorted(), tree.values().collect::<Vec<_>>(), "seed {seed}");
                 }
             }
         }
@@ -296,16 +331,16 @@ mod tests {
     fn a_sweep_sorts_only_the_deadlines_that_are_nearly_due() {
         let (range, mut map) = (RangeId(1), KeyMap::default());
         let record = |seconds: u64| local::expiry_key(range, 1000 * seconds, b"key");
-        (10..1000).for_each(|seconds| _ = map.replace(record(seconds), seconds));
-        map.replace(Bytes::from_static(&[tag::USER, 0, b'k']), 0);
-        let sweep = |map: &KeyMap<u64>, now_ms| {
+        (10..1000).for_each(|seconds| _ = map.replace((record(seconds), seconds)));
+        map.replace((Bytes::from_static(&[tag::USER, 0, b'k']), 0));
+        let sweep = |map: &KeyMap<(Bytes, u64)>, now_ms| {
             let [start, end] = [0, now_ms].map(|ms| local::expiry_bound(range, ms));
             let last = map.nearest((Bound::Included(&start), Bound::Excluded(&end)), Direction::Backward);
             (last.map(|(_, seconds)| *seconds), map.expiry.sorted_len(), map.hashed.sorted_len())
         };
         assert_eq!(sweep(&map, 5_000), (None, 0, 0));
         for seconds in [6, 5000] {
-            map.replace(record(seconds), seconds);
+            map.replace((record(seconds), seconds));
         }
         assert_eq!(sweep(&map, 6_001), (Some(6), 1, 0));
         assert_eq!(sweep(&map, 11_500), (Some(11), 5, 0));

@@ -17,6 +17,7 @@
 //! | `warm_up` | one step of loading a span into the record cache |
 //! | `preemption` | the points at which tests let other threads run |
 //! | `key_map` | [`KeyMap`], the table of the write buffer and of a range's overlay |
+//! | `key_hasher` | the hash that the record cache and the write buffer share |
 //!
 //! Invariants: the record cache answers with the newest state of a key, or not at all. The engine gets operations in the order in which
 //! they were applied. A refused write changes nothing.
@@ -37,6 +38,7 @@ macro_rules! planted {
 }
 
 mod cached;
+mod key_hasher;
 mod key_map;
 pub mod preemption;
 mod record_cache;
@@ -44,9 +46,9 @@ mod warm_up;
 mod write_buffer;
 
 pub use cached::{Accesses, Cached, EngineWrites, Misses, Pinned, Preloader, WriteBack};
-pub use key_map::KeyMap;
+pub use key_map::{KeyMap, Keyed};
 pub use record_cache::{CacheStatus, DataInCache};
-pub use write_buffer::{PRELOADED_OPS, WriteBufferLimits};
+pub use write_buffer::WriteBufferLimits;
 
 #[cfg(test)]
 mod tests {

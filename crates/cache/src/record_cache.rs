@@ -12,7 +12,6 @@ mod record;
 mod span_map;
 mod table;
 
-use std::hash::Hasher;
 use std::hint::black_box;
 use std::ops::Range;
 
@@ -20,8 +19,6 @@ use bytes::Bytes;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::receipt::IndexRecord;
 use dstore_storage::layout::{local, tag};
-use foldhash::SharedSeed;
-use foldhash::quality::FoldHasher;
 use smallvec::SmallVec;
 
 use self::coverage::Coverage;
@@ -29,6 +26,7 @@ pub use self::coverage::DataInCache;
 use self::invalidations::Invalidations;
 pub(crate) use self::record::{Record, VALUE_BYTES_MAX, load_lines};
 use self::table::{Evicted, Table};
+use crate::key_hasher::KeyHasher;
 
 /// The cache has a table for each part of this size. Each grows by itself: growing one of a million records would stop the
 /// loop for tens of milliseconds, and one that is large from the start does not fit into the processor's caches.
@@ -64,8 +62,7 @@ pub struct CacheStatus {
 /// See the [module](self).
 pub(crate) struct RecordCache {
     bytes_max: usize,
-    /// Keys the hash, so that clients cannot choose keys that collide.
-    seeds: (u64, SharedSeed),
+    hasher: KeyHasher,
     /// Their number is a power of two.
     tables: Vec<Table>,
     coverage: Coverage,
@@ -83,13 +80,17 @@ impl RecordCache {
         let tables = (0..count).map(|number| Table::new(bytes_max / count, number)).collect();
         RecordCache {
             bytes_max,
-            seeds: (seed, SharedSeed::from_u64(seed)),
+            hasher: KeyHasher::new(seed),
             tables,
             coverage: Coverage::new(),
             warm_up_records: 0,
             invalidations: Invalidations::new(),
             purging: None,
         }
+    }
+
+    pub(crate) fn hasher(&self) -> &KeyHasher {
+        &self.hasher
     }
 
     pub(crate) fn bytes_max(&self) -> usize {
@@ -112,12 +113,9 @@ impl RecordCache {
         }
     }
 
-    /// The number of a key's table, and its hash there.
+    /// The number of the table of a key with this hash, and its hash there.
     #[inline]
-    fn locate(&self, key: &[u8]) -> (usize, u32) {
-        let mut hasher = FoldHasher::with_seed(self.seeds.0, &self.seeds.1);
-        hasher.write(key);
-        let hash = hasher.finish();
+    fn locate(&self, hash: u64) -> (usize, u32) {
         ((hash >> 32) as usize & (self.tables.len() - 1), hash as u32)
     }
 
@@ -130,30 +128,36 @@ impl RecordCache {
     /// the other, each lookup would wait for memory by itself; in these short loops, the processor waits for many at once.
     /// `keys` passes each key to its argument.
     pub(crate) fn preload(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
-        self.preload_with(keys, Record::load);
+        let mut hashes = SmallVec::<[u64; 64]>::new();
+        keys(&mut |key| hashes.push(self.hasher.hash(key)));
+        self.preload_with(hashes.iter().copied(), Record::load);
     }
 
-    /// The same for records that are about to be replaced, whose values are not read.
-    pub(crate) fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
+    /// The same by their hashes, for records that are about to be replaced, whose values are not read.
+    #[inline]
+    pub(crate) fn preload_replaced(&self, hashes: impl Iterator<Item = u64> + Clone) {
         if self.is_worth_preloading() {
-            self.preload_with(|load| keys.for_each(|key| load(key)), Record::load_key);
+            self.preload_with(hashes, Record::load_key);
         }
     }
 
     #[inline]
-    fn preload_with(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8])), load: impl Fn(&Record) -> u8) {
-        let mut places = SmallVec::<[(usize, u32); 64]>::new();
-        keys(&mut |key| places.push(self.locate(key)));
-        black_box(places.iter().fold(false, |all, (table, hash)| all ^ self.tables[*table].load_slots(*hash)));
+    fn preload_with(&self, hashes: impl Iterator<Item = u64> + Clone, load: impl Fn(&Record) -> u8) {
+        let places = hashes.map(|hash| self.locate(hash));
+        black_box(places.clone().fold(false, |all, (table, hash)| all ^ self.tables[table].load_slots(hash)));
         let mut found = SmallVec::<[&Record; 64]>::new();
-        found.extend(places.iter().filter_map(|(table, hash)| self.tables[*table].guess(*hash)));
+        for (table, hash) in places {
+            if let Some(record) = self.tables[table].guess(hash) {
+                found.push(record);
+            }
+        }
         black_box(found.iter().fold(0, |all, record| all ^ load(record)));
     }
 
     /// The cached value of a key: `Some(None)` if it is known to be absent, `None` if the cache cannot tell.
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let (table, hash) = self.locate(key);
+        let (table, hash) = self.locate(self.hasher.hash(key));
         match self.tables[table].get(hash, key, &self.invalidations) {
             Some(record) => record.answer(),
             None => (self.coverage.of(key) == DataInCache::All).then_some(None),
@@ -166,7 +170,7 @@ impl RecordCache {
             self.preload(|load| keys.iter().for_each(|key| load(key)));
         }
         for (at, key) in keys.iter().enumerate() {
-            let (table, hash) = self.locate(key);
+            let (table, hash) = self.locate(self.hasher.hash(key));
             if let Some(value) = self.tables[table].get(hash, key, &self.invalidations).and_then(Record::borrow_value) {
                 visit(at, value);
             }
@@ -176,36 +180,43 @@ impl RecordCache {
     /// Caches a record that was read.
     pub(crate) fn insert(&mut self, record: Record) {
         if !bypasses_cache(record.key()) {
-            self.put(record, true);
+            self.put(self.hasher.hash(record.key()), record, true);
         }
     }
 
     /// Caches a record that was missed, if there is room, or if it was missed a short time ago too.
     pub(crate) fn offer(&mut self, record: Record) {
-        let (table, hash) = self.locate(record.key());
-        if !bypasses_cache(record.key()) && self.tables[table].admits(hash, record.memory_bytes()) {
-            self.put(record, true);
+        let hash = self.hasher.hash(record.key());
+        let (table, hash_in_table) = self.locate(hash);
+        if !bypasses_cache(record.key()) && self.tables[table].admits(hash_in_table, record.memory_bytes()) {
+            self.put(hash, record, true);
         }
     }
 
     /// Notes a record that was written or deleted. In a span that it has only in part, the cache adds no key.
+    fn update(&mut self, record: Record) {
+        self.update_hashed(self.hasher.hash(record.key()), record);
+    }
+
+    /// The same, with the hash of the record's key.
     #[inline]
-    pub(crate) fn update(&mut self, record: Record) {
+    pub(crate) fn update_hashed(&mut self, hash: u64, record: Record) {
         if bypasses_cache(record.key()) {
             return;
         }
         if record.is_absent() {
-            let (table, hash) = self.locate(record.key());
+            let (table, hash) = self.locate(hash);
             self.tables[table].remove(hash, record.key(), &self.invalidations);
         } else {
             let adds = self.coverage.of(record.key()) != DataInCache::Part;
-            self.put(record, adds);
+            self.put(hash, record, adds);
         }
     }
 
-    fn put(&mut self, record: Record, adds: bool) {
+    #[inline]
+    fn put(&mut self, hash: u64, record: Record, adds: bool) {
         let record = if record.value_bytes() > VALUE_BYTES_MAX { Record::elsewhere(record.key()) } else { record };
-        let (table, hash) = self.locate(record.key());
+        let (table, hash) = self.locate(hash);
         if self.tables[table].put(hash, record, adds, &self.invalidations) == Evicted::Some {
             // Eviction picks records by hash, so every span would soon lose one.
             self.coverage = Coverage::new();

@@ -12,7 +12,7 @@ mod layer;
 mod merged;
 
 use std::hint::black_box;
-use std::ops::{BitXor, Range};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +20,9 @@ use bytes::Bytes;
 use dstore_storage::{EngineError, WriteOp};
 use smallvec::SmallVec;
 
-use self::layer::Layer;
+use self::layer::{Buffered, Layer};
 pub(crate) use self::merged::Layers;
+use crate::key_hasher::KeyHasher;
 use crate::record_cache::{Record, RecordCache, bypasses_cache, load_lines};
 
 /// Operations are written back after so long, however often they are replaced.
@@ -32,7 +33,7 @@ const PACED_BATCHES_PER_SECOND: u64 = 20;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The processor loads so many operations together, with what they replace. Many more would push each other out of its caches.
-pub const PRELOADED_OPS: usize = 32;
+const PRELOADED_OPS: usize = 32;
 
 /// Fewer operations are not preloaded: they are one write and the applied position.
 const PRELOADED_OPS_MIN: usize = 3;
@@ -51,6 +52,7 @@ pub struct WriteBufferLimits {
 /// See the [module](self). Scans and frozen views share its layers; a change copies a shared layer first.
 pub(crate) struct WriteBuffer {
     limits: WriteBufferLimits,
+    hasher: KeyHasher,
     active: Arc<Layer>,
     /// How long `active` has stayed.
     seconds: usize,
@@ -62,12 +64,14 @@ pub(crate) struct WriteBuffer {
 }
 
 impl WriteBuffer {
-    pub(crate) fn new(limits: WriteBufferLimits) -> WriteBuffer {
+    /// `hasher` must be that of the record cache.
+    pub(crate) fn new(limits: WriteBufferLimits, hasher: KeyHasher) -> WriteBuffer {
         WriteBuffer {
             limits,
-            active: Arc::default(),
+            active: Layer::new(&hasher).into(),
             seconds: 0,
-            outgoing: Arc::default(),
+            outgoing: Layer::new(&hasher).into(),
+            hasher,
             paced_bytes_max: usize::MAX,
             pause: Duration::ZERO,
         }
@@ -77,9 +81,9 @@ impl WriteBuffer {
         self.active.is_empty() && self.outgoing.is_empty()
     }
 
-    /// The newest operation on a key: `Some(None)` if it is deleted.
+    /// The newest operation on a key.
     #[inline]
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Buffered> {
         self.active.get(key).or_else(|| self.outgoing.get(key))
     }
 
@@ -107,40 +111,38 @@ impl WriteBuffer {
     }
 
     /// Adds puts and deletes, and notes them in the cache.
-    pub(crate) fn add(&mut self, mut ops: impl Iterator<Item = WriteOp>, cache: &mut RecordCache) {
+    pub(crate) fn add<'a>(&mut self, mut ops: impl Iterator<Item = &'a WriteOp>, cache: &mut RecordCache) {
         let (active, limits) = (Arc::make_mut(&mut self.active), self.limits);
-        let (mut group, mut is_full) = (SmallVec::<[WriteOp; PRELOADED_OPS]>::new(), false);
+        let (mut group, mut is_full) = (SmallVec::<[HashedOp<'_>; PRELOADED_OPS]>::new(), false);
         loop {
-            group.extend(ops.by_ref().take(PRELOADED_OPS));
-            let is_last = group.len() < PRELOADED_OPS;
-            if group.len() >= PRELOADED_OPS_MIN {
-                let values =
-                    group.iter().map(|op| if let WriteOp::Put { value, .. } = op { load_lines(value) } else { 0 });
-                black_box(values.fold(0, BitXor::bitxor));
-                let keys = group.iter().filter_map(WriteOp::key);
-                active.preload(keys.clone());
-                cache.preload_replaced(keys.filter(|key| !bypasses_cache(key)));
-            }
-            for op in group.drain(..) {
-                // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
-                let record = match op {
-                    // It is written back at once, and copying all of a very long value would stop the loop.
-                    WriteOp::Put { key, value } if active.bytes() + value.len() > limits.bytes => {
-                        is_full = true;
-                        cache.update(Record::elsewhere(&key));
-                        active.add((key, Some(value)));
-                        continue;
-                    }
-                    WriteOp::Put { key, value } => Record::new(&key, Some(&value)),
-                    WriteOp::Delete { key } => Record::new(&key, None),
+            for op in ops.by_ref().take(PRELOADED_OPS) {
+                let (key, value) = match op {
+                    WriteOp::Put { key, value } => (key, Some(value)),
+                    WriteOp::Delete { key } => (key, None),
                     WriteOp::DeleteRange { .. } => panic!("a range deletion cannot be buffered"),
                 };
-                active.add(record.share());
-                cache.update(record);
+                group.push(HashedOp { key, value, hash: self.hasher.hash(key) });
             }
-            if is_last {
+            if group.len() >= PRELOADED_OPS_MIN {
+                preload(&group, active, cache);
+            }
+            for &HashedOp { key, value, hash } in &group {
+                // It is written back at once, and copying all of a very long value would stop the loop.
+                if let Some(value) = value.filter(|value| active.bytes() + value.len() > limits.bytes) {
+                    is_full = true;
+                    active.add(hash, Buffered::apart(key, value));
+                    cache.update_hashed(hash, Record::elsewhere(key));
+                    continue;
+                }
+                // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
+                let record = Record::new(key, value.map(|value| &value[..]));
+                active.add(hash, Buffered::sharing(&record));
+                cache.update_hashed(hash, record);
+            }
+            if group.len() < PRELOADED_OPS {
                 break;
             }
+            group.clear();
         }
         if is_full || active.len() > limits.records || active.written_bytes() > limits.written_bytes {
             self.maybe_rotate();
@@ -176,7 +178,7 @@ impl WriteBuffer {
 
     /// The engine has the outgoing batch, and wants at most so many bytes per second from now on.
     pub(crate) fn drop_outgoing(&mut self, rate_max: Option<u64>) {
-        let bytes = std::mem::take(&mut self.outgoing).bytes() as u64;
+        let bytes = std::mem::replace(&mut self.outgoing, Layer::new(&self.hasher).into()).bytes() as u64;
         self.paced_bytes_max = rate_max.map_or(usize::MAX, |rate| (rate / PACED_BATCHES_PER_SECOND) as usize);
         self.pause = Duration::from_millis(rate_max.map_or(0, |rate| bytes * 1000 / rate.max(1))).min(PAUSE_MAX);
     }
@@ -192,7 +194,7 @@ impl WriteBuffer {
     ) -> Result<(), EngineError> {
         self.check_written_back()?;
         write(self.active.ops())?;
-        (self.active, self.seconds) = (Arc::default(), 0);
+        (self.active, self.seconds) = (Layer::new(&self.hasher).into(), 0);
         Ok(())
     }
 
@@ -203,4 +205,19 @@ impl WriteBuffer {
             None => Ok(()),
         }
     }
+}
+
+/// A put, or without a value a delete, and the hash of its key.
+#[derive(Clone, Copy)]
+struct HashedOp<'a> {
+    key: &'a Bytes,
+    value: Option<&'a Bytes>,
+    hash: u64,
+}
+
+/// Makes the processor load the values of these operations, and the records that they replace.
+fn preload(ops: &[HashedOp<'_>], active: &Layer, cache: &RecordCache) {
+    black_box(ops.iter().filter_map(|op| op.value).fold(0, |all, value| all ^ load_lines(value)));
+    active.preload(ops.iter().map(|op| (&op.key[..], op.hash)));
+    cache.preload_replaced(ops.iter().filter(|op| !bypasses_cache(op.key)).map(|op| op.hash));
 }

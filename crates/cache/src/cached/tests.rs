@@ -83,7 +83,7 @@ fn run_write_back(cached: &Cached<MemoryEngine>) -> Option<Result<(), EngineErro
 /// Applies an operation as a replica does.
 fn apply(cached: &Cached<MemoryEngine>, op: WriteOp) -> Result<(), EngineError> {
     if !matches!(op, WriteOp::DeleteRange { .. }) && cached.make_room(1, 100)? {
-        cached.buffer(std::iter::once(op));
+        cached.buffer([&op]);
         return Ok(());
     }
     cached.write(&[op])
@@ -335,13 +335,13 @@ fn the_write_buffer_is_bounded_in_records_and_in_bytes_however_busy_the_engine_i
         };
         assert_eq!(fits, key < 4);
         if fits {
-            many.buffer(std::iter::once(put(key, half - key_bytes)));
+            many.buffer([&put(key, half - key_bytes)]);
         }
     }
     assert!(matches!(many.make_room(1, BYTES_MAX + 1), Err(EngineError::Busy(_))), "not beside others");
     let alone = small(10);
     alone.inner().refuse_writes(1000);
     assert!(alone.make_room(100, BYTES_MAX + 1).unwrap(), "alone, anything has room");
-    alone.buffer((0..100).map(|key| put(key, 1)));
+    alone.buffer(&Vec::from_iter((0..100).map(|key| put(key, 1))));
     assert!(alone.poll_write_back().is_some(), "it is written back at once");
 }

@@ -4,32 +4,27 @@
 //! sorted only up to the deadlines that scans have reached. The sweep scans only what is due, so a distant deadline is never sorted.
 
 use std::collections::BTreeSet;
-use std::hash::BuildHasher;
-use std::hint::black_box;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
 use dstore_storage::layout::local;
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
-use hashbrown::hash_map::{EntryRef, RawEntryMut};
-use smallvec::SmallVec;
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 
 use super::sorting::in_order;
-use super::{Bounds, pick};
+use super::{Bounds, Keyed, pick};
+use crate::key_hasher::KeyHasher;
 
 /// A scan also sorts the deadlines of so many further milliseconds. Each extension of the order walks the whole table, and the sweep
 /// comes ten times a second.
 const LOOKAHEAD_MS: u64 = 2_000;
 
-/// A table with room for fewer keys is mostly in the processor's caches anyway.
-const PRELOADED_KEYS_MIN: usize = 2048;
-
 /// See the [module](self).
 #[derive(Debug)]
-pub(super) struct Hashed<V> {
-    table: HashMap<Bytes, V, RandomState>,
+pub(super) struct Hashed<E> {
+    table: HashTable<E>,
+    hasher: KeyHasher,
     /// Behind a lock, because several threads may scan a shared table.
     order: RwLock<Order>,
 }
@@ -53,21 +48,21 @@ impl Order {
     }
 }
 
-impl<V> Default for Hashed<V> {
-    fn default() -> Self {
-        Hashed::with_capacity(0)
-    }
-}
-
-impl<V: Clone> Clone for Hashed<V> {
+impl<E: Clone> Clone for Hashed<E> {
     fn clone(&self) -> Self {
-        Hashed { table: self.table.clone(), order: RwLock::new(self.order().clone()) }
+        let order = self.order.read().unwrap_or_else(PoisonError::into_inner).clone();
+        Hashed { table: self.table.clone(), hasher: self.hasher.clone(), order: RwLock::new(order) }
     }
 }
 
-impl<V> Hashed<V> {
-    pub(super) fn with_capacity(keys: usize) -> Hashed<V> {
-        Hashed { table: HashMap::with_capacity_and_hasher(keys, RandomState::default()), order: RwLock::default() }
+impl<E: Keyed> Hashed<E> {
+    pub(super) fn with_capacity(keys: usize, hasher: &KeyHasher) -> Hashed<E> {
+        Hashed { table: HashTable::with_capacity(keys), hasher: hasher.clone(), order: RwLock::default() }
+    }
+
+    #[inline]
+    pub(super) fn hasher(&self) -> &KeyHasher {
+        &self.hasher
     }
 
     fn order(&self) -> RwLockReadGuard<'_, Order> {
@@ -85,60 +80,42 @@ impl<V> Hashed<V> {
     }
 
     #[inline]
-    pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
-        self.table.get(key)
+    pub(super) fn capacity(&self) -> usize {
+        self.table.capacity()
     }
 
-    pub(super) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        if self.table.capacity() < PRELOADED_KEYS_MIN {
-            return;
-        }
-        let hashes: SmallVec<[u64; 64]> = keys.map(|key| self.table.hasher().hash_one(key)).collect();
-        let found = hashes.iter().filter_map(|hash| self.table.raw_entry().from_hash(*hash, |_| true));
-        black_box(found.fold(0, |all, (key, _)| all ^ key.last().copied().unwrap_or(0)));
-    }
-
-    /// Replaces the key, so that it does not keep the memory of an earlier value.
     #[inline]
-    pub(super) fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&E> {
+        if self.table.is_empty() { None } else { self.table.find(self.hasher.hash(key), |entry| entry.key() == key) }
+    }
+
+    /// The entry that most likely belongs to a hash. Does not look at its key.
+    #[inline]
+    pub(super) fn guess(&self, hash: u64) -> Option<&E> {
+        self.table.find(hash, |_| true)
+    }
+
+    /// See [`KeyMap::replace`](super::KeyMap::replace).
+    #[inline]
+    pub(super) fn replace(&mut self, hash: u64, new: E) -> (&mut E, Option<E>) {
         let order = self.order_mut();
-        if order.covers(key) {
-            order.keys.replace(key.clone());
+        if order.covers(new.key()) {
+            // Replaces the key too, which would otherwise keep the memory of the old entry.
+            order.keys.replace(new.shared_key());
         }
-        match self.table.raw_entry_mut().from_key(key) {
-            RawEntryMut::Occupied(mut entry) => {
-                entry.insert_key(key.clone());
-                entry.into_mut()
+        match self.table.entry(hash, |old| old.key() == new.key(), |entry| self.hasher.hash(entry.key())) {
+            Entry::Occupied(occupied) => {
+                let entry = occupied.into_mut();
+                let old = std::mem::replace(entry, new);
+                (entry, Some(old))
             }
-            RawEntryMut::Vacant(entry) => entry.insert(key.clone(), new).1,
+            Entry::Vacant(vacant) => (vacant.insert(new).into_mut(), None),
         }
     }
 
-    /// Replaces the key too, so that the memory of the old value is freed if the old key shares it.
-    #[inline]
-    pub(super) fn replace(&mut self, key: Bytes, value: V) -> Option<V> {
-        let order = self.order_mut();
-        if order.covers(&key) {
-            order.keys.replace(key.clone());
-        }
-        match self.table.raw_entry_mut().from_key(&key) {
-            RawEntryMut::Occupied(mut entry) => {
-                entry.insert_key(key);
-                Some(entry.insert(value))
-            }
-            RawEntryMut::Vacant(entry) => {
-                entry.insert(key, value);
-                None
-            }
-        }
-    }
-
-    #[inline]
-    pub(super) fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
-        let removed = match self.table.entry_ref(key) {
-            EntryRef::Occupied(entry) if goes(entry.get()) => entry.remove(),
-            _ => return None,
-        };
+    pub(super) fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&E) -> bool) -> Option<E> {
+        let found = self.table.find_entry(self.hasher.hash(key), |entry| entry.key() == key).ok();
+        let (removed, _) = found.filter(|found| goes(found.get()))?.remove();
         let (is_empty, order) = (self.table.is_empty(), self.order_mut());
         if is_empty && order.through_ms.is_some() {
             *order = Order::default();
@@ -150,33 +127,39 @@ impl<V> Hashed<V> {
 
     pub(super) fn shrink_for(&mut self, keys: usize) {
         if self.table.capacity() > 5 * keys {
-            self.table.shrink_to(2 * keys);
+            self.table.shrink_to(2 * keys, |entry| self.hasher.hash(entry.key()));
         }
     }
 
-    pub(super) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.table.retain(|key, _| keeps(key));
-        *self.order_mut() = Order::default();
+    pub(super) fn retain(&mut self, keeps: impl Fn(&E) -> bool) {
+        self.table.retain(|entry| keeps(entry));
+        if self.order_mut().through_ms.is_some() {
+            let mut order = std::mem::take(self.order_mut());
+            if !self.table.is_empty() {
+                order.keys.retain(|key| self.get(key).is_some());
+                *self.order_mut() = order;
+            }
+        }
     }
 
     /// All entries, in no order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &E> {
         self.table.iter()
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.table.values_mut()
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut E> {
+        self.table.iter_mut()
     }
 
     /// The first entry within the bounds, or the last for a backward scan. No key within them may have a deadline after `latest_ms`.
-    pub(super) fn nearest(&self, bounds: Bounds<'_>, latest_ms: u64, direction: Direction) -> Option<(&Bytes, &V)> {
+    pub(super) fn nearest(&self, bounds: Bounds<'_>, latest_ms: u64, direction: Direction) -> Option<&E> {
         let mut order = self.order();
         if order.through_ms < Some(latest_ms) {
             drop(order);
             self.extend_order(latest_ms.saturating_add(LOOKAHEAD_MS));
             order = self.order();
         }
-        self.table.get_key_value(pick(order.keys.range::<[u8], _>(bounds), direction)?)
+        self.get(pick(order.keys.range::<[u8], _>(bounds), direction)?)
     }
 
     #[cold]
@@ -184,8 +167,8 @@ impl<V> Hashed<V> {
         let mut order = self.order.write().unwrap_or_else(PoisonError::into_inner);
         // Another thread may have extended it meanwhile.
         if order.through_ms < Some(through_ms) {
-            let new = self.table.iter().filter(|(key, _)| !order.covers(key) && deadline_ms(key) <= through_ms);
-            let mut new = BTreeSet::from_iter(in_order(new).map(|(key, _)| key.clone()));
+            let new = self.table.iter().filter(|it| !order.covers(it.key()) && deadline_ms(it.key()) <= through_ms);
+            let mut new = BTreeSet::from_iter(in_order(new).map(Keyed::shared_key));
             order.keys.append(&mut new);
             order.through_ms = Some(through_ms);
         }

@@ -1,14 +1,12 @@
 //! Sorts keys that have long common prefixes, without comparing these again and again.
 
-use bytes::Bytes;
+use super::Keyed;
 
 /// Sorts entries by key.
-pub(super) fn in_order<'a, V: 'a>(
-    entries: impl Iterator<Item = (&'a Bytes, &'a V)>,
-) -> impl Iterator<Item = (&'a Bytes, &'a V)> {
-    let mut entries: Vec<_> = entries.map(|(key, value)| (0, key, value)).collect();
+pub(super) fn in_order<'a, E: Keyed + 'a>(entries: impl Iterator<Item = &'a E>) -> impl Iterator<Item = &'a E> {
+    let mut entries: Vec<_> = entries.map(|entry| (0, entry.key(), entry)).collect();
     sort(&mut entries, WORDS_MAX);
-    entries.into_iter().map(|(_, key, value)| (key, value))
+    entries.into_iter().map(|(.., entry)| entry)
 }
 
 /// How many times [`sort`] looks at the next eight bytes of keys before it compares them whole.
@@ -16,7 +14,7 @@ const WORDS_MAX: usize = 8;
 
 /// Sorts entries by key. It compares the eight bytes behind the common prefix, and where these are equal, as for the records of one
 /// collection, the next that differ.
-fn sort<V>(entries: &mut [(u64, &Bytes, &V)], words_max: usize) {
+fn sort<E>(entries: &mut [(u64, &[u8], &E)], words_max: usize) {
     let [(_, first, _), others @ ..] = entries else { return };
     if others.len() < FEW || words_max == 0 {
         return entries.sort_unstable_by_key(|(_, key, _)| *key);

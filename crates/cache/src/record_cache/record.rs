@@ -65,10 +65,10 @@ impl Record {
         &self.block[..self.key_len as usize]
     }
 
-    /// Key and value, in this record's memory.
+    /// The key followed by its value.
     #[inline]
-    pub(crate) fn share(&self) -> (Bytes, Option<Bytes>) {
-        (self.block.slice(..self.key_len as usize), self.value())
+    pub(crate) fn block(&self) -> &Bytes {
+        &self.block
     }
 
     #[inline]
@@ -89,7 +89,7 @@ impl Record {
     }
 
     #[inline]
-    pub(super) fn is_absent(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         self.presence == Presence::Absent
     }
 

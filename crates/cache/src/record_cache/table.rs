@@ -149,6 +149,7 @@ impl Table {
     }
 
     /// Replaces a record. If the table lacks it, adds it only if `adds`.
+    #[inline]
     pub(super) fn put(&mut self, hash: u32, record: Record, adds: bool, invalidations: &Invalidations) -> Evicted {
         let epoch = invalidations.epoch();
         let (at, bytes) = (self.probe(hash, |old| old.key() == record.key()), record.memory_bytes());
@@ -262,6 +263,7 @@ impl Table {
         Some(removed.record)
     }
 
+    #[inline(never)]
     fn rebuild(&mut self, slots: usize) {
         self.grows_above = slots / 4 * 3 - slots * self.headroom / 256;
         let old = std::mem::replace(&mut self.slots, (0..slots).map(|_| None).collect());
@@ -312,7 +314,7 @@ mod tests {
                     });
                 }
                 for key in 0..100 {
-                    let found = table.get(hash_of(key), &[key], &spans).and_then(|record| record.share().1);
+                    let found = table.get(hash_of(key), &[key], &spans).and_then(|record| record.answer()?);
                     assert_eq!(found.as_ref(), model.get(&key), "step {step}");
                 }
                 let bytes = table.slots.iter().flatten().map(|slot| slot.record.memory_bytes()).sum();

@@ -5,23 +5,86 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use dstore_storage::{Direction, WriteOp};
 
-use crate::key_map::{Bounds, KeyMap};
+use crate::key_hasher::KeyHasher;
+use crate::key_map::{Bounds, KeyMap, Keyed};
+use crate::record_cache::Record;
+
+/// A put or a delete in the write buffer.
+#[derive(Clone, Debug)]
+pub(crate) struct Buffered {
+    /// The key, and behind it a value that is [`Value::InBlock`].
+    block: Bytes,
+    key_len: usize,
+    value: Value,
+}
+
+#[derive(Clone, Debug)]
+enum Value {
+    Deleted,
+    InBlock,
+    /// A value that was too long to be copied.
+    Apart(Box<Bytes>),
+}
+
+impl Buffered {
+    /// Shares the memory of a record that has its value, or is absent.
+    #[inline]
+    pub(super) fn sharing(record: &Record) -> Buffered {
+        let value = if record.is_absent() { Value::Deleted } else { Value::InBlock };
+        Buffered { block: record.block().clone(), key_len: record.key().len(), value }
+    }
+
+    /// A put whose value is not copied.
+    pub(super) fn apart(key: &Bytes, value: &Bytes) -> Buffered {
+        Buffered { block: key.clone(), key_len: key.len(), value: Value::Apart(value.clone().into()) }
+    }
+
+    /// The new value; `None` if the key is deleted.
+    #[inline]
+    pub(crate) fn value(&self) -> Option<Bytes> {
+        match &self.value {
+            Value::Deleted => None,
+            Value::InBlock => Some(self.block.slice(self.key_len..)),
+            Value::Apart(value) => Some(Bytes::clone(value)),
+        }
+    }
+
+    /// Bytes of key and value.
+    #[inline]
+    fn bytes(&self) -> usize {
+        self.block.len() + if let Value::Apart(value) = &self.value { value.len() } else { 0 }
+    }
+}
+
+impl Keyed for Buffered {
+    #[inline]
+    fn key(&self) -> &[u8] {
+        &self.block[..self.key_len]
+    }
+
+    fn shared_key(&self) -> Bytes {
+        self.block.slice(..self.key_len)
+    }
+}
 
 /// The newest operation on each key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Layer {
-    /// `None` means deleted.
-    records: KeyMap<Option<Bytes>>,
-    /// Bytes of keys and values. Not reduced by [`Layer::retain`] and [`Layer::forget`].
+    records: KeyMap<Buffered>,
+    /// Bytes of keys and values.
     bytes: usize,
     /// Bytes of everything that was added, including operations replaced since.
     written_bytes: usize,
 }
 
 impl Layer {
+    pub(super) fn new(hasher: &KeyHasher) -> Layer {
+        Layer { records: KeyMap::new(hasher), bytes: 0, written_bytes: 0 }
+    }
+
     /// Creates an empty layer with capacity for as many records as this one has.
     pub(super) fn empty_of_same_size(&self) -> Layer {
-        Layer { records: self.records.empty_of_same_size(), ..Layer::default() }
+        Layer { records: self.records.empty_of_same_size(), bytes: 0, written_bytes: 0 }
     }
 
     #[inline]
@@ -45,30 +108,29 @@ impl Layer {
     }
 
     #[inline]
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Buffered> {
         self.records.get(key)
     }
 
     /// See [`KeyMap::preload`].
-    pub(super) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
+    #[inline]
+    pub(super) fn preload<'a>(&self, keys: impl Iterator<Item = (&'a [u8], u64)>) {
         self.records.preload(keys);
     }
 
-    /// Adds a record; without a value, it is deleted.
+    /// Adds an operation whose key has this hash.
     #[inline]
-    pub(super) fn add(&mut self, (key, value): (Bytes, Option<Bytes>)) {
-        let key_bytes = key.len();
-        let bytes = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
-        self.written_bytes += bytes(&value);
-        self.bytes += bytes(&value);
-        self.bytes -= self.records.replace(key, value).as_ref().map_or(0, bytes);
+    pub(super) fn add(&mut self, hash: u64, op: Buffered) {
+        self.written_bytes += op.bytes();
+        self.bytes += op.bytes();
+        self.bytes -= self.records.replace_hashed(hash, op).1.map_or(0, |old| old.bytes());
     }
 
     /// All operations, sorted by key.
     pub(crate) fn ops(&self) -> Vec<WriteOp> {
-        let op = |(key, value): (&Bytes, &Option<Bytes>)| match value.clone() {
-            Some(value) => WriteOp::Put { key: key.clone(), value },
-            None => WriteOp::Delete { key: key.clone() },
+        let op = |buffered: &Buffered| match buffered.value() {
+            Some(value) => WriteOp::Put { key: buffered.shared_key(), value },
+            None => WriteOp::Delete { key: buffered.shared_key() },
         };
         self.records.sorted().into_iter().map(op).collect()
     }
@@ -81,7 +143,7 @@ impl Layer {
 
     /// The first operation within the bounds, or the last for a backward scan.
     #[inline(never)] // with a PGO profile, LLVM 22.1 crashes on the inlined code: see docs/internals/tuning.md
-    pub(super) fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &Option<Bytes>)> {
+    pub(super) fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<&Buffered> {
         self.records.nearest(bounds, direction)
     }
 }

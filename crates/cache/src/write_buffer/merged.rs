@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dstore_storage::{Cursor, Direction, EngineError, Reader};
 
 use super::layer::Layer;
+use crate::key_map::Keyed as _;
 
 type View<'a> = Box<dyn Reader + Send + Sync + 'a>;
 
@@ -56,7 +57,7 @@ struct MergedView<'a> {
 impl Reader for MergedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.layers.0.iter().find_map(|layer| layer.get(key)) {
-            Some(value) => Ok(value.clone()),
+            Some(buffered) => Ok(buffered.value()),
             None => self.below.get(key),
         }
     }
@@ -91,11 +92,11 @@ impl Above {
         let found = self.layers.iter().filter_map(|layer| layer.nearest(left, self.direction));
         // If two layers have the same key, the first one found is kept, which is the newer.
         let nearest = found.reduce(|best, other| match self.direction {
-            Direction::Forward if other.0 < best.0 => other,
-            Direction::Backward if other.0 > best.0 => other,
+            Direction::Forward if other.key() < best.key() => other,
+            Direction::Backward if other.key() > best.key() => other,
             _ => best,
         });
-        self.effect = nearest.map(|(key, value)| (key.clone(), value.clone()));
+        self.effect = nearest.map(|buffered| (buffered.shared_key(), buffered.value()));
     }
 
     fn advance(&mut self) {

@@ -503,7 +503,7 @@ fn delete_log(range: RangeId) -> (RangeId, Output) {
 pub(super) fn write(engine: &dstore_cache::Cached<impl Engine>, ops: Vec<WriteOp>) -> Result<bool, EngineError> {
     let written = match engine.make_room(ops.len(), 0) {
         Ok(true) => {
-            engine.buffer(ops.into_iter());
+            engine.buffer(&ops);
             Ok(())
         }
         Ok(false) => engine.write(&ops),

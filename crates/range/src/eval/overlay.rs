@@ -5,12 +5,15 @@
 //! Once an entry is applied, its writes are removed from the overlay.
 
 use bytes::Bytes;
-use dstore_cache::{KeyMap, PRELOADED_OPS};
+use dstore_cache::{KeyMap, Keyed};
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
 /// Sets how fast the overlay forgets its peak size: `keys_peak` drops by 1/N with each proposed log entry.
 const PEAK_KEY_COUNT_DECAY_DIVISOR: usize = 32;
+
+/// Removing one write by its key takes about as long as a walk over so many entries of the key table, or eight times as many free slots.
+const WALKED_PER_LOOKUP: usize = 4;
 
 /// The newest unapplied write to each key, and the unapplied range deletions.
 #[derive(Debug, Default)]
@@ -25,12 +28,30 @@ pub(crate) struct Overlay {
 
 #[derive(Debug)]
 struct UnappliedWrite {
+    key: Bytes,
     /// The key's new value, or `None` if the key is deleted.
     value: Option<Bytes>,
     /// The index of the log entry that contains this write.
     index: LogIndex,
     /// The operation's position within the entry.
     position: usize,
+}
+
+impl Keyed for UnappliedWrite {
+    #[inline]
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn shared_key(&self) -> Bytes {
+        self.key.clone()
+    }
+}
+
+impl UnappliedWrite {
+    fn as_record(&self) -> (&Bytes, Option<&Bytes>) {
+        (&self.key, self.value.as_ref())
+    }
 }
 
 #[derive(Debug)]
@@ -53,8 +74,7 @@ pub(crate) enum OverlayLookup<'a> {
 
 impl Layer for Overlay {
     fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
-        let (key, write) = self.keys.nearest(bounds, direction)?;
-        Some((key, write.value.as_ref()))
+        self.keys.nearest(bounds, direction).map(UnappliedWrite::as_record)
     }
 
     fn hides(&self, key: &[u8]) -> bool {
@@ -71,7 +91,7 @@ impl Overlay {
     /// Iterates over the unapplied writes to user keys, unordered; a deletion has no value. Returns `None` if the
     /// overlay holds a range tombstone.
     pub(crate) fn user_records(&self) -> Option<impl Iterator<Item = (&Bytes, Option<&Bytes>)>> {
-        self.range_tombstones.is_empty().then(|| self.keys.users().map(|(key, write)| (key, write.value.as_ref())))
+        self.range_tombstones.is_empty().then(|| self.keys.users().map(UnappliedWrite::as_record))
     }
 
     /// Looks up the newest unapplied write to `key`, including range tombstones.
@@ -88,23 +108,21 @@ impl Overlay {
     /// Records `op` as the operation at `position` in log entry `index`. If that entry already writes the same key, returns the position of
     /// the earlier write, which the caller must replace with `op`. An earlier write does not count if a range deletion has since covered
     /// the key.
+    #[inline]
     pub(crate) fn add(&mut self, op: &WriteOp, index: LogIndex, position: usize) -> Option<usize> {
         let (key, value) = match op {
             WriteOp::Put { key, value } => (key, Some(value.clone())),
             WriteOp::Delete { key } => (key, None),
             WriteOp::DeleteRange { start, end } => {
-                self.keys.retain(|key| key < &start[..] || key >= &end[..]);
+                self.keys.retain(|write| !(start..end).contains(&&write.key));
                 self.range_tombstones.push(RangeTombstone { start: start.clone(), end: end.clone(), index });
                 return None;
             }
         };
-        let write = self.keys.get_or_insert(key, UnappliedWrite { value: None, index, position });
-        write.value = value;
-        if write.index != index {
-            (write.index, write.position) = (index, position);
-        }
+        let (write, earlier) = self.keys.replace(UnappliedWrite { key: key.clone(), value, index, position });
         // Replacing the earlier write is safe: a range deletion in between would have removed the key from `keys`.
-        (write.position != position).then_some(write.position)
+        write.position = earlier.filter(|earlier| earlier.index == index)?.position;
+        Some(write.position)
     }
 
     /// Shrinks the key table after a burst of writes, so that it fits into the CPU caches again. Called each time a log
@@ -117,7 +135,7 @@ impl Overlay {
 
     /// Reassigns the writes of log index `from` to index `to`, because another entry has taken index `from`.
     pub(crate) fn reassign_log_index(&mut self, from: LogIndex, to: LogIndex) {
-        let key_indexes = self.keys.values_mut().map(|write| &mut write.index);
+        let key_indexes = self.keys.entries_mut().map(|write| &mut write.index);
         let all = key_indexes.chain(self.range_tombstones.iter_mut().map(|range| &mut range.index));
         all.filter(|index| **index == from).for_each(|index| *index = to);
     }
@@ -125,16 +143,18 @@ impl Overlay {
     /// Removes the writes `ops` of log entry `index`, once the engine has applied them. Keeps newer writes to the same
     /// keys.
     pub(crate) fn remove_applied(&mut self, index: LogIndex, ops: &[WriteOp]) {
-        for group in ops.chunks(PRELOADED_OPS) {
-            self.keys.preload(group.iter().filter_map(WriteOp::key));
-            for op in group {
-                match op {
-                    WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
-                        self.keys.remove_if(key, |write| write.index == index);
-                    }
-                    WriteOp::DeleteRange { .. } => self.range_tombstones.retain(|range| range.index != index),
-                }
-            }
+        if self.keys.len() + self.keys.capacity() / 8 <= WALKED_PER_LOOKUP * ops.len() {
+            self.keys.retain(|write| write.index != index);
+        } else {
+            self.remove_writes(index, ops);
+        }
+        self.range_tombstones.retain(|range| range.index != index);
+    }
+
+    /// Removes some of the puts and deletes of log entry `index`. Keeps newer writes to the same keys.
+    pub(crate) fn remove_writes(&mut self, index: LogIndex, ops: &[WriteOp]) {
+        for key in ops.iter().filter_map(WriteOp::key) {
+            self.keys.remove_if(key, |write| write.index == index);
         }
     }
 }

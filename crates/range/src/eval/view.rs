@@ -144,8 +144,9 @@ fn to_view_error(error: EngineError) -> ViewError {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::ControlFlow;
+    use std::ops::{Bound, ControlFlow};
 
+    use dstore_kv::Layer as _;
     use dstore_storage::{Engine as _, LogIndex, MemoryEngine, WriteOp};
 
     use super::*;
@@ -204,6 +205,25 @@ mod tests {
         overlay.remove_applied(LogIndex(3), &[put("d", "3")]);
         assert!(overlay.is_empty());
         assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "f=1");
+    }
+
+    #[test]
+    fn an_applied_entry_of_any_size_takes_only_its_own_writes_out_of_the_overlay() {
+        let put =
+            |name: usize, value| WriteOp::Put { key: key::encode(0, &[b'k', name as u8]), value: Bytes::from(value) };
+        for applied in [2, 100] {
+            let (first, second) = (Vec::from_iter((0..applied).map(|name| put(name, "1"))), 1..101);
+            let mut overlay = Overlay::default();
+            first.iter().enumerate().for_each(|(at, op)| _ = overlay.add(op, LogIndex(1), at));
+            second.clone().for_each(|name| _ = overlay.add(&put(name, "2"), LogIndex(2), name));
+            let lowest = |overlay: &Overlay| {
+                let (key, value) = overlay.nearest((Bound::Unbounded, Bound::Unbounded), Direction::Forward).unwrap();
+                WriteOp::Put { key: key.clone(), value: value.unwrap().clone() }
+            };
+            assert_eq!(lowest(&overlay), put(0, "1"));
+            overlay.remove_applied(LogIndex(1), &first);
+            assert_eq!((lowest(&overlay), overlay.user_records().unwrap().count()), (put(1, "2"), second.len()));
+        }
     }
 
     #[test]

@@ -439,35 +439,28 @@ impl<E: Engine> StateMachine<E> {
         extra_ops: Vec<WriteOp>,
         mut overlay: Option<&mut Overlay>,
     ) -> Result<(), EngineError> {
-        let engine = &self.engine;
-        let mut on_applied = |entry: UnappliedEntry| {
+        let applied = WriteOp::Put { key: AppliedState::key(self.owner.range), value: batch.applied.encode() };
+        let ops = self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);
+        if !batch.has_range_deletion && self.engine.make_room(batch.ops + extra_ops.len() + 1, batch.bytes)? {
+            self.engine.buffer(ops.chain(&extra_ops).chain([&applied]));
+        } else {
+            self.engine.write(&Vec::from_iter(ops.cloned().chain([applied]).chain(extra_ops)))?;
+        }
+        for entry in self.unapplied.drain(..batch.entries) {
             if let Some(overlay) = &mut overlay {
                 overlay.remove_applied(entry.position.index, &entry.ops);
             } else if let Some(creations) = &self.creations {
                 creations.record_entry_keys(&entry.ops, entry.last_stamp);
             }
-            if let Some(ownership) = &mut self.ownership {
-                for op in
-                    entry.ops.iter().filter(|op| op.key().is_some_and(|key| key.first() == Some(&tag::RANGE_LOCAL)))
-                {
-                    self.stored_size.apply_op(op);
-                    if Ownership::is_affected_by(op) {
-                        Arc::make_mut(ownership).apply_op(op);
-                        self.has_new_ownership = true;
-                    }
+            let Some(ownership) = &mut self.ownership else { continue };
+            for op in entry.ops.iter().filter(|op| op.key().is_some_and(|key| key.first() == Some(&tag::RANGE_LOCAL))) {
+                self.stored_size.apply_op(op);
+                if Ownership::is_affected_by(op) {
+                    Arc::make_mut(ownership).apply_op(op);
+                    self.has_new_ownership = true;
                 }
             }
-            entry.ops
-        };
-        let applied = WriteOp::Put { key: AppliedState::key(self.owner.range), value: batch.applied.encode() };
-        if !batch.has_range_deletion && engine.make_room(batch.ops + extra_ops.len() + 1, batch.bytes)? {
-            let ops = self.unapplied.drain(..batch.entries).flat_map(on_applied);
-            engine.buffer(ops.chain(extra_ops).chain(std::iter::once(applied)));
-            return Ok(());
         }
-        let ops = self.unapplied.iter().take(batch.entries).flat_map(|entry| entry.ops.iter().cloned());
-        engine.write(&ops.chain(std::iter::once(applied)).chain(extra_ops).collect::<Vec<_>>())?;
-        self.unapplied.drain(..batch.entries).for_each(|entry| drop(on_applied(entry)));
         Ok(())
     }
 }

@@ -40,9 +40,9 @@ fn warmed(cached: &Cached<MemoryEngine>) -> String {
 fn writes_during_a_step_are_not_undone() {
     let cached = started();
     let (step, read_at) = cached.shared.read_step().unwrap();
-    cached.buffer([put(0, "n"), WriteOp::Delete { key: name(1) }].into_iter());
+    cached.buffer(&[put(0, "n"), WriteOp::Delete { key: name(1) }]);
     cached.state_mut().buffer.maybe_rotate();
-    cached.buffer([WriteOp::Delete { key: name(2) }, put(7, "n"), put(11, "n")].into_iter());
+    cached.buffer(&[WriteOp::Delete { key: name(2) }, put(7, "n"), put(11, "n")]);
     cached.shared.cache_step(step, read_at);
     assert_eq!(warmed(&cached), "n--oooonoo-n");
 }
@@ -60,7 +60,7 @@ fn a_range_that_is_deleted_during_a_step_stays_deleted() {
 fn after_a_snapshot_the_cache_has_its_records_and_those_buffered_beside_it() {
     let cached = started();
     warmed(&cached);
-    cached.buffer([put(0, "n"), put(11, "n")].into_iter());
+    cached.buffer(&[put(0, "n"), put(11, "n")]);
     let mut stage = cached.stage(&Spans::new(vec![name(0)..name(3)]).unwrap()).unwrap();
     stage.put(&name(1), b"s").unwrap();
     stage.commit(&[]).unwrap();
@@ -128,9 +128,9 @@ fn other_spans_are_served_during_an_install_and_a_failed_one_changes_nothing() {
 #[test]
 fn an_install_waits_for_a_busy_engine_and_makes_buffered_operations_durable() {
     let cached = started();
-    cached.buffer([put(10, "n")].into_iter());
+    cached.buffer(&[put(10, "n")]);
     cached.state_mut().buffer.maybe_rotate();
-    cached.buffer([put(11, "n")].into_iter());
+    cached.buffer(&[put(11, "n")]);
     let mut stage = cached.stage(&Spans::new(vec![name(0)..name(3)]).unwrap()).unwrap();
     cached.inner().refuse_writes(1);
     assert!(matches!(stage.prepare(), Err(EngineError::Busy(_))));

@@ -540,7 +540,7 @@ impl Proposals {
         if open.evictions.is_empty() {
             let dropped = std::mem::take(&mut open.new_generations).take_dropped(&mut open.ops);
             open.bytes -= dropped.iter().map(entry::encoded_len).sum::<usize>();
-            self.overlay.remove_applied(replica.state().last_index().next(), &dropped);
+            self.overlay.remove_writes(replica.state().last_index().next(), &dropped);
         }
         self.overlay.shrink_after_entry();
         self.last_entry_ops = open.ops.len();
