@@ -131,7 +131,7 @@ fn main() {
             }
             let (cursors, meter) = (&mut cursors, &Meter::new(1 << 30));
             let (limits, now_ms) = (&limits, 1_000);
-            let context = Context { db: 0, mode, now_ms, limits, state, cursors, meter, user: None, spare: Vec::new() };
+            let context = Context { db: 0, mode, now_ms, limits, state, cursors, meter, user: None };
             let outcome = evaluate(spec, &args, &data, context).expect("a map does not fail");
             settle(outcome.changes, &owner, stamp, &data, &mut effects).expect("a map does not fail");
             black_box((outcome.reply, &effects));

@@ -45,6 +45,7 @@ fn allocations_of(line: &str, mode: Mode) -> (usize, Outcome, Vec<WriteOp>) {
     let (limits, mut cursors) = (Limits::default(), Cursors::new(0));
     let view = Everywhere(Cell::new(Some(Head::string(1, None).encode(b"value"))));
     let (cursors, meter) = (&mut cursors, &Meter::new(1 << 20));
+    meter.lend_changes(Vec::with_capacity(1));
     let context = Context {
         db: 0,
         mode,
@@ -54,7 +55,6 @@ fn allocations_of(line: &str, mode: Mode) -> (usize, Outcome, Vec<WriteOp>) {
         cursors,
         meter,
         user: None,
-        spare: Vec::with_capacity(1),
     };
     let (owner, mut effects) = (Owner::of_everything(RangeId(1)), Vec::with_capacity(8));
     let before = allocations();

@@ -4,9 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use dstore_kv::{
-    Changes, Context, Cursors, Meter, Mode, ShardRequest, ShardResponse, View, ViewError, answer_shard_request,
-};
+use dstore_kv::{Context, Cursors, Meter, Mode, ShardRequest, ShardResponse, View, ViewError, answer_shard_request};
 use dstore_range::eval::{Granularity, RecordingView, Settings};
 use dstore_storage::layout::Stamp;
 use prost::Message as _;
@@ -40,7 +38,6 @@ impl ShardExecutor {
             cursors: &mut Cursors::new(0),
             meter: &Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&may_hold),
             user: None,
-            spare: Changes::new(),
         };
         let view = RecordingView::new(view, Granularity::Key(stamp));
         let answer =

@@ -40,8 +40,6 @@ pub struct Context<'a> {
     pub meter: &'a Meter<'a>,
     /// The user whose rights a search, a listing of keys, a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<&'a [u8]>,
-    /// An empty list for the changes. That of an earlier outcome saves an allocation.
-    pub spare: Changes,
 }
 
 impl Context<'_> {
@@ -66,8 +64,8 @@ impl Context<'_> {
 
     /// The same context for a nested command.
     pub(crate) fn borrowed(&mut self) -> Context<'_> {
-        let Context { db, mode, now_ms, limits, state, ref mut cursors, meter, user, ref mut spare } = *self;
-        Context { db, mode, now_ms, limits, state, cursors: &mut **cursors, meter, user, spare: std::mem::take(spare) }
+        let Context { db, mode, now_ms, limits, state, ref mut cursors, meter, user } = *self;
+        Context { db, mode, now_ms, limits, state, cursors: &mut **cursors, meter, user }
     }
 }
 

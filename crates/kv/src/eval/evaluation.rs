@@ -89,8 +89,9 @@ pub(crate) struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
-    pub(crate) fn new(view: &'a dyn View, mut context: Context<'a>) -> Evaluation<'a> {
-        let changes = std::mem::take(&mut context.spare);
+    #[inline]
+    pub(crate) fn new(view: &'a dyn View, context: Context<'a>) -> Evaluation<'a> {
+        let changes = context.meter.take_spare_changes();
         assert!(changes.is_empty(), "changes of an earlier command");
         Evaluation {
             view,
@@ -201,16 +202,16 @@ impl Evaluation<'_> {
 
     #[inline]
     fn look_up(&self, db: u8, user_key: &[u8], is_named: bool) -> Result<Slot, Stop> {
-        let data_key = key::encode_buf(db, user_key);
-        let stored = Record::get(self.view, &data_key)?;
-        let live = match &stored {
-            Some(record) => self.is_live(&record.head)?,
-            None => false,
-        };
-        if !live && is_named {
-            self.note_missed(&data_key);
+        // A slot is large, so it is filled in place.
+        let mut slot = Slot { data_key: key::encode_buf(db, user_key), stored: None, live: false };
+        slot.stored = Record::get(self.view, &slot.data_key)?;
+        if let Some(record) = &slot.stored {
+            slot.live = self.is_live(&record.head)?;
         }
-        Ok(Slot { data_key, stored, live })
+        if !slot.live && is_named {
+            self.note_missed(&slot.data_key);
+        }
+        Ok(slot)
     }
 
     /// Stores a string in a slot, replacing everything. Returns the new version. The chunks of a long string share its memory.
@@ -359,7 +360,7 @@ impl Evaluation<'_> {
         let (key, record) =
             head.lend_encoded(value[0], copy).unwrap_or_else(|| head.encode_with_key(&slot.data_key, value));
         let was = slot.stored.as_ref().map(|record| record.head);
-        self.context.meter.note_replaced_head(slot.stored.as_ref().map_or(0, Record::stored_len));
+        self.context.meter.replaced.note_head(&slot.data_key, slot.stored.as_ref().map(Record::stored_len));
         self.changes.push(Change::Key { key, record: Some(record), was });
     }
 
@@ -367,7 +368,7 @@ impl Evaluation<'_> {
     pub(crate) fn remove(&mut self, slot: &Slot) {
         if let Some(stored) = &slot.stored {
             let key = Bytes::copy_from_slice(&slot.data_key);
-            self.context.meter.note_replaced_head(stored.stored_len());
+            self.context.meter.replaced.note_head(&key, Some(stored.stored_len()));
             self.changes.push(Change::Key { key, record: None, was: Some(stored.head) });
         }
     }

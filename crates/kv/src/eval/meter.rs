@@ -7,7 +7,7 @@
 //! Its owner may also limit the memory of replies, changes and messages: [`Meter::with_memory`].
 //!
 //! It also carries the protocol of the reply, the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
-//! Its owner may lend it an [`Arena`] for the written records.
+//! Its owner may lend it an [`Arena`] for the written records, and a list for the changes.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -18,9 +18,11 @@ use dstore_resp::ProtocolVersion;
 use dstore_search::RowSpool;
 
 use crate::eval::arena::Arena;
+use crate::eval::change::Changes;
 use crate::eval::error::ViewError;
 use crate::eval::overflow::Overflow;
 use crate::eval::page_writes::PageWrites;
+use crate::eval::size::Replaced;
 use crate::eval::value::WHOLE_BYTES_MAX;
 
 /// The cost of a record besides its bytes: a lookup takes about as long as reading this much.
@@ -88,12 +90,12 @@ pub struct Meter<'a> {
     is_unwatched: Cell<bool>,
     has_exceeded_memory: Cell<bool>,
     shown_version: Cell<u64>,
-    /// How often commands have written or removed a head record, and the length of the record that the last of them replaced.
-    replaced_heads: Cell<(u32, u32)>,
+    pub(crate) replaced: Replaced,
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
     pub(crate) page_writes: PageWrites,
     arena: RefCell<Option<Arena>>,
+    spare_changes: Cell<Changes>,
 }
 
 impl<'a> Meter<'a> {
@@ -122,10 +124,11 @@ impl<'a> Meter<'a> {
             is_unwatched: Cell::new(false),
             has_exceeded_memory: Cell::new(false),
             shown_version: Cell::new(0),
-            replaced_heads: Cell::new((0, 0)),
+            replaced: Replaced::default(),
             miss_bytes: Cell::new(0),
             page_writes: PageWrites::default(),
             arena: RefCell::new(None),
+            spare_changes: Cell::default(),
         }
     }
 
@@ -134,17 +137,28 @@ impl<'a> Meter<'a> {
         Meter { memory, ..self }
     }
 
-    /// Sets the arena for written records, and returns the previous one. Only a single command may have one: in a MULTI or script, a few
+    /// Lends the meter an arena for written records, or takes it back. Only a single command may have one: in a MULTI or script, a few
     /// surviving records could keep many blocks alive, which nothing counts.
     #[inline]
-    pub fn replace_arena(&self, arena: Option<Arena>) -> Option<Arena> {
-        self.arena.replace(arena)
+    pub fn swap_arena(&self, arena: &mut Option<Arena>) {
+        std::mem::swap(&mut *self.arena.borrow_mut(), arena);
     }
 
     /// Copies a key and the parts of its record into the arena. None if there is none, or if they are too long for it.
     #[inline]
     pub(crate) fn copy_to_arena(&self, key: &[u8], parts: &[&[u8]]) -> Option<(Bytes, Bytes)> {
         self.arena.borrow_mut().as_mut()?.copy(key, parts)
+    }
+
+    /// Sets an empty list for the changes of the next command. That of an earlier outcome saves an allocation.
+    #[inline]
+    pub fn lend_changes(&self, changes: Changes) {
+        self.spare_changes.set(changes);
+    }
+
+    #[inline]
+    pub(crate) fn take_spare_changes(&self) -> Changes {
+        self.spare_changes.take()
     }
 
     /// See [`Memory::overflow`].
@@ -240,20 +254,6 @@ impl<'a> Meter<'a> {
 
     pub(crate) fn note_shown(&self, version: u64) {
         self.shown_version.update(|shown| shown.max(version));
-    }
-
-    /// A command writes or removes a head record that had `len` bytes; 0 if there was none.
-    #[inline]
-    pub(crate) fn note_replaced_head(&self, len: usize) {
-        let count = self.replaced_heads.get().0.saturating_add(1);
-        self.replaced_heads.set(u32::try_from(len).map_or((u32::MAX, 0), |len| (count, len)));
-    }
-
-    /// The length of the replaced head record, if commands have changed one exactly once.
-    #[inline]
-    pub(crate) fn only_replaced_head_len(&self) -> Option<usize> {
-        let (count, len) = self.replaced_heads.get();
-        (count == 1).then_some(len as usize)
     }
 
     /// The total so far.

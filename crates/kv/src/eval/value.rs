@@ -48,6 +48,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Reads the head record at `data_key`.
+    #[inline]
     pub(crate) fn get(view: &dyn View, data_key: &[u8]) -> Result<Option<Record>, ViewError> {
         let Some(stored) = view.get(data_key)? else {
             return Ok(None);
@@ -57,6 +58,7 @@ impl Record {
     }
 
     /// Creates a record from its stored bytes; `head` is already decoded from them.
+    #[inline]
     pub(crate) fn new(head: Head, stored: Bytes, data_key: &[u8]) -> Record {
         let data_key = if head.generation.is_some() { Bytes::copy_from_slice(data_key) } else { Bytes::new() };
         Record { head, stored, data_key }

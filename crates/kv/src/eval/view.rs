@@ -33,7 +33,8 @@ pub trait View {
         self.get(key)
     }
 
-    /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
+    /// Says that these keys are about to be read, so that their records can be loaded together: into the processor's caches on the
+    /// loop, and from the disk on other threads. Only a hint.
     fn preload(&self, _keys: &[&[u8]]) {}
 
     /// Lends `visit` the values of those keys that are cached, each with the position of its key. That costs much less than a

@@ -42,17 +42,7 @@ fn in_a_block(store: &mut Store, requests: &[Request]) -> Vec<Reply> {
         let (now_ms, limits, cursors) = (store.now_ms, &store.limits, &mut store.cursors);
         let meter = &Meter::new(u64::MAX);
         meter.set_unwatched(!store.is_watched);
-        let context = Context {
-            db: *db,
-            mode,
-            now_ms,
-            limits,
-            state: &store.state,
-            cursors,
-            meter,
-            user: None,
-            spare: Vec::new(),
-        };
+        let context = Context { db: *db, mode, now_ms, limits, state: &store.state, cursors, meter, user: None };
         replies.push(as_received(block.evaluate(resolve(request).unwrap(), request, context).unwrap()));
     }
     let outcome = block.into_outcome(Reply::Null);
@@ -148,8 +138,7 @@ fn a_block_that_only_reads_goes_by_the_applied_state() {
     let spec = resolve(&request).unwrap();
     assert!(!spec.writes());
     let (now_ms, limits, cursors, meter) = (store.now_ms, &store.limits, &mut store.cursors, &Meter::new(u64::MAX));
-    let context =
-        Context { db: 0, mode, now_ms, limits, state: &store.state, cursors, meter, user: None, spare: Vec::new() };
+    let context = Context { db: 0, mode, now_ms, limits, state: &store.state, cursors, meter, user: None };
     block.evaluate(spec, &request, context).unwrap();
     assert!(block.into_outcome(Reply::Null).needs_time, "the deadline has passed by the clock alone");
 }

@@ -67,7 +67,6 @@ impl CountingStore {
                 cursors: &mut store.cursors,
                 meter: &Meter::new(u64::MAX),
                 user: None,
-                spare: Vec::new(),
             };
             let outcome = evaluate(resolve(&request).unwrap(), &request, &view, context).unwrap();
             assert!(!matches!(outcome.reply, Reply::Error(_)), "{line}: {:?}", outcome.reply);

@@ -61,7 +61,6 @@ fn run(spec: &'static CommandSpec, request: &[Bytes], view: &dyn View, stamp: St
         cursors,
         meter,
         user: None,
-        spare: Vec::new(),
     };
     let outcome = evaluate(spec, request, view, context)?;
     settle(outcome.changes.clone(), &owner(), stamp, view, &mut Vec::new())?;

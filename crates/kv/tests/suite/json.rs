@@ -97,7 +97,6 @@ pub(crate) fn cost(store: &mut Store, args: &[&str]) -> Cost {
         cursors: &mut store.cursors,
         meter: &Meter::new(u64::MAX),
         user: None,
-        spare: Vec::new(),
     };
     let outcome = evaluate(resolve(&args).unwrap(), &args, &view, context).unwrap();
     assert!(!matches!(outcome.reply, Reply::Error(_) | Reply::Null), "{:?}", outcome.reply);

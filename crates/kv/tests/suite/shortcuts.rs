@@ -75,3 +75,20 @@ fn random_keys_from_a_sample_repeat_as_often_as_draws_from_all_keys() {
     }
     assert!((200..300).contains(&drawn[..500].iter().filter(|number| **number < 5_000).count()));
 }
+
+#[test]
+fn most_writes_to_a_large_collection_know_their_growth() {
+    let lines: [fn(usize) -> String; 5] = [
+        |number| format!("zadd k {} m{}", number * 7919 % 3001, number % 2000),
+        |number| format!("hset k f{} {number}", number % 2000),
+        |number| format!("sadd k m{number}"),
+        |number| format!("rpush k e{number}"),
+        |number| format!("xadd k {number}-1 f v"),
+    ];
+    for line in lines {
+        let mut store = Store::new(1_000);
+        // The store compares each growth that is known with the records.
+        (1..=5_000).for_each(|number| _ = store.run(&words(&line(number))));
+        assert!(store.known_growths > 4_250, "{} times {}", store.known_growths, line(1));
+    }
+}

@@ -50,17 +50,7 @@ fn cost(store: &mut Store, line: &str) -> (usize, usize, Vec<Vec<u8>>) {
     let view = Counted { data: &store.data, reads: Cell::new(0), starts: RefCell::default() };
     let (mode, meter) = (Mode::Write { stamp, ordinal: 0 }, Meter::new(u64::MAX));
     let (limits, cursors, now_ms) = (&store.limits, &mut store.cursors, store.now_ms);
-    let context = Context {
-        db: 0,
-        mode,
-        now_ms,
-        limits,
-        state: &store.state,
-        cursors,
-        meter: &meter,
-        user: None,
-        spare: Vec::new(),
-    };
+    let context = Context { db: 0, mode, now_ms, limits, state: &store.state, cursors, meter: &meter, user: None };
     let outcome = evaluate(resolve(&request).unwrap(), &request, &view, context).unwrap();
     assert!(!matches!(outcome.reply, Reply::Error(_)), "{line}: {:?}", outcome.reply);
     let (reads, starts) = (view.reads.get(), view.starts.into_inner());

@@ -5,8 +5,8 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{
-    Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, RangeState, View, ViewError, Visitor, evaluate,
-    key_count, settle,
+    Change, Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, RangeState, SizeChange, View, ViewError,
+    Visitor, evaluate, key_count, settle, size_of_record,
 };
 use dstore_resp::{CommandSpec, Group, Reply, resolve};
 use dstore_storage::layout::head::Head;
@@ -208,6 +208,8 @@ pub(crate) struct Store {
     pub(crate) cursors: Cursors,
     /// Whether the range may have a feed of KV.WATCH.
     pub(crate) is_watched: bool,
+    /// How many logged commands have known by how much they make the data grow.
+    pub(crate) known_growths: usize,
 }
 
 impl Store {
@@ -223,6 +225,7 @@ impl Store {
             state: RangeState::default(),
             cursors,
             is_watched: false,
+            known_growths: 0,
         }
     }
 
@@ -248,17 +251,8 @@ impl Store {
         meter: &Meter<'_>,
     ) -> Result<Outcome, ViewError> {
         let (limits, cursors) = (&self.limits, &mut self.cursors);
-        let context = Context {
-            db: self.db,
-            mode,
-            now_ms: self.now_ms,
-            limits,
-            state: &self.state,
-            cursors,
-            meter,
-            user: None,
-            spare: Vec::new(),
-        };
+        let context =
+            Context { db: self.db, mode, now_ms: self.now_ms, limits, state: &self.state, cursors, meter, user: None };
         let outcome = evaluate(spec, args, &self.data, context)?;
         Ok(Outcome { reply: as_received(outcome.reply), ..outcome })
     }
@@ -276,13 +270,30 @@ impl Store {
     /// The same, and what it did to the data.
     pub(crate) fn log_with_effects(&mut self, spec: &'static CommandSpec, args: &[Bytes]) -> (Outcome, Vec<WriteOp>) {
         let stamp = self.next_stamp();
-        let outcome = self.evaluate(spec, args, Mode::Write { stamp, ordinal: 0 });
+        let meter = Meter::new(u64::MAX);
+        meter.set_unwatched(!self.is_watched);
+        let outcome = self.evaluate_metered(spec, args, Mode::Write { stamp, ordinal: 0 }, &meter).unwrap();
+        self.known_growths += usize::from(self.check_growth(&outcome.changes, &meter));
         // A script that fails keeps what it had done.
         if matches!(outcome.reply, Reply::Error(_)) && spec.group != Group::Scripting {
             assert!(outcome.changes.is_empty() && outcome.versions_used == 0, "an error changes nothing");
         }
         let effects = self.apply(stamp, &outcome);
         (outcome, effects)
+    }
+
+    /// Whether an evaluation knows by how much the data grows. Then that is what a lookup of each changed record gives.
+    fn check_growth(&self, changes: &[Change], meter: &Meter<'_>) -> bool {
+        let Some(known) = SizeChange::of_one_key(changes, meter) else { return false };
+        let records = BTreeMap::from_iter(changes.iter().map(|change| match change {
+            Change::Key { key, record, .. } | Change::Sub { key, record } => (key, record),
+            Change::Emptied { .. } => panic!("no growth is known for a flush"),
+        }));
+        let size = |key: &[u8], record: &Option<Bytes>| record.as_ref().map_or(0, |it| size_of_record(key, it) as i64);
+        let grown = records.iter().map(|(key, record)| size(key, record) - size(key, &self.data.get(key).unwrap()));
+        assert_eq!(known.bytes, grown.sum::<i64>(), "{changes:?}");
+        assert!(records.keys().all(|key| key::is_users(key) && key[1] == known.db), "{changes:?}");
+        true
     }
 
     /// Applies an entry of one command. Gives its effects.

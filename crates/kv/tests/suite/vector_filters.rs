@@ -105,7 +105,6 @@ fn measure_with(store: &mut Store, command: &str, last: &str, has_cache: bool) -
         cursors: &mut store.cursors,
         meter: &Meter::new(u64::MAX),
         user: None,
-        spare: Vec::new(),
     };
     let outcome = evaluate(resolve(&args).unwrap(), &args, &view, context).unwrap();
     assert!(!matches!(outcome.reply, Reply::Error(_)), "{last}: {:?}", outcome.reply);

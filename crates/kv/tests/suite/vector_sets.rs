@@ -280,7 +280,6 @@ fn run_remotely(store: &mut Store, args: &[Bytes]) -> usize {
             cursors: &mut store.cursors,
             meter: &Meter::new(u64::MAX),
             user: None,
-            spare: Vec::new(),
         };
         let outcome = evaluate(resolve(args).unwrap(), args, &view, context);
         assert!(!matches!(&outcome, Ok(outcome) if matches!(outcome.reply, Reply::Error(_))), "{outcome:?}");

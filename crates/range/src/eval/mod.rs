@@ -18,8 +18,8 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, OwnError,
-    RangeState, Room, ScriptCalls, View, ViewError, Wanted, describe_failure, discarded_transaction, first_error,
+    Block, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, OwnError, RangeState,
+    Room, ScriptCalls, View, ViewError, Wanted, describe_failure, discarded_transaction, first_error,
 };
 use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
@@ -107,8 +107,6 @@ pub struct Evaluator<'a> {
     cursors: &'a mut dyn CursorTable,
     /// Counts the bytes that commands read, and stops them at the read limit.
     meter: &'a Meter<'a>,
-    /// An empty list in which the next command collects its changes, to save an allocation; see [`Context::spare`].
-    pub(crate) spare: Changes,
     /// Whether to keep evaluating a MULTI block when one of its commands needs records from another node. A single pass can then discover
     /// all the records that must be fetched.
     pub finds_misses: bool,
@@ -131,7 +129,6 @@ impl<'a> Evaluator<'a> {
             settings,
             cursors,
             meter,
-            spare: Changes::new(),
             finds_misses: false,
             must_defer: false,
             #[cfg(feature = "planted")]
@@ -149,7 +146,6 @@ impl<'a> Evaluator<'a> {
             cursors: self.cursors,
             meter: self.meter,
             user: user.map(|user| &user[..]),
-            spare: std::mem::take(&mut self.spare),
         }
     }
 

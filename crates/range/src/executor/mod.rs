@@ -291,9 +291,8 @@ impl Executor {
     /// [`Executor::recycle_changes`] to reuse its allocation.
     #[inline]
     pub(crate) fn evaluator<'a>(&'a mut self, now_ms: u64, meter: &'a Meter<'a>) -> Evaluator<'a> {
-        let mut evaluator = Evaluator::new(now_ms, &self.settings, &mut self.cursors, meter);
-        evaluator.spare = std::mem::take(&mut self.spare_changes);
-        evaluator
+        meter.lend_changes(std::mem::take(&mut self.spare_changes));
+        Evaluator::new(now_ms, &self.settings, &mut self.cursors, meter)
     }
 
     /// Keeps the empty list `changes`, so that the next command can reuse its allocation.

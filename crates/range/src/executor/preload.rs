@@ -18,5 +18,5 @@ pub fn warm_cpu_caches<'a, E: Engine>(engine: &Cached<E>, commands: impl Iterato
         }
     });
     let head = |key: &[u8]| records.get(key);
-    records.preload(|load| members.iter().filter_map(|member| member.record_key(head)).for_each(|key| load(&key)));
+    records.preload(|load| NamedMember::record_keys(&members, head, load));
 }

@@ -339,7 +339,9 @@ impl Leader {
     ) -> Result<Attempt, ViewError> {
         let mode = self.proposals.next_evaluation_mode(now, replica);
         let has_arena = matches!(work, Work::One(_)) && !work.runs_script();
-        meter.replace_arena(has_arena.then(|| std::mem::take(self.proposals.arena_mut())));
+        if has_arena {
+            meter.swap_arena(self.proposals.arena_mut());
+        }
         meter.set_unwatched(self.proposals.feeds().is_empty());
         let outcome = {
             let is_stale = match work {
@@ -354,8 +356,8 @@ impl Leader {
             (evaluator.planted = replica.planted);
             evaluator.evaluate_work(work, &view.restricted_to(self.proposals.ownership()), mode)
         };
-        if let Some(arena) = meter.replace_arena(None) {
-            *self.proposals.arena_mut() = arena;
+        if has_arena {
+            meter.swap_arena(self.proposals.arena_mut());
         }
         let mut outcome = outcome?;
         if planted!(replica, KeepPoppedJob) && matches!(work, Work::One(it) if it.spec.id == CommandId::BLPop) {
@@ -369,7 +371,9 @@ impl Leader {
             return Ok(Attempt::Locked);
         }
         self.proposals.note_new_generations(&outcome.changes);
-        let growth = SizeChange::of_single_record(&outcome.changes, meter);
+        // Garbage is followed record by record, so a total does not do for the changes of a collection.
+        let growth = SizeChange::of_one_key(&outcome.changes, meter)
+            .filter(|_| outcome.changes.len() == 1 || self.proposals.sizes().garbage().is_none());
         let Some(has_changed) = self.proposals.append(now, &mut outcome, growth, io, &mut self.concurrency, replica)?
         else {
             return Ok(Attempt::EntryFull);

@@ -37,13 +37,19 @@ pub(super) struct OpenEntry {
     pub(super) sized_db: Option<u8>,
     /// Whether that record lacks such changes.
     pub(super) is_size_outdated: bool,
-    /// The memory for the records of single commands.
-    pub(super) arena: Arena,
+    /// The memory for the records of single commands. None while it is lent to one.
+    pub(super) arena: Option<Arena>,
 }
 
 impl OpenEntry {
     pub(super) fn at(stamp: Stamp) -> OpenEntry {
-        OpenEntry { first_stamp: stamp, stamp, next_version: stamp.as_u64(), ..OpenEntry::default() }
+        OpenEntry {
+            first_stamp: stamp,
+            stamp,
+            next_version: stamp.as_u64(),
+            arena: Some(Arena::default()),
+            ..OpenEntry::default()
+        }
     }
 
     /// Advances this log entry's timestamp, so that commands which join the entry in a later event loop iteration see the current time.

@@ -52,7 +52,8 @@ pub fn table_span(data_key: &[u8], generation: u64, table: u8) -> Range<Vec<u8>>
     start..end
 }
 
-fn table_prefix(data_key: &[u8], number: u64, table: u8) -> Vec<u8> {
+/// The common prefix of the keys of a table.
+pub fn table_prefix(data_key: &[u8], number: u64, table: u8) -> Vec<u8> {
     let mut out = generation(number).prefix(data_key);
     out.push(table);
     out

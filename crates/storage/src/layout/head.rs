@@ -241,11 +241,11 @@ impl Head {
     fn encode_head<'a>(&self, value: &[u8], out: &'a mut [u8; HEAD_BYTES_MAX]) -> &'a [u8] {
         assert!(self.version != 0, "a record needs a version");
         assert!(self.chunked.is_none() || (self.generation.is_some() && value.is_empty()), "chunks belong elsewhere");
-        out[..2].copy_from_slice(&[self.kind as u8, self.flags()]);
+        (out[0], out[1]) = (self.kind as u8, self.flags());
         let mut end = 2;
         let mut put = |field: Option<u64>| {
             if let Some(field) = field {
-                out[end..end + 8].copy_from_slice(&field.to_be_bytes());
+                *out[end..].first_chunk_mut().expect("there is room for all fields") = field.to_be_bytes();
                 end += 8;
             }
         };

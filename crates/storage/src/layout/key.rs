@@ -59,16 +59,22 @@ pub fn encode_buf(db: u8, user_key: &[u8]) -> KeyBuf {
     if end + TERMINATOR.len() <= KEY_BUF_BYTES && !has_zero(user_key) {
         (short[0], short[1]) = (tag::USER, db);
         short[2..end].copy_from_slice(user_key);
-        short[end..end + TERMINATOR.len()].copy_from_slice(&TERMINATOR);
+        [short[end], short[end + 1]] = TERMINATOR;
         return KeyBuf::from_buf_and_len(short, end + TERMINATOR.len());
     }
     KeyBuf::from_slice(&encode(db, user_key))
 }
 
-/// For a short key, this is faster than a search that stops at the first zero.
+/// For a short key, this is faster than the standard search, which first aligns its position.
 #[inline]
 fn has_zero(bytes: &[u8]) -> bool {
-    bytes.iter().fold(false, |found, byte| found | (*byte == 0))
+    let Some(last) = bytes.last_chunk() else { return bytes.iter().fold(false, |found, byte| found | (*byte == 0)) };
+    // Only a zero byte borrows from its highest bit although that bit is clear.
+    let zeros = |word: &[u8; 8]| {
+        let word = u64::from_ne_bytes(*word);
+        word.wrapping_sub(0x0101_0101_0101_0101) & !word & 0x8080_8080_8080_8080
+    };
+    zeros(last) != 0 || bytes.as_chunks().0.iter().any(|word| zeros(word) != 0)
 }
 
 /// The key of the head record of `user_key`, for a write.

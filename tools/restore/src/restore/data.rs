@@ -43,9 +43,7 @@ pub(crate) fn with_limited_read_context<T>(
     }
     let limits = &Limits { reply_bytes_max, ..Limits::default() };
     let (mode, cursors, meter) = (Mode::Read { applied: at }, &mut Cursors::new(0), &Meter::new(u64::MAX));
-    STATE.with(|state| {
-        read(view, Context { db, mode, now_ms: at.ms(), limits, state, cursors, meter, user: None, spare: Vec::new() })
-    })
+    STATE.with(|state| read(view, Context { db, mode, now_ms: at.ms(), limits, state, cursors, meter, user: None }))
 }
 
 fn to_view_error(error: dstore_storage::EngineError) -> ViewError {

@@ -48,8 +48,7 @@ pub(super) fn with_metered_reader<T>(
 ) -> T {
     let cursors = &mut Cursors::new(0);
     let (mode, state) = (Mode::Read { applied: Stamp::ZERO }, &RangeState { segments, ..RangeState::default() });
-    let context =
-        Context { db: INDEXED_DB, mode, now_ms: 0, limits, state, cursors, meter, user: None, spare: Vec::new() };
+    let context = Context { db: INDEXED_DB, mode, now_ms: 0, limits, state, cursors, meter, user: None };
     work(&Reader::new(&Evaluation::new(&Metered { view, meter }, context), index))
 }
 

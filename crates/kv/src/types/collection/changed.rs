@@ -17,6 +17,9 @@ use crate::eval::layer::{Bounds, Layer};
 /// More changes are kept in a tree, because an insertion into a vector moves half of it. Changes in ascending order move nothing.
 const FEW_MAX: usize = 96;
 
+/// A command that changes a second record mostly changes a few more.
+const FEW_RESERVED: usize = 8;
+
 /// Changed records in the order of their keys. A record of `None` stands for a removal.
 pub(super) struct Changed {
     /// The length of the beginning that all keys share. It has at least eight bytes.
@@ -47,6 +50,10 @@ impl Changed {
     #[inline]
     pub(super) fn new(prefix_len: usize) -> Changed {
         Changed { prefix_len, few: SmallVec::new(), many: BTreeMap::new(), filter: [0; 4] }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.few.len() + self.many.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -85,6 +92,9 @@ impl Changed {
         let (word, bit) = filter_bit(&key);
         self.filter[word] |= bit;
         let word = self.word_of(&key);
+        if self.few.len() == 1 {
+            self.few.reserve_exact(FEW_RESERVED - 1);
+        }
         if self.many.is_empty() && self.few.last().is_none_or(|last| (last.word, &last.key) < (word, &key)) {
             self.few.push(Entry { word, key, record });
             return true;

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use dstore_numbers::{encode_varint, put_varint, take_varint};
 use smallvec::SmallVec;
 
+use super::boundaries::{Boundaries, behind, child_of};
 use super::late::{self, Late, Steps};
 use super::records::{Records, Table, spliced};
 use crate::eval::error::{CorruptReason, ViewError};
@@ -118,100 +119,6 @@ fn corrupt(node: u32) -> ViewError {
     ViewError::corrupt(&node.to_be_bytes(), CorruptReason::Collection)
 }
 
-/// Iterates over the boundaries and ids of a node's children.
-struct Boundaries<'a> {
-    rest: &'a [u8],
-    of_nodes: bool,
-}
-
-impl<'a> Iterator for Boundaries<'a> {
-    type Item = (&'a [u8], u32);
-
-    #[inline]
-    fn next(&mut self) -> Option<(&'a [u8], u32)> {
-        let len = usize::try_from(take_varint(&mut self.rest)?).ok()?;
-        let (boundary, rest) = self.rest.split_at_checked(len)?;
-        self.rest = rest;
-        if !self.of_nodes {
-            return Some((boundary, 0));
-        }
-        let (node, rest) = self.rest.split_first_chunk::<4>()?;
-        self.rest = rest;
-        Some((boundary, u32::from_be_bytes(*node)))
-    }
-}
-
-/// Passing over a child takes less time than comparing it, so a search compares only the first of so many.
-const LEAP: usize = 8;
-
-/// The first eight of `len` bytes that begin at `at`, as a number in their order. Shorter ones are followed by zeros.
-#[inline]
-fn word(stored: &[u8], at: usize, len: usize) -> u64 {
-    let Some(bytes) = stored.get(at..).and_then(|rest| rest.first_chunk::<8>()) else {
-        let mut bytes = [0; 8];
-        let begin = &stored[at..at + len.min(8)];
-        bytes[..begin.len()].copy_from_slice(begin);
-        return u64::from_be_bytes(bytes);
-    };
-    let unused_bits = 64 - 8 * len.min(8) as u32;
-    u64::from_be_bytes(*bytes).checked_shr(unused_bits).map_or(0, |word| word << unused_bits)
-}
-
-/// A place for comparisons with boundaries. Most of them differ in the first eight bytes.
-struct Sought<'a> {
-    place: &'a [u8],
-    word: u64,
-}
-
-impl Sought<'_> {
-    /// Whether the boundary of the child at `at` is not after the place.
-    #[inline]
-    fn is_from(&self, stored: &[u8], at: usize) -> Option<bool> {
-        let mut rest = stored.get(at..)?;
-        let len = usize::try_from(take_varint(&mut rest)?).ok()?;
-        let boundary = rest.get(..len)?;
-        let word = word(stored, stored.len() - rest.len(), len);
-        Some(if word == self.word { boundary <= self.place } else { word < self.word })
-    }
-}
-
-/// The child that a place belongs to: its index, boundary and id.
-fn child_of<'a>(stored: &'a [u8], of_nodes: bool, place: &[u8]) -> Option<(usize, &'a [u8], u32)> {
-    let sought = Sought { place, word: word(place, 0, place.len()) };
-    let (mut index, mut at) = (0, 0);
-    for step in [LEAP, 1] {
-        while let Some(next) = behind(stored, of_nodes, at, step)
-            && sought.is_from(stored, next) == Some(true)
-        {
-            (index, at) = (index + step, next);
-        }
-    }
-    // The search must have ended at the end or at a later boundary, and not at a malformed one.
-    let next = behind(stored, of_nodes, at, 1)?;
-    if next < stored.len() {
-        behind(stored, of_nodes, next, 1)?;
-    }
-    let (boundary, node) = Boundaries { rest: stored.get(at..)?, of_nodes }.next()?;
-    Some((index, boundary, node))
-}
-
-/// Where the child begins that comes `children` after the one at `at`; behind the last one, the end.
-#[inline(always)]
-fn behind(stored: &[u8], of_nodes: bool, mut at: usize, children: usize) -> Option<usize> {
-    let id_bytes = if of_nodes { size_of::<u32>() } else { 0 };
-    for _ in 0..children {
-        let byte = *stored.get(at)?;
-        if byte < 0x80 {
-            at = at.wrapping_add(usize::from(byte)).wrapping_add(1 + id_bytes); // far from wrapping: `at` is within `stored`
-            continue;
-        }
-        let mut rest = &stored[at..];
-        let len = usize::try_from(take_varint(&mut rest)?).ok()?;
-        at = (stored.len() - rest.len() + id_bytes).checked_add(len)?;
-    }
-    (at <= stored.len()).then_some(at)
-}
-
 /// How many varints these are. Only the last byte of each is below 0x80.
 fn len_of(numbers: &[u8]) -> usize {
     numbers.iter().filter(|byte| **byte < 0x80).count()
@@ -287,21 +194,24 @@ fn add(records: &mut Records<'_>, node: u32, changes: impl IntoIterator<Item = (
     Ok(())
 }
 
-/// Enters sorted changes into a node and those below it.
+/// Enters changes into a node and those below it.
 fn enter(
     records: &mut Records<'_>,
     (node, level, depth): (u32, u8, usize),
-    changes: &[late::Change<'_>],
+    changes: &mut [late::Change<'_>],
 ) -> Result<(), ViewError> {
-    let children = || changes.chunk_by(|one, other| one.index(depth) == other.index(depth));
-    let sums = children().map(|changes| (changes[0].index(depth), changes.iter().map(|change| change.by()).sum()));
+    changes.sort_unstable_by_key(|change| change.index(depth));
+    let share_child = |one: &late::Change<'_>, other: &late::Change<'_>| one.index(depth) == other.index(depth);
+    let sums = changes
+        .chunk_by(share_child)
+        .map(|changes| (changes[0].index(depth), changes.iter().map(|change| change.by()).sum()));
     add(records, node, sums.filter(|(_, by)| *by != 0))?;
     if level == 1 {
         return Ok(());
     }
     let stored = read(records, Table::Boundaries, node)?;
     let mut nodes = Boundaries { rest: &stored, of_nodes: true }.map(|(_, child)| child).enumerate();
-    for changes in children() {
+    for changes in changes.chunk_by_mut(share_child) {
         let child = nodes.find(|(index, _)| *index == changes[0].index(depth)).ok_or_else(|| corrupt(node))?.1;
         enter(records, (child, level - 1, depth + 1), changes)?;
     }
@@ -560,8 +470,8 @@ impl Counts {
             return Ok(());
         }
         let taken = self.late.take(near.map(|steps| &steps[..]));
-        let changes: Vec<late::Change<'_>> = taken.iter().collect();
-        if changes.is_empty() { Ok(()) } else { enter(records, (ROOT, self.levels, 0), &changes) }
+        let mut changes: Vec<late::Change<'_>> = taken.iter().collect();
+        if changes.is_empty() { Ok(()) } else { enter(records, (ROOT, self.levels, 0), &mut changes) }
     }
 
     fn new_node(&mut self) -> u32 {

@@ -1,4 +1,4 @@
-//! [`Late`]: elements that were added or removed, but are not counted in the nodes of [`Counts`](super::counts::ImportCounters) yet.
+//! [`Late`]: elements that were added or removed, but are not counted in the nodes of [`Counts`](super::counts::Counts) yet.
 //!
 //! Each change of an element changes a node on every level. So changes wait in the head of the collection, which is written
 //! anyway, and enter the nodes together. That writes far fewer records.
@@ -131,20 +131,21 @@ impl Late {
         children
     }
 
-    /// Takes the changes, sorted by their paths: all, or those of the records that share the last node of `near`.
+    /// Takes the changes: all, or those of the records that share the last node of `near`.
     pub(super) fn take(&mut self, near: Option<&[(u32, usize)]>) -> Late {
         let node = near.and_then(<[_]>::split_last).map_or_else(Indexes::new, |(_, above)| indexes(above));
-        let mut taken: Vec<Change<'_>> = self.iter().filter(|change| change.is_below(&node)).collect();
-        if taken.is_empty() {
-            return Late { levels: self.levels, ..Late::default() };
+        if node.is_empty() {
+            return Late { changes: std::mem::take(&mut self.changes), ..*self };
         }
-        let left = self.iter().filter(|change| !change.is_below(&node)).flat_map(|change| change.0).copied().collect();
-        // Byte by byte: paths are too short for a call of `memcmp` to pay.
-        taken.sort_unstable_by(|one, other| {
-            one.index(0).cmp(&other.index(0)).then_with(|| one.0[1..].iter().cmp(&other.0[1..]))
-        });
-        let taken = taken.iter().flat_map(|change| change.0).copied().collect();
-        self.changes = left;
+        let (levels, mut taken, mut at) = (self.levels.max(1), Vec::new(), 0);
+        while let Some(passed) = self.changes[at..].chunks_exact(levels).position(|it| Change(it).is_below(&node)) {
+            // Their order means nothing, so the last one fills the gap.
+            at += passed * levels;
+            let last = self.changes.len() - levels;
+            taken.extend_from_slice(&self.changes[at..at + levels]);
+            self.changes.copy_within(last.., at);
+            self.changes.truncate(last);
+        }
         Late { changes: taken, ..*self }
     }
 }

@@ -18,11 +18,13 @@
 //! - [`sample`]: random members;
 //! - [`strings`]: the memory of members in a reply.
 
+mod boundaries;
 mod changed;
 pub(crate) mod counts;
 pub(crate) mod dead_spans;
 pub(crate) mod late;
 pub(crate) mod members;
+mod recent_reads;
 pub(crate) mod records;
 pub(crate) mod sample;
 pub(crate) mod scan;

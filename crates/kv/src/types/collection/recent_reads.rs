@@ -13,16 +13,18 @@ const READS_MAX: usize = 8;
 const PLACE_BYTES_MAX: usize = 16;
 
 /// Tells a record from the others of its collection.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordName {
     /// The end of its key, which has all that follows the table's number.
     end: [u8; PLACE_BYTES_MAX],
-    /// No table has the number 0, so the default names no record.
     table: u8,
     place_len: u8,
 }
 
 impl RecordName {
+    /// No table has the number 0.
+    const NONE: RecordName = RecordName { end: [0; PLACE_BYTES_MAX], table: 0, place_len: 0 };
+
     /// None if the key is too long, or too short.
     #[inline]
     pub(super) fn of(key: &[u8], prefix_len: usize) -> Option<RecordName> {
@@ -32,13 +34,17 @@ impl RecordName {
 }
 
 /// See the [module](self).
-#[derive(Default)]
 pub(super) struct RecentReads {
     sizes: [Cell<(RecordName, u32)>; READS_MAX],
     count: Cell<usize>,
 }
 
 impl RecentReads {
+    #[inline]
+    pub(super) fn new() -> RecentReads {
+        RecentReads { sizes: [const { Cell::new((RecordName::NONE, 0)) }; READS_MAX], count: Cell::new(0) }
+    }
+
     /// Notes a record that was read, and the length of its value if it exists.
     #[inline]
     pub(super) fn note(&self, key: &[u8], prefix_len: usize, value_len: Option<usize>) {

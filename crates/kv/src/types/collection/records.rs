@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 use super::changed::Changed;
 use super::dead_spans::{DeadSpan, DeadSpans, FLAG_DEAD_SPANS};
+use super::recent_reads::{RecentReads, RecordName};
 use crate::eval::change::Changes;
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::layer::{Bounds, scan_through};
@@ -135,6 +136,9 @@ pub(crate) struct Records<'a> {
     /// The memory of the records that were added to `changed` since the last spill.
     added_bytes: usize,
     has_spilled: bool,
+    recent_reads: RecentReads,
+    /// The size of the stored records that the changes replace; none if one of them was not among the recent reads.
+    replaced_bytes: Option<u64>,
     /// None if there have been none since the command began.
     dead: Option<Box<DeadSpans>>,
 }
@@ -150,8 +154,21 @@ pub(crate) fn spliced<'a>(record: &'a [u8], (start, end): (usize, usize), new: &
     [&record[..start], new, &record[end..]]
 }
 
+/// Concatenates the parts, without an allocation if they are short. Extending a `SmallVec` by each would cost more.
+#[inline]
+pub(crate) fn concat_short<const PARTS: usize>(parts: [&[u8]; PARTS]) -> SmallVec<[u8; 64]> {
+    let (mut short, mut len) = ([0; 64], 0);
+    for part in parts {
+        let Some(room) = short.get_mut(len..len + part.len()) else { return parts.concat().into() };
+        room.copy_from_slice(part);
+        len += part.len();
+    }
+    SmallVec::from_buf_and_len(short, len)
+}
+
 impl<'a> Records<'a> {
     /// The records of one generation of the collection whose head is at `data_key`.
+    #[inline]
     pub(crate) fn new(view: &'a dyn View, data_key: &[u8], generation: u64) -> Records<'a> {
         let prefix = collection::generation(generation).prefix(data_key);
         let prefix_len = prefix.len();
@@ -163,6 +180,8 @@ impl<'a> Records<'a> {
             changed: Changed::new(prefix_len),
             added_bytes: 0,
             has_spilled: false,
+            recent_reads: RecentReads::new(),
+            replaced_bytes: Some(0),
             dead: None,
         }
     }
@@ -197,6 +216,7 @@ impl<'a> Records<'a> {
     }
 
     /// The key of a record, in place of the last one.
+    #[inline]
     fn at(&self, table: Table, rest: &[u8]) -> RefMut<'_, Vec<u8>> {
         let mut key = self.key.borrow_mut();
         key.truncate(self.prefix_len);
@@ -224,7 +244,9 @@ impl<'a> Records<'a> {
     /// As [`Records::get`], for a record that takes much less than a nanosecond for each byte. The caller counts its work.
     pub(crate) fn get_unread(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let key = self.at(table, rest);
-        self.changed.get(&key[..]).map_or_else(|| self.view.get_unread(&key), |record| Ok(record.clone()))
+        self.changed
+            .get(&key[..])
+            .map_or_else(|| self.noted(&key, self.view.get_unread(&key)), |record| Ok(record.clone()))
     }
 
     /// As [`Records::get`], for a record in which the command only looks for one entry.
@@ -232,7 +254,7 @@ impl<'a> Records<'a> {
         let key = self.at(table, rest);
         match self.changed.get(&key[..]) {
             Some(record) => self.count_unread(0).map(|()| record.clone()),
-            None => self.view.get_unread(&key),
+            None => self.noted(&key, self.view.get_unread(&key)),
         }
     }
 
@@ -286,6 +308,7 @@ impl<'a> Records<'a> {
         self.view.meter().map_or(Ok(()), |meter| meter.hold_changes(self.added_bytes))
     }
 
+    #[inline]
     fn get_at(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.changed.get(key) {
             Some(record) => {
@@ -293,8 +316,17 @@ impl<'a> Records<'a> {
                 self.count_unread(record.as_ref().map_or(0, Bytes::len))?;
                 Ok(record.clone())
             }
-            None => self.view.get(key),
+            None => self.noted(key, self.view.get(key)),
         }
+    }
+
+    /// Passes on what the view has for a key, and remembers its size.
+    #[inline]
+    fn noted(&self, key: &[u8], found: Result<Option<Bytes>, ViewError>) -> Result<Option<Bytes>, ViewError> {
+        if let Ok(record) = &found {
+            self.recent_reads.note(key, self.prefix_len, record.as_ref().map(Bytes::len));
+        }
+        found
     }
 
     /// Tells the meter of work on a record that is not read from the view.
@@ -355,8 +387,10 @@ impl<'a> Records<'a> {
             dead.revive(&key[self.prefix_len..]);
         }
         let bytes = CHANGE_OVERHEAD_BYTES + key.len() + record.as_ref().map_or(0, Bytes::len);
+        let name = RecordName::of(&key, self.prefix_len);
         if self.changed.insert(key, record) {
             self.added_bytes += bytes;
+            self.replaced_bytes = self.replaced_bytes.and_then(|sum| Some(sum + self.recent_reads.size_of(name?)?));
         }
     }
 
@@ -394,6 +428,7 @@ impl<'a> Records<'a> {
         overflow.spill(&mut self.changed.take_written(|key| !is_kept(key)));
         self.added_bytes = 0;
         self.has_spilled = true;
+        self.replaced_bytes = None;
     }
 
     pub(crate) fn has_spilled(&self) -> bool {
@@ -542,9 +577,13 @@ impl<'a> Records<'a> {
     }
 
     /// Adds the command's changes to `changes`.
+    #[inline]
     pub(crate) fn store(mut self, changes: &mut Changes) {
         if let Some(dead) = self.dead.take().filter(|dead| dead.is_changed()) {
             self.store_dead_spans(&dead);
+        }
+        if let Some(meter) = self.view.meter() {
+            meter.replaced.note_sub_records(self.changed.len(), self.replaced_bytes);
         }
         self.changed.append_to(changes);
     }

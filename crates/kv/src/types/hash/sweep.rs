@@ -52,7 +52,6 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
         cursors: &mut cursors,
         meter: &meter,
         user: None,
-        spare: Changes::new(),
     };
     let mut evaluation = Evaluation::new(view, context);
     let mut sweep = || {

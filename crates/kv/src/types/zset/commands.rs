@@ -94,8 +94,10 @@ pub(crate) fn zadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         return Err(Stop::error(errors::SYNTAX));
     }
     options.check(pairs.len() / 2)?;
-    let given: Option<SmallVec<[f64; 4]>> = pairs.iter().step_by(2).map(|score| parse_score(score)).collect();
-    let given = given.ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?;
+    let mut given = SmallVec::<[f64; 4]>::with_capacity(pairs.len() / 2);
+    for score in pairs.iter().step_by(2) {
+        given.push(parse_score(score).ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?);
+    }
     let mut set = SortedSet::open(evaluation, &command.args[1])?;
     set.preload(pairs[1..].iter().step_by(2));
     let (mut added, mut changed, mut last) = (0, 0, None);

@@ -175,6 +175,7 @@ impl<'a> Large<'a> {
     }
 
     /// The set of this generation with this head record, and the number of its members.
+    #[inline]
     pub(super) fn open(view: &'a dyn View, head: &Record, generation: u64) -> Result<(Large<'a>, u64), Stop> {
         let decode = |fields: &[u8]| {
             let (len, rest) = fields.split_first_chunk::<8>()?;

@@ -2,6 +2,8 @@
 
 use smallvec::SmallVec;
 
+use crate::types::collection::records::concat_short;
+
 /// After all places.
 pub(crate) const END: &[u8] = &[0xFF; 9];
 
@@ -24,7 +26,5 @@ pub(crate) fn place(score: f64, member: &[u8]) -> Vec<u8> {
 
 /// The same, without an allocation for most members.
 pub(super) fn short_place(score: f64, member: &[u8]) -> SmallVec<[u8; 64]> {
-    let mut place = SmallVec::from_slice(&ordered(score));
-    place.extend_from_slice(member);
-    place
+    concat_short([&ordered(score), member])
 }

@@ -36,7 +36,6 @@ impl Sharded<'_> {
             cursors: &mut Cursors::new(7),
             meter: &Meter::new(u64::MAX),
             user: None,
-            spare: Vec::new(),
         })
     }
 }

@@ -46,7 +46,7 @@ use crate::scheduler::{Scheduler, Task};
 use crate::tally::{KeyStats, KeyStatsDelta};
 
 /// A new log entry reserves room for at most so many operations.
-const RESERVED_OPS_MAX: usize = 1024;
+const RESERVED_OPS_MAX: usize = 4096;
 
 /// The writes that a leader has executed but not yet applied. Builds their log entries, lets later commands read them, and holds back their
 /// replies until they are applied.
@@ -191,7 +191,7 @@ impl Proposals {
 
     /// The memory for the records of the next command, which has got its mode.
     #[inline]
-    pub(super) fn arena_mut(&mut self) -> &mut Arena {
+    pub(super) fn arena_mut(&mut self) -> &mut Option<Arena> {
         &mut self.open.as_mut().expect("the evaluation has opened an entry").arena
     }
 
@@ -489,7 +489,7 @@ impl Proposals {
         let index = replica.state().last_index().next();
         open.next_version += versions;
         if open.ops.capacity() == 0 {
-            open.ops.reserve(self.last_entry_ops.min(RESERVED_OPS_MAX));
+            open.ops.reserve((self.last_entry_ops + self.last_entry_ops / 4).min(RESERVED_OPS_MAX));
         }
         for op in effects {
             let is_internal = !op.key().is_some_and(|key| key::is_users(key));

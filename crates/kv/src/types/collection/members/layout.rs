@@ -14,6 +14,7 @@ use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
 use super::page::{HASHES, Prefix};
+use crate::types::collection::records::concat_short;
 
 const FLAG_LAYOUT: u8 = 0x40;
 /// The head has the positions of an unfinished conversion.
@@ -84,18 +85,16 @@ impl Layout {
 
     /// The inverse of [`Layout::decode`].
     pub(super) fn encode(&self, flags: u8, fields: &[u8]) -> SmallVec<[u8; 64]> {
-        let mut encoded = SmallVec::from_slice(&[flags]);
-        if self.has_pages() {
-            encoded[0] |= FLAG_LAYOUT;
-            encoded.extend_from_slice([self.seed, self.paged, self.single].map(u64::to_be_bytes).as_flattened());
-            encoded.push(self.depth);
-            if self.merged < HASHES {
-                encoded[0] |= FLAG_CONVERTING | if self.has_tombstones { FLAG_TOMBSTONES } else { 0 };
-                encoded.extend_from_slice([self.converted, self.merged].map(u64::to_be_bytes).as_flattened());
-            }
+        let counts = [self.seed, self.paged, self.single].map(u64::to_be_bytes);
+        if !self.has_pages() {
+            concat_short([&[flags], fields])
+        } else if self.merged >= HASHES {
+            concat_short([&[flags | FLAG_LAYOUT], counts.as_flattened(), &[self.depth], fields])
+        } else {
+            let flags = flags | FLAG_LAYOUT | FLAG_CONVERTING | if self.has_tombstones { FLAG_TOMBSTONES } else { 0 };
+            let positions = [self.converted, self.merged].map(u64::to_be_bytes);
+            concat_short([&[flags], counts.as_flattened(), &[self.depth], positions.as_flattened(), fields])
         }
-        encoded.extend_from_slice(fields);
-        encoded
     }
 
     /// Whether any member may go into a page.

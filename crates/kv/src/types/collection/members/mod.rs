@@ -132,11 +132,13 @@ impl<'a> MemberTable<'a> {
         Ok(MemberTable::with_layout(Layout::new(records.generation()), records))
     }
 
+    #[inline]
     fn with_layout(layout: Layout, records: Records<'a>) -> MemberTable<'a> {
         MemberTable { records, layout, last_page: Cell::new(None), loaded: None, rewritten_bytes_max: None }
     }
 
     /// The table of the collection with this head, and the flags and fields of its type.
+    #[inline]
     pub(crate) fn open<'r>(
         view: &'a dyn View,
         head: &'r Record,
@@ -321,19 +323,32 @@ impl<'a> NamedMember<'a> {
         Some(NamedMember { db, key: args.get(1)?, member: args.get(at)? })
     }
 
-    /// The key of the record that most likely has it; none in a small collection. `get` reads the collection's head.
-    pub fn record_key(&self, get: impl FnOnce(&[u8]) -> Option<Bytes>) -> Option<Bytes> {
-        let data_key = key::encode_buf(self.db, self.key);
-        let record = get(&data_key)?;
-        let head = Head::decode(&record).ok()?;
-        let generation = head.generation?;
-        let (layout, ..) = Layout::decode(generation, &record[head.encoded_len()..])?;
-        let hash = layout.hash(self.member);
-        let (table, rest) = if layout.paged > layout.single {
-            (Table::MemberPages, place(Prefix::of(hash, layout.depth).start, &[]))
-        } else {
-            (Table::Members, place(hash, self.member))
-        };
-        Some(collection::record_key(&data_key, generation, table as u8, &rest))
+    /// Passes to `visit` the key of the record that most likely has each of these members, unless its collection is small. `get` reads a
+    /// collection's head, once for a run of its members.
+    pub fn record_keys(members: &[Self], get: impl Fn(&[u8]) -> Option<Bytes>, visit: &mut dyn FnMut(&[u8])) {
+        for run in members.chunk_by(|one, other| (one.db, one.key) == (other.db, other.key)) {
+            let data_key = key::encode_buf(run[0].db, run[0].key);
+            let Some((generation, layout)) = get(&data_key).and_then(|record| layout_of(&record)) else { continue };
+            let is_paged = layout.paged > layout.single;
+            let table = if is_paged { Table::MemberPages } else { Table::Members };
+            let mut key = collection::table_prefix(&data_key, generation, table as u8);
+            let prefix_len = key.len();
+            for &NamedMember { member, .. } in run {
+                let hash = layout.hash(member);
+                let (hash, name) =
+                    if is_paged { (Prefix::of(hash, layout.depth).start, &[][..]) } else { (hash, member) };
+                key.truncate(prefix_len);
+                key.extend_from_slice(&hash.to_be_bytes());
+                key.extend_from_slice(name);
+                visit(&key);
+            }
+        }
     }
+}
+
+/// The generation and the layout in the head record of a large collection.
+fn layout_of(record: &[u8]) -> Option<(u64, Layout)> {
+    let head = Head::decode(record).ok()?;
+    let generation = head.generation?;
+    Some((generation, Layout::decode(generation, &record[head.encoded_len()..])?.0))
 }

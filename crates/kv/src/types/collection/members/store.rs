@@ -81,6 +81,7 @@ impl<'a> MemberTable<'a> {
     }
 
     /// Stores the head and the changed records. The type's own fields come in two parts.
+    #[inline]
     pub(crate) fn store(
         self,
         evaluation: &mut Evaluation<'a>,
