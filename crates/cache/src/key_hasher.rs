@@ -1,4 +1,4 @@
-//! [`KeyHasher`]: the hash of an encoded key. The record cache and the write buffer share one, so a write hashes its key once.
+//! [`KeyHasher`]: the hash of an encoded key. The record cache and the write buffer share one, so applying a write hashes its key once.
 
 use std::hash::{BuildHasher as _, Hasher as _};
 

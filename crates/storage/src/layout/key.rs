@@ -69,7 +69,7 @@ pub fn encode_buf(db: u8, user_key: &[u8]) -> KeyBuf {
 #[inline]
 fn has_zero(bytes: &[u8]) -> bool {
     let Some(last) = bytes.last_chunk() else { return bytes.iter().fold(false, |found, byte| found | (*byte == 0)) };
-    // Only a zero byte borrows from its highest bit although that bit is clear.
+    // Subtracting 1 from each byte sets a clear high bit only if the word has a zero byte.
     let zeros = |word: &[u8; 8]| {
         let word = u64::from_ne_bytes(*word);
         word.wrapping_sub(0x0101_0101_0101_0101) & !word & 0x8080_8080_8080_8080

@@ -1,4 +1,4 @@
-//! Searches the boundaries of a node of [`Counts`](super::counts::Counts), whose module has their format.
+//! Searches the boundaries of a node of [`Counts`](super::counts::Counts). That module describes their format.
 //!
 //! They differ in length, so a search must pass over the children before the one that it seeks.
 
@@ -87,7 +87,7 @@ pub(super) fn child_of<'a>(stored: &'a [u8], of_nodes: bool, place: &[u8]) -> Op
 #[inline(always)]
 fn leap(stored: &[u8], of_nodes: bool, from: usize) -> Option<usize> {
     let (mut at, mut all_lens, other_bytes) = (from, 0, if of_nodes { 1 + size_of::<u32>() } else { 1 });
-    // This loop takes every length for one byte, which nearly all are, and so needs no branch for the others.
+    // Nearly every length is a varint of one byte. The loop assumes that, and the check after it catches longer ones.
     for _ in 0..LEAP {
         let Some(&len) = stored.get(at) else { break };
         all_lens |= len;

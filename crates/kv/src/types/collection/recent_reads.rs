@@ -9,7 +9,7 @@ use crate::eval::size::plain_size;
 /// Moving a member of a sorted set reads about so many records before it writes the first.
 const READS_MAX: usize = 8;
 
-/// Records with longer keys behind their table's number are not remembered.
+/// A record is remembered only if its key has at most so many bytes after the table's number.
 const PLACE_BYTES_MAX: usize = 16;
 
 /// Tells a record from the others of its collection.
