@@ -21,8 +21,9 @@ pub trait CursorTable {
     /// `form` makes a cursor of a random number.
     fn advance(&mut self, form: fn(u64) -> u64, db: u8, cursor: u64, position: Bytes) -> u64;
 
-    /// The scan with this cursor has ended.
-    fn finish(&mut self, cursor: u64);
+    /// A scan has been continued with this cursor, so the one before it is no longer needed. The cursor itself stays known, even if the
+    /// scan has ended: a client may repeat the request, and a long script is evaluated a second time.
+    fn forget_previous(&mut self, cursor: u64);
 
     /// A random number from the table's seed.
     fn draw(&mut self) -> u64;
@@ -37,8 +38,8 @@ pub trait CursorTable {
 /// A bounded [`CursorTable`].
 ///
 /// A scan in progress takes two entries: the current cursor, and the previous one in case the client did not get the
-/// last reply and repeats its request. Beyond the limit the oldest entry is dropped; it belongs to a scan that was
-/// abandoned or is much slower than all others.
+/// last reply and repeats its request. Beyond the limit the oldest entry is dropped; it belongs to a scan that has
+/// ended, was abandoned or is much slower than all others.
 ///
 /// Cursors are a seeded permutation of a counter. So a cursor from before a restart practically never matches a current
 /// scan, which would miss keys.
@@ -162,10 +163,8 @@ impl Cursors {
         }
     }
 
-    fn remove(&mut self, cursor: u64) -> Option<Entry> {
-        let entry = self.entries.remove(&cursor)?;
-        self.bytes -= entry.position.len();
-        Some(entry)
+    fn remove(&mut self, cursor: u64) {
+        self.bytes -= self.entries.remove(&cursor).map_or(0, |entry| entry.position.len());
     }
 
     /// Makes room for one entry, and drops stale items of `oldest`.
@@ -187,11 +186,7 @@ impl CursorTable for Cursors {
     }
 
     fn advance(&mut self, form: fn(u64) -> u64, db: u8, cursor: u64, position: Bytes) -> u64 {
-        // The client has used this cursor, so the previous one is no longer needed.
-        if let Some(entry) = self.entries.get_mut(&cursor) {
-            let previous = std::mem::take(&mut entry.previous);
-            self.remove(previous);
-        }
+        self.forget_previous(cursor);
         self.make_room(position.len());
         let next = self.next_cursor(form);
         self.bytes += position.len();
@@ -200,9 +195,10 @@ impl CursorTable for Cursors {
         next
     }
 
-    fn finish(&mut self, cursor: u64) {
-        if let Some(entry) = self.remove(cursor) {
-            self.remove(entry.previous);
+    fn forget_previous(&mut self, cursor: u64) {
+        if let Some(entry) = self.entries.get_mut(&cursor) {
+            let previous = std::mem::take(&mut entry.previous);
+            self.remove(previous);
         }
     }
 
@@ -269,8 +265,8 @@ mod tests {
             assert!(cursors.len() <= 2 && cursors.oldest.len() <= 16);
             cursor = next;
         }
-        cursors.finish(cursor);
-        assert!(cursors.is_empty() && cursors.bytes == 0);
+        cursors.forget_previous(cursor);
+        assert_eq!((cursors.position(0, cursor), cursors.len(), cursors.bytes), (Some(at("k")), 1, 1));
     }
 
     #[test]

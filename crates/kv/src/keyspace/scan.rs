@@ -82,7 +82,7 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let count = options.count.min(evaluation.context.limits.scan_count_max);
     let next = match batch.fill(evaluation, from.max(span.start)..span.end.clone(), count, b"")? {
         None => {
-            evaluation.context.cursors.finish(cursor);
+            evaluation.context.cursors.forget_previous(cursor);
             0
         }
         Some(next) => next_cursor(evaluation, &mut batch, cursor, next, span.end)?,
@@ -121,7 +121,7 @@ fn next_cursor(
         }
         let span = key::encode(db, &next).to_vec()..end.clone();
         let Some(after) = batch.fill(evaluation, span, counted_max, &anchor.prefix)? else {
-            evaluation.context.cursors.finish(cursor);
+            evaluation.context.cursors.forget_previous(cursor);
             return Ok(0);
         };
         next = after;

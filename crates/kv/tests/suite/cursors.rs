@@ -84,6 +84,25 @@ fn a_stored_cursor_fits_53_bits() {
     assert!(found.iter().eq(&keys) && stored > 0);
 }
 
+/// A client repeats a request whose reply was lost, and a script that is too long for the loop runs a second time.
+#[test]
+fn a_repeated_request_gets_the_same_page_also_at_the_end_of_the_scan() {
+    let keys = comb();
+    for count in [37, 1_400] {
+        let (mut store, mut cursor, mut found) = (store_of(&keys), 0, Vec::new());
+        loop {
+            page_of(&mut store, "scan", cursor, count);
+            let (next, page) = page_of(&mut store, "scan", cursor, count);
+            found.extend(page);
+            cursor = next;
+            if cursor == 0 || found.len() > keys.len() {
+                break;
+            }
+        }
+        assert!(found.iter().eq(&keys), "COUNT {count}: {} of {} keys", found.len(), keys.len());
+    }
+}
+
 #[test]
 fn cursors_of_members_fit_53_bits() {
     for (add, command, parts) in
