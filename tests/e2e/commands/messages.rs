@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{PATIENCE, start_redis_like};
+use dstore_testkit::process::{PATIENCE, STEADY, start_redis_like};
 use dstore_testkit::python::oracle;
 
 const MESSAGES: usize = 300;
@@ -103,7 +103,7 @@ fn subscribers_who_have_missed_messages_are_disconnected() {
 
 #[test]
 fn a_subscriber_of_events_outlasts_the_stop_of_a_leader_but_not_its_death() {
-    let mut cluster = Plan::new("missed-events").start();
+    let mut cluster = Plan::new("missed-events").flags(&STEADY).start();
     let first = cluster.leader();
     let mut admin = cluster.dialer().connect(cluster.address(first), PATIENCE).unwrap();
     admin.call(&[b"CONFIG", b"SET", b"notify-keyspace-events", b"K$"]).unwrap();
