@@ -11,6 +11,7 @@ dstore_raft::list_marks! {
     RequestTooLargeToForward => "a request is too large to be sent to a leader, and runs at its own node",
     BatchLostLeaders => "a heavy batch has lost two leaders, and is not sent to a third",
     BatchRerouted => "a batch goes to another leader because there is one",
+    HomeHasNoLeader => "a batch that no leader has run leaves its home, which has no leader",
     TransactionCommitted => "all parts of a transaction are prepared",
     TransactionAborted => "a part of a transaction is refused",
     TransactionProbed => "the vote of a range is missing, and its leader is probed",

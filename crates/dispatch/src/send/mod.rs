@@ -224,6 +224,12 @@ impl Sender {
             return None;
         }
         if sub_batch.routing == Routing::ToHome {
+            // A home may have none of the keys, so the commands must not wait for it.
+            if leader.is_none() && !sub_batch.maybe_executed && sub_batch.batch.waiting_command().is_none() {
+                mark!(HomeHasNoLeader);
+                queue.forward_to_contended_range(&self.router);
+                return self.route_sub_batch(now, id);
+            }
             self.router.record_forwarded_keys(now, &sub_batch.batch, range);
         }
         let may_follow = self.follower_reads
@@ -521,6 +527,7 @@ fn sub_batches(queues: &mut Queues) -> impl Iterator<Item = (SessionLane, &mut S
 #[cfg(test)]
 mod tests {
     use dstore_storage::RangeId;
+    use dstore_storage::layout::key;
 
     use super::*;
 
@@ -555,6 +562,31 @@ mod tests {
                 (sender.time_out_sub_batch(NOW, id).unwrap().is_uncertain, sender.unanswered_bytes()),
                 (is_uncertain, 0)
             );
+        }
+    }
+
+    #[test]
+    fn a_write_leaves_a_home_without_a_leader_unless_it_may_have_run_there() {
+        for was_sent in [false, true] {
+            let (mut sender, session, item) = (sender(), SessionId::new(0, 1), queue::tests::item("MSET n 1 z 1"));
+            let (ranges, metadata) = ([1, 4, 5].map(RangeId), dstore_range::metadata_span());
+            let cuts = [Bytes::new(), key::encode(0, b"m"), key::encode(0, b"t"), metadata.start.clone()];
+            for (range, span) in ranges.into_iter().zip(cuts.windows(2)) {
+                sender.ranges_mut().update_span(range, (&span[0], &span[1]), 1);
+                sender.set_route(NOW, range, Route { leader: Some((NodeId(9), Term(1))), ..Route::default() });
+            }
+            sender.ranges_mut().update_span(dstore_range::METADATA_RANGE, (&metadata.start, &metadata.end), 1);
+            sender.router.homes.record_conflict(NOW, b"another key", ranges.to_vec(), true);
+            sender.submit(session, item.clone(), None, item.work.bytes());
+            let id = sender.form_sub_batch(session, &mut WatchedKeysByMulti::default()).unwrap();
+            assert_eq!(sender.sub_batch(id).unwrap().target, Target::Range(RangeId(1)));
+            if was_sent {
+                assert!(sender.route_sub_batch(NOW, id).is_none());
+                sender.handle_refusal(NOW, id, 1, RefusalCode::Lost);
+            }
+            sender.set_route(NOW, RangeId(1), Route::default());
+            let routed = sender.route_sub_batch(NOW, id).map(|(target, _)| target);
+            assert_eq!(routed, (!was_sent).then_some(Target::Coordinator));
         }
     }
 
