@@ -1,7 +1,6 @@
 //! [`ReadAhead`]: makes the disk reads for the keys of a request overlap.
 
 use std::cell::RefCell;
-use std::iter::Peekable;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -10,26 +9,25 @@ use dstore_storage::{Cursor, Direction, EngineError, Reader};
 /// So many keys are loaded together. That fills the queue of a disk, and their blocks fit into the smallest cache.
 const WINDOW_KEYS: usize = 64;
 
-/// A reader that knows which keys its commands name. When they read the first key that is not loaded yet, it loads a window of them.
+/// A reader that knows which keys its commands name. When they read a key of the next window, it loads that window.
 pub(super) struct ReadAhead<'a, I: Iterator> {
     data: &'a dyn Reader,
-    upcoming: RefCell<Peekable<I>>,
+    /// The next window, and the keys after it.
+    upcoming: RefCell<(Vec<I::Item>, I)>,
 }
 
 impl<'a, I: Iterator> ReadAhead<'a, I> {
-    pub(super) fn new(data: &'a dyn Reader, keys: I) -> Self {
-        ReadAhead { data, upcoming: RefCell::new(keys.peekable()) }
+    pub(super) fn new(data: &'a dyn Reader, mut keys: I) -> Self {
+        ReadAhead { data, upcoming: RefCell::new((keys.by_ref().take(WINDOW_KEYS).collect(), keys)) }
     }
 }
 
 impl<I: Iterator<Item: AsRef<[u8]>>> Reader for ReadAhead<'_, I> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let mut upcoming = self.upcoming.borrow_mut();
-        if let Some(first) = upcoming.next_if(|next| next.as_ref() == key)
-            && upcoming.peek().is_some()
-        {
-            let window = Vec::from_iter([first].into_iter().chain(upcoming.by_ref()).take(WINDOW_KEYS));
+        let (window, later) = &mut *self.upcoming.borrow_mut();
+        if window.len() > 1 && window.iter().any(|named| named.as_ref() == key) {
             self.data.preload(&Vec::from_iter(window.iter().map(AsRef::as_ref)));
+            *window = later.take(WINDOW_KEYS).collect();
         }
         self.data.get(key)
     }
@@ -81,5 +79,13 @@ mod tests {
             }
             assert_eq!(windows.0.take(), expected);
         }
+    }
+
+    #[test]
+    fn a_key_that_is_never_read_holds_up_no_window() {
+        let windows = Windows::default();
+        let data = ReadAhead::new(&windows, (0..100).map(|key: u8| [key]));
+        (1..100).step_by(2).for_each(|key| assert_eq!(data.get(&[key]).unwrap(), None));
+        assert_eq!(windows.0.take(), [(0, 64), (64, 36)]);
     }
 }
