@@ -65,7 +65,7 @@ impl Sought<'_> {
 pub(super) fn child_of<'a>(stored: &'a [u8], of_nodes: bool, place: &[u8]) -> Option<(usize, &'a [u8], u32)> {
     let sought = Sought { place, word: word(place, 0, place.len()) };
     let (mut index, mut at) = (0, 0);
-    while let Some(next) = leap(stored, of_nodes, at).filter(|next| *next < stored.len())
+    while let Some(next) = behind(stored, of_nodes, at, LEAP).filter(|next| *next < stored.len())
         && sought.is_from(stored, next)?
     {
         (index, at) = (index + LEAP, next);
@@ -81,19 +81,6 @@ pub(super) fn child_of<'a>(stored: &'a [u8], of_nodes: bool, place: &[u8]) -> Op
     let within = later.partition_point(|start| sought.is_from(stored, *start) == Some(true));
     let (boundary, node) = Boundaries { rest: &stored[starts[within]..], of_nodes }.next()?;
     Some((index + within, boundary, node))
-}
-
-/// As [`behind`], for [`LEAP`] children. The result may lie beyond the end.
-#[inline(always)]
-fn leap(stored: &[u8], of_nodes: bool, from: usize) -> Option<usize> {
-    let (mut at, mut all_lens, other_bytes) = (from, 0, if of_nodes { 1 + size_of::<u32>() } else { 1 });
-    // Nearly every length is a varint of one byte. The loop assumes that, and the check after it catches longer ones.
-    for _ in 0..LEAP {
-        let Some(&len) = stored.get(at) else { break };
-        all_lens |= len;
-        at = at.wrapping_add(other_bytes).wrapping_add(len.into());
-    }
-    if all_lens < 0x80 { Some(at) } else { behind(stored, of_nodes, from, LEAP) }
 }
 
 /// Where the child behind the one at `at` begins. If that one is malformed, the result may lie beyond the end.
