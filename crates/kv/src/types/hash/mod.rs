@@ -34,7 +34,6 @@ use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 use crate::types::collection::members::{Builder, MemberTable};
 use crate::types::collection::records::{Records, Table};
-use crate::types::collection::strings::Strings;
 use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, Small, parts};
 
 /// The listpack of a small hash contains deadlines.
@@ -409,10 +408,14 @@ impl<'a> Hash<'a> {
             }
             Fields::Large(table) => table,
         };
-        let (mut is_sound, mut ranked, mut strings) = (true, Vec::new(), Strings::expecting(2 * self.len));
+        // Each ranked field has the offsets of its name, its data and its end in `copies`.
+        let (mut is_sound, mut ranked, mut copies) = (true, Vec::new(), Vec::new());
         table.walk(&mut |name, data| match Field::decode(data) {
-            Some(Field { value, deadline_ms, rank }) if self.next_rank.is_some() => {
-                ranked.push((strings.copy(name), Field { value: strings.copy(value), deadline_ms, rank }));
+            Some(Field { rank, .. }) if self.next_rank.is_some() => {
+                let start = copies.len();
+                copies.extend_from_slice(name);
+                copies.extend_from_slice(data);
+                ranked.push((rank.unwrap_or(0), [start, start + name.len(), copies.len()]));
                 ControlFlow::Continue(())
             }
             Some(field) => visit(name, field),
@@ -421,9 +424,9 @@ impl<'a> Hash<'a> {
                 ControlFlow::Break(())
             }
         })?;
-        ranked.sort_unstable_by_key(|(_, field)| field.rank);
-        let _ = ranked.into_iter().try_for_each(|(name, Field { value, deadline_ms, rank })| {
-            visit(&name, Field { value: &value, deadline_ms, rank })
+        ranked.sort_unstable_by_key(|(rank, _)| *rank);
+        let _ = ranked.into_iter().try_for_each(|(_, [name, data, end])| {
+            visit(&copies[name..data], Field::decode(&copies[data..end]).expect("it was decoded before"))
         });
         if is_sound { Ok(()) } else { Err(self.corrupt()) }
     }
