@@ -8,6 +8,7 @@ use crate::eval::block::Block;
 use crate::eval::context::{Context, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Handler};
+use crate::eval::fusion::{Followers, is_fusible};
 use crate::eval::need::Need;
 use crate::eval::settings::users;
 use crate::eval::view::{Metered, View};
@@ -26,12 +27,34 @@ use crate::{handlers, script};
 /// On a caller's mistake: a command that cannot be evaluated (see [`evaluates`]), a writing command in
 /// [`Mode::Read`](crate::Mode::Read), or stamp 0. A panic inside the command itself only fails the command, without changes.
 /// Otherwise the next leader would get the same request and stop as well.
+#[inline]
 pub fn evaluate<V: View + ?Sized>(
     spec: &'static CommandSpec,
     args: &[Bytes],
     view: &V,
     context: Context<'_>,
 ) -> Result<Outcome, ViewError> {
+    evaluate_fused(spec, args, &[], view, context)
+}
+
+/// Evaluates a command and its followers, all or none. With followers, the reply is the array of all replies. Any other reply means that
+/// nothing has changed, because one of the commands fails: evaluate them one by one then.
+///
+/// There may be followers only if the command [is fusible](is_fusible), and no keyspace events are published.
+///
+/// # Errors
+/// As [`evaluate`].
+///
+/// # Panics
+/// As [`evaluate`].
+pub fn evaluate_fused<V: View + ?Sized>(
+    spec: &'static CommandSpec,
+    args: &[Bytes],
+    followers: Followers<'_>,
+    view: &V,
+    context: Context<'_>,
+) -> Result<Outcome, ViewError> {
+    debug_assert!(followers.is_empty() || (is_fusible(spec.id) && !context.state.shared.events.is_any()));
     let handler = handler(spec).unwrap_or_else(|| panic!("{} is not for evaluation", spec.full_name));
     if let Some(user) = context.user.filter(|_| spec.group != Group::Scripting)
         && let Some(refusal) = users::refusal(
@@ -43,7 +66,7 @@ pub fn evaluate<V: View + ?Sized>(
     {
         return Ok(Outcome::unchanged(refusal));
     }
-    run(handler, Command { spec, args }, &Metered { view, meter: context.meter }, context)
+    run(handler, Command { spec, args }, followers, &Metered { view, meter: context.meter }, context)
 }
 
 /// Whether [`evaluate`] implements a command; the others concern the connection or the server.

@@ -68,6 +68,7 @@ pub use eval::discard::{DISCARDED_TRANSACTION, describe_failure, discarded_trans
 pub use eval::error::{CorruptReason, ViewError};
 pub use eval::errors::CHANGES_EXCEED_MEMORY;
 pub use eval::events::{Events, KeyspaceEvent};
+pub use eval::fusion::{Followers, is_fusible};
 pub use eval::growth::Growth;
 pub use eval::key_sample::KeySample;
 pub use eval::key_use::{KeyHash, USES_TOLD_EVERY_MS, Use, UseRecorder, UseTable};
@@ -90,7 +91,7 @@ pub use eval::sweep_room::SweepLimits;
 pub use eval::value::{live_head_of, version_of};
 pub use eval::view::{View, Visitor};
 pub use eval::writable_forms::WritableForms;
-pub use evaluate::{evaluate, evaluates};
+pub use evaluate::{evaluate, evaluate_fused, evaluates};
 pub use keyspace::dump::{Traversal, each_element};
 pub use keyspace::eviction::ranking::Ranking;
 pub use keyspace::eviction::sampling::{Candidate, KnownUses, Lap, Sample, SamplingLimits, known_uses};

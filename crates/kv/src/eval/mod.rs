@@ -18,6 +18,7 @@ pub(crate) mod errors;
 pub(crate) mod evaluation;
 pub(crate) mod events;
 pub(crate) mod extended;
+pub(crate) mod fusion;
 pub(crate) mod growth;
 pub(crate) mod key_sample;
 pub(crate) mod key_use;

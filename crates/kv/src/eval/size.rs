@@ -2,14 +2,19 @@
 
 use std::cell::Cell;
 
+use bytes::Bytes;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{chunk, key};
 
 use crate::eval::change::Change;
+use crate::eval::error::ViewError;
 use crate::eval::meter::Meter;
 
 /// A generous estimate of a record's overhead besides key and value: lengths, blocks of the engine.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// With more replaced records that it has not just read, a command gains little from knowing the sizes of the others.
+const UNREAD_RECORDS_MAX: usize = 32;
 
 /// What the key of a record tells about its size.
 #[derive(Clone, Copy, Debug)]
@@ -68,17 +73,21 @@ pub struct SizeChange {
 }
 
 impl SizeChange {
-    /// The growth by `changes`, if they write one key whose sub-records keep their generation, and the evaluation has read all that they
-    /// replace. That is known without another lookup. `meter` must have served only the evaluation that made the changes.
+    /// The growth by `changes`, if they write one key whose sub-records keep their generation, and the evaluation has read nearly all
+    /// that they replace. `get` looks up the rest. `meter` must have served only the evaluation that made the changes.
     #[inline]
-    pub fn of_one_key(changes: &[Change], meter: &Meter<'_>) -> Option<SizeChange> {
+    pub fn of_one_key(
+        changes: &[Change],
+        meter: &Meter<'_>,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, ViewError>,
+    ) -> Option<SizeChange> {
         let (key, record, was, subs) = match changes {
             [Change::Key { key, record, was }, subs @ ..] | [subs @ .., Change::Key { key, record, was }] => {
                 (key, record, was, subs)
             }
             _ => return None,
         };
-        let replaced_bytes = meter.replaced.bytes(subs.len())?;
+        let mut replaced_bytes = meter.replaced.bytes(subs.len())?;
         let is = record.as_deref().map(Head::decode).transpose().ok()?;
         let sub_records = |head: &Option<Head>| head.as_ref().and_then(|head| Some((head.generation?, head.chunked)));
         let is_plain = match (sub_records(was), sub_records(&is)) {
@@ -94,6 +103,11 @@ impl SizeChange {
         // All sub-records are of one collection, so the first speaks for them.
         let are_own = !matches!(subs, [Change::Sub { key: sub_key, .. }, ..] if !sub_key.starts_with(key));
         let db = *key.get(1).filter(|_| is_plain && are_own)?;
+        if !subs.is_empty() {
+            for sub_key in meter.replaced.unread.take() {
+                replaced_bytes += plain_size(sub_key.len(), get(&sub_key).ok()?.as_ref().map(Bytes::len));
+            }
+        }
         Some(SizeChange { db, bytes: bytes.cast_signed() - replaced_bytes.cast_signed() })
     }
 }
@@ -104,13 +118,36 @@ pub(crate) fn plain_size(key_len: usize, value_len: Option<usize>) -> u64 {
     value_len.map_or(0, |value_len| (key_len + value_len + RECORD_OVERHEAD_BYTES) as u64)
 }
 
+/// The stored records of one collection that a command overwrites or removes.
+#[derive(Default)]
+pub(crate) struct ReplacedRecords {
+    /// The size of those that it has read.
+    bytes: u64,
+    /// The keys of the others.
+    unread: Vec<Bytes>,
+}
+
+impl ReplacedRecords {
+    /// Adds a record by its size, or else by its key. Returns false if there are too many keys.
+    #[inline]
+    pub(crate) fn add(&mut self, record: Result<u64, Bytes>) -> bool {
+        match record {
+            Ok(bytes) => self.bytes += bytes,
+            Err(key) => self.unread.push(key),
+        }
+        self.unread.len() <= UNREAD_RECORDS_MAX
+    }
+}
+
 /// The records that an evaluation has overwritten or removed.
 #[derive(Default)]
 pub(crate) struct Replaced {
     heads: Cell<usize>,
     sub_records: Cell<usize>,
     bytes: Cell<u64>,
-    /// Whether `bytes` lacks a record, or may count one twice.
+    /// The keys of the sub-records that `bytes` leaves out.
+    unread: Cell<Vec<Bytes>>,
+    /// Whether a record is missing, or may count twice.
     is_inexact: Cell<bool>,
 }
 
@@ -122,17 +159,19 @@ impl Replaced {
         self.bytes.update(|bytes| bytes + plain_size(key.len(), value_len));
     }
 
-    /// A command writes or removes so many records of a collection. They had `bytes`, if that is known.
+    /// A command writes or removes so many records of a collection. `replaced` is none if it does not know what they replace.
     #[inline]
-    pub(crate) fn note_sub_records(&self, count: usize, bytes: Option<u64>) {
+    pub(crate) fn note_sub_records(&self, count: usize, replaced: Option<ReplacedRecords>) {
         if count > 0 {
             let is_first = self.sub_records.replace(count) == 0;
-            self.is_inexact.update(|is_inexact| is_inexact || !is_first || bytes.is_none());
-            self.bytes.update(|total| total + bytes.unwrap_or(0));
+            self.is_inexact.update(|is_inexact| is_inexact || !is_first || replaced.is_none());
+            let ReplacedRecords { bytes, unread } = replaced.unwrap_or_default();
+            self.bytes.update(|total| total + bytes);
+            self.unread.set(unread);
         }
     }
 
-    /// Their size, if it is known, and they are one head and so many records of one collection.
+    /// The size of those that were read, if all are known, and they are one head and so many records of one collection.
     #[inline]
     fn bytes(&self, sub_records: usize) -> Option<u64> {
         (self.heads.get() == 1 && self.sub_records.get() == sub_records && !self.is_inexact.get())

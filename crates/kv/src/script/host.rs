@@ -199,7 +199,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         let context = Context { db: self.db, ..self.evaluation.context.borrowed() };
         // The script's own changes are read from memory but metered like other reads.
         let view = Metered { view: &self.block, meter: context.meter };
-        let outcome = run(handler, Command { spec, args }, &view, self.block.within(context));
+        let outcome = run(handler, Command { spec, args }, &[], &view, self.block.within(context));
         if let Ok(Outcome { own_error: Some(error), reply: Reply::Error(text), .. }) = &outcome {
             return self.discard(*error, text);
         }

@@ -315,7 +315,7 @@ pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     let mut block = Block::new(evaluation.view);
     let mut then = |handler: Handler, id: CommandId, args: &[Bytes]| {
         let command = Command { spec: CommandSpec::of(id), args };
-        let outcome = run_command(handler, command, &block, block.within(evaluation.context.borrowed()))?;
+        let outcome = run_command(handler, command, &[], &block, block.within(evaluation.context.borrowed()))?;
         let own_error = outcome.own_error;
         match block.take(outcome) {
             Reply::Error(text) if let Some(error) = own_error => Err(Stop::own(error, text)),

@@ -20,6 +20,7 @@ mod differential_streams;
 mod differential_vector_sets;
 mod events;
 mod failures;
+mod fusion;
 mod golden;
 mod indexes;
 mod json;

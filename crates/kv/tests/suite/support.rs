@@ -5,8 +5,8 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{
-    Change, Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, RangeState, SizeChange, View, ViewError,
-    Visitor, evaluate, key_count, settle, size_of_record,
+    Change, Context, Cursors, Direction, Followers, Limits, Meter, Mode, Outcome, Owner, RangeState, SizeChange, View,
+    ViewError, Visitor, evaluate_fused, key_count, settle, size_of_record,
 };
 use dstore_resp::{CommandSpec, Group, Reply, resolve};
 use dstore_storage::layout::head::Head;
@@ -250,10 +250,20 @@ impl Store {
         mode: Mode,
         meter: &Meter<'_>,
     ) -> Result<Outcome, ViewError> {
+        self.evaluate_with_followers(spec, (args, &[]), mode, meter)
+    }
+
+    fn evaluate_with_followers(
+        &mut self,
+        spec: &'static CommandSpec,
+        (args, followers): (&[Bytes], Followers<'_>),
+        mode: Mode,
+        meter: &Meter<'_>,
+    ) -> Result<Outcome, ViewError> {
         let (limits, cursors) = (&self.limits, &mut self.cursors);
         let context =
             Context { db: self.db, mode, now_ms: self.now_ms, limits, state: &self.state, cursors, meter, user: None };
-        let outcome = evaluate(spec, args, &self.data, context)?;
+        let outcome = evaluate_fused(spec, args, followers, &self.data, context)?;
         Ok(Outcome { reply: as_received(outcome.reply), ..outcome })
     }
 
@@ -269,10 +279,27 @@ impl Store {
 
     /// The same, and what it did to the data.
     pub(crate) fn log_with_effects(&mut self, spec: &'static CommandSpec, args: &[Bytes]) -> (Outcome, Vec<WriteOp>) {
+        self.log_with_followers(spec, (args, &[]))
+    }
+
+    /// Fuses requests of one kind on one key. `None` if they must run one by one.
+    pub(crate) fn run_fused(&mut self, requests: &[Vec<Bytes>]) -> Option<Vec<Reply>> {
+        let followers = Vec::from_iter(requests[1..].iter().map(Vec::as_slice));
+        match self.log_with_followers(resolve(&requests[0]).unwrap(), (&requests[0], &followers)).0.reply {
+            Reply::Array(replies) => Some(replies),
+            _ => None,
+        }
+    }
+
+    fn log_with_followers(
+        &mut self,
+        spec: &'static CommandSpec,
+        requests: (&[Bytes], Followers<'_>),
+    ) -> (Outcome, Vec<WriteOp>) {
         let stamp = self.next_stamp();
         let meter = Meter::new(u64::MAX);
         meter.set_unwatched(!self.is_watched);
-        let outcome = self.evaluate_metered(spec, args, Mode::Write { stamp, ordinal: 0 }, &meter).unwrap();
+        let outcome = self.evaluate_with_followers(spec, requests, Mode::Write { stamp, ordinal: 0 }, &meter).unwrap();
         self.known_growths += usize::from(self.check_growth(&outcome.changes, &meter));
         // A script that fails keeps what it had done.
         if matches!(outcome.reply, Reply::Error(_)) && spec.group != Group::Scripting {
@@ -284,7 +311,7 @@ impl Store {
 
     /// Whether an evaluation knows by how much the data grows. Then that is what a lookup of each changed record gives.
     fn check_growth(&self, changes: &[Change], meter: &Meter<'_>) -> bool {
-        let Some(known) = SizeChange::of_one_key(changes, meter) else { return false };
+        let Some(known) = SizeChange::of_one_key(changes, meter, |key| self.data.get(key)) else { return false };
         let records = BTreeMap::from_iter(changes.iter().map(|change| match change {
             Change::Key { key, record, .. } | Change::Sub { key, record } => (key, record),
             Change::Emptied { .. } => panic!("no growth is known for a flush"),

@@ -125,6 +125,11 @@ impl BlockedClients {
         }
     }
 
+    /// Whether a client waits for this key.
+    pub(crate) fn is_awaited(&self, data_key: &[u8]) -> bool {
+        self.keys.contains_key(data_key)
+    }
+
     /// Queues a key so that the leader retries the commands that are blocked on it. Does nothing if no client waits for the key.
     pub(crate) fn signal_key_ready(&mut self, data_key: &Bytes) {
         if self.keys.contains_key(data_key) {

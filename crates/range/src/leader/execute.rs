@@ -10,16 +10,18 @@
 //! The client's node may retry a batch, so the results are stored ([`DedupRecord`]) in the same log entry as the writes. A retry gets the
 //! stored results instead of running again. If a batch stops early, the client's node resends the remaining items.
 //!
+//! Consecutive writes to one collection may run as one; see [`fusion`].
+//!
 //! Requests for keys that cross-range transactions compete for may go to a transaction coordinator instead; see [`forwarded_requests`].
 
-use dstore_kv::{Meter, SizeChange, View, ViewError};
+use dstore_kv::{Followers, Meter, SizeChange, View, ViewError};
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::{Engine, Position};
-use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Routing, Told, Work, planted};
+use dstore_wire::{Batch, Command, Done, Hint, Item, Now, Refused, Routing, Told, Work, planted};
 
 use super::proposals::Proposals;
 use super::results::PendingResult;
-use super::{Leader, forwarded_requests, unsplit, waking, watch};
+use super::{Leader, forwarded_requests, fusion, unsplit, waking, watch};
 use crate::blocking::{StillBlockedReason, timeout_reply};
 use crate::context::Context;
 use crate::error::NodeError;
@@ -197,10 +199,9 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<BatchOutcome, ViewError> {
         let Batch { first, items, .. } = task.batch();
-        let mut run =
-            BatchProgress { task, done: Vec::with_capacity(items.len()), begun: None, needs_dedup_record: false };
-        let mut bytes = 0;
-        for (at, item) in items.iter().enumerate() {
+        let (mut run, mut bytes) = (BatchProgress::new(task), 0);
+        while let Some(item) = items.get(run.done.len()) {
+            let at = run.done.len();
             match record.map_or(RecordedOutcome::No, |record| record.lookup_result(first + at as u64)) {
                 RecordedOutcome::Done(done) => {
                     mark!(BatchRemembered);
@@ -211,7 +212,8 @@ impl Leader {
                     mark!(BatchForgotten);
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
-                RecordedOutcome::No => match self.run_next_batch_item(&item.work, &mut run, context)? {
+                RecordedOutcome::No if run.may_fuse && self.run_fused(&items[at..], &mut run, context)? => {}
+                RecordedOutcome::No => match self.run_next_batch_item(&item.work, &[], &mut run, context)? {
                     // The script called a command that only the client's node can answer. There is no result to record yet.
                     Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
@@ -244,10 +246,10 @@ impl Leader {
                     _ => break,
                 },
             }
-            bytes += run.done.last().map_or(0, Done::bytes);
+            bytes += run.done[at..].iter().map(Done::bytes).sum::<usize>();
             // Never stop before a command that already ran: it would be resent, perhaps to a range that cannot detect the duplicate.
             if (context.executor.must_end_batch(bytes) || waking::has_outdated_followers(task.batch(), context))
-                && !record.is_some_and(|record| record.covers_sequence_number(first + at as u64 + 1))
+                && !record.is_some_and(|record| record.covers_sequence_number(first + run.done.len() as u64))
             {
                 break;
             }
@@ -257,6 +259,32 @@ impl Leader {
         }
         run.write_dedup_record(context.now, &mut self.proposals, context.replica);
         Ok(BatchOutcome::Done(run.begun, run.done))
+    }
+
+    /// Runs the first of `items` together with those that can be fused with it. Returns false if nothing has run.
+    #[inline]
+    fn run_fused(
+        &mut self,
+        items: &[Item],
+        run: &mut BatchProgress<'_>,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<bool, ViewError> {
+        let Some(followers) = fusion::followers(items, &self.proposals, &self.concurrency, context.executor) else {
+            return Ok(false);
+        };
+        let tried = self.run_next_batch_item(&items[0].work, &followers, run, context)?;
+        let Attempt::Done(Done::Reply(Reply::Array(replies)), has_changed) = tried else {
+            // One command fails or must wait. Another attempt for each command before it would take quadratic time.
+            run.may_fuse = false;
+            return Ok(false);
+        };
+        mark!(CommandsFused);
+        for item in &items[1..replies.len()] {
+            context.executor.maybe_sample_load(context.now, &item.work, context.replica);
+        }
+        run.needs_dedup_record |= has_changed;
+        run.done.extend(replies.into_iter().map(Done::Reply));
+        Ok(true)
     }
 
     /// Handles a batch whose first item needs keys of other ranges.
@@ -273,6 +301,7 @@ impl Leader {
     fn run_next_batch_item(
         &mut self,
         work: &Work,
+        followers: Followers<'_>,
         run: &mut BatchProgress<'_>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Attempt, ViewError> {
@@ -285,7 +314,7 @@ impl Leader {
                 let sealed = self.proposals.propose_open_entry(context.replica);
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
             }
-            match self.try_run_work(work, run.task, run.task.io_mode(), context) {
+            match self.try_run_work(work, followers, run.task, run.task.io_mode(), context) {
                 Ok(Attempt::EntryFull) if !is_full => is_full = true,
                 tried => return tried,
             }
@@ -297,6 +326,7 @@ impl Leader {
     pub(crate) fn try_run_work(
         &mut self,
         work: &Work,
+        followers: Followers<'_>,
         task: &Task,
         io: IoMode,
         context: &mut Context<'_, impl Engine>,
@@ -320,7 +350,7 @@ impl Leader {
             {
                 Ok(Attempt::Done(Done::Block(None), false))
             }
-            Work::One(_) | Work::Block { .. } => self.evaluate(now, work, (io, meter), replica, executor),
+            Work::One(_) | Work::Block { .. } => self.evaluate(now, (work, followers), (io, meter), replica, executor),
         });
         self.proposals.set_change_author(None);
         tried
@@ -332,7 +362,7 @@ impl Leader {
     fn evaluate(
         &mut self,
         now: Now,
-        work: &Work,
+        (work, followers): (&Work, Followers<'_>),
         (io, meter): (IoMode, &Meter<'_>),
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
@@ -354,7 +384,11 @@ impl Leader {
             let mut evaluator = executor.evaluator(replica.corrected_wall_clock_ms(now), meter);
             #[cfg(feature = "planted")]
             (evaluator.planted = replica.planted);
-            evaluator.evaluate_work(work, &view.restricted_to(self.proposals.ownership()), mode)
+            let view = view.restricted_to(self.proposals.ownership());
+            match work {
+                Work::One(first) if !followers.is_empty() => evaluator.evaluate_fused(first, followers, &view, mode),
+                _ => evaluator.evaluate_work(work, &view, mode),
+            }
         };
         if has_arena {
             meter.swap_arena(self.proposals.arena_mut());
@@ -372,7 +406,8 @@ impl Leader {
         }
         self.proposals.note_new_generations(&outcome.changes);
         // Garbage is followed record by record, so a total does not do for the changes of a collection.
-        let growth = SizeChange::of_one_key(&outcome.changes, meter)
+        let get = |key: &[u8]| self.proposals.view(IoMode::NonBlocking, replica).get(key);
+        let growth = SizeChange::of_one_key(&outcome.changes, meter, get)
             .filter(|_| outcome.changes.len() == 1 || self.proposals.sizes().garbage().is_none());
         let Some(has_changed) = self.proposals.append(now, &mut outcome, growth, io, &mut self.concurrency, replica)?
         else {
@@ -394,9 +429,17 @@ struct BatchProgress<'a> {
     begun: Option<Position>,
     /// Whether the batch has changed data since its deduplication record was last written.
     needs_dedup_record: bool,
+    /// False once an attempt to fuse commands has failed.
+    may_fuse: bool,
 }
 
-impl BatchProgress<'_> {
+impl<'a> BatchProgress<'a> {
+    #[inline]
+    fn new(task: &'a Task) -> BatchProgress<'a> {
+        let done = Vec::with_capacity(task.batch().items.len());
+        BatchProgress { task, done, begun: None, needs_dedup_record: false, may_fuse: true }
+    }
+
     #[inline]
     fn write_dedup_record(&mut self, now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
         if std::mem::take(&mut self.needs_dedup_record) {

@@ -11,6 +11,7 @@ pub(crate) mod eviction;
 mod execute;
 mod feeds;
 mod forwarded_requests;
+mod fusion;
 mod garbage;
 pub(crate) mod gateways;
 mod index_check;

@@ -91,7 +91,7 @@ impl Leader {
         let (item, io) =
             (&task.batch().items[0], self.concurrency.blocked_clients_mut().prefetch_state_mut().next_io_mode());
         let before = context.executor.node_resources().turn.read_bytes();
-        let tried = self.try_run_work(&item.work, &task, io, context)?;
+        let tried = self.try_run_work(&item.work, &[], &task, io, context)?;
         context.executor.node_resources().turn.charge_client_wakeups(before);
         if !matches!(tried, Attempt::NotInMemory) {
             self.concurrency.blocked_clients_mut().prefetch_state_mut().reset_attempts();
@@ -152,7 +152,7 @@ impl Leader {
         let args = vec![Bytes::from_static(b"LLEN"), args[1].clone()];
         let len = Work::One(Command::new(CommandSpec::of(CommandId::LLen), args, *db));
         // No disk wait: the command has just read this key.
-        let tried = self.try_run_work(&len, task, IoMode::Blocking, context)?;
+        let tried = self.try_run_work(&len, &[], task, IoMode::Blocking, context)?;
         Ok(matches!(tried, Attempt::Done(Done::Reply(Reply::Integer(_)), _)))
     }
 }

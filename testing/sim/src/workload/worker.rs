@@ -90,8 +90,14 @@ impl Errand for Work {
         let is_pipeline = self.sends_pipelines && self.task == Task::Work;
         let (mut requests, mut wait) = (Vec::new(), 0);
         self.asked.clear();
+        let mut pushed_to = None;
         for _ in 0..if is_pipeline { random.between(1, PIPELINED_STEPS_MAX) } else { 1 } {
-            let step = self.step(random, recorder);
+            // A leader fuses consecutive pushes to one queue.
+            let step = match pushed_to.filter(|_| random.one_in(2)) {
+                Some(queue) => Step::Push(queue, vec![recorder.jobs.token()]),
+                None => self.step(random, recorder),
+            };
+            pushed_to = if let Step::Push(queue, _) = &step { Some(*queue) } else { None };
             wait += if let Step::Take { wait_ms, .. } = &step { wait_ms * MILLI } else { 0 };
             requests.extend(encode(&step));
             self.asked.push_back(Some(recorder.jobs.begin(now, step)));

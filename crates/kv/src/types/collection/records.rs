@@ -24,6 +24,7 @@ use crate::eval::layer::{Bounds, scan_through};
 use crate::eval::meter::Meter;
 use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
 use crate::eval::remote::RemoteRanges;
+use crate::eval::size::ReplacedRecords;
 use crate::eval::stop::Stop;
 use crate::eval::view::{View, Visitor};
 
@@ -137,8 +138,8 @@ pub(crate) struct Records<'a> {
     added_bytes: usize,
     has_spilled: bool,
     recent_reads: RecentReads,
-    /// The size of the stored records that the changes replace; none if one of them was not among the recent reads.
-    replaced_bytes: Option<u64>,
+    /// None if too many of them were not among the recent reads.
+    replaced: Option<ReplacedRecords>,
     /// None if there have been none since the command began.
     dead: Option<Box<DeadSpans>>,
 }
@@ -181,7 +182,7 @@ impl<'a> Records<'a> {
             added_bytes: 0,
             has_spilled: false,
             recent_reads: RecentReads::new(),
-            replaced_bytes: Some(0),
+            replaced: Some(ReplacedRecords::default()),
             dead: None,
         }
     }
@@ -387,10 +388,13 @@ impl<'a> Records<'a> {
             dead.revive(&key[self.prefix_len..]);
         }
         let bytes = CHANGE_OVERHEAD_BYTES + key.len() + record.as_ref().map_or(0, Bytes::len);
-        let name = RecordName::of(&key, self.prefix_len);
+        let known = self.replaced.is_some().then(|| {
+            let name = RecordName::of(&key, self.prefix_len);
+            name.and_then(|name| self.recent_reads.size_of(name)).ok_or_else(|| key.clone())
+        });
         if self.changed.insert(key, record) {
             self.added_bytes += bytes;
-            self.replaced_bytes = self.replaced_bytes.and_then(|sum| Some(sum + self.recent_reads.size_of(name?)?));
+            self.replaced.take_if(|replaced| !known.is_some_and(|known| replaced.add(known)));
         }
     }
 
@@ -428,7 +432,7 @@ impl<'a> Records<'a> {
         overflow.spill(&mut self.changed.take_written(|key| !is_kept(key)));
         self.added_bytes = 0;
         self.has_spilled = true;
-        self.replaced_bytes = None;
+        self.replaced = None;
     }
 
     pub(crate) fn has_spilled(&self) -> bool {
@@ -583,7 +587,7 @@ impl<'a> Records<'a> {
             self.store_dead_spans(&dead);
         }
         if let Some(meter) = self.view.meter() {
-            meter.replaced.note_sub_records(self.changed.len(), self.replaced_bytes);
+            meter.replaced.note_sub_records(self.changed.len(), self.replaced);
         }
         self.changed.append_to(changes);
     }

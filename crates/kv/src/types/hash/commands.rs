@@ -20,30 +20,38 @@ use crate::types::collection::strings::Strings;
 
 /// `HSET key field value ...`
 pub(crate) fn hset(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let added = set(evaluation, command)?;
-    Ok(Reply::Integer(added))
+    set(evaluation, command, Reply::Integer)
 }
 
 /// `HMSET key field value ...`
 pub(crate) fn hmset(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    set(evaluation, command)?;
-    Ok(Reply::OK)
+    set(evaluation, command, |_| Reply::OK)
 }
 
-fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<i64, Stop> {
-    let pairs = &command.args[2..];
-    if !pairs.len().is_multiple_of(2) {
-        return Err(Stop::Reply(command.spec.arity_error()));
-    }
+/// `reply_for` gets the number of new fields.
+fn set<'c, 'a: 'c>(
+    evaluation: &mut Evaluation<'a>,
+    command: Command<'c>,
+    reply_for: fn(i64) -> Reply,
+) -> Result<Reply, Stop> {
+    let parse = |args: &'c [Bytes]| match args[2..].as_chunks::<2>() {
+        (pairs, []) => Ok(pairs),
+        _ => Err(Stop::Reply(command.spec.arity_error())),
+    };
+    let first = parse(command.args)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
-    hash.preload(pairs.iter().step_by(2));
-    let mut added = 0;
-    for pair in pairs.as_chunks::<2>().0 {
-        added += i64::from(!hash.put(evaluation, &pair[0], &pair[1], None)?);
-    }
-    hash.tell(evaluation, "hset", pairs.iter().step_by(2));
+    let reply = evaluation.fuse(first, parse, |evaluation, pairs| {
+        let fields = || pairs.iter().map(|[field, _]| field);
+        hash.preload(fields());
+        let mut added = 0;
+        for [field, value] in pairs {
+            added += i64::from(!hash.put(evaluation, field, value, None)?);
+        }
+        hash.tell(evaluation, "hset", fields());
+        Ok(reply_for(added))
+    })?;
     hash.store(evaluation)?;
-    Ok(added)
+    Ok(reply)
 }
 
 /// `HSETNX key field value`
@@ -165,20 +173,26 @@ fn each_pair(
 
 /// `HINCRBY key field increment`
 pub(crate) fn hincrby(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let increment = parse_i64(&command.args[3]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
+    fn parse(args: &[Bytes]) -> Result<(&Bytes, i64), Stop> {
+        Ok((&args[2], parse_i64(&args[3]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?))
+    }
+    let first = parse(command.args)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
-    let (old, deadline_ms) = match hash.get(evaluation, &command.args[2])? {
-        None => (0, None),
-        Some(field) => {
-            let old = parse_i64(&field.value).ok_or_else(|| Stop::error("ERR hash value is not an integer"))?;
-            (old, field.deadline_ms)
-        }
-    };
-    let new = old.checked_add(increment).ok_or_else(|| Stop::error(errors::OVERFLOW))?;
-    hash.put(evaluation, &command.args[2], itoa::Buffer::new().format(new).as_bytes(), deadline_ms)?;
-    hash.tell(evaluation, "hincrby", [&command.args[2]]);
+    let reply = evaluation.fuse(first, parse, |evaluation, (name, increment)| {
+        let (old, deadline_ms) = match hash.get(evaluation, name)? {
+            None => (0, None),
+            Some(field) => {
+                let old = parse_i64(&field.value).ok_or_else(|| Stop::error("ERR hash value is not an integer"))?;
+                (old, field.deadline_ms)
+            }
+        };
+        let new = old.checked_add(increment).ok_or_else(|| Stop::error(errors::OVERFLOW))?;
+        hash.put(evaluation, name, itoa::Buffer::new().format(new).as_bytes(), deadline_ms)?;
+        hash.tell(evaluation, "hincrby", [name]);
+        Ok(Reply::Integer(new))
+    })?;
     hash.store(evaluation)?;
-    Ok(Reply::Integer(new))
+    Ok(reply)
 }
 
 /// `HINCRBYFLOAT key field increment`

@@ -39,12 +39,14 @@ fn push(evaluation: &mut Evaluation<'_>, command: Command<'_>, end: End, if_pres
     if if_present && list.len() == 0 {
         return Ok(Reply::Integer(0));
     }
-    for element in &command.args[2..] {
-        list.push(evaluation, end, element)?;
-    }
-    let len = list.len();
+    let reply = evaluation.fuse(command.args, Ok, |evaluation, args| {
+        for element in &args[2..] {
+            list.push(evaluation, end, element)?;
+        }
+        Ok(Reply::Integer(list.len() as i64))
+    })?;
     list.store(evaluation)?;
-    Ok(Reply::Integer(len as i64))
+    Ok(reply)
 }
 
 /// `LPOP key [count]`

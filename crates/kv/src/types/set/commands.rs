@@ -20,15 +20,19 @@ use crate::types::collection::strings::Strings;
 /// `SADD key member ...`
 pub(crate) fn sadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut set = Set::open(evaluation, &command.args[1])?;
-    set.preload(command.args[2..].iter());
-    let mut added = 0;
-    for member in &command.args[2..] {
-        added += i64::from(set.add(evaluation, member)?);
-    }
-    if added > 0 {
+    let len_before = set.len();
+    let reply = evaluation.fuse(command.args, Ok, |evaluation, args| {
+        set.preload(args[2..].iter());
+        let mut added = 0;
+        for member in &args[2..] {
+            added += i64::from(set.add(evaluation, member)?);
+        }
+        Ok(Reply::Integer(added))
+    })?;
+    if set.len() > len_before {
         set.store(evaluation)?;
     }
-    Ok(Reply::Integer(added))
+    Ok(reply)
 }
 
 /// `SREM key member ...`

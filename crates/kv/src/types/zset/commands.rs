@@ -87,68 +87,99 @@ impl AddOptions {
     }
 }
 
+/// The arguments of a ZADD or ZINCRBY.
+struct Addition<'c> {
+    options: AddOptions,
+    /// Each member after the text of its score.
+    pairs: &'c [[Bytes; 2]],
+    scores: SmallVec<[f64; 4]>,
+}
+
+impl<'c> Addition<'c> {
+    fn of_zadd(args: &'c [Bytes]) -> Result<Addition<'c>, Stop> {
+        let (options, rest) = AddOptions::parse(&args[2..]);
+        Addition::parse(options, rest)
+    }
+
+    fn of_zincrby(args: &'c [Bytes]) -> Result<Addition<'c>, Stop> {
+        Addition::parse(AddOptions { increments: true, ..AddOptions::default() }, &args[2..])
+    }
+
+    #[inline]
+    fn parse(options: AddOptions, rest: &'c [Bytes]) -> Result<Addition<'c>, Stop> {
+        let (pairs @ [_, ..], []) = rest.as_chunks::<2>() else { return Err(Stop::error(errors::SYNTAX)) };
+        options.check(pairs.len())?;
+        let mut scores = SmallVec::with_capacity(pairs.len());
+        for [score, _] in pairs {
+            scores.push(parse_score(score).ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?);
+        }
+        Ok(Addition { options, pairs, scores })
+    }
+
+    /// Returns the reply, and whether the set has changed.
+    fn apply<'a>(&self, evaluation: &mut Evaluation<'a>, set: &mut SortedSet<'a>) -> Result<(Reply, bool), Stop> {
+        let members = || self.pairs.iter().map(|[_, member]| member);
+        set.preload(members());
+        let (mut added, mut changed, mut last) = (0, 0, None);
+        // Members of a new set are stored together at the end.
+        let mut new = (set.len() == 0).then(BTreeMap::new);
+        for (&given, member) in self.scores.iter().zip(members()) {
+            let before = match &new {
+                Some(new) => new.get(member).copied(),
+                None => set.score(member)?,
+            };
+            last = self.options.decide(before, given)?;
+            let Some(score) = last else { continue };
+            if before != Some(score) {
+                match &mut new {
+                    Some(new) => {
+                        evaluation.context.meter.count_own_record(member.len())?;
+                        new.insert(member.clone(), score);
+                    }
+                    None => set.put(evaluation, member, before, score)?,
+                }
+                added += i64::from(before.is_none());
+                changed += i64::from(before.is_some());
+            }
+        }
+        if let Some(new) = new {
+            set.fill(evaluation, new)?;
+        }
+        let reply = match self.options {
+            AddOptions { increments: true, .. } => last.map_or(Reply::Null, Reply::Double),
+            AddOptions { count_changed: true, .. } => Reply::Integer(added + changed),
+            _ => Reply::Integer(added),
+        };
+        Ok((reply, added + changed > 0))
+    }
+}
+
 /// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member ...`
 pub(crate) fn zadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let (options, pairs) = AddOptions::parse(&command.args[2..]);
-    if pairs.is_empty() || !pairs.len().is_multiple_of(2) {
-        return Err(Stop::error(errors::SYNTAX));
-    }
-    options.check(pairs.len() / 2)?;
-    let mut given = SmallVec::<[f64; 4]>::with_capacity(pairs.len() / 2);
-    for score in pairs.iter().step_by(2) {
-        given.push(parse_score(score).ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?);
-    }
-    let mut set = SortedSet::open(evaluation, &command.args[1])?;
-    set.preload(pairs[1..].iter().step_by(2));
-    let (mut added, mut changed, mut last) = (0, 0, None);
-    // Members of a new set are stored together at the end.
-    let mut new = (set.len() == 0).then(BTreeMap::new);
-    for (given, member) in given.into_iter().zip(pairs.iter().skip(1).step_by(2)) {
-        let before = match &new {
-            Some(new) => new.get(member).copied(),
-            None => set.score(member)?,
-        };
-        last = options.decide(before, given)?;
-        let Some(score) = last else { continue };
-        if before != Some(score) {
-            match &mut new {
-                Some(new) => {
-                    evaluation.context.meter.count_own_record(member.len())?;
-                    new.insert(member.clone(), score);
-                }
-                None => set.put(evaluation, member, before, score)?,
-            }
-            added += i64::from(before.is_none());
-            changed += i64::from(before.is_some());
-        }
-    }
-    if let Some(new) = new {
-        set.fill(evaluation, new)?;
-    }
-    if added + changed > 0 {
-        set.store(evaluation)?;
-    }
-    if options.increments {
-        return Ok(last.map_or(Reply::Null, Reply::Double));
-    }
-    Ok(Reply::Integer(if options.count_changed { added + changed } else { added }))
+    add(evaluation, command, Addition::of_zadd)
 }
 
 /// `ZINCRBY key increment member`
 pub(crate) fn zincrby(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let increment = parse_score(&command.args[2]).ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?;
-    let mut set = SortedSet::open(evaluation, &command.args[1])?;
-    let member = &command.args[3];
-    let before = set.score(member)?;
-    let score = before.unwrap_or(0.0) + increment;
-    if score.is_nan() {
-        return Err(Stop::error(NAN));
-    }
-    if before != Some(score) {
-        set.put(evaluation, member, before, score)?;
+    add(evaluation, command, Addition::of_zincrby)
+}
+
+fn add<'c, 'a: 'c>(
+    evaluation: &mut Evaluation<'a>,
+    command: Command<'c>,
+    parse: fn(&'c [Bytes]) -> Result<Addition<'c>, Stop>,
+) -> Result<Reply, Stop> {
+    let first = parse(command.args)?;
+    let (mut set, mut is_changed) = (SortedSet::open(evaluation, &command.args[1])?, false);
+    let reply = evaluation.fuse(first, parse, |evaluation, addition| {
+        let (reply, has_changed) = addition.apply(evaluation, &mut set)?;
+        is_changed |= has_changed;
+        Ok(reply)
+    })?;
+    if is_changed {
         set.store(evaluation)?;
     }
-    Ok(Reply::Double(score))
+    Ok(reply)
 }
 
 /// `ZREM key member ...`

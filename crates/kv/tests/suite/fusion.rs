@@ -1,0 +1,103 @@
+//! Fused commands: they answer, and leave their collection, as the same commands do one by one.
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+use dstore_testkit::powerloss::{Choose, Seeded};
+
+use crate::support::{Store, words};
+
+/// Makes a request from a member's name and a number.
+type Line = fn(&str, usize) -> String;
+
+/// For each type: its fusible commands, some of which fail at times; other writes; and the read of all its content.
+const TYPES: [(&[Line], Line, &str); 4] = [
+    (
+        &[
+            |name, n| format!("zadd k {n} {name}"),
+            |name, n| format!("zadd k {} {n} {name}", ["nx", "xx", "gt ch", "incr", "lt incr"][n % 5]),
+            |name, n| format!("zadd k {n} {name} {} other {n}.5 {name}", if n == 7 { "x" } else { "1" }),
+            |name, n| format!("zincrby k {} {name}", ["inf", "-inf"].get(n).unwrap_or(&"3")),
+        ],
+        |_, n| format!("zremrangebyrank k {n} {}", 2 * n),
+        "zrange k 0 -1 withscores",
+    ),
+    (
+        &[
+            |name, n| format!("hset k {name} {n}"),
+            |name, n| format!("hmset k {name} {n} other {}", if n == 7 { "text odd" } else { "text" }),
+            |name, n| format!("hincrby k {} {n}", if n == 7 { "other" } else { name }),
+        ],
+        |name, n| format!("hpexpire k {n} fields 1 {name}"),
+        "hgetall k",
+    ),
+    (
+        &[|name, _| format!("sadd k {name}"), |_, n| format!("sadd k {n} {}", n / 2)],
+        |name, _| format!("srem k {name}"),
+        "smembers k",
+    ),
+    (
+        &[|name, _| format!("lpush k {name}"), |name, n| format!("rpush k {name} {n}")],
+        |_, n| format!("lpop k {n}"),
+        "lrange k 0 -1",
+    ),
+];
+
+/// The order of a large hash or set depends on the version that created it.
+fn content(store: &mut Store, read: &str) -> Vec<String> {
+    let mut items = match store.run(&words(read)) {
+        Reply::Set(items) => Vec::from_iter(items.iter().map(|item| format!("{item:?}"))),
+        Reply::Map(items) => Vec::from_iter(items.iter().map(|item| format!("{item:?}"))),
+        ordered => vec![format!("{ordered:?}")],
+    };
+    items.sort();
+    items.extend(["object encoding k", "pexpiretime k"].map(|line| format!("{:?}", store.run(&words(line)))));
+    items
+}
+
+#[test]
+fn fused_commands_do_what_they_do_one_by_one() {
+    for (seed, (lines, other_write, read)) in TYPES.into_iter().enumerate() {
+        let (mut fused, mut alone, mut random) = (Store::new(1_000), Store::new(1_000), Seeded::new(seed as u64));
+        let (mut successes, mut failures) = (0, 0);
+        for round in 0..400 {
+            let (line, count) = (lines[random.choose(lines.len())], 2 + random.choose(31));
+            let mut draw = |line: Line| {
+                let member = random.choose(1 + round % 100 * 20);
+                words(&line(&format!("m{member:0width$}", width = member % 7 * (round / 100) * 5), random.choose(100)))
+            };
+            let requests: Vec<Vec<Bytes>> = (0..count).map(|_| draw(line)).collect();
+            let expected = Vec::from_iter(requests.iter().map(|args| alone.run(args)));
+            let replies = fused.run_fused(&requests);
+            assert_eq!(
+                replies.is_none(),
+                expected.iter().any(|reply| matches!(reply, Reply::Error(_))),
+                "{requests:?}"
+            );
+            *(if replies.is_some() { &mut successes } else { &mut failures }) += 1;
+            let replies = replies.unwrap_or_else(|| requests.iter().map(|args| fused.run(args)).collect());
+            assert_eq!(replies, expected, "{requests:?}");
+            let between = match round % 100 {
+                95 => words("pexpire k 25"),
+                _ => draw(other_write),
+            };
+            let [fused, alone] = [&mut fused, &mut alone].map(|store| {
+                let found = (content(store, read), store.run(&between));
+                store.now_ms += 10;
+                store.data.check(true);
+                found
+            });
+            assert_eq!(fused, alone, "{read}, round {round}");
+        }
+        assert!(successes > 200 && (failures > 0 || seed > 1), "{read}: {successes} and {failures}");
+    }
+}
+
+#[test]
+fn a_key_of_another_type_fails_all_fused_commands() {
+    let mut store = Store::new(1_000);
+    store.run(&words("set k v"));
+    for line in TYPES.iter().flat_map(|(lines, ..)| *lines) {
+        assert_eq!(store.run_fused(&[words(&line("a", 10)), words(&line("b", 20))]), None);
+    }
+    assert_eq!(store.run(&words("get k")), Reply::Bulk("v".into()));
+}
