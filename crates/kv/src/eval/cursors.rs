@@ -17,13 +17,8 @@ pub trait CursorTable {
     /// Where to continue a scan of this database, if the cursor is known.
     fn position(&self, db: u8, cursor: u64) -> Option<Bytes>;
 
-    /// Creates a cursor for a scan that continues at `position`; `cursor` is its previous one, or 0.
-    /// `form` makes a cursor of a random number.
-    fn advance(&mut self, form: fn(u64) -> u64, db: u8, cursor: u64, position: Bytes) -> u64;
-
-    /// A scan has been continued with this cursor, so the one before it is no longer needed. The cursor itself stays known, even if the
-    /// scan has ended: a client may repeat the request, and a long script is evaluated a second time.
-    fn forget_previous(&mut self, cursor: u64);
+    /// Creates a cursor for a scan that continues at `position`. `form` makes a cursor of a random number.
+    fn create(&mut self, form: fn(u64) -> u64, db: u8, position: Bytes) -> u64;
 
     /// A random number from the table's seed.
     fn draw(&mut self) -> u64;
@@ -37,16 +32,15 @@ pub trait CursorTable {
 
 /// A bounded [`CursorTable`].
 ///
-/// A scan in progress takes two entries: the current cursor, and the previous one in case the client did not get the
-/// last reply and repeats its request. Beyond the limit the oldest entry is dropped; it belongs to a scan that has
-/// ended, was abandoned or is much slower than all others.
+/// A cursor stays known after its use: a client may repeat its request, and a long script is evaluated a second time. Beyond the limits
+/// the oldest entry is dropped. That disturbs only a scan that is thousands of times slower than all others together.
 ///
 /// Cursors are a seeded permutation of a counter. So a cursor from before a restart practically never matches a current
 /// scan, which would miss keys.
 #[derive(Debug)]
 pub struct Cursors {
     entries: BTreeMap<u64, Entry>,
-    /// Cursors in the order of their creation, including some that are already dropped. At most `2 * entries_max` long.
+    /// The cursors in the order of their creation.
     oldest: VecDeque<u64>,
     /// Total size of all positions.
     bytes: usize,
@@ -63,8 +57,6 @@ pub struct Cursors {
 struct Entry {
     db: u8,
     position: Bytes,
-    /// The previous cursor of the same scan; 0 for the first.
-    previous: u64,
 }
 
 impl Cursors {
@@ -83,9 +75,9 @@ impl Cursors {
     /// is allowed.
     ///
     /// # Panics
-    /// If the limits do not allow even one scan.
+    /// If the limits allow no cursor.
     pub fn with_bounds(seed: u64, entries_max: usize, bytes_max: usize) -> Cursors {
-        assert!(entries_max >= 2, "one scan needs two entries");
+        assert!(entries_max >= 1, "a scan needs an entry");
         let (entries, oldest) = (BTreeMap::new(), VecDeque::new());
         Cursors {
             entries,
@@ -106,13 +98,8 @@ impl Cursors {
     pub fn twin(&self, cursors: &[u64]) -> Cursors {
         let samples = self.samples.iter().map(|(db, (sample, _))| (*db, (sample.clone(), false))).collect();
         let mut twin = Cursors { issued: self.issued, drawn: self.drawn, samples, ..Cursors::new(self.seed) };
-        for cursor in cursors {
-            if let Some(entry) = self.entries.get(cursor) {
-                twin.oldest.push_back(*cursor);
-                twin.bytes += entry.position.len();
-                let replaced = twin.entries.insert(*cursor, entry.clone());
-                twin.bytes -= replaced.map_or(0, |replaced| replaced.position.len());
-            }
+        for (cursor, entry) in cursors.iter().filter_map(|cursor| self.entries.get_key_value(cursor)) {
+            twin.insert(*cursor, entry.clone());
         }
         twin
     }
@@ -129,11 +116,8 @@ impl Cursors {
         let Cursors { mut entries, oldest, samples, .. } = branch;
         self.samples.extend(samples.into_iter().filter(|(_, (_, is_changed))| *is_changed));
         for cursor in oldest {
-            if let Some(entry) = entries.remove(&cursor).filter(|_| !self.entries.contains_key(&cursor)) {
-                self.make_room(entry.position.len());
-                self.bytes += entry.position.len();
-                self.entries.insert(cursor, entry);
-                self.oldest.push_back(cursor);
+            if let Some(entry) = entries.remove(&cursor) {
+                self.insert(cursor, entry);
             }
         }
     }
@@ -163,20 +147,19 @@ impl Cursors {
         }
     }
 
-    fn remove(&mut self, cursor: u64) {
-        self.bytes -= self.entries.remove(&cursor).map_or(0, |entry| entry.position.len());
-    }
-
-    /// Makes room for one entry, and drops stale items of `oldest`.
-    fn make_room(&mut self, bytes: usize) {
+    /// Adds a cursor unless it is known, and drops the oldest ones beyond the limits.
+    fn insert(&mut self, cursor: u64, entry: Entry) {
+        if self.entries.contains_key(&cursor) {
+            return;
+        }
+        let bytes = entry.position.len();
         while self.entries.len() >= self.entries_max || (self.bytes + bytes > self.bytes_max && self.bytes > 0) {
-            let first = self.oldest.pop_front().expect("every entry is in the queue");
-            self.remove(first);
+            let oldest = self.oldest.pop_front().and_then(|cursor| self.entries.remove(&cursor));
+            self.bytes -= oldest.expect("the queue has exactly the entries").position.len();
         }
-        if self.oldest.len() >= 2 * self.entries_max {
-            let entries = &self.entries;
-            self.oldest.retain(|cursor| entries.contains_key(cursor));
-        }
+        self.bytes += bytes;
+        self.entries.insert(cursor, entry);
+        self.oldest.push_back(cursor);
     }
 }
 
@@ -185,21 +168,10 @@ impl CursorTable for Cursors {
         self.entries.get(&cursor).filter(|entry| entry.db == db).map(|entry| entry.position.clone())
     }
 
-    fn advance(&mut self, form: fn(u64) -> u64, db: u8, cursor: u64, position: Bytes) -> u64 {
-        self.forget_previous(cursor);
-        self.make_room(position.len());
-        let next = self.next_cursor(form);
-        self.bytes += position.len();
-        self.entries.insert(next, Entry { db, position, previous: cursor });
-        self.oldest.push_back(next);
-        next
-    }
-
-    fn forget_previous(&mut self, cursor: u64) {
-        if let Some(entry) = self.entries.get_mut(&cursor) {
-            let previous = std::mem::take(&mut entry.previous);
-            self.remove(previous);
-        }
+    fn create(&mut self, form: fn(u64) -> u64, db: u8, position: Bytes) -> u64 {
+        let cursor = self.next_cursor(form);
+        self.insert(cursor, Entry { db, position });
+        cursor
     }
 
     fn draw(&mut self) -> u64 {
@@ -232,22 +204,22 @@ mod tests {
     #[test]
     fn a_twin_goes_the_same_way() {
         let mut table = Cursors::new(7);
-        let first = table.advance(form, 0, 0, Bytes::from("a"));
-        let other = table.advance(form, 1, 0, Bytes::from("b"));
+        let first = table.create(form, 0, Bytes::from("a"));
+        let other = table.create(form, 1, Bytes::from("b"));
         let mut twin = table.twin(&[first, 99]);
         assert_eq!((twin.position(0, first), twin.position(1, other)), (Some(Bytes::from("a")), None));
         assert_eq!(twin.draw(), table.draw());
-        assert_eq!(twin.advance(form, 0, first, Bytes::from("c")), table.advance(form, 0, first, Bytes::from("c")));
+        assert_eq!(twin.create(form, 0, Bytes::from("c")), table.create(form, 0, Bytes::from("c")));
     }
 
     #[test]
     fn a_cursor_of_a_branch_is_known_once_that_has_joined() {
         let mut table = Cursors::new(7);
-        let first = table.advance(form, 0, 0, at("a"));
+        let first = table.create(form, 0, at("a"));
         let mut branch = table.branch(&[first]);
         assert_eq!(branch.position(0, first), Some(at("a")));
-        let meanwhile = table.advance(form, 0, 0, at("m"));
-        let next = branch.advance(form, 0, first, at("b"));
+        let meanwhile = table.create(form, 0, at("m"));
+        let next = branch.create(form, 0, at("b"));
         table.join(branch);
         let positions = [first, meanwhile, next].map(|cursor| table.position(0, cursor));
         assert_eq!(positions, ["a", "m", "b"].map(|key| Some(at(key))));
@@ -255,45 +227,30 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_takes_up_two_entries_however_long_it_is() {
-        let mut cursors = Cursors::with_bounds(1, 8, 1_000);
-        let mut cursor = 0;
-        for _ in 0..1_000 {
-            let next = cursors.advance(form, 0, cursor, at("k"));
-            assert!(next != 0 && next != cursor && next < 1 << 53);
-            assert!(cursor == 0 || cursors.position(0, cursor).is_some(), "the one before may be asked again");
-            assert!(cursors.len() <= 2 && cursors.oldest.len() <= 16);
-            cursor = next;
-        }
-        cursors.forget_previous(cursor);
-        assert_eq!((cursors.position(0, cursor), cursors.len(), cursors.bytes), (Some(at("k")), 1, 1));
-    }
-
-    #[test]
     fn beyond_the_bound_the_oldest_is_forgotten() {
         let mut cursors = Cursors::with_bounds(1, 3, 1_000);
-        let abandoned: Vec<u64> = (0..5).map(|_| cursors.advance(form, 0, 0, at("k"))).collect();
+        let abandoned: Vec<u64> = (0..5).map(|_| cursors.create(form, 0, at("k"))).collect();
         let known: Vec<bool> = abandoned.iter().map(|cursor| cursors.position(0, *cursor).is_some()).collect();
         assert_eq!(known, [false, false, true, true, true]);
         assert_eq!((cursors.len(), cursors.bytes), (3, 3));
 
         let mut cursors = Cursors::with_bounds(1, 100, 10);
         for _ in 0..5 {
-            cursors.advance(form, 0, 0, at("four"));
+            cursors.create(form, 0, at("four"));
         }
         assert_eq!((cursors.len(), cursors.bytes), (2, 8));
-        let long = cursors.advance(form, 0, 0, at("longer than all"));
+        let long = cursors.create(form, 0, at("longer than all"));
         assert_eq!((cursors.len(), cursors.position(0, long)), (1, Some(at("longer than all"))));
     }
 
     #[test]
     fn a_cursor_is_good_for_its_own_database_and_table() {
         let mut cursors = Cursors::new(1);
-        let cursor = cursors.advance(form, 3, 0, at("k"));
+        let cursor = cursors.create(form, 3, at("k"));
         assert_eq!(cursors.position(3, cursor), Some(at("k")));
         assert_eq!(cursors.position(4, cursor), None);
         assert_eq!(cursors.position(3, 0), None);
         let mut after_restart = Cursors::new(2);
-        assert_ne!(after_restart.advance(form, 3, 0, at("k")), cursor);
+        assert_ne!(after_restart.create(form, 3, at("k")), cursor);
     }
 }

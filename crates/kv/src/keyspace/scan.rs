@@ -81,11 +81,8 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     };
     let count = options.count.min(evaluation.context.limits.scan_count_max);
     let next = match batch.fill(evaluation, from.max(span.start)..span.end.clone(), count, b"")? {
-        None => {
-            evaluation.context.cursors.forget_previous(cursor);
-            0
-        }
-        Some(next) => next_cursor(evaluation, &mut batch, cursor, next, span.end)?,
+        None => 0,
+        Some(next) => next_cursor(evaluation, &mut batch, next, span.end)?,
     };
     let is_visible = evaluation.context.visible_names();
     let found = Reply::Array(batch.found.into_iter().filter(|name| is_visible(name)).map(Reply::Bulk).collect());
@@ -105,7 +102,6 @@ fn uncounted_max(evaluation: &Evaluation<'_>) -> u64 {
 fn next_cursor(
     evaluation: &mut Evaluation<'_>,
     batch: &mut Batch<'_>,
-    cursor: u64,
     mut next: Vec<u8>,
     end: Vec<u8>,
 ) -> Result<u64, Stop> {
@@ -121,7 +117,6 @@ fn next_cursor(
         }
         let span = key::encode(db, &next).to_vec()..end.clone();
         let Some(after) = batch.fill(evaluation, span, counted_max, &anchor.prefix)? else {
-            evaluation.context.cursors.forget_previous(cursor);
             return Ok(0);
         };
         next = after;
@@ -133,7 +128,7 @@ fn next_cursor(
         return Ok(anchor.cursor);
     }
     let stored = [&[batch.start.level()], &key::encode(db, &next)[..]].concat();
-    Ok(evaluation.context.cursors.advance(position::stored, db, cursor, stored.into()))
+    Ok(evaluation.context.cursors.create(position::stored, db, stored.into()))
 }
 
 /// The result of one SCAN.

@@ -86,20 +86,16 @@ fn a_stored_cursor_fits_53_bits() {
 
 /// A client repeats a request whose reply was lost, and a script that is too long for the loop runs a second time.
 #[test]
-fn a_repeated_request_gets_the_same_page_also_at_the_end_of_the_scan() {
-    let keys = comb();
-    for count in [37, 1_400] {
-        let (mut store, mut cursor, mut found) = (store_of(&keys), 0, Vec::new());
-        loop {
-            page_of(&mut store, "scan", cursor, count);
-            let (next, page) = page_of(&mut store, "scan", cursor, count);
-            found.extend(page);
-            cursor = next;
-            if cursor == 0 || found.len() > keys.len() {
-                break;
-            }
-        }
-        assert!(found.iter().eq(&keys), "COUNT {count}: {} of {} keys", found.len(), keys.len());
+fn every_cursor_of_a_scan_that_has_ended_still_gives_its_page() {
+    let mut store = store_of(&comb());
+    let (mut pages, mut cursor) = (Vec::new(), 0);
+    while pages.is_empty() || cursor != 0 {
+        let (next, found) = page(&mut store, "scan", cursor);
+        pages.push((std::mem::replace(&mut cursor, next), found));
+    }
+    assert!(store.cursors.len() > 1);
+    for (cursor, found) in pages {
+        assert_eq!(page(&mut store, "scan", cursor).1, found);
     }
 }
 

@@ -622,7 +622,7 @@ fn a_scan_finds_every_key_that_stays_whatever_else_happens() {
             if random.one_in(6) {
                 // Other scans, abandoned at once, push this one out of the table.
                 for _ in 0..3 {
-                    store.cursors.advance(|random| random, 0, 0, Bytes::from("x"));
+                    store.cursors.create(|random| random, 0, Bytes::from("x"));
                 }
             }
         }
