@@ -8,7 +8,7 @@ use crate::eval::block::Block;
 use crate::eval::context::{Context, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Handler};
-use crate::eval::fusion::{Followers, is_fusible};
+use crate::eval::fusion::{FusedArgs, is_fusible};
 use crate::eval::need::Need;
 use crate::eval::settings::users;
 use crate::eval::view::{Metered, View};
@@ -37,10 +37,11 @@ pub fn evaluate<V: View + ?Sized>(
     evaluate_fused(spec, args, &[], view, context)
 }
 
-/// Evaluates a command and its followers, all or none. With followers, the reply is the array of all replies. Any other reply means that
-/// nothing has changed, because one of the commands fails: evaluate them one by one then.
+/// Evaluates a command together with those in `fused`. If there are any, the reply is an array with the replies of the commands that have
+/// run: all, or the first ones if they take long. Any other reply means that one of the commands fails, and nothing has changed: evaluate
+/// them one by one then.
 ///
-/// There may be followers only if the command [is fusible](is_fusible), and no keyspace events are published.
+/// `fused` must be empty unless the command [is fusible](is_fusible), and no keyspace events are published.
 ///
 /// # Errors
 /// As [`evaluate`].
@@ -50,11 +51,11 @@ pub fn evaluate<V: View + ?Sized>(
 pub fn evaluate_fused<V: View + ?Sized>(
     spec: &'static CommandSpec,
     args: &[Bytes],
-    followers: Followers<'_>,
+    fused: FusedArgs<'_>,
     view: &V,
     context: Context<'_>,
 ) -> Result<Outcome, ViewError> {
-    debug_assert!(followers.is_empty() || (is_fusible(spec.id) && !context.state.shared.events.is_any()));
+    debug_assert!(fused.is_empty() || (is_fusible(spec.id) && !context.state.shared.events.is_any()));
     let handler = handler(spec).unwrap_or_else(|| panic!("{} is not for evaluation", spec.full_name));
     if let Some(user) = context.user.filter(|_| spec.group != Group::Scripting)
         && let Some(refusal) = users::refusal(
@@ -66,7 +67,7 @@ pub fn evaluate_fused<V: View + ?Sized>(
     {
         return Ok(Outcome::unchanged(refusal));
     }
-    run(handler, Command { spec, args }, followers, &Metered { view, meter: context.meter }, context)
+    run(handler, Command { spec, args }, fused, &Metered { view, meter: context.meter }, context)
 }
 
 /// Whether [`evaluate`] implements a command; the others concern the connection or the server.

@@ -10,7 +10,7 @@ use dstore_storage::layout::{Stamp, key};
 use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Evaluation, Handler};
-use crate::eval::fusion::Followers;
+use crate::eval::fusion::FusedArgs;
 use crate::eval::own_error::OwnError;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
@@ -24,7 +24,7 @@ use crate::types::time_series;
 pub(crate) fn run(
     handler: Handler,
     command: Command<'_>,
-    followers: Followers<'_>,
+    fused: FusedArgs<'_>,
     view: &dyn View,
     mut context: Context<'_>,
 ) -> Result<Outcome, ViewError> {
@@ -34,11 +34,11 @@ pub(crate) fn run(
         Mode::Write { stamp, .. } => assert!(stamp > Stamp::ZERO, "version 0 means absent"),
         Mode::Read { .. } => assert!(!spec.writes(), "{} writes, so it goes through the log", spec.full_name),
     }
-    if !spec.arity_allows(command.args.len()) || followers.iter().any(|args| !spec.arity_allows(args.len())) {
+    if !spec.arity_allows(command.args.len()) || fused.iter().any(|args| !spec.arity_allows(args.len())) {
         return Ok(Outcome::unchanged(spec.arity_error()));
     }
     let mut evaluation = Evaluation::new(view, context.borrowed());
-    evaluation.followers = followers;
+    evaluation.fused = fused;
     let result = catch_unwind(AssertUnwindSafe(|| {
         let reply = handler(&mut evaluation, command)?;
         admission::check_documents(&mut evaluation, command)?;

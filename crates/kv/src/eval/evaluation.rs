@@ -14,7 +14,7 @@ use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::events::KeyspaceEvent;
-use crate::eval::fusion::Followers;
+use crate::eval::fusion::FusedArgs;
 use crate::eval::keymiss::MissedKeys;
 use crate::eval::meter::Meter;
 use crate::eval::own_error::OwnError;
@@ -80,7 +80,7 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) context: Context<'a>,
     pub(crate) changes: Changes,
     /// The commands that are [fused](crate::eval::fusion) with this one.
-    pub(crate) followers: Followers<'a>,
+    pub(crate) fused: FusedArgs<'a>,
     versions_used: u64,
     messages: Vec<Message>,
     /// See [`Evaluation::tell`].
@@ -101,7 +101,7 @@ impl<'a> Evaluation<'a> {
             missed: context.state.shared.events.has_misses().then(Box::default),
             context,
             changes,
-            followers: &[],
+            fused: &[],
             versions_used: 0,
             messages: Vec::new(),
             told: Vec::new(),

@@ -9,8 +9,11 @@ use dstore_resp::{CommandId, Reply};
 use crate::eval::evaluation::Evaluation;
 use crate::eval::stop::Stop;
 
+/// No further command runs once the meter has counted so much. That bounds the work that a failing command wastes.
+const FUSED_WORK_MAX: u64 = 1 << 20;
+
 /// The arguments of the commands that are fused with a first one. They have its name and its key.
-pub type Followers<'a> = &'a [&'a [Bytes]];
+pub type FusedArgs<'a> = &'a [&'a [Bytes]];
 
 /// Whether several commands of this kind can be [evaluated together](crate::evaluate_fused). Their handlers call `Evaluation::fuse`.
 ///
@@ -22,7 +25,8 @@ pub fn is_fusible(id: CommandId) -> bool {
 }
 
 impl<'a> Evaluation<'a> {
-    /// Applies the parsed command `first` to an open collection, and then each follower. With followers, it returns the replies as an array.
+    /// Applies the parsed command `first` to an open collection, and then the commands that are fused with it. If there are any, it returns
+    /// the replies of those that have run as an array.
     #[inline]
     pub(crate) fn fuse<'c, Parsed>(
         &mut self,
@@ -33,14 +37,17 @@ impl<'a> Evaluation<'a> {
     where
         'a: 'c,
     {
-        let followers = self.followers;
+        let fused = self.fused;
         let reply = apply(self, first)?;
-        if followers.is_empty() {
+        if fused.is_empty() {
             return Ok(reply);
         }
-        let mut replies = Vec::with_capacity(1 + followers.len());
+        let mut replies = Vec::with_capacity(1 + fused.len());
         replies.push(reply);
-        for &args in followers {
+        for &args in fused {
+            if self.context.meter.spent() > FUSED_WORK_MAX {
+                break;
+            }
             replies.push(apply(self, parse(args)?)?);
         }
         Ok(Reply::Array(replies))

@@ -93,6 +93,20 @@ fn fused_commands_do_what_they_do_one_by_one() {
 }
 
 #[test]
+fn of_heavy_commands_only_the_first_ones_run() {
+    let mut store = Store::new(1_000);
+    let request = |first: usize| {
+        words(&format!(
+            "zadd k{}",
+            String::from_iter((first..first + 200).map(|n| format!(" {} m{n}", n * 7919 % 1009)))
+        ))
+    };
+    let replies = store.run_fused(&Vec::from_iter((0..32).map(|at| request(200 * at)))).unwrap();
+    assert!((1..16).contains(&replies.len()) && replies.iter().all(|it| *it == Reply::Integer(200)), "{replies:?}");
+    assert_eq!(store.run(&words("zcard k")), Reply::Integer(200 * replies.len() as i64));
+}
+
+#[test]
 fn a_key_of_another_type_fails_all_fused_commands() {
     let mut store = Store::new(1_000);
     store.run(&words("set k v"));

@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{
-    Change, Context, Cursors, Direction, Followers, Limits, Meter, Mode, Outcome, Owner, RangeState, SizeChange, View,
+    Change, Context, Cursors, Direction, FusedArgs, Limits, Meter, Mode, Outcome, Owner, RangeState, SizeChange, View,
     ViewError, Visitor, evaluate_fused, key_count, settle, size_of_record,
 };
 use dstore_resp::{CommandSpec, Group, Reply, resolve};
@@ -250,20 +250,20 @@ impl Store {
         mode: Mode,
         meter: &Meter<'_>,
     ) -> Result<Outcome, ViewError> {
-        self.evaluate_with_followers(spec, (args, &[]), mode, meter)
+        self.evaluate_with_fused(spec, (args, &[]), mode, meter)
     }
 
-    fn evaluate_with_followers(
+    fn evaluate_with_fused(
         &mut self,
         spec: &'static CommandSpec,
-        (args, followers): (&[Bytes], Followers<'_>),
+        (args, fused): (&[Bytes], FusedArgs<'_>),
         mode: Mode,
         meter: &Meter<'_>,
     ) -> Result<Outcome, ViewError> {
         let (limits, cursors) = (&self.limits, &mut self.cursors);
         let context =
             Context { db: self.db, mode, now_ms: self.now_ms, limits, state: &self.state, cursors, meter, user: None };
-        let outcome = evaluate_fused(spec, args, followers, &self.data, context)?;
+        let outcome = evaluate_fused(spec, args, fused, &self.data, context)?;
         Ok(Outcome { reply: as_received(outcome.reply), ..outcome })
     }
 
@@ -279,27 +279,27 @@ impl Store {
 
     /// The same, and what it did to the data.
     pub(crate) fn log_with_effects(&mut self, spec: &'static CommandSpec, args: &[Bytes]) -> (Outcome, Vec<WriteOp>) {
-        self.log_with_followers(spec, (args, &[]))
+        self.log_with_fused(spec, (args, &[]))
     }
 
     /// Fuses requests of one kind on one key. `None` if they must run one by one.
     pub(crate) fn run_fused(&mut self, requests: &[Vec<Bytes>]) -> Option<Vec<Reply>> {
-        let followers = Vec::from_iter(requests[1..].iter().map(Vec::as_slice));
-        match self.log_with_followers(resolve(&requests[0]).unwrap(), (&requests[0], &followers)).0.reply {
+        let fused = Vec::from_iter(requests[1..].iter().map(Vec::as_slice));
+        match self.log_with_fused(resolve(&requests[0]).unwrap(), (&requests[0], &fused)).0.reply {
             Reply::Array(replies) => Some(replies),
             _ => None,
         }
     }
 
-    fn log_with_followers(
+    fn log_with_fused(
         &mut self,
         spec: &'static CommandSpec,
-        requests: (&[Bytes], Followers<'_>),
+        requests: (&[Bytes], FusedArgs<'_>),
     ) -> (Outcome, Vec<WriteOp>) {
         let stamp = self.next_stamp();
         let meter = Meter::new(u64::MAX);
         meter.set_unwatched(!self.is_watched);
-        let outcome = self.evaluate_with_followers(spec, requests, Mode::Write { stamp, ordinal: 0 }, &meter).unwrap();
+        let outcome = self.evaluate_with_fused(spec, requests, Mode::Write { stamp, ordinal: 0 }, &meter).unwrap();
         self.known_growths += usize::from(self.check_growth(&outcome.changes, &meter));
         // A script that fails keeps what it had done.
         if matches!(outcome.reply, Reply::Error(_)) && spec.group != Group::Scripting {

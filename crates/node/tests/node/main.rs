@@ -21,6 +21,7 @@ mod events;
 mod eviction;
 mod failover;
 mod followers;
+mod fusion;
 mod gateway;
 mod hot_keys;
 mod invitations;

@@ -18,7 +18,7 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Context, CursorTable, Evicted, Followers, Message, Meter, Mode, Need, Outcome, OverflowView, OwnError,
+    Block, Context, CursorTable, Evicted, FusedArgs, Message, Meter, Mode, Need, Outcome, OverflowView, OwnError,
     RangeState, Room, ScriptCalls, View, ViewError, Wanted, describe_failure, discarded_transaction, first_error,
 };
 use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
@@ -193,15 +193,15 @@ impl<'a> Evaluator<'a> {
         dstore_kv::evaluate(command.spec, &command.args, view, context)
     }
 
-    /// Evaluates a plain command together with its followers; see [`dstore_kv::evaluate_fused`].
+    /// Evaluates a plain command together with those in `fused`; see [`dstore_kv::evaluate_fused`].
     pub(crate) fn evaluate_fused(
         &mut self,
         command: &Command,
-        followers: Followers<'_>,
+        fused: FusedArgs<'_>,
         view: &dyn View,
         mode: Mode,
     ) -> Result<Outcome, ViewError> {
-        dstore_kv::evaluate_fused(command.spec, &command.args, followers, view, self.command_context(command, mode))
+        dstore_kv::evaluate_fused(command.spec, &command.args, fused, view, self.command_context(command, mode))
     }
 
     /// Evaluates a command of KV.ATOMIC. If it fails, the outcome is its [`fatal_error`] without changes.

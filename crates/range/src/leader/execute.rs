@@ -14,7 +14,7 @@
 //!
 //! Requests for keys that cross-range transactions compete for may go to a transaction coordinator instead; see [`forwarded_requests`].
 
-use dstore_kv::{Followers, Meter, SizeChange, View, ViewError};
+use dstore_kv::{FusedArgs, Meter, SizeChange, View, ViewError};
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::{Engine, Position};
 use dstore_wire::{Batch, Command, Done, Hint, Item, Now, Refused, Routing, Told, Work, planted};
@@ -269,10 +269,10 @@ impl Leader {
         run: &mut BatchProgress<'_>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, ViewError> {
-        let Some(followers) = fusion::followers(items, &self.proposals, &self.concurrency, context.executor) else {
+        let Some(fused) = fusion::fused_args(items, &self.proposals, &self.concurrency, context.executor) else {
             return Ok(false);
         };
-        let tried = self.run_next_batch_item(&items[0].work, &followers, run, context)?;
+        let tried = self.run_next_batch_item(&items[0].work, &fused, run, context)?;
         let Attempt::Done(Done::Reply(Reply::Array(replies)), has_changed) = tried else {
             // One command fails or must wait. Another attempt for each command before it would take quadratic time.
             run.may_fuse = false;
@@ -301,7 +301,7 @@ impl Leader {
     fn run_next_batch_item(
         &mut self,
         work: &Work,
-        followers: Followers<'_>,
+        fused: FusedArgs<'_>,
         run: &mut BatchProgress<'_>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Attempt, ViewError> {
@@ -314,7 +314,7 @@ impl Leader {
                 let sealed = self.proposals.propose_open_entry(context.replica);
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
             }
-            match self.try_run_work(work, followers, run.task, run.task.io_mode(), context) {
+            match self.try_run_work(work, fused, run.task, run.task.io_mode(), context) {
                 Ok(Attempt::EntryFull) if !is_full => is_full = true,
                 tried => return tried,
             }
@@ -326,7 +326,7 @@ impl Leader {
     pub(crate) fn try_run_work(
         &mut self,
         work: &Work,
-        followers: Followers<'_>,
+        fused: FusedArgs<'_>,
         task: &Task,
         io: IoMode,
         context: &mut Context<'_, impl Engine>,
@@ -350,7 +350,7 @@ impl Leader {
             {
                 Ok(Attempt::Done(Done::Block(None), false))
             }
-            Work::One(_) | Work::Block { .. } => self.evaluate(now, (work, followers), (io, meter), replica, executor),
+            Work::One(_) | Work::Block { .. } => self.evaluate(now, (work, fused), (io, meter), replica, executor),
         });
         self.proposals.set_change_author(None);
         tried
@@ -362,7 +362,7 @@ impl Leader {
     fn evaluate(
         &mut self,
         now: Now,
-        (work, followers): (&Work, Followers<'_>),
+        (work, fused): (&Work, FusedArgs<'_>),
         (io, meter): (IoMode, &Meter<'_>),
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
@@ -386,7 +386,7 @@ impl Leader {
             (evaluator.planted = replica.planted);
             let view = view.restricted_to(self.proposals.ownership());
             match work {
-                Work::One(first) if !followers.is_empty() => evaluator.evaluate_fused(first, followers, &view, mode),
+                Work::One(first) if !fused.is_empty() => evaluator.evaluate_fused(first, fused, &view, mode),
                 _ => evaluator.evaluate_work(work, &view, mode),
             }
         };
@@ -405,10 +405,9 @@ impl Leader {
             return Ok(Attempt::Locked);
         }
         self.proposals.note_new_generations(&outcome.changes);
-        // Garbage is followed record by record, so a total does not do for the changes of a collection.
+        let takes_growth = self.proposals.sizes().takes_growth(outcome.changes.len());
         let get = |key: &[u8]| self.proposals.view(IoMode::NonBlocking, replica).get(key);
-        let growth = SizeChange::of_one_key(&outcome.changes, meter, get)
-            .filter(|_| outcome.changes.len() == 1 || self.proposals.sizes().garbage().is_none());
+        let growth = if takes_growth { SizeChange::of_one_key(&outcome.changes, meter, get) } else { None };
         let Some(has_changed) = self.proposals.append(now, &mut outcome, growth, io, &mut self.concurrency, replica)?
         else {
             return Ok(Attempt::EntryFull);

@@ -9,22 +9,22 @@ use super::proposals::Proposals;
 use crate::concurrency::ConcurrencyManager;
 use crate::executor::Executor;
 
-/// More commands gain little, and a batch can end only after all of them.
-const FOLLOWERS_MAX: usize = 31;
+/// The limit for the commands after the first. More gain little, and a batch can end only after all of them.
+const FUSED_MAX: usize = 31;
 
 /// A larger command gains little from sharing the work on the collection's head.
 const COMMAND_BYTES_MAX: usize = 4 << 10;
 
 /// The arguments of the commands that can be fused with the first of `items`; none if there are none.
 #[inline]
-pub(super) fn followers<'a>(
+pub(super) fn fused_args<'a>(
     items: &'a [Item],
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
     executor: &Executor,
 ) -> Option<Vec<&'a [Bytes]>> {
     let first = fusible_command(&items[0])?;
-    let later = items[1..].iter().take(FOLLOWERS_MAX).map_while(fusible_command);
+    let later = items[1..].iter().take(FUSED_MAX).map_while(fusible_command);
     let mut alike =
         later.take_while(|it| (it.spec.id, it.db, &it.args[1]) == (first.spec.id, first.db, &first.args[1])).peekable();
     alike.peek()?;
@@ -33,9 +33,9 @@ pub(super) fn followers<'a>(
         || !proposals.feeds().is_empty()
         || concurrency.blocked_clients().is_awaited(&key::encode_buf(first.db, &first.args[1]));
     (!is_observed).then(|| {
-        let mut followers = Vec::with_capacity(FOLLOWERS_MAX);
-        followers.extend(alike.map(|command| &command.args[..]));
-        followers
+        let mut fused = Vec::with_capacity(FUSED_MAX);
+        fused.extend(alike.map(|command| &command.args[..]));
+        fused
     })
 }
 

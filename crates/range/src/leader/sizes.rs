@@ -172,6 +172,13 @@ impl DatabaseSizes {
         self.stored.as_deref_mut().filter(|_| self.size_counter.is_none())
     }
 
+    /// Whether the total growth by a command with so many changes is all that the leader needs to know. Garbage is followed record by
+    /// record, so a total does not do for the changes of a collection then.
+    #[inline]
+    pub(super) fn takes_growth(&self, changes: usize) -> bool {
+        self.stored.is_some() && self.size_counter.is_none() && (changes == 1 || self.live.is_none())
+    }
+
     /// Returns how the writes in `effects` change the key counts and sizes of `view`.
     pub(super) fn compute_delta(&self, effects: &[WriteOp], view: &dyn View) -> Result<KeyStatsDelta, ViewError> {
         KeyStatsDelta::from_write_ops(effects, view, |key| self.garbage()?.prefix_of(key))
