@@ -16,6 +16,8 @@ pub(crate) enum SkipReason {
     Refused,
     /// The key has already expired.
     Expired,
+    /// The key has expired, but its deadline is postponed, because a later command may renew it.
+    ExpiredUnlessRenewed,
     /// The value is a collection without elements.
     Empty,
 }
@@ -26,6 +28,7 @@ pub(crate) enum SkipReason {
 pub(crate) struct ImportCounters {
     refused_keys: u64,
     expired_keys: u64,
+    renewable_keys: u64,
     pub(crate) empty_keys: u64,
     last_change: u64,
     refused_changes: u64,
@@ -37,6 +40,7 @@ impl ImportCounters {
         match why {
             SkipReason::Refused => self.refused_keys += 1,
             SkipReason::Expired => self.expired_keys += 1,
+            SkipReason::ExpiredUnlessRenewed => self.renewable_keys += 1,
             SkipReason::Empty => self.empty_keys += 1,
         }
     }
@@ -63,9 +67,11 @@ impl ImportCounters {
     /// Corrects `summary` so that it reports only what reached the target cluster. Subtracts the skipped keys from the key count, and fills
     /// in the numbers of expired keys and of applied writes.
     pub(crate) fn apply_counts_to_summary(&self, summary: ImportSummary) -> ImportSummary {
+        let unrenewed = if self.last_change == 0 { self.renewable_keys } else { 0 };
+        let expired = self.expired_keys + unrenewed + self.empty_keys;
         ImportSummary {
-            keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),
-            expired: self.expired_keys + self.empty_keys,
+            keys: summary.keys.saturating_sub(self.refused_keys + expired),
+            expired,
             changes: self.applied_change_count(),
             ..summary
         }

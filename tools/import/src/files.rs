@@ -137,13 +137,14 @@ fn open_input_file(path: &Path, may_be_empty: bool) -> anyhow::Result<InputFile>
     })
 }
 
-/// Whether a file ends like an RDB: with 0xFF, a checksum, and perhaps padding. A command ends with a line break instead.
+/// Whether a file ends like an RDB: with 0xFF, a checksum, and perhaps padding. A command ends with CRLF instead, as one checksum
+/// in 65,536 does too. Such a dump only has its deadlines postponed without need.
 fn ends_with_rdb_trailer(file: &File, bytes: u64) -> bool {
     let mut end = vec![0; bytes.min(RDB_END_PADDING_BYTES_MAX) as usize];
     let is_read = file.read_exact_at(&mut end, bytes.saturating_sub(RDB_END_PADDING_BYTES_MAX)).is_ok();
     let Some(last) = end.iter().rposition(|byte| *byte != 0).filter(|_| is_read) else { return false };
     // The checksum may itself end with zeros.
-    end[last] != b'\n' && (last.saturating_sub(8)..=last).any(|at| end[at] == 0xFF && at + 9 <= end.len())
+    !end[..=last].ends_with(b"\r\n") && (last.saturating_sub(8)..=last).any(|at| end[at] == 0xFF && at + 9 <= end.len())
 }
 
 /// Advice for a file of an unsupported format, as the suffix of an error message.
@@ -294,6 +295,15 @@ mod tests {
         assert_eq!(find_input_paths(&at("")).unwrap(), [at("appendonlydir/a.1.base.rdb.gz")]);
         std::fs::write(at("dump.rdb"), "").unwrap();
         assert!(refusal("").ends_with("appendonlydir, dump.rdb"));
+    }
+
+    #[test]
+    fn a_dump_has_no_commands_although_its_checksum_ends_with_a_line_feed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (end, has_commands) in [(&b"\n"[..], false), (b"\n\0\0", false), (b"8*1\r\n$4\r\nPING\r\n", true)] {
+            std::fs::write(file.path(), [b"REDIS0011\xFF1234567", end].concat()).unwrap();
+            assert_eq!(open_input_file(file.path(), false).unwrap().may_have_commands, has_commands);
+        }
     }
 
     #[test]

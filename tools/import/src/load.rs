@@ -15,6 +15,7 @@ use dstore_transfer::command::{Command, Key, parse_number};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
+use crate::deadlines::original_deadline_ms;
 use crate::preflight::cluster_time_ms;
 use crate::report::ImportReport;
 use crate::target::{KnownTargetDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
@@ -50,8 +51,12 @@ struct SharedLoaderState {
 }
 
 impl SharedLoaderState {
-    fn is_deadline_past(&self, deadline_ms: i64) -> bool {
-        self.date.is_some_and(|(ms, at)| deadline_ms.saturating_sub(ms) <= at.elapsed().as_millis() as i64)
+    fn count_if_expired(&self, stored_ms: i64) {
+        let (deadline_ms, why) = original_deadline_ms(stored_ms)
+            .map_or((stored_ms, SkipReason::Expired), |ms| (ms, SkipReason::ExpiredUnlessRenewed));
+        if self.date.is_some_and(|(ms, at)| deadline_ms.saturating_sub(ms) <= at.elapsed().as_millis() as i64) {
+            self.report.record_skipped_key(why);
+        }
     }
 }
 
@@ -91,10 +96,9 @@ impl ParallelKeyLoader {
         })
     }
 
-    /// Whether the expiry time `deadline_ms` has already passed by the cluster's clock, so that a key with this expiry time would expire
-    /// immediately.
-    pub(crate) fn is_deadline_past(&self, deadline_ms: i64) -> bool {
-        self.shared.is_deadline_past(deadline_ms)
+    /// Counts a key as expired if the deadline that it was written with, which may be postponed, has passed by the cluster's clock.
+    pub(crate) fn count_if_expired(&self, stored_ms: i64) {
+        self.shared.count_if_expired(stored_ms);
     }
 
     /// Queues a RESTORE command for a worker thread. The command must use ABSTTL, and may be executed more than once if a connection is
@@ -172,9 +176,8 @@ impl KeyLoadWorker {
             for (command, error) in batch.iter().zip(errors) {
                 match error {
                     None => {
-                        if parse_number(&command.args[2]).is_some_and(|ms| ms != 0 && self.shared.is_deadline_past(ms))
-                        {
-                            self.shared.report.record_skipped_key(SkipReason::Expired);
+                        if let Some(stored_ms) = parse_number(&command.args[2]).filter(|ms| *ms != 0) {
+                            self.shared.count_if_expired(stored_ms);
                         }
                         self.shared.report.record_overwritten_keys(command, &first_writes)?;
                     }

@@ -124,10 +124,8 @@ fn load_key(
     }
     if applier.report().refused_command_count() > refusals {
         applier.report().record_skipped_key(SkipReason::Refused);
-    } else if !applier.adds_only_missing_keys()
-        && deadline_ms.is_some_and(|ms| loader.is_deadline_past(deadlines.key_deadline_to_write(ms)))
-    {
-        applier.report().record_skipped_key(SkipReason::Expired);
+    } else if let Some(ms) = deadline_ms.filter(|_| !applier.adds_only_missing_keys()) {
+        loader.count_if_expired(deadlines.key_deadline_to_write(ms));
     }
     Ok(())
 }

@@ -198,10 +198,12 @@ fn only_the_keys_and_changes_that_the_cluster_gets_are_counted() {
     pair.source("SET a-old 1 PX 1; SETRANGE a-old-large 700000 x; PEXPIRE a-old-large 1; SAVE");
     pair.node("ACL SETUSER some on >secret +@all ~a* ~huge ~dstore:*");
     let password = write_secret(&pair.scratch, "password", "secret");
-    for existing in ["refuse", "prefer"] {
+    // The end of a packed file cannot be seen beforehand, so commands may follow, and deadlines are postponed.
+    run(Command::new("gzip").args(["--keep", &pair.file("dump.rdb")]), b"");
+    for (name, existing) in [("dump.rdb", "refuse"), ("dump.rdb", "prefer"), ("dump.rdb.gz", "refuse")] {
         let user = ["--user", "some", "--password-file", password.to_str().unwrap()];
         let output =
-            pair.import(&[&[&*pair.file("dump.rdb"), "--existing", existing][..], &user].concat()).ends_with(Some(1));
+            pair.import(&[&[&*pair.file(name), "--existing", existing][..], &user].concat()).ends_with(Some(1));
         assert_has(&output, "\n1 keys loaded, 0 changes applied\n2 keys were not loaded, because they had expired");
         assert_eq!(pair.node("KEYS *; FLUSHALL"), "a OK");
     }
