@@ -302,6 +302,12 @@ impl<'a> Meter<'a> {
         }
     }
 
+    /// Fails if the meter has a fixed limit, as on the loop. The work then runs again as long work.
+    pub(crate) fn expect_long_work(&self) -> Result<(), ViewError> {
+        let goes_on = self.portion == u64::MAX || (self.goes_on)(self.spent.get() - self.spent_on_own.get());
+        if goes_on { Ok(()) } else { Err(ViewError::TooMuch) }
+    }
+
     /// Sets the protocol that the next commands reply in. Long replies may then be encoded already.
     #[inline]
     pub fn set_protocol(&self, protocol: ProtocolVersion) {

@@ -68,6 +68,9 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     } else {
         (Vec::new(), Path::default(), Start::now(mode))
     };
+    if cursor != 0 && position::decode(cursor).is_none() {
+        keep_script_at_one_table(evaluation)?;
+    }
     let mut batch = Batch {
         options: &options,
         path,
@@ -87,6 +90,16 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let is_visible = evaluation.context.visible_names();
     let found = Reply::Array(batch.found.into_iter().filter(|name| is_visible(name)).map(Reply::Bulk).collect());
     Ok(Reply::Array(vec![Reply::Bulk(Bytes::from(next.to_string())), found]))
+}
+
+/// Makes a script that needs the table of stored cursors long work. A long script runs at its client's node, which has another table than
+/// the range's leader. So a scan whose calls were sometimes long and sometimes short would lose its position.
+fn keep_script_at_one_table(evaluation: &Evaluation<'_>) -> Result<(), Stop> {
+    let meter = evaluation.context.meter;
+    if meter.has_script() {
+        meter.expect_long_work()?;
+    }
+    Ok(())
 }
 
 /// How many keys one SCAN may visit without counting them. They stay well within the limit on replies.
@@ -127,6 +140,7 @@ fn next_cursor(
         batch.found.retain(|user_key| !user_key.starts_with(&anchor.prefix));
         return Ok(anchor.cursor);
     }
+    keep_script_at_one_table(evaluation)?;
     let stored = [&[batch.start.level()], &key::encode(db, &next)[..]].concat();
     Ok(evaluation.context.cursors.create(position::stored, db, stored.into()))
 }

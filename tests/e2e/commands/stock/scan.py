@@ -20,6 +20,16 @@ for names, count in [(sessions, 10), (comb, 1500)]:
         assert len(found) < 10 * len(names), "the scan does not end"
     assert sorted(found) == sorted(names), f"{len(set(found))} of {len(names)} keys"
 
+# One call takes too long for the loop, and the others do not.
+script = "for i = 1, tonumber(ARGV[2]) do end return redis.call('scan', ARGV[1])"
+for long_call in range(3):
+    cursor, pages = 0, []
+    while cursor != "0":
+        cursor, page = client.eval(script, 0, cursor, 3_000_000 * (len(pages) == long_call))
+        pages.append(page)
+        assert len(pages) < 100, "the scan does not end"
+    assert sorted(name for page in pages for name in page) == sorted(comb), f"call {long_call} was long"
+
 in_cluster_mode = redis.RedisCluster("127.0.0.1", int(sys.argv[1]), decode_responses=True, socket_timeout=60)
 assert sorted(in_cluster_mode.scan_iter(count=1000)) == sorted(comb)
 assert in_cluster_mode.dbsize(target_nodes=redis.RedisCluster.PRIMARIES) == len(comb)
