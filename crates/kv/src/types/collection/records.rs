@@ -138,7 +138,7 @@ pub(crate) struct Records<'a> {
     added_bytes: usize,
     has_spilled: bool,
     recent_reads: RecentReads,
-    /// None if too many of them were not among the recent reads.
+    /// The stored records that the changes replace; none if too many of them were not among the recent reads.
     replaced: Option<ReplacedRecords>,
     /// None if there have been none since the command began.
     dead: Option<Box<DeadSpans>>,
